@@ -1,4 +1,4 @@
-"""`sos status`: who leads, who is in sync."""
+"""`sos status`: shows the leader and the state of each member."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ from sos.config.loader import Address
 from sos.config.model import parse_address, reached_at
 
 _MIB: Final = 1 << 20
-_WATCH_TIMEOUT_S: Final = 3.0  # so long a live view may show the table of a node that stands still
-_PIPE_WIDTH: Final = 140  # where the output is no terminal
-_WIDE_COLUMNS: Final = 110  # of a terminal that has room for the whole table
+_WATCH_TIMEOUT_S: Final = 3.0  # A live view shows a hung node's last status for at most this long.
+_PIPE_WIDTH: Final = 140  # The width of output that does not go to a terminal.
+_WIDE_COLUMNS: Final = 110  # The terminal width that the full table needs.
 
 
 @click.command()
@@ -53,12 +53,12 @@ def status(admin: Address, as_json: bool, watch: bool, every: float) -> None:
 
 
 def fetch(admin: Address, *, timeout_s: float = ANSWER_S_MAX) -> dict[str, Any]:
-    """The JSON of /status. Raises: AdminUnreachable, AdminRefused."""
+    """Return the JSON of /status. Raises: AdminUnreachable, AdminRefused."""
     return ask_document(admin, "GET", "/status", has="cluster_id", timeout_s=timeout_s)
 
 
 def show(body: dict[str, Any]) -> None:
-    """Print the JSON of /status for a person."""
+    """Print the JSON of /status in readable form."""
     console = _console()
     console.print(render(body, is_narrow=_is_narrow(console)), soft_wrap=True)
 
@@ -69,7 +69,9 @@ def _console() -> Console:
 
 
 def _watch(admin: Address, every_s: float) -> None:
-    """Until Ctrl-C. A node that does not answer is said so, and asked again."""
+    """Refresh the status until Ctrl-C. If the node is unreachable, show the error and keep
+    polling.
+    """
     console = _console()
     if not console.is_terminal:
         while True:

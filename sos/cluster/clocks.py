@@ -1,4 +1,4 @@
-"""What the wall clocks of the members say together. Pure."""
+"""Compares the wall clocks of the members. Pure."""
 
 from __future__ import annotations
 
@@ -40,13 +40,17 @@ class ClusterClock:
 
 
 def time_of_majority(clocks_ms: Iterable[int], majority: int) -> int | None:
-    """The latest time that ``majority`` of these clocks have reached; None if there are fewer."""
+    """Return the latest time that ``majority`` clocks have reached, or None if there are too
+    few.
+    """
     latest = sorted(clocks_ms, reverse=True)
     return latest[majority - 1] if len(latest) >= majority else None
 
 
 def is_clock_off(own_ms: int, clocks_ms: Collection[int]) -> bool:
-    """Whether half of these clocks, or more, are far from ``own_ms`` (decision 107)."""
+    """Return whether at least half of the clocks differ from ``own_ms`` by more than the skew
+    limit.
+    """
     far = sum(abs(ms - own_ms) > CLOCK_SKEW_S_MAX * 1000 for ms in clocks_ms)
     return far > 0 and 2 * far >= len(clocks_ms)
 
@@ -54,7 +58,10 @@ def is_clock_off(own_ms: int, clocks_ms: Collection[int]) -> bool:
 def unchecked_clocks(
     clocks_ms: Mapping[NodeId, int], members: MemberList, rest: MemberList
 ) -> list[NodeId]:
-    """Those whose clocks are far ahead of the time of ``members``, if they would be a majority of ``rest``."""
+    """Return the members whose clocks are far ahead, if they would be a majority of ``rest``.
+
+    The reference is the majority time of ``members``.
+    """
     now_ms = time_of_majority(clocks_ms.values(), members.majority)
     if now_ms is None:
         return []

@@ -1,4 +1,4 @@
-"""What other cores say beside Raft, handed to whom it concerns."""
+"""Dispatches the messages that cores exchange outside Raft."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from sos.cluster.schedulers.scrub import Scrubs
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch, encode_point
 from sos.raft.node import RaftNode
 
-_ANSWER_MAX: Final = 255  # a later release may know more answers than this one
+_ANSWER_MAX: Final = 255  # A later release may define more answer codes than this one.
 
 
 class Inbox:
-    """The one place that knows every kind of message."""
+    """Decodes each message, and passes it to the component that handles its kind."""
 
     def __init__(
         self,
@@ -47,7 +47,9 @@ class Inbox:
         self._origins: dict[NodeId, RemoteOrigin] = {}
 
     def receive(self, peer: str, payload: bytes) -> None:
-        """One message of a connected peer; what does not fit its schema is refused as a whole."""
+        """Handle one message from a connected peer. A malformed message is logged and dropped
+        whole.
+        """
         try:
             kind, fields = messages.decode_app(payload)
             self._dispatch(NodeId(peer), kind, fields)
@@ -68,7 +70,7 @@ class Inbox:
             report = messages.check_report(fields)
             self._peers.take_report(peer, report, commit_index=self._raft.commit_index)
             if self._contacts.is_listed:
-                # what is applied was durable in the log before
+                # An applied entry was durable in the peer's log first.
                 self._peers.record_durable_index(peer, report.applied_index)
         elif kind is AppKind.DISK:
             self._peers.take_disk(peer, messages.check_disk(fields))
@@ -105,10 +107,12 @@ class Inbox:
             self._log_holds.asked(peer, fetch=fields[0])
 
     def _check_for_rollback(self, peer: NodeId, index: int, term: int) -> None:
-        """Shut out a peer that forgot what it had, where a majority goes on without it.
+        """React if a peer's log has lost committed entries that it once held.
 
-        Otherwise those that forgot may be a majority: to accuse them would end whatever still serves. Then appends decide,
-        and this node ends if its entries do not count any more. So it does where the peer's last entry is of a later term.
+        The peer is rejected only if the intact members are a majority and its last entry is not
+        from a later term. Otherwise the rolled-back nodes may be the majority, and rejecting them
+        would stop what still serves. Log replication then decides, and this node stops if its own
+        entries are overwritten.
         """
         if peer == self._raft.leader and index < self._raft.applied_index:
             self._verify_leader_log(self._raft.applied_index)
@@ -122,9 +126,10 @@ class Inbox:
             self._raft.forgot(peer, index)
 
     def _verify_leader_log(self, applied_index: int) -> None:
-        """Whether its log ends before what this node has applied.
+        """Stop this node if the leader's log really ends before ``applied_index``.
 
-        Its last word may be older than a copy of the catalog that came another way; the answer to a barrier is not.
+        The leader's last report may be older than a snapshot that this node received from another
+        member. A read barrier gives a current answer.
         """
 
         def answered(index: int | None) -> None:
@@ -134,7 +139,7 @@ class Inbox:
         self._raft.barrier(answered)
 
     def flush(self) -> None:
-        """Send the answers so far, to every peer that forwarded operations."""
+        """Send the pending answers to every peer that forwarded operations."""
         for origin in self._origins.values():
             origin.flush()
 

@@ -1,4 +1,4 @@
-"""Jobs of this core at its gateway 0: started, followed, ended also when the gateway dies."""
+"""Starts background jobs on gateway 0 and tracks them until they end."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ Ended = Callable[[bool, dict[str, Any]], None]
 
 
 class Jobs:
-    """Every job ends exactly once, with what the gateway answered or with ``gateway lost``."""
+    """Calls each job's callback exactly once, with the gateway's result or ``gateway lost``."""
 
     def __init__(self, link: LinkServer) -> None:
         self._link = link
@@ -20,7 +20,9 @@ class Jobs:
         self._running: dict[int, tuple[Connection, Ended]] = {}
 
     def start(self, kind: str, arguments: dict[str, Any], ended: Ended) -> int | None:
-        """The job's number; None, and no call of ``ended``, while gateway 0 is not there."""
+        """Start a job and return its id. Without gateway 0, return None and never call
+        ``ended``.
+        """
         gateway = self._link.first_gateway()
         if gateway is None:
             return None
@@ -30,7 +32,7 @@ class Jobs:
         return self._count
 
     def cancel(self, job_id: int) -> None:
-        """Ask the gateway to stop the job; it still ends through its own answer."""
+        """Ask the gateway to stop a job. The job still ends through its own result."""
         running = self._running.get(job_id)
         if running is not None:
             self._count += 1
@@ -40,14 +42,14 @@ class Jobs:
     def done(
         self, connection: Connection, job_id: int, is_done: bool, values: dict[str, Any]
     ) -> None:
-        """The gateway's answer."""
+        """Accept a job's result from the gateway."""
         running = self._running.get(job_id)
         if running is not None and running[0] is connection:
             del self._running[job_id]
             running[1](is_done, values)
 
     def gateway_lost(self, connection: Connection) -> None:
-        """Its jobs ended with it."""
+        """Fail all jobs that were running on this gateway."""
         for job_id, (gateway, ended) in list(self._running.items()):
             if gateway is connection:
                 del self._running[job_id]

@@ -1,7 +1,7 @@
-"""When a leader hands over because of its own disk: too slow for long, full, or put back to an older state. Pure rules.
+"""Decides when a leader with a slow, full or rolled-back disk transfers leadership. Pure.
 
-It never ping-pongs: only a disk that is clearly better is handed to, and at most once a minute. A full leader does not
-wait for that: nobody can write while it leads.
+Leadership cannot oscillate: it goes only to a clearly better disk, and at most once a minute. A
+leader with a full disk ignores that interval, because no write succeeds while it leads.
 """
 
 from __future__ import annotations
@@ -13,22 +13,27 @@ from typing import Final
 from sos.base.clock import Clock
 from sos.catalog.schema.model import NodeId
 
-_SLOW_SYNC_S: Final = 0.1  # a disk that is well takes 0.2 to 20 ms
-_SLOW_FOR_S: Final = 1.5  # three looks in a row
-# Where a majority forgot, whoever knows more ends first, and the others go on.
-_OLD_FOR_S: Final = 15.0
-_OLD_KEPT_S: Final = 10.0  # who says so is also looked for at other addresses, and not heard then
-_CLEARLY: Final = 4.0  # so many times faster is better beyond doubt
-_TRY_AGAIN_S: Final = 5.0  # nobody held the whole log in time
-_REST_S: Final = 60.0
+_SLOW_SYNC_S: Final = 0.1  # A healthy disk takes 0.2 to 20 ms.
+_SLOW_FOR_S: Final = 1.5  # This spans three consecutive reports.
+# If a majority was rolled back, this delay lets the member with the newer state stop first, while
+# the others continue.
+_ROLLED_BACK_FOR_S: Final = 15.0
+# A rollback accusation is remembered this long, because it is not repeated while the accuser is
+# dialed at its other addresses.
+_ACCUSATION_KEPT_S: Final = 10.0
+_SPEEDUP_MIN: Final = 4.0  # A disk must be this many times faster to count as better.
+_RETRY_S: Final = 5.0  # A transfer fails if the target does not catch up in time.
+_TRANSFER_INTERVAL_S: Final = 60.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DiskReport:
-    """What a node says of its disk. ``sync_s``: a typical sync of its journal, None when it made too few.
+    """A node's report on its disk.
 
-    ``is_old``: a member knows it in a newer state, and does not talk to this node. ``takes_rows``: although it is low.
-    ``is_hung``: for a gateway, whatever the journal's syncs take.
+    - ``sync_s``: the typical duration of a journal sync, or None if there are too few samples.
+    - ``is_old``: a member has seen a newer state of this disk, and rejects this node.
+    - ``takes_rows``: the disk is low, but still accepts writes that need no blob.
+    - ``is_hung``: a gateway's disk I/O has outlasted its deadline, whatever ``sync_s`` says.
     """
 
     sync_s: float | None
@@ -40,25 +45,25 @@ class DiskReport:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Successor:
-    """A voter that is connected, applied up to date and served by a gateway."""
+    """A voter that is connected, is up to date and has a running gateway."""
 
     node: NodeId
     disk: DiskReport
 
 
 class HandOver:
-    """Asked at every report while this node leads."""
+    """The policy for leadership transfers. The leader consults it with every report."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._slow_since_s: float | None = None
         self._old_since_s: float | None = None
         self._old_at_s = float("-inf")
-        self._asked_s = float("-inf")
-        self._done_s = float("-inf")
+        self._attempted_at_s = float("-inf")
+        self._transferred_at_s = float("-inf")
 
     def choose(self, own: DiskReport, successors: Sequence[Successor]) -> NodeId | None:
-        """To whom to hand over now, if to anybody. ``own``: of the leader, which this node is."""
+        """Return the member to transfer leadership to now, if any. ``own`` is the leader's disk."""
         now = self._clock.monotonic()
         is_slow = own.sync_s is not None and own.sync_s >= _SLOW_SYNC_S
         if not is_slow:
@@ -70,30 +75,32 @@ class HandOver:
         )
         if own.is_old:
             self._old_at_s = now
-        if now - self._old_at_s > _OLD_KEPT_S:
+        if now - self._old_at_s > _ACCUSATION_KEPT_S:
             self._old_since_s = None
         elif self._old_since_s is None:
             self._old_since_s = now
-        is_old_for_long = self._old_since_s is not None and now - self._old_since_s >= _OLD_FOR_S
-        has_rested = now - self._done_s >= _REST_S
-        is_due = own.is_full or (has_rested and (is_slow_for_long or is_old_for_long))
-        if not is_due or now - self._asked_s < _TRY_AGAIN_S:
+        is_old_for_long = (
+            self._old_since_s is not None and now - self._old_since_s >= _ROLLED_BACK_FOR_S
+        )
+        is_interval_over = now - self._transferred_at_s >= _TRANSFER_INTERVAL_S
+        is_due = own.is_full or (is_interval_over and (is_slow_for_long or is_old_for_long))
+        if not is_due or now - self._attempted_at_s < _RETRY_S:
             return None
-        heir = fastest([one for one in successors if _is_better(one.disk, own)])
-        if heir is not None:
-            self._asked_s = now
-        return heir
+        target = fastest([one for one in successors if _is_better(one.disk, own)])
+        if target is not None:
+            self._attempted_at_s = now
+        return target
 
     def stepped_down(self) -> None:
-        """This node leads no more."""
+        """Record that this node has lost leadership."""
         now = self._clock.monotonic()
-        if now - self._asked_s < _TRY_AGAIN_S:
-            self._done_s = now
+        if now - self._attempted_at_s < _RETRY_S:
+            self._transferred_at_s = now
         self._slow_since_s = self._old_since_s = None
 
 
 def fastest(successors: Sequence[Successor]) -> NodeId | None:
-    """The one whose disk syncs fastest; None if there is none."""
+    """Return the successor whose disk syncs fastest, or None if there is none."""
     if not successors:
         return None
     return min(successors, key=lambda one: (one.disk.sync_s or float("inf"), one.node)).node
@@ -107,5 +114,5 @@ def _is_better(other: DiskReport, own: DiskReport) -> bool:
     return (
         other.sync_s is not None
         and own.sync_s is not None
-        and other.sync_s * _CLEARLY <= own.sync_s
+        and other.sync_s * _SPEEDUP_MIN <= own.sync_s
     )

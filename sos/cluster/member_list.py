@@ -1,4 +1,4 @@
-"""The member list as Raft has it, as the catalog has it, and as gateways see it."""
+"""Converts the member list between the forms of the catalog, Raft and the gateways."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from sos.raft.members import Member, MemberList
 
 
 def to_raft_list(members: Sequence[model.Member], *, epoch: int = 0) -> MemberList:
-    """The catalog's list in Raft's form and order."""
+    """Convert the catalog's members to Raft's list, which is sorted by node id."""
     rows = [
         Member(
             node=member.node,
@@ -28,7 +28,7 @@ def to_raft_list(members: Sequence[model.Member], *, epoch: int = 0) -> MemberLi
 def member_states(
     members: MemberList, *, own: NodeId, connected: Collection[str]
 ) -> tuple[MemberState, ...]:
-    """What gateways see; a node always reaches itself."""
+    """Convert Raft's list for the gateways. The local node always counts as reachable."""
     return tuple(
         MemberState(
             node=NodeId(member.node),

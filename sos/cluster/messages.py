@@ -1,9 +1,11 @@
-"""What cores say to each other beside Raft, over the same authenticated connections. Pure.
+"""Encodes and decodes the messages that cores exchange over Raft's connections. Pure.
 
-Each message is msgpack ``[kind, ...]``. The peer holds the cluster key, but may be broken: what does not fit the
-schema is refused as a whole. It may also be of another release, next to this one during an upgrade: a kind that is
-unknown is ignored; a field is only ever added at the end, where an older reader ignores it and a newer one takes a
-default for one that is not there.
+Each message is the msgpack array ``[kind, ...]``. A peer is authenticated but may be faulty, so a
+message that does not fit its schema is rejected whole.
+
+During an upgrade, a peer may run another release. Unknown kinds are therefore ignored, and fields
+are only ever appended: an older reader ignores them, and a newer reader uses a default if they are
+absent.
 """
 
 from __future__ import annotations
@@ -28,11 +30,12 @@ from sos.raft.members import NODE_ID, Member
 from sos.raft.messages import MEMBERS_MAX
 
 _ADDRESS_CHARS_MAX: Final = 300
-_WHY_CHARS_MAX: Final = 500  # it goes into the table, which all members get twice a second
+# An error text goes into the table, which every member receives twice a second.
+_ERROR_CHARS_MAX: Final = 500
 
 
 class AppKind(IntEnum):
-    """First field of every message."""
+    """The first field of every message."""
 
     PROPOSALS = 1
     ANSWERS = 2
@@ -47,7 +50,9 @@ class AppKind(IntEnum):
     MEMBERS = 9
     MEMBER_REQUEST = 10
     MEMBER_ANSWER = 11
-    DISK = 16  # beside the report: a node that does not know it refuses it alone
+    # This is separate from REPORT, so that a release that does not know it still accepts the
+    # report.
+    DISK = 16
     CLOCK = 17
     LOG_END = 18
     UNREACHED = 22
@@ -59,23 +64,25 @@ class AppRefused(ValueError):
 
 
 class UnknownKind(AppRefused):
-    """The message is of a release that knows more kinds."""
+    """The message kind belongs to a later release."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeReport:
-    """What every core tells its peers twice a second."""
+    """The report that every core sends to its peers twice a second."""
 
     applied_index: int
-    digests: tuple[tuple[int, bytes], ...]  # (index, digest) of the last common points
+    digests: tuple[tuple[int, bytes], ...]  # The most recent (index, digest) pairs.
     is_disk_low: bool
-    is_fit: bool  # gateway 0 is there, and has no rotten bodies of the start left to put back
+    is_fit: bool  # Gateway 0 is running, and no corrupt inline bodies await repair.
     version: str
     free_bytes: int
-    # Rises whenever a copy may have gone without a word to the catalog: the leader then compares again.
+    # The inventory generation. It rises whenever a replica may have been lost unreported, and the
+    # leader then compares the node's blobs with the catalog again.
     doubt: int
-    level: int = FIRST  # what its build applies (``sos.base.features``)
-    settings: Mapping[str, str] = field(default_factory=dict)  # ``settings.common_settings``
+    level: int = FIRST  # The highest level that the release supports (``sos.base.features``).
+    # The settings that should be equal on all members, by flag.
+    settings: Mapping[str, str] = field(default_factory=dict)
 
 
 def encode_proposals(rows: Sequence[tuple[bytes, int, bytes]]) -> bytes:
@@ -104,16 +111,16 @@ def encode_report(report: NodeReport) -> bytes:
 
 
 def encode_disk(disk: DiskReport) -> bytes:
-    """How a node's disk does, twice a second."""
+    """Encode the disk report, which is sent twice a second."""
     sync_us = -1 if disk.sync_s is None else round(disk.sync_s * 1e6)
     flags = (disk.is_full, disk.is_old, disk.takes_rows, disk.is_hung)
     return pack([int(AppKind.DISK), sync_us, *flags])
 
 
 def check_disk(fields: Sequence[Any]) -> DiskReport:
-    """Raises: AppRefused."""
-    sync_us, is_full = known_fields(fields, (int, bool), "a word on a disk")
-    # Early releases do not tell these.
+    """Decode a DISK message. Raises: AppRefused."""
+    sync_us, is_full = known_fields(fields, (int, bool), "DiskReport")
+    # Early releases omit these fields.
     is_old, takes_rows, is_hung = (len(fields) > at and fields[at] is True for at in (2, 3, 4))
     return DiskReport(
         sync_s=None if sync_us < 0 else sync_us / 1e6,
@@ -125,12 +132,12 @@ def check_disk(fields: Sequence[Any]) -> DiskReport:
 
 
 def encode_clock(wall_ms: int) -> bytes:
-    """What a node's clock shows, twice a second."""
+    """Encode the node's wall clock, which is sent twice a second."""
     return pack([int(AppKind.CLOCK), wall_ms])
 
 
 class LogEnd(NamedTuple):
-    """The last durable entry of a node's log, and the last that it applied; an older release tells nothing of the latter."""
+    """A node's last durable and last applied log entry. Older releases omit the applied one."""
 
     last_index: int
     last_term: int
@@ -139,46 +146,46 @@ class LogEnd(NamedTuple):
 
 
 def encode_log_end(last: tuple[int, int], applied: tuple[int, int]) -> bytes:
-    """Each as (index, term). First of all on a new connection, then twice a second."""
+    """Encode two (index, term) pairs. Sent first on a new connection, and then twice a second."""
     return pack([int(AppKind.LOG_END), *last, *applied])
 
 
 def check_log_end(fields: Sequence[Any]) -> LogEnd:
-    """Raises: AppRefused."""
+    """Decode a LOG_END message. Raises: AppRefused."""
     kinds = (int,) * (4 if len(fields) >= 4 else 2)
-    return LogEnd(*known_fields(fields, kinds, "the end of a log"))
+    return LogEnd(*known_fields(fields, kinds, "LogEnd"))
 
 
 def encode_unreached(unreached: Unreached) -> bytes:
-    """To the leader, twice a second."""
+    """Encode the connectivity report, which goes to the leader twice a second."""
     ports = dict(unreached.blob_ports)
     return pack([int(AppKind.UNREACHED), unreached.cores, ports, unreached.tried])
 
 
 def check_unreached(fields: Sequence[Any]) -> Unreached:
-    """Raises: AppRefused."""
-    cores, ports = known_fields(fields, (list, dict), "a word on who is not reached")
+    """Decode an UNREACHED message. Raises: AppRefused."""
+    cores, ports = known_fields(fields, (list, dict), "connectivity report")
     tried = fields[2] if len(fields) > 2 else None
     if tried is not None and type(tried) is not list:
-        raise AppRefused("those who were tried are a list")
+        raise AppRefused("invalid connectivity report: the probed members must be a list")
     if not all(type(text) is str for text in (*cores, *ports, *ports.values(), *(tried or ()))):
-        raise AppRefused("node ids, addresses and reasons are texts")
-    whys = {address: why[:_WHY_CHARS_MAX] for address, why in ports.items()}
+        raise AppRefused("invalid connectivity report: ids, addresses and errors must be strings")
+    errors = {address: why[:_ERROR_CHARS_MAX] for address, why in ports.items()}
     return Unreached(
-        cores=tuple(cores), blob_ports=whys, tried=None if tried is None else tuple(tried)
+        cores=tuple(cores), blob_ports=errors, tried=None if tried is None else tuple(tried)
     )
 
 
 def encode_catalog_copy(copy: CatalogCopy) -> bytes:
-    """To the leader, twice a second while a copy is fetched."""
+    """Encode the progress of a snapshot download, which goes to the leader twice a second."""
     return pack([int(AppKind.CATALOG_COPY), *copy])
 
 
 def check_catalog_copy(fields: Sequence[Any]) -> CatalogCopy:
-    """Raises: AppRefused."""
+    """Decode a CATALOG_COPY message. Raises: AppRefused."""
     kinds = (str, int, int, int, str)
-    source, done, total, bytes_s, error = known_fields(fields, kinds, "a word on a copy")
-    return CatalogCopy(source[:_ADDRESS_CHARS_MAX], done, total, bytes_s, error[:_WHY_CHARS_MAX])
+    source, done, total, bytes_s, error = known_fields(fields, kinds, "snapshot progress")
+    return CatalogCopy(source[:_ADDRESS_CHARS_MAX], done, total, bytes_s, error[:_ERROR_CHARS_MAX])
 
 
 def encode_table(table: LeaderTable) -> bytes:
@@ -231,25 +238,27 @@ def decode_commit_progress(fields: Sequence[Any]) -> CommitProgress:
 
 
 def encode_point_question(index: int) -> bytes:
-    """Asks a core for the two log entries at the boundary of a copy of its catalog."""
+    """Encode a request for the two log entries at the boundary of a catalog snapshot."""
     return pack([int(AppKind.POINT_QUESTION), index])
 
 
 def encode_point_answer(point: bytes) -> bytes:
-    """``point`` as ``snapshots.encode_point`` made it; empty: the log no longer has it."""
+    """Encode the result of ``snapshot_install.encode_point``. Empty means that the log was
+    compacted.
+    """
     return pack([int(AppKind.POINT), point])
 
 
 def encode_hold_log(fetch: int) -> bytes:
-    """Asks a core to keep its log behind a copy of its catalog that is being fetched; renewed while it is.
+    """Encode a request to keep the log after a snapshot. It is renewed during the download.
 
-    ``fetch``: a number of the fetch; 0: nothing is fetched any more.
+    ``fetch`` identifies the download, and 0 releases the hold.
     """
     return pack([int(AppKind.HOLD_LOG), fetch])
 
 
 def encode_join(newcomer: Newcomer) -> bytes:
-    """What a node that the member list does not hold says of itself, twice a second."""
+    """Encode the announcement that a node outside the member list sends twice a second."""
     return pack(
         [
             int(AppKind.JOIN),
@@ -264,29 +273,34 @@ def encode_join(newcomer: Newcomer) -> bytes:
 
 
 def encode_members(members: Sequence[Member]) -> bytes:
-    """A member's answer to that: where the members are, for a node whose catalog is older than they are."""
+    """Encode the reply to an announcement: the member addresses, for a node with an outdated
+    catalog.
+    """
     rows = [[m.node, m.address, m.blob_address, m.s3_address, m.leaving] for m in members]
     return pack([int(AppKind.MEMBERS), rows])
 
 
 def encode_scrub_request(request: str) -> bytes:
-    """Asks a core to have all its replicas read now."""
+    """Encode a request to scrub all of a node's replicas now."""
     return pack([int(AppKind.SCRUB_REQUEST), request])
 
 
 def encode_scrub_state(state: dict[str, Any]) -> bytes:
-    """How this node's scrub goes: plain values, shown as they are."""
+    """Encode the progress of this node's scrub, which peers display unchanged."""
     return pack([int(AppKind.SCRUB_STATE), state])
 
 
 def decode_app(payload: bytes) -> tuple[AppKind, list[Any]]:
-    """The kind and the fields after it, at least one. Raises: AppRefused; UnknownKind, which is no fault."""
+    """Return a message's kind and its fields, of which there is at least one.
+
+    Raises: AppRefused, or its subclass UnknownKind, which is expected during an upgrade.
+    """
     try:
         fields = unpack(payload)
     except PackingError as error:
         raise AppRefused(str(error)) from error
     if type(fields) is not list or len(fields) < 2 or type(fields[0]) is not int:
-        raise AppRefused("a message is a list that starts with its kind")
+        raise AppRefused("invalid message: expected a list that starts with the kind")
     try:
         kind = AppKind(fields[0])
     except ValueError as error:
@@ -295,43 +309,51 @@ def decode_app(payload: bytes) -> tuple[AppKind, list[Any]]:
 
 
 def known_fields(fields: Sequence[Any], kinds: Sequence[type], what: str) -> Sequence[Any]:
-    """The fields that this release knows, each of its type; what a later one added is cut off. Raises: AppRefused."""
+    """Check the types of the fields that this release knows, and drop any later ones.
+
+    Raises: AppRefused.
+    """
     known = fields[: len(kinds)]
     if [type(one) for one in known] != [*kinds]:
-        raise AppRefused(f"{what} has {len(kinds)} fields")
+        expected = ", ".join(kind.__name__ for kind in kinds)
+        raise AppRefused(f"invalid {what}: expected ({expected})")
     return known
 
 
 def _encode_level(level: int) -> Sequence[int]:
-    """The first level is left out: the first release refuses a message that is longer than it knows."""
+    """Omit the first level, because the first release rejects a message with extra fields."""
     return () if level == FIRST else (level,)
 
 
 def _decode_level(fields: Sequence[Any], at: int) -> int:
-    """The feature level in a field that the first release did not have. Raises: AppRefused."""
+    """Read the feature level, which the first release does not send. Raises: AppRefused."""
     level = fields[at] if len(fields) > at else FIRST
     if type(level) is not int or level < FIRST:
-        raise AppRefused("a level is a number")
+        raise AppRefused("invalid feature level: expected a positive integer")
     return level
 
 
 def _encode_settings(report: NodeReport) -> Sequence[Mapping[str, str]]:
-    """They stand behind the level, so only where that is told."""
+    """Return the settings field. It follows the level, so it is omitted whenever the level is."""
     return (report.settings,) if report.settings and _encode_level(report.level) else ()
 
 
 def _decode_settings(fields: Sequence[Any], at: int) -> dict[str, str]:
-    """Early releases tell none. What is no text, or longer than any host name, is left out."""
-    told = fields[at] if len(fields) > at and type(fields[at]) is dict else {}
+    """Read the settings, which early releases omit. Skip values that are too long or not
+    strings.
+    """
+    sent = fields[at] if len(fields) > at and type(fields[at]) is dict else {}
     return {
         flag: text
-        for flag, text in told.items()
+        for flag, text in sent.items()
         if type(flag) is str and type(text) is str and len(text) <= _ADDRESS_CHARS_MAX
     }
 
 
 def check_rows(rows: object, *, middle_max: int) -> list[tuple[bytes, int, bytes]]:
-    """Rows of (request id, small number, bytes) as PROPOSALS and ANSWERS carry them. Raises: AppRefused."""
+    """Validate the (request id, number, bytes) rows of PROPOSALS and ANSWERS. Raises:
+    AppRefused.
+    """
     try:
         return check_request_rows(rows, number_max=middle_max, size_max_bytes=COMMAND_BYTES_MAX)
     except PackingError as error:
@@ -339,15 +361,15 @@ def check_rows(rows: object, *, middle_max: int) -> list[tuple[bytes, int, bytes
 
 
 def check_report(fields: Sequence[Any]) -> NodeReport:
-    """Raises: AppRefused."""
+    """Decode a REPORT message. Raises: AppRefused."""
     kinds = (int, list, bool, bool, str, int, int)
-    known = known_fields(fields, kinds, "a report")
+    known = known_fields(fields, kinds, "NodeReport")
     applied, digests, disk_low, is_fit, version, free, doubt = known
     if not all(
         type(row) is list and len(row) == 2 and type(row[0]) is int and type(row[1]) is bytes
         for row in digests
     ):
-        raise AppRefused("digests are pairs")
+        raise AppRefused("invalid NodeReport: digests must be (int, bytes) pairs")
     return NodeReport(
         applied_index=applied,
         digests=tuple((row[0], row[1]) for row in digests),
@@ -362,12 +384,12 @@ def check_report(fields: Sequence[Any]) -> NodeReport:
 
 
 def check_join(peer: NodeId, fields: Sequence[Any]) -> Newcomer:
-    """Raises: AppRefused."""
+    """Decode a JOIN message. Raises: AppRefused."""
     kinds = (str, str, str, bool, str)
-    known = known_fields(fields, kinds, "an announcement")
+    known = known_fields(fields, kinds, "join announcement")
     address, blob_address, s3_address, asks, version = known
     if max(map(len, (address, blob_address, s3_address, version))) > _ADDRESS_CHARS_MAX:
-        raise AppRefused("an address is too long")
+        raise AppRefused("invalid join announcement: an address is too long")
     return Newcomer(
         node=peer,
         address=address,
@@ -380,17 +402,17 @@ def check_join(peer: NodeId, fields: Sequence[Any]) -> Newcomer:
 
 
 def check_members(fields: Sequence[Any]) -> tuple[Member, ...]:
-    """Members in order of node id. Raises: AppRefused."""
+    """Decode a MEMBERS message, sorted by node id. Raises: AppRefused."""
     if not fields or type(fields[0]) is not list or len(fields[0]) > MEMBERS_MAX:
-        raise AppRefused("not a list of members")
+        raise AppRefused("invalid member list: expected a list within the size limit")
     members = []
     for row in fields[0]:
         if type(row) is not list:
-            raise AppRefused("not a member")
-        known = known_fields(row, (str, str, str, str, bool), "a member")
+            raise AppRefused("invalid member: expected a list")
+        known = known_fields(row, (str, str, str, str, bool), "member")
         node, address, blob_address, s3_address, leaving = known
         if NODE_ID.fullmatch(node) is None:
-            raise AppRefused("not a node id")
+            raise AppRefused("invalid member: malformed node id")
         members.append(
             Member(
                 node=node,

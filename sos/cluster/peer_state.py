@@ -1,8 +1,4 @@
-"""What the cores tell each other twice a second: reports to all, the leader's status table to all.
-
-Compares digests of the catalog at equal index: two that differ mean that replicas have diverged, and a node
-that stands against a majority stops (design, section 8).
-"""
+"""Stores the latest report from each peer, and the latest status table from the leader."""
 
 from __future__ import annotations
 
@@ -22,11 +18,13 @@ from sos.link.snapshot_progress import CatalogCopy
 from sos.raft.members import MemberList
 
 REPORT_S: Final = 0.5
-_FRESH_S: Final = 3.0  # a table or report older than this is no longer shown
-# Nor does an older report say that its sender keeps up: two may get lost.
+_FRESH_S: Final = 3.0  # An older table or report is ignored.
+# An older report does not prove that its sender keeps up. This allows for two lost reports.
 _UP_TO_DATE_S: Final = 1.5
 ABSENT_LEVEL_S: Final = (
-    600.0  # of a machine: so long the level of a node that is in no list may count
+    # The feature level of a node outside the member list counts for this long, which covers a
+    # reboot.
+    600.0
 )
 
 _Message = TypeVar("_Message")
@@ -34,7 +32,7 @@ _Message = TypeVar("_Message")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _ReceivedReport:
-    """A report, and what this node knew when it came."""
+    """A report, with this node's time and commit index when it arrived."""
 
     at: float
     report: NodeReport
@@ -43,9 +41,9 @@ class _ReceivedReport:
 
 
 class ApplyBacklog:
-    """Notices when this node has applied all, after it was behind for longer than reports are apart.
+    """Detects the end of an apply backlog that lasted longer than the report interval.
 
-    Until it says so it counts as out of sync, so it does not wait for the next report.
+    The node counts as out of sync until it reports again, so it reports at once.
     """
 
     def __init__(self, *, clock: Clock) -> None:
@@ -53,7 +51,7 @@ class ApplyBacklog:
         self._since: float | None = None
 
     def has_just_cleared(self, *, applied_index: int, commit_index: int) -> bool:
-        """True once, at the end of such a backlog."""
+        """Return True once, when such a backlog has been applied."""
         if applied_index < commit_index:
             if self._since is None:
                 self._since = self._clock.monotonic()
@@ -63,7 +61,7 @@ class ApplyBacklog:
 
 
 class _LatestByPeer(Generic[_Message]):
-    """The last word of each peer on one matter; it counts for ``fresh_s``."""
+    """The latest message of one kind from each peer. A message expires after ``fresh_s``."""
 
     def __init__(self, clock: Clock, fresh_s: float = _FRESH_S) -> None:
         self._clock = clock
@@ -87,7 +85,9 @@ class _LatestByPeer(Generic[_Message]):
 
 
 class Peers:
-    """The newest report of each peer, and the newest table of the leader."""
+    """What this node knows about its peers from their reports. It includes this node's own
+    report.
+    """
 
     def __init__(self, *, clock: Clock) -> None:
         self._clock = clock
@@ -97,17 +97,18 @@ class Peers:
         self._unreached: _LatestByPeer[Unreached] = _LatestByPeer(clock)
         self._snapshot_downloads: _LatestByPeer[CatalogCopy] = _LatestByPeer(clock, _UP_TO_DATE_S)
         self._table: tuple[float, NodeId, LeaderTable] | None = None
-        # Kept while a peer is away: it comes back as it was.
+        # A peer's level is kept while it is disconnected, on the assumption that it returns with
+        # the same release.
         self._levels: dict[NodeId, int] = {}
         self._recent_levels: _LatestByPeer[int] = _LatestByPeer(clock, ABSENT_LEVEL_S)
         self._durable_index: dict[
             NodeId, int
-        ] = {}  # committed entries up to here were durable there
+        ] = {}  # The highest committed index that each peer is known to have stored durably.
         self._log_ends: _LatestByPeer[LogEnd] = _LatestByPeer(clock)
-        self._intact: set[NodeId] = set()  # connected, and has all that
+        self._intact: set[NodeId] = set()  # The connected peers whose logs still reach that index.
 
     def take_report(self, peer: NodeId, report: NodeReport, *, commit_index: int) -> None:
-        """``commit_index``: this node's, now."""
+        """Record a report. ``commit_index`` is this node's current commit index."""
         now = self._clock.monotonic()
         before = self._fresh(peer, _UP_TO_DATE_S)
         due = commit_index if before is None else before.commit_index
@@ -124,9 +125,10 @@ class Peers:
         self._log_ends.take(peer, end)
 
     def have_applied_more(self, members: Collection[str], *, index: int, term: int) -> bool:
-        """Whether one of ``members`` said a moment ago that it applied entries which a log with this end lacks.
+        """Return whether a member recently reported applied entries beyond the given log end.
 
-        Terms first (Raft dissertation 3.6.1): a deposed leader's log may be longer, and lack them all the same.
+        Terms are compared first (Raft dissertation, section 3.6.1), because a deposed leader's log
+        can be longer and still lack committed entries.
         """
         return any(
             (term, index) < (end.applied_term, end.applied_index)
@@ -135,13 +137,14 @@ class Peers:
         )
 
     def record_durable_index(self, peer: NodeId, index: int) -> None:
-        """The log of ``peer`` had this committed entry, durably."""
+        """Record that ``peer`` durably stored the committed entry at ``index``."""
         self._durable_index[peer] = max(self._durable_index.get(peer, 0), index)
 
     def has_forgotten(self, peer: NodeId, log_end: int) -> bool:
-        """Whether ``peer``, whose log ends at ``log_end``, lacks a committed entry that it had (protocols.md 1.3).
+        """Return whether ``peer``, whose log ends at ``log_end``, has lost a committed entry.
 
-        No leader ever cuts one off, so only a disk that was put back to an older state loses it.
+        No leader truncates a committed entry, so such a loss means that the peer's disk was rolled
+        back.
         """
         has_forgotten = log_end < self._durable_index.get(peer, 0)
         (self._intact.discard if has_forgotten else self._intact.add)(peer)
@@ -149,13 +152,15 @@ class Peers:
 
     @property
     def whole(self) -> frozenset[NodeId]:
-        """Connected peers that have all that this node knows them to have had."""
+        """The connected peers that have not lost any entry that this node knows they held."""
         return frozenset(self._intact)
 
     def lowest_level(self, nodes: Collection[NodeId], *, active: int) -> int:
-        """What all ``nodes`` apply, by their last words; at least ``active``, which the cluster needs already.
+        """Return the highest level that all ``nodes`` support, but at least the cluster's
+        ``active`` one.
 
-        One that never spoke since this process began counts as ``active``, for what it had to apply was no more.
+        A node that has not reported to this process counts as ``active``, because it never had to
+        support more.
         """
         return min((max(self._levels.get(node, active), active) for node in nodes), default=active)
 
@@ -164,17 +169,19 @@ class Peers:
         return min((n for node, n in self._levels.items() if node in nodes), default=LEVEL)
 
     def levels_by_name(self) -> dict[str, int]:
-        """Of all that spoke lately, members or not; of each name its newest incarnation's."""
+        """Return the level of every node that reported recently, by name, for its newest
+        incarnation.
+        """
         return {
             peer.partition("@")[0]: level for peer, level in self._recent_levels.all_fresh().items()
         }
 
     def have_reported_levels(self, nodes: Collection[NodeId]) -> bool:
-        """Whether each of ``nodes`` ever said what it applies."""
+        """Return whether each of ``nodes`` has reported its level to this process."""
         return all(node in self._levels for node in nodes)
 
     def forget(self, peer: NodeId) -> None:
-        """``peer`` is not connected any more."""
+        """Discard the reports of a peer that has disconnected."""
         self._intact.discard(peer)
         self._reports.pop(peer, None)
         self._disks.forget(peer)
@@ -186,34 +193,36 @@ class Peers:
         self._disks.take(peer, disk)
 
     def disk(self, peer: NodeId) -> DiskReport | None:
-        """What the peer last said of its disk, if that is fresh."""
+        """Return the peer's disk report, if it is fresh."""
         return self._disks.fresh(peer)
 
     def take_unreached(self, peer: NodeId, unreached: Unreached) -> None:
         self._unreached.take(peer, unreached)
 
     def unreached(self) -> dict[NodeId, Unreached]:
-        """What each peer last said of that, if it is fresh."""
+        """Return every fresh connectivity report."""
         return self._unreached.all_fresh()
 
     def take_catalog_copy(self, peer: NodeId, copy: CatalogCopy) -> None:
         self._snapshot_downloads.take(peer, copy)
 
     def catalog_copy(self, peer: NodeId) -> CatalogCopy | None:
-        """The copy that the peer fetches; it says nothing more of one that has ended."""
+        """Return the progress of the peer's snapshot download. It expires when the download
+        ends.
+        """
         return self._snapshot_downloads.fresh(peer)
 
     def take_clock(self, peer: NodeId, wall_ms: int) -> None:
         self._clocks[peer] = (self._clock.monotonic(), wall_ms)
 
     def clock_ms(self, peer: NodeId) -> int | None:
-        """What the peer's clock shows now, if it told that a moment ago."""
+        """Estimate the peer's wall clock now, if it has a fresh report."""
         at, wall_ms = self._clocks.get(peer, (0.0, 0))
         passed_s = self._clock.monotonic() - at
         return wall_ms + int(passed_s * 1000) if wall_ms and passed_s <= _FRESH_S else None
 
     def clocks_ms(self, members: MemberList) -> dict[NodeId, int]:
-        """``clock_ms`` of those for which it is known."""
+        """Return ``clock_ms`` for each member for which it is known."""
         nodes = (NodeId(member.node) for member in members.members)
         return {node: ms for node in nodes if (ms := self.clock_ms(node)) is not None}
 
@@ -224,20 +233,21 @@ class Peers:
         return received
 
     def report(self, peer: NodeId) -> NodeReport | None:
-        """The peer's last report, if it is fresh."""
+        """Return the peer's last report, if it is fresh."""
         received = self._fresh(peer, _FRESH_S)
         return None if received is None else received.report
 
     def applied(self, peer: NodeId) -> int | None:
-        """The applied index of the peer's last report, if it is fresh."""
+        """Return the applied index in the peer's last report, if that is fresh."""
         report = self.report(peer)
         return None if report is None else report.applied_index
 
     def is_up_to_date(self, peer: NodeId) -> bool:
-        """Whether ``peer`` had applied in its last report all that was committed at the one before.
+        """Return whether the peer's last report covers all that was committed at its previous
+        report.
 
-        A distance in entries would be wrong both ways: under load a member that keeps up is always some hundred
-        behind, and one that stands still a few short of the end never gets them.
+        A threshold in entries would fail both ways. Under load, a healthy member is always hundreds
+        of entries behind, while a stuck member may be only a few entries behind.
         """
         received = self._fresh(peer, _UP_TO_DATE_S)
         return received is not None and received.keeps_up
@@ -246,7 +256,7 @@ class Peers:
         self._table = (self._clock.monotonic(), peer, table)
 
     def table(self, leader: NodeId | None) -> LeaderTable | None:
-        """The leader's last table, if it is fresh."""
+        """Return the last table, if it is fresh and came from ``leader``."""
         if self._table is None or leader is None:
             return None
         at, peer, table = self._table
@@ -254,18 +264,19 @@ class Peers:
         return table if peer == leader and is_fresh else None
 
     def table_sender(self) -> NodeId | None:
-        """Who sent that, if it is fresh: only a leader does."""
+        """Return the sender of the last table, if it is fresh. Only a leader sends tables."""
         peer = None if self._table is None else self._table[1]
         return None if self.table(peer) is None else peer
 
 
 def check_leader(*, log_end: int, applied_index: int) -> None:
-    """``log_end``: of the leader that this node follows. It has every committed entry, unless a majority forgot some.
+    """Raise MajorityForgot if the leader's log ends before an entry that this node has applied.
 
-    Raises: MajorityForgot.
+    A leader holds every committed entry, unless the disks of a majority were rolled back.
     """
     if log_end < applied_index:
         raise MajorityForgot(
-            f"the leader's log ends at entry {log_end}, and entry {applied_index} was acknowledged: a majority forgot it, as after "
-            "disks that were put back to an older state"
+            f"the leader's log ends at entry {log_end}, and entry {applied_index} was "
+            "acknowledged: a majority forgot it, as happens when disks are put back to an "
+            "older state"
         )

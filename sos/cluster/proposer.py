@@ -1,8 +1,9 @@
-"""From operations of gateways to log entries and back: groups them, forwards them, answers each once.
+"""Turns the gateways' operations into log entries, and answers each operation exactly once.
 
-On the leader operations that wait together share an entry, several entries are in flight. On any other
-node they go to the leader as one message, and its answers come back by request id. Whatever may have
-reached the log is *unknown* until its stored result is here (design, section 5).
+The leader batches queued operations into one entry, and keeps several entries in flight. A follower
+forwards operations to the leader, whose answers are matched by request id. An operation that may
+have reached the log has an *unknown* outcome until its result arrives. See
+docs/internals/request-paths.md.
 """
 
 from __future__ import annotations
@@ -33,23 +34,23 @@ from sos.link.pending import Operations
 from sos.link.protocol import DISKS_FULL, Answer, answer_of, answers_by_frame
 from sos.raft.api import Applied, ProposeOutcome, Refused, RefusedReason
 
-# Entries on their way at a time. One is slow (32 operations in one entry: 3,700/s, in 32: 7,008/s);
-# many small ones cost more CPU than the grouping saves.
+# The limit on entries in flight. A single entry at a time about halves the throughput, while many
+# small entries cost more CPU than batches.
 _ENTRIES_IN_FLIGHT_MAX: Final = 8
 _RETRY_S: Final = 0.025
 _RAISE_FOR_RECOVERY: Final = encode_command(RaiseLevel(level=FIFTH))
 
-Row = tuple[bytes, int, bytes]  # request id, first index, command
+Row = tuple[bytes, int, bytes]  # (request id, first index, command)
 
 
 class Origin(Protocol):
-    """Who waits for the answer of an operation."""
+    """The party that waits for an operation's answer."""
 
     def answer(self, request_id: bytes, answer: Answer, payload: bytes = b"") -> None: ...
 
 
 class Consensus(Protocol):
-    """What the proposer needs of Raft."""
+    """The part of Raft that the proposer uses."""
 
     @property
     def is_leader(self) -> bool: ...
@@ -66,7 +67,7 @@ class Consensus(Protocol):
 
 
 class Proposer:
-    """Operations on their way through this core."""
+    """Queues, batches and forwards the operations that pass through this core."""
 
     def __init__(
         self,
@@ -76,26 +77,30 @@ class Proposer:
         lowest_level: Callable[[], int] = lambda: FIRST,
         may_hear_more: Callable[[], bool] = lambda: False,
     ) -> None:
-        """``lowest_level``: what every member applies (``sos.base.features``); asked for when that is in question.
+        """``lowest_level`` returns the highest feature level that every member supports.
 
-        ``may_hear_more``: a member that is here has not said yet what it applies.
+        ``may_hear_more`` returns whether a connected member has yet to report its level.
         """
         self._raft = raft
         self._clock = clock
         self._lowest_level = lowest_level
         self._may_hear_more = may_hear_more
-        self.level = FIRST  # the highest that went into the log from here
-        self.is_held_up = False  # by full disks: an entry would only wait, with an unknown end
+        self.level = FIRST  # The highest level that this node has proposed.
+        # Full disks block commits, so a new entry would only time out with an unknown outcome.
+        self.is_held_up = False
         self._queue: deque[tuple[Row, Origin]] = deque()
         self._in_flight = 0
-        self._progress_at_s = 0.0  # when an entry was last applied, or operations came after a rest
-        self._failed_at_s = -inf  # when one ended otherwise since
+        # When an entry was last applied, or operations arrived after an idle period.
+        self._progress_at_s = 0.0
+        self._failed_at_s = -inf  # When an entry last failed, if that was later.
         self._is_pump_due = False
-        self._forwarded: dict[bytes, tuple[str, Origin, float]] = {}  # leader, origin, deadline
+        # By request id: (leader, origin, deadline).
+        self._forwarded: dict[bytes, tuple[str, Origin, float]] = {}
         self._loop = asyncio.get_running_loop()
         self.operations_count = 0
         self.entries_count = 0
-        self.on_committed: Callable[[float], None] = _ignore  # seconds that an entry took
+        # Receives each entry's commit latency in seconds.
+        self.on_committed: Callable[[float], None] = _ignore
 
     @property
     def waiting(self) -> int:
@@ -103,7 +108,10 @@ class Proposer:
 
     @property
     def stalled_s(self) -> float:
-        """For how long this leader has had operations, and has applied none. A failure that nobody repeats is forgotten."""
+        """How long this leader has had pending operations without applying any.
+
+        A failed operation counts as pending for one commit deadline, in case it is retried.
+        """
         return self._clock.monotonic() - self._progress_at_s if self._has_pending_work() else 0.0
 
     def _has_pending_work(self) -> bool:
@@ -115,14 +123,16 @@ class Proposer:
         self._progress_at_s, self._failed_at_s = self._clock.monotonic(), -inf
 
     def submit(self, rows: Sequence[Row], origin: Origin) -> None:
-        """Take operations of ``origin``; each is answered some time, at once when that is certain."""
+        """Queue the operations on the leader, or forward them. Each one is answered exactly
+        once.
+        """
         if self._raft.is_leader:
             self.enqueue(rows, origin)
         else:
             self._forward(rows, origin)
 
     def enqueue(self, rows: Sequence[Row], origin: Origin) -> None:
-        """Queue operations on the leader."""
+        """Queue operations for the log, and reject at once those that cannot be proposed."""
         free_slots = 0 if self.is_held_up else PROPOSALS_QUEUED_MAX - len(self._queue)
         if not self._raft.is_leader:
             for row in rows:
@@ -130,14 +140,16 @@ class Proposer:
             return
         if not self._has_pending_work():
             self._record_progress()
-        # Until the log has the survivors' list a command would get the number of one that was lost (decision 106).
+        # After a forced recovery, commands wait until the survivors' list is in the log. Otherwise
+        # a command could reuse the index, and so the version id, of a lost write.
         is_recovering = self._raft.is_recovering
         for row in rows[:free_slots]:
             if is_recovering and row[2] != _RAISE_FOR_RECOVERY:
                 origin.answer(row[0], Answer.NO_LEADER)
             elif self._may_propose(row[2]):
                 self._queue.append((row, origin))
-            elif self._may_hear_more():  # a moment after an election: the gateway asks again
+            # This is normal just after an election, and the gateway retries.
+            elif self._may_hear_more():
                 origin.answer(row[0], Answer.NO_LEADER)
             else:
                 origin.answer(row[0], Answer.NOT_YET)
@@ -148,7 +160,9 @@ class Proposer:
             self._loop.call_soon(self.pump)
 
     def _may_propose(self, command: bytes) -> bool:
-        """Whether every member can apply it; nothing else may enter the log, where no node can step over it."""
+        """Return whether every member can apply ``command``. No member can skip an entry in the
+        log.
+        """
         level = command_level(command)
         if level > FIRST and level > self._lowest_level():
             return False
@@ -156,7 +170,7 @@ class Proposer:
         return True
 
     def pump(self) -> None:
-        """Propose what waits, as long as entries may go."""
+        """Propose queued operations in batches, up to the limit on entries in flight."""
         self._is_pump_due = False
         while self._queue and self._in_flight < _ENTRIES_IN_FLIGHT_MAX:
             batch: list[tuple[Row, Origin]] = []
@@ -178,7 +192,7 @@ class Proposer:
             self._raft.propose(encode_entry(operations), _EntryCallback(self, batch))
 
     def entry_done(self, batch: list[tuple[Row, Origin]], outcome: ProposeOutcome) -> None:
-        """Called by Raft, in its tick: answer every operation of one entry."""
+        """Answer every operation of one entry. Raft calls this during its tick."""
         self._in_flight -= 1
         if isinstance(outcome, Applied):
             self._record_progress()
@@ -196,7 +210,6 @@ class Proposer:
             self._is_pump_due = True
             self._loop.call_soon(self.pump)
 
-    # --- to the leader and back -------------------------------------------------------------------
     def _forward(self, rows: Sequence[Row], origin: Origin) -> None:
         leader = self._raft.leader
         if leader is None:
@@ -216,14 +229,18 @@ class Proposer:
                 origin.answer(row[0], Answer.NO_LEADER)
 
     def take_answers(self, peer: str, rows: Sequence[tuple[bytes, int, bytes]]) -> None:
-        """Answers of ``peer`` to forwarded operations; one of an earlier leader is as good."""
+        """Deliver the answers to forwarded operations. An answer from an earlier leader is valid
+        too.
+        """
         for request_id, answer, payload in rows:
             waiting = self._forwarded.pop(request_id, None)
             if waiting is not None:
                 waiting[1].answer(request_id, answer_of(answer), payload)
 
     def abandon_forwarded(self, is_lost: Callable[[str], bool]) -> None:
-        """Answer *unknown* for what went to a leader that is no longer one, or not connected."""
+        """Answer UNKNOWN for operations that were forwarded to a leader for which ``is_lost`` is
+        true.
+        """
         if not self._forwarded:
             return
         for request_id, (leader, origin, _) in list(self._forwarded.items()):
@@ -232,16 +249,16 @@ class Proposer:
                 origin.answer(request_id, Answer.UNKNOWN)
 
     def expire(self) -> None:
-        """Answer *unknown* for what was forwarded and not answered in time."""
+        """Answer UNKNOWN for forwarded operations whose deadline has passed."""
         now = self._clock.monotonic()
         for request_id, (_, origin, deadline) in list(self._forwarded.items()):
             if deadline > now:
-                break  # in order of deadline
+                break  # The dictionary is ordered by deadline.
             del self._forwarded[request_id]
             origin.answer(request_id, Answer.UNKNOWN)
 
     def reject_queued(self) -> None:
-        """No longer leader: what never became an entry was certainly not applied."""
+        """Answer NO_LEADER for queued operations, which certainly never reached the log."""
         self._record_progress()
         queue, self._queue = self._queue, deque()
         for row, origin in queue:
@@ -249,7 +266,7 @@ class Proposer:
 
 
 class _EntryCallback:
-    """One entry's callback: cheaper than a closure over the loop variables."""
+    """The completion callback of one entry. It is cheaper than a closure."""
 
     __slots__ = ("_batch", "_proposed", "_proposer")
 
@@ -265,11 +282,11 @@ class _EntryCallback:
 
 
 def _ignore(seconds: float) -> None:
-    """Nobody counts."""
+    """Discard a measurement while no metric is registered."""
 
 
 def _answer_of(outcome: ProposeOutcome) -> Answer:
-    """House style, section 6: the commit results."""
+    """Map a failed proposal to its answer. Only a refused proposal was certainly not applied."""
     if isinstance(outcome, Refused):
         is_full = outcome.reason is RefusedReason.QUEUE_FULL
         return Answer.QUEUE_FULL if is_full else Answer.NO_LEADER
@@ -277,7 +294,7 @@ def _answer_of(outcome: ProposeOutcome) -> Answer:
 
 
 class RemoteOrigin:
-    """A peer that forwarded operations; answers of one loop turn leave in one message."""
+    """A peer that forwarded operations. The answers of one loop iteration share a message."""
 
     def __init__(self, raft: Consensus, peer: NodeId) -> None:
         self._raft = raft
@@ -291,15 +308,18 @@ class RemoteOrigin:
         self._answers.append((request_id, int(answer), payload))
 
     def flush(self) -> None:
-        """Send the answers so far."""
+        """Send the pending answers."""
         answers, self._answers = self._answers, []
         for rows in answers_by_frame(answers):
-            # A lost message is an unknown outcome over there, and the same request id comes again.
+            # If the message is lost, the peer sees an unknown outcome and resends the request id.
             self._raft.send_app(self._peer, encode_answers(rows))
 
 
 class OwnProposals:
-    """Commands of the core itself (holder reports, sweep floor, access keys), resent like a gateway's."""
+    """Proposes the core's own commands, and retries them as a gateway would.
+
+    These commands are replica reports, GC watermarks, feature levels and access keys.
+    """
 
     def __init__(
         self, proposer: Proposer, *, clock: Clock, session: bytes, applied: Callable[[], int]
@@ -310,7 +330,7 @@ class OwnProposals:
         self._loop = asyncio.get_running_loop()
 
     async def propose(self, command: Command, *, deadline_s: float = COMMIT_S_MAX) -> Result:
-        """The stored result. Raises: Unavailable, OutcomeUnknown."""
+        """Commit ``command`` and return its result. Raises: Unavailable, OutcomeUnknown."""
         payload = await self._operations.add(
             encode_command(command), self._applied(), deadline_s, self._flush
         )
@@ -320,7 +340,7 @@ class OwnProposals:
         return result
 
     def answer(self, request_id: bytes, answer: Answer, payload: bytes = b"") -> None:
-        """Called by the proposer."""
+        """Accept an answer from the proposer, and schedule a retry if one is needed."""
         if self._operations.answer([(request_id, answer, payload)]):
             self._loop.call_later(_RETRY_S, self._flush)
 

@@ -1,4 +1,4 @@
-"""Read barriers of the gateways: Raft's read index, then this node's own applied state."""
+"""Read barriers, which make the gateways' reads of the local catalog linearizable."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Protocol
 
 
 class ReadIndex(Protocol):
-    """What barriers need of Raft."""
+    """The part of Raft that read barriers use."""
 
     @property
     def applied_index(self) -> int: ...
@@ -18,18 +18,20 @@ class ReadIndex(Protocol):
 
 
 class Barriers:
-    """Waits for the read index, then until this node applied it (Raft dissertation, section 6.4)."""
+    """Obtains a read index, then waits until it is applied (Raft dissertation, section 6.4)."""
 
     def __init__(self, raft: ReadIndex) -> None:
-        self.on_passed: Callable[[float], None] = _ignore  # seconds that a barrier took
+        # Receives each barrier's duration in seconds.
+        self.on_passed: Callable[[float], None] = _ignore
         self._raft = raft
         self._waiting: list[tuple[int, int, Callable[[int | None], None]]] = []
         self._count = 0
 
     def request(self, done: Callable[[int | None], None]) -> None:
-        """Call ``done`` with an index that is applied here and covers all that was acknowledged before.
+        """Call ``done`` with a locally applied index that covers all writes acknowledged before
+        now.
 
-        ``None``: no majority confirmed the leader in time.
+        The index is None if no majority confirmed the leader in time.
         """
 
         asked = time.perf_counter()
@@ -49,7 +51,7 @@ class Barriers:
         self._raft.barrier(confirmed)
 
     def release(self) -> None:
-        """Answer those whose index is applied by now; called after every tick."""
+        """Complete the barriers whose index has been applied. Called after every tick."""
         while self._waiting and self._waiting[0][0] <= self._raft.applied_index:
             index, _, done = heapq.heappop(self._waiting)
             done(index)
@@ -60,4 +62,4 @@ class Barriers:
 
 
 def _ignore(seconds: float) -> None:
-    """Nobody counts."""
+    """Discard a measurement while no metric is registered."""

@@ -34,7 +34,7 @@ class RootKey:
         self._member = member
         self._directory = str(member.data)
         self.path = os.path.join(self._directory, root_keys_file.FILE_NAME)
-        self._given_key = given.root_access_key  # cleared after the warning
+        self._given_key = given.root_access_key  # This is cleared after the warning.
         self._written: RootPair | None = None
         self._is_file_ahead = False
         self._seldom = Seldom(clock)
@@ -70,7 +70,7 @@ class RootKey:
         return root.enabled and root.access_key == signer
 
     def warnings(self) -> list[str]:
-        with suppress(Unavailable):  # the rest of the status is still worth reporting
+        with suppress(Unavailable):  # The rest of the status is still worth reporting.
             if not self.current().enabled:
                 return [_REVOKED_WARNING]
         return []
@@ -117,8 +117,8 @@ class RootKey:
             log.warning(
                 "core.root_keys.former",
                 access_key=self._given_key,
-                why="SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY hold a former root pair, which no "
-                f"longer works: unset both, or set them to the pair in {self.path}",
+                why="SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY hold a former root pair, which "
+                f"no longer works: unset both, or set them to the pair in {self.path}",
             )
             self._given_key = ""
 

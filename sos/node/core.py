@@ -1,4 +1,4 @@
-"""The core as a process: its start order, what it serves meanwhile, and how it ends."""
+"""The lifecycle of the core process: start order, graceful shutdown and fatal stops."""
 
 from __future__ import annotations
 
@@ -62,7 +62,9 @@ OpenCatalog = Callable[[DataDirectory, FormationRecord, FileJournal, int], Catal
 
 
 class CoreProcess:
-    """Composes one core. ``run`` returns the exit code, or raises StartRefused or FatalStop."""
+    """Starts and stops one core. ``run`` returns the exit code, or raises StartRefused or
+    FatalStop.
+    """
 
     def __init__(
         self,
@@ -75,7 +77,7 @@ class CoreProcess:
         open_catalog: OpenCatalog = startup.open_catalog,
     ) -> None:
         self._directory = opened.directory
-        self._lock = opened.lock  # held until the process ends
+        self._lock = opened.lock  # The lock is held until the process exits.
         self._listed = opened.listed
         self._config = inheritance.config
         self._inheritance = inheritance
@@ -90,7 +92,7 @@ class CoreProcess:
         self._metrics = CoreMetrics()
 
     async def run(self) -> int:
-        """Take part until SIGTERM."""
+        """Run until SIGTERM or SIGINT."""
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._on_loop_error)
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -98,8 +100,9 @@ class CoreProcess:
         config = self._config
         await self._start_link(LinkAddress(config.node.data), self._inheritance.link_token)
         if self._directory.is_formed:
-            # Damage shows before anybody can ask: members that lost their disks would take this one for a sound one,
-            # join what it says it belongs to, and wait there for a leader that none of them can be.
+            # The journal is checked before any peer can connect. Otherwise members that lost their
+            # disks would take this node for healthy, join its cluster, and wait for a leader that
+            # none of them can become.
             self._journal = startup.open_log(config, self._directory, disk=self._disk)
         self._make_transport()
         self._make_admin_backend()
@@ -173,11 +176,14 @@ class CoreProcess:
         if self._directory.damage is not None:
             data = self._config.node.data
             stop_left_behind(self._directory, epoch, data=data, stop=self.stop_now)
-        elif self._state.replica is not None:  # else it hears of it again
+        # Before the replica exists the event is dropped, and the transport reports it again later.
+        elif self._state.replica is not None:
             self._state.replica.epoch_fence.on_later_epoch(epoch, by)
 
     def _cluster_key(self) -> bytes:
-        """A cluster of one without a key answers nobody: a key that no other node can know."""
+        """Return the cluster key. A single node without one uses a random key, which rejects every
+        peer.
+        """
         key = self._config.secrets.cluster_key.encode()
         return key or self._ids.random_bytes(32)
 
@@ -215,7 +221,8 @@ class CoreProcess:
             replica.member, replica.root_key, ids=self._ids, clock=self._clock
         )
         replica.start()
-        # Not before it knows the members, and whom lists removed: nobody else may end it.
+        # The transport starts only once it knows the current and the removed members, so that no
+        # other node can make this one stop.
         if was_formed:
             await self._transport.start()
         log.info(
@@ -227,7 +234,7 @@ class CoreProcess:
         )
 
     async def _quarantine_when_safe(self) -> None:
-        """Put a damaged directory aside once the others run without it, and not before."""
+        """Wait until a majority runs without this node, then quarantine the damaged directory."""
         config = self._config
         assert self._directory.damage is not None
         self._state.waiting_for = (damaged_words(self._directory.damage),)
@@ -241,7 +248,9 @@ class CoreProcess:
         self._transport.greet_unformed()
 
     async def _formation_record(self) -> FormationRecord:
-        """Returns at once on a formed node, and goes on answering nodes that are not formed yet."""
+        """Form or join the cluster. A formed node returns at once, and keeps answering unformed
+        peers.
+        """
         config = self._config
         return await form(
             transport=self._transport,
@@ -268,7 +277,9 @@ class CoreProcess:
         self._state.waiting_for = reasons
 
     async def _shut_down(self, admin: AdminServer) -> None:
-        """SIGTERM: hand over, then close in the order in which nothing is acknowledged too early."""
+        """Transfer leadership, then close the parts in an order that acknowledges nothing too
+        early.
+        """
         replica = self._state.replica
         if replica is not None:
             await replica.transfer_leadership(_LEADER_TRANSFER_S)
@@ -285,7 +296,7 @@ class CoreProcess:
         log.info("core.stopped")
 
     def stop_now(self, error: BaseException) -> NoReturn:
-        """End the process at once: nothing may be acknowledged after a fatal stop (design, section 11)."""
+        """Exit the process at once, because nothing may be acknowledged after a fatal error."""
         code, error = EXIT_BUG, misplaced(error) or error
         if is_shortage(error):
             code = EXIT_SHORT
@@ -306,24 +317,26 @@ class CoreProcess:
             text = "".join(traceback.format_exception(error))
             log.error("core.bug", why=repr(error), traceback=text, exit_code=code)
         try:
-            # Damage may look like a bug, and a start reads little of a large catalog; so does `sos recover`.
+            # Corruption can look like a bug. The marker makes the next start, and `sos recover`,
+            # check the whole catalog instead of a small part.
             if code in (EXIT_DAMAGE, EXIT_BUG):
                 suspect(self._catalog)
             if code == EXIT_DAMAGE:
                 self._note_damage(str(error))
             if isinstance(error, MajorityForgot):
                 self._directory.write_knows_more()
-        finally:  # what could not be noted, the next start finds out again
+        finally:  # If a marker could not be written, the next start detects the problem again.
             os._exit(code)
 
     def _note_damage(self, why: str) -> None:
-        """The next start comes back as a wiped member, if there is somebody to heal it."""
+        """Make the next start rebuild this node, if other members exist to rebuild it from."""
         if self._directory.damage is not None:
-            return  # it is noted, and no other one has begun
+            return  # The damage is recorded already, and no new incarnation has started.
         listed = self._listed
         if (member := self._state.member) is not None:
             listed = {NodeId(row.node) for row in member.raft.members.members}
-        # Then the node stays down: a start might not see this damage, and serve on it.
+        # After a shortage the node stays down, because a restart might miss the damage and serve
+        # corrupt data.
         with suppress(Shortage):
             rebuild.note_damage(
                 self._config,
@@ -334,10 +347,14 @@ class CoreProcess:
             )
 
     def _on_loop_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """A callback or task failed. An OSError that tells of no failing disk is that of a socket, or a shortage."""
+        """Stop the process if a callback or task failed.
+
+        An OSError that is not a disk fault comes from a socket or a resource shortage, and is only
+        logged.
+        """
         error = context.get("exception")
         if isinstance(error, asyncio.CancelledError):
-            return  # a task of the loop's own streams, while the loop ends for another reason
+            return  # The loop cancels its own stream tasks when it shuts down.
         if isinstance(error, BaseException) and (
             is_disk_fault(error) or not isinstance(error, OSError)
         ):

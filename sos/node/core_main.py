@@ -1,4 +1,4 @@
-"""`python -m sos.node.core_main FD`: a node's core, started by `sos serve`."""
+"""The entry point of the core process. `sos serve` runs `python -m sos.node.core_main FD`."""
 
 from __future__ import annotations
 
@@ -42,12 +42,13 @@ from sos.node.core import CoreProcess
 from sos.node.inheritance import Inheritance, receive
 from sos.node.mount_watchdog import watch_directory
 
-# Operations make no cycles, but many objects: by default a full collection comes after 700 * 10 * 10 of them.
+# Operations allocate many objects but create no reference cycles. With the default thresholds, a
+# full collection would run after every 700 * 10 * 10 allocations.
 _GC_THRESHOLD: Final = 50_000
 
 
 def main() -> int:
-    """Run until SIGTERM; the exit code."""
+    """Run until SIGTERM, and return the exit code."""
     inheritance = receive(sys.argv[1:])
     config = inheritance.config
     os.umask(0o077)
@@ -68,7 +69,11 @@ def main() -> int:
 
 
 def _start_and_run(inheritance: Inheritance) -> int:
-    """The exit code. Raises: OSError, MemoryError, Shortage; also while it notes damage, or cleans up."""
+    """Check the data directory, run the core, and return the exit code.
+
+    Raises: OSError, MemoryError, Shortage. These can also occur while recording damage or cleaning
+    up.
+    """
     config = inheritance.config
     opened: OpenDirectory | None = None
     try:
@@ -107,7 +112,7 @@ def _start_and_run(inheritance: Inheritance) -> int:
 
 
 def _note_damage(config: Config, opened: OpenDirectory, error: StartRefused | FatalStop) -> bool:
-    """Whether the next start comes back as a wiped member for this."""
+    """Record ``error`` if it is damage. Return whether the next start will rebuild this node."""
     if error.exit_code != EXIT_DAMAGE or opened.directory.damage is not None:
         return False
     identity, why = opened.directory.identity, str(error)

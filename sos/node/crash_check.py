@@ -1,4 +1,4 @@
-"""After a gateway has died of a signal that a damaged catalog would explain, the core has all of the catalog read."""
+"""Scans the whole catalog after a gateway has died of a signal that corruption could explain."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from sos.catalog.integrity.scan import scan_running
 
 
 class CrashCheck:
-    """Not a job of the gateway: the same request may end the next one, too. ``stop``: told of damage."""
+    """Runs the scan, and calls ``stop`` if the catalog is corrupt.
+
+    The scan is not a gateway job, because the request that crashed one gateway may crash the next.
+    """
 
     def __init__(self, catalog: Path, stop: Callable[[Corruption], None]) -> None:
         self._catalog = catalog
@@ -21,7 +24,7 @@ class CrashCheck:
         self._task: asyncio.Task[None] | None = None
 
     def start_if_needed(self) -> None:
-        """A gateway has begun; the supervisor left its mark before that."""
+        """Start a scan if the supervisor left its marker. Called whenever a gateway connects."""
         if (self._task is None or self._task.done()) and check_markers.is_suspect(self._catalog):
             self._task = asyncio.get_running_loop().create_task(self._scan())
 

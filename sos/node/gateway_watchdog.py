@@ -1,10 +1,13 @@
-"""Ends gateways that stay stopped, or hang (faults.md, scenario 93).
+"""Kills gateways that stay stopped or hang, so that the supervisor replaces them.
 
-LMDB reuses no page that a reader may still look at. A process that is stopped (SIGSTOP, a debugger, a full terminal) and
-holds a view would so make the catalog grow with every write until the disk is full; one that holds none would
-hold up the jobs of its node, and all that the core sends it. So does one whose loop sleeps for good, as for a thread
-that died at its start. Killed, it is replaced by the supervisor. One that computes may only be overloaded, and
-has ten times as long. One that waits for a disk is left alone.
+LMDB does not reuse a page that a reader may still see. So a stopped process (SIGSTOP, a debugger, a
+blocked terminal) with an open view makes the catalog grow with every write, until the disk is full.
+Without an open view, it still blocks the node's jobs and everything that the core sends to it. The
+same is true of a gateway whose event loop sleeps forever, for example on a thread that died while
+starting.
+
+A gateway that is using the CPU may only be overloaded, so it gets ten times as long. A gateway that
+is waiting for the disk is never killed.
 """
 
 from __future__ import annotations
@@ -19,46 +22,51 @@ from sos.base.telemetry import log
 _STOPPED: Final = "T"
 _ASLEEP: Final = "S"
 _RUNNING: Final = "R"
-# Times the usual wait. That is minutes for one turn of a loop: every client of it has given up.
-_PATIENCE_WITH_RUNNING: Final = 10
+# A running gateway gets this multiple of the usual limit. That allows minutes for one loop
+# iteration, by which time all its clients have timed out.
+_RUNNING_LIMIT_FACTOR: Final = 10
 
 
 class StoppedReaders:
-    """Called once a second with the processes that hold a view, and the gateways that gave no sign."""
+    """Counts, once a second, how long each gateway has been stopped or silent."""
 
     def __init__(self, parent: int, looks_max: int) -> None:
-        """``parent``: the node's supervisor. The reader table may hold a number that a stranger has by now.
+        """``parent`` is the supervisor's pid. Only its children are killed, because a pid in LMDB's
+        reader table may have been reused.
 
-        ``looks_max``: in a row. Not a time: a node that was stopped as a whole wakes up after minutes, and its core first.
+        ``looks_max`` is the limit in consecutive checks. It is not a duration, because a node that
+        was suspended as a whole may resume minutes later, with its core first.
         """
         self._parent = parent
-        self._looks_max = looks_max
-        self._looks: dict[int, int] = {}
-        self._silences: dict[int, int] = {}
+        self._checks_max = looks_max
+        self._stopped_checks: dict[int, int] = {}
+        self._silent_checks: dict[int, int] = {}
 
     def look(self, reading: Set[int], silent: Set[int] = frozenset()) -> None:
-        """Count who is stopped, or silent, and kill whoever stays so."""
+        """Check the processes that hold a view (``reading``) or sent no heartbeat (``silent``)."""
         states = {pid: self._state(pid) for pid in reading | silent}
-        self._looks = {
-            pid: self._looks.get(pid, 0) + 1
+        self._stopped_checks = {
+            pid: self._stopped_checks.get(pid, 0) + 1
             for pid, state in states.items()
             if state == _STOPPED or (state == _ASLEEP and pid in silent)
         }
-        # One that spins also sleeps, whenever another thread of it has the interpreter.
-        self._silences = {
-            pid: self._silences.get(pid, 0) + 1
+        # A spinning process also appears asleep whenever another of its threads holds the GIL.
+        self._silent_checks = {
+            pid: self._silent_checks.get(pid, 0) + 1
             for pid in silent
             if states[pid] in (_RUNNING, _ASLEEP)
         }
         for pid, state in states.items():
-            looks, silence = self._looks.get(pid, 0), self._silences.get(pid, 0)
-            if looks >= self._looks_max or silence >= _PATIENCE_WITH_RUNNING * self._looks_max:
-                seconds = max(looks, silence)
+            stopped, silence = self._stopped_checks.get(pid, 0), self._silent_checks.get(pid, 0)
+            if stopped >= self._checks_max or silence >= _RUNNING_LIMIT_FACTOR * self._checks_max:
+                seconds = max(stopped, silence)
                 log.error("core.stopped_reader.killed", pid=pid, state=state, seconds=seconds)
                 os.kill(pid, signal.SIGKILL)
 
     def _state(self, pid: int) -> str | None:
-        """As in proc(5); None of one that is gone, or not of this node."""
+        """Return the state as in proc(5), or None if the process is gone or belongs to another
+        node.
+        """
         try:
             with open(f"/proc/{pid}/stat") as file:
                 state, parent = file.read().rpartition(")")[2].split()[:2]

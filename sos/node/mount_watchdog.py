@@ -1,7 +1,7 @@
-"""Ends a core whose data directory has become another one, as when its disk is mounted after the start.
+"""Stops the core if its data directory is replaced, for example by a late mount.
 
-Open files stay in the first directory while every path leads into the second: the node would sweep the blobs of
-that one, and overwrite its identity and its vote.
+Open files would stay in the old directory while every path leads to the new one. The node would
+then garbage-collect the new directory's blobs, and overwrite its identity and its vote.
 """
 
 from __future__ import annotations
@@ -13,21 +13,22 @@ from typing import Final
 from sos.base.errors import EXIT_DISK, FatalStop
 from sos.host.disk import DirectoryMark
 
-_LOOK_S: Final = 0.25
+_CHECK_PERIOD_S: Final = 0.25
 
 
 def watch_directory(path: str, stop: Callable[[FatalStop], None]) -> None:
-    """For as long as the running loop lives."""
+    """Check ``path`` periodically for as long as the running event loop exists."""
     loop = asyncio.get_running_loop()
     directory = DirectoryMark(path)
 
-    def look() -> None:
-        loop.call_later(_LOOK_S, look)
+    def check() -> None:
+        loop.call_later(_CHECK_PERIOD_S, check)
         if directory.is_replaced():
             why = (
-                f"{path} is another directory than at the start, as after a mount or an unmount: see that the "
-                "right disk is there, and start the node again; what it wrote until now is in the other one"
+                f"{path} is another directory than at the start, as after a mount or an unmount: "
+                "mount the right disk and start the node again; the data that it has written so "
+                "far is in the previous directory"
             )
             stop(FatalStop(why, exit_code=EXIT_DISK))
 
-    look()
+    check()

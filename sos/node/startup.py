@@ -1,7 +1,7 @@
-"""What happens before a core takes part: lock, identity, damage checks, catalog, journal.
+"""Opens a core's data directory: the lock, the identity, the journal and the catalog.
 
-A directory that fails its checks ends the node with one line and an exit code; unless it is the only member, it
-comes back as a wiped one (``returning``).
+If the directory fails a check, the node exits with a one-line message and an exit code. Unless it
+is the only member, its next start rebuilds it (see ``sos.cluster.recovery.rebuild``).
 """
 
 from __future__ import annotations
@@ -47,10 +47,15 @@ from sos.raft.transport.boot_numbers import BOOTS_NAME
 
 
 def open_directory(config: Config, *, disk: Disk, ids: IdSource, clock: Clock) -> OpenDirectory:
-    """Lock the directory, load or make its identity, raise its boot number. Raises: StartRefused."""
+    """Lock the directory, load or create its identity, and increment its boot number.
+
+    Raises: StartRefused.
+    """
     path = config.node.data
     lock = lock_directory(disk, path)
-    with suppress(OSError):  # before anything is written: it may have taken the last room
+    # An unfinished compaction may have used the last free space, so its file is deleted before any
+    # write.
+    with suppress(OSError):
         os.unlink(os.path.join(path, "catalog", COMPACTED_FILE))
     directory = load_or_return(config, disk=disk, ids=ids, clock=clock)
     is_new = directory is None
@@ -62,17 +67,20 @@ def open_directory(config: Config, *, disk: Disk, ids: IdSource, clock: Clock) -
         check_root_keys(config.secrets, record)
         if record.region != config.s3.region:
             raise StartRefused(
-                f"--region {config.s3.region}: this cluster was formed with region {record.region}; "
-                f"start every node with --region {record.region}"
+                f"--region {config.s3.region}: this cluster was formed with region "
+                f"{record.region}; start every node with --region {record.region}"
             )
     directory.raise_boot()
     return OpenDirectory(lock=lock, directory=directory, is_new=is_new)
 
 
 def check_inodes(path: str) -> None:
-    """Before all else: a start takes a name whose inode has rotted for absent, and its part for lost.
+    """Check that the inodes of the top-level files are readable. This must be the first check.
 
-    Raises: OSError, of a failing disk or a shortage; what else is wrong is said where it is met.
+    Later checks would treat a name with a corrupt inode as absent, and its data as lost.
+
+    Raises: OSError, for a disk fault or a shortage. Other errors are reported by the code that
+    meets them.
     """
     for directory in (path, *(os.path.join(path, part) for part in PARTS)):
         try:
@@ -85,16 +93,20 @@ def check_inodes(path: str) -> None:
 
 
 def remove_unpromised(opened: OpenDirectory, path: str) -> None:
-    """Leave nothing of a first start that was refused before the node promised anything to anybody.
+    """Delete the files of a first start that was refused before the node made any promise to a
+    peer.
 
-    The identity goes last: one without parts, that promised nothing, is simply completed by the next start.
+    The identity is deleted last, because the next start can simply complete an empty identity whose
+    parts are missing.
     """
     if not opened.is_new or not isinstance(opened.directory.identity.formation, Empty):
         return
     try:
-        if any(map(opened.directory.has_content, PARTS)):  # a person put it there meanwhile
+        # An operator has put files there in the meantime.
+        if any(map(opened.directory.has_content, PARTS)):
             return
-    except OSError:  # nobody can tell, and the reason of the refusal has yet to be told
+    # The contents are unknown, and the reason for the refusal must still be reported.
+    except OSError:
         return
     for part in PARTS:
         shutil.rmtree(opened.directory.part(part), ignore_errors=True)
@@ -104,17 +116,19 @@ def remove_unpromised(opened: OpenDirectory, path: str) -> None:
 
 
 def check_root_keys(given: Secrets, record: FormationRecord) -> None:
-    """Refuse a configured root pair that was never this cluster's. Raises: StartRefused."""
+    """Reject a configured root key pair that never belonged to this cluster. Raises:
+    StartRefused.
+    """
     access_key, secret_key = given.root_access_key, given.root_secret_key
     if access_key and not is_root_pair_of(record, access_key, secret_key):
         raise StartRefused(
-            "SOS_ROOT_ACCESS_KEY or SOS_ROOT_SECRET_KEY differs from the cluster's: unset both (the "
-            "cluster keeps its keys); `sos key rotate-root` replaces them"
+            "SOS_ROOT_ACCESS_KEY or SOS_ROOT_SECRET_KEY differs from the cluster's: unset both "
+            "(the cluster keeps its keys); `sos key rotate-root` replaces them"
         )
 
 
 def open_log(config: Config, directory: DataDirectory, *, disk: Disk) -> FileJournal:
-    """The journal of this incarnation. Raises: StartRefused when it is damaged."""
+    """Open the journal of this incarnation. Raises: StartRefused, if it is damaged."""
     sizes = disk_sizes(config)
     return open_journal(
         disk,
@@ -132,7 +146,7 @@ def open_catalog(
     journal: FileJournal,
     dedupe_entries: int = DEDUPE_ENTRIES,
 ) -> CatalogStore:
-    """The catalog, made from the formation record at the first start. Raises: StartRefused."""
+    """Open the catalog, or create it from the formation record. Raises: StartRefused."""
     path = Path(directory.part("catalog"))
     if has_catalog(directory):
         try:
@@ -141,8 +155,8 @@ def open_catalog(
             raise StartRefused(f"{path} is damaged: {error}", exit_code=EXIT_DAMAGE) from error
     if not is_journal_unused(journal):
         raise StartRefused(
-            f"{path} is empty, but the journal beside it is not: this node has lost its catalog: "
-            f"{REJOIN_ADVICE}",
+            f"{path} is empty, but the journal beside it is not: this node has lost its "
+            f"catalog: {REJOIN_ADVICE}",
             exit_code=EXIT_DAMAGE,
         )
     return CatalogStore.create(path, record, dedupe_entries=dedupe_entries)

@@ -336,7 +336,9 @@ def test_members_that_start_with_rotten_small_bodies_put_them_back(cluster: Clus
 
     first, *others = cluster.nodes
     cluster.start_node(first)
-    cluster.wait(lambda: "have rotted" in first.admin("/status")[1], "it says so while it is alone")
+    cluster.wait(
+        lambda: "catalog are corrupt" in first.admin("/status")[1], "it says so while it is alone"
+    )
     for node in others:
         cluster.start_node(node)
     cluster.wait_ready(cluster.nodes)
@@ -346,7 +348,7 @@ def test_members_that_start_with_rotten_small_bodies_put_them_back(cluster: Clus
         "they are put back without a read or a scrub",
     )
     for node in cluster.nodes:
-        assert "have rotted" not in node.admin("/status")[1]
+        assert "catalog are corrupt" not in node.admin("/status")[1]
         with catalog_view(node) as view:
             assert view.scan_digest() == view.digests().record_sum
     check_all(cluster, bodies)

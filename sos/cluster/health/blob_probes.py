@@ -1,7 +1,8 @@
-"""Whether this node's gateway reaches the blob ports of members and, if it leads, of nodes that are to become ones (docs/decisions/0092).
+"""Probes the blob ports of the members and, on the leader, of the learners.
 
-The log comes to a newcomer over a connection that it made itself; blobs are sent to the address that it tells. And a member whose
-blob port is closed misses no entry of the log.
+A working Raft connection proves nothing about the blob port. A learner receives the log over a
+connection that it opened itself, but blobs are sent to the address that it advertises. Likewise, a
+member with a blocked blob port misses no log entries.
 """
 
 from __future__ import annotations
@@ -16,21 +17,22 @@ from sos.cluster.health.under_replication import StartJob
 from sos.cluster.membership.join_candidates import Newcomer
 from sos.raft.members import Member
 
-_PROBE_PERIOD_S: Final = 10.0  # after a member has answered
-_FAILURES_MIN: Final = 4  # in a row: a gateway that starts again is no trouble
+_PROBE_PERIOD_S: Final = 10.0  # The delay after a successful probe of a member.
+# Fewer consecutive failures are not reported, because the peer's gateway may just be restarting.
+_FAILURES_MIN: Final = 4
 
 
 @dataclass(slots=True)
 class _Probe:
-    error: str | None = ""  # None: it has answered
+    error: str | None = ""  # None after a success; empty before the first result.
     is_running: bool = False
-    has_answered: bool = False  # ever
+    has_answered: bool = False  # At least one probe has succeeded.
     failures: int = 0
     due_at: float = 0.0
 
 
 class Reach:
-    """Driven twice a second; one answer is enough for as long as a learner stays one."""
+    """Schedules the probes, which gateway 0 sends. Called twice a second."""
 
     def __init__(self, start_job: StartJob, clock: Clock) -> None:
         self._start_job = start_job
@@ -39,7 +41,9 @@ class Reach:
         self._member_probes: dict[Member, _Probe] = {}
 
     def update(self, learners: Mapping[NodeId, Newcomer]) -> None:
-        """Ask those of ``learners`` that have not answered, and forget all others."""
+        """Probe each learner until it has answered once, and forget nodes that are no longer
+        learners.
+        """
         self._learner_probes = {
             one: self._learner_probes.get(one) or _Probe() for one in learners.values()
         }
@@ -48,7 +52,7 @@ class Reach:
                 self._send_probe("try_out", learner, probe)
 
     def probe_members(self, members: Iterable[Member]) -> None:
-        """Ask ``members``, which run, at once and then now and then; and forget all others."""
+        """Probe these running members at once and then periodically, and forget all others."""
         now = self._clock.monotonic()
         self._member_probes = {one: self._member_probes.get(one) or _Probe() for one in members}
         for member, probe in self._member_probes.items():
@@ -69,7 +73,9 @@ class Reach:
         probe.is_running = self._start_job(job, arguments, ended) is not None
 
     def unreached(self) -> dict[NodeId, str]:
-        """Learners that have not answered, and why; empty while the first question is under way."""
+        """Return the error of each learner that has not answered. It is empty during the first
+        probe.
+        """
         return {
             one.node: probe.error
             for one, probe in self._learner_probes.items()
@@ -77,12 +83,12 @@ class Reach:
         }
 
     def confirmed_members(self) -> tuple[NodeId, ...]:
-        """Members that have answered at least once since this node hears them."""
+        """Return the members that have answered a probe since they were last connected."""
         probes = self._member_probes.items()
         return tuple(NodeId(one.node) for one, probe in probes if probe.has_answered)
 
     def failing_ports(self) -> dict[str, str]:
-        """The blob addresses of members that do not answer, and why."""
+        """Return the error of each member's blob address that keeps failing."""
         return {
             one.blob_address: probe.error or ""
             for one, probe in self._member_probes.items()

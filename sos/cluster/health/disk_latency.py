@@ -1,4 +1,4 @@
-"""How long this node's disk takes for a sync: what a slow disk is known by, here and to the leader."""
+"""Measures the latency of disk syncs, by which this node and the leader detect a slow disk."""
 
 from __future__ import annotations
 
@@ -10,39 +10,47 @@ from typing import Final, Protocol
 from sos.base.clock import Clock
 from sos.host.disk import Disk, SystemDisk, SystemFile
 
-_KEPT: Final = 8  # one hiccup is not a slow disk, four of eight are
-_KEPT_S: Final = 10.0  # an idle journal says nothing of the disk as it is now
-_SELDOM_S: Final = 60.0  # for syncs that are too seldom, or too long, to be enough in that time
+_SAMPLES_MAX: Final = 8  # The median ignores a single slow sync, but not four out of eight.
+_WINDOW_S: Final = 10.0  # Older samples say nothing about the disk's present state.
+# A longer window, for syncs that are too rare or too slow to give enough samples in the short one.
+_LONG_WINDOW_S: Final = 60.0
 _SAMPLES_MIN: Final = 3
 
 
 class SyncTimes:
-    """The last syncs of journal and vote."""
+    """The durations of the most recent journal and vote syncs."""
 
     def __init__(self, clock: Clock) -> None:
         self.clock: Final = clock
-        self.observe: Callable[[float], None] = _ignore  # a histogram, once somebody counts
+        # The metrics replace this with a histogram.
+        self.observe: Callable[[float], None] = _ignore
         self.last_s = 0.0
-        self._recent: deque[tuple[float, float]] = deque(maxlen=_KEPT)  # (when, seconds)
+        self._recent: deque[tuple[float, float]] = deque(maxlen=_SAMPLES_MAX)  # (end time, seconds)
 
     def note(self, seconds: float) -> None:
-        """A sync ended that took ``seconds``."""
+        """Record a completed sync."""
         self.last_s = seconds
         self._recent.append((self.clock.monotonic(), seconds))
         self.observe(seconds)
 
     def typical_s(self) -> float | None:
-        """The median of the last syncs, of seldom ones the fastest; None when too few were made of late to tell."""
+        """Return the median of the recent syncs, or the fastest of the last three if syncs are
+        rare.
+
+        Return None if there are too few samples.
+        """
         now = self.clock.monotonic()
-        recent = [seconds for at, seconds in self._recent if now - at <= _KEPT_S]
+        recent = [seconds for at, seconds in self._recent if now - at <= _WINDOW_S]
         if len(recent) >= _SAMPLES_MIN:
             return median(recent)
-        last = [seconds for at, seconds in self._recent if now - at <= _SELDOM_S][-_SAMPLES_MIN:]
+        last = [seconds for at, seconds in self._recent if now - at <= _LONG_WINDOW_S][
+            -_SAMPLES_MIN:
+        ]
         return min(last) if len(last) == _SAMPLES_MIN else None
 
 
 class MeasuredDisk(Disk, Protocol):
-    """A disk that notes how long syncs of its files take."""
+    """A disk that records how long the syncs of its files take."""
 
     @property
     def times(self) -> SyncTimes: ...
@@ -69,7 +77,7 @@ class TimedFile(SystemFile):
 
 
 class TimedDisk(SystemDisk):
-    """The machine's disk; how long syncs of its files take is noted in ``times``."""
+    """The real disk, with the duration of each file sync recorded in ``times``."""
 
     def __init__(self, times: SyncTimes) -> None:
         self.times: Final = times
@@ -79,4 +87,4 @@ class TimedDisk(SystemDisk):
 
 
 def _ignore(seconds: float) -> None:
-    """Nobody counts."""
+    """Discard a measurement while no metric is registered."""

@@ -1,4 +1,6 @@
-"""Free space: new writes are refused long before zero; deletes, reads and elections go on (design, 11)."""
+"""Monitors free space. Below a reserve, new writes are rejected; deletes, reads and elections
+continue.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +12,13 @@ from typing import Final
 from sos.base.errors import is_shortage
 from sos.host.disk_sizes import DiskSizes, free_bytes
 
-_RELEASE_FACTOR: Final = 1.25  # low ends only when clearly above the reserve: no flapping
+# Hysteresis: the disk stays low until it is clearly above the reserve.
+_RELEASE_FACTOR: Final = 1.25
 _TIGHT_FACTOR: Final = 2.0
 
 
 class DiskWatch:
-    """Whether the data directory's disk is below its reserve, and how much of that is left."""
+    """Tracks the free space of the data directory's file system against its reserve."""
 
     def __init__(self, path: str, *, sizes: DiskSizes) -> None:
         self._path = path
@@ -26,8 +29,8 @@ class DiskWatch:
         self.total_bytes = 0
 
     def look(self) -> bool:
-        """Look again; True when ``is_low`` changed."""
-        with _unless_short():
+        """Measure the free space, and return whether ``is_low`` changed."""
+        with _ignore_shortage():
             space = os.statvfs(self._path)
             self.total_bytes = space.f_blocks * space.f_frsize
         factor = _RELEASE_FACTOR if self.is_low else 1.0
@@ -36,38 +39,52 @@ class DiskWatch:
 
     @property
     def is_tight(self) -> bool:
-        """Low, or so near to it that large uploads reach the reserve: refused, they leave it as it was."""
+        """Whether the disk is low, or so close to it that large uploads reach the reserve.
+
+        Such uploads are rejected and deleted, so ``is_low`` alone would not show the problem.
+        """
         return self.free_bytes < self._reserve_bytes * _TIGHT_FACTOR
 
     def is_relieved_by(self, more_bytes: int) -> bool:
-        """Whether so much more would end ``is_low``, or else ``is_tight``, and is worth the while."""
-        if not self.is_low:  # small writes go on, and would have to wait
+        """Return whether freeing ``more_bytes`` is worthwhile and would end ``is_low`` or
+        ``is_tight``.
+        """
+        if not self.is_low:  # Small writes still succeed, and a compaction would delay them.
             return more_bytes >= self._reserve_bytes * _TIGHT_FACTOR
         is_enough = self.free_bytes + more_bytes >= self._reserve_bytes * _RELEASE_FACTOR
-        return is_enough and self._is_much(more_bytes)
+        return is_enough and self._is_significant(more_bytes)
 
     def takes_rows(self, catalog_free_bytes: int) -> bool:
-        """Whether a low disk still takes what needs no blob: the catalog has free pages, and the journal some room."""
-        return self._is_much(catalog_free_bytes) and self.free_bytes >= self._reserve_bytes // 2
+        """Return whether a low disk can still accept writes that need no blob.
 
-    def _is_much(self, size_bytes: int) -> bool:
+        That requires free pages in the catalog and some space for the journal.
+        """
+        return (
+            self._is_significant(catalog_free_bytes) and self.free_bytes >= self._reserve_bytes // 2
+        )
+
+    def _is_significant(self, size_bytes: int) -> bool:
         return size_bytes >= self._reserve_bytes * (_RELEASE_FACTOR - 1)
 
     @property
     def is_full(self) -> bool:
-        """Not even the reserve is left: this node takes no log entries, and must not lead."""
+        """Whether the reserve is used up too. The node then accepts no log entries and must not
+        lead.
+        """
         return self.free_bytes < self.floor_bytes
 
     def room_bytes(self) -> int:
-        """Free bytes now. Asked each time: a foreign process fills a small disk within milliseconds."""
-        with _unless_short():
+        """Return the free bytes. This is never cached: another process can fill a disk in
+        milliseconds.
+        """
+        with _ignore_shortage():
             self.free_bytes = free_bytes(self._path)
         return self.free_bytes
 
 
 @contextmanager
-def _unless_short() -> Iterator[None]:
-    """The kernel may lack memory for an answer: the last one stands."""
+def _ignore_shortage() -> Iterator[None]:
+    """Keep the last measurement if the kernel lacks the memory for a new one."""
     try:
         yield
     except OSError as error:

@@ -1,4 +1,4 @@
-"""The node's numbers: the core's own and, when scraped, those of its gateways."""
+"""The node's Prometheus metrics: those of the core and, collected per scrape, of its gateways."""
 
 from __future__ import annotations
 
@@ -17,14 +17,12 @@ from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.local_member import LocalMember
 from sos.link.server import Connection
 
-_GATEWAY_S_MAX: Final = 1.0  # a gateway that is slower is left out of this scrape
-_SCRAPE_INTERVAL_S_MIN: Final = (
-    0.1  # between two scrapes: one takes up to 15 ms of the loop of Raft
-)
+_GATEWAY_S_MAX: Final = 1.0  # A slower gateway is left out of the scrape.
+_SCRAPE_INTERVAL_S_MIN: Final = 0.1  # A scrape blocks Raft's event loop for up to 15 ms.
 
 
 class CoreMetrics:
-    """One scrape asks every gateway once and waits for all of them."""
+    """Holds the core's metrics, and merges the samples of all gateways into each scrape."""
 
     def __init__(self) -> None:
         self._metrics = Metrics()
@@ -34,12 +32,13 @@ class CoreMetrics:
         )
         self._count = 0
         self._scraping = asyncio.Lock()
-        self._page, self._page_scrape = b"", 0  # the last one, and of which scrape
+        # The last rendered page, and the number of its scrape.
+        self._page, self._page_scrape = b"", 0
         self._next_s = 0.0
         self._waiting: dict[tuple[int, Connection], asyncio.Future[list[Any]]] = {}
 
     def observe(self, member: LocalMember, warnings: Callable[[], list[str]]) -> None:
-        """Read the member's numbers when asked. ``warnings``: those of its process, as for ``formed_status``."""
+        """Register the member's metrics. ``warnings`` returns the warnings of the process."""
         self._metrics.gauge(
             "sos_warnings",
             "Warnings on this node, excluding failed connections; `sos doctor` lists them",
@@ -109,7 +108,9 @@ class CoreMetrics:
             self._metrics.gauges(name, help_text, ("member",), partial(samples, read))
 
     def _observe_risk(self, member: LocalMember) -> None:
-        """No sample while it is not known."""
+        """Register the under-replication gauges, which export no sample while their value is
+        unknown.
+        """
 
         def count(name: str, help_text: str, known: Callable[[], int | None]) -> None:
             def read() -> Iterable[tuple[tuple[str, ...], float]]:
@@ -177,9 +178,11 @@ class CoreMetrics:
         )
 
     async def scrape(self, gateways: Iterable[Connection]) -> bytes:
-        """The whole node in Prometheus' text format, as it was at some moment after this call. Who ask together share one page.
+        """Return the node's metrics in the Prometheus text format, as of some moment after this
+        call.
 
-        ``gateways`` is gone through only then: give a live collection.
+        Concurrent callers share one page. ``gateways`` is iterated only when the scrape starts, so
+        pass a live collection.
         """
         loop, asked_after = asyncio.get_running_loop(), self._count
         async with self._scraping:
@@ -208,13 +211,13 @@ class CoreMetrics:
         return render(processes)
 
     def answer(self, gateway: Connection, scrape: int, samples: list[Any]) -> None:
-        """A gateway's numbers."""
+        """Accept a gateway's samples for a scrape."""
         waiting = self._waiting.pop((scrape, gateway), None)
         if waiting is not None and not waiting.done():
             waiting.set_result(samples)
 
     def forget(self, gateway: Connection) -> None:
-        """The gateway is gone: do not wait for it."""
+        """Count a lost gateway, and stop waiting for its samples."""
         self._lost_gateways.add()
         for key in [key for key in self._waiting if key[1] is gateway]:
             self._waiting.pop(key).cancel()
@@ -268,12 +271,12 @@ _MEMBER_GAUGES: Final[tuple[tuple[str, str, _Column], ...]] = (
 
 
 def _file_bytes(directory: Path) -> float:
-    """What the files below a directory occupy; one that goes meanwhile counts for nothing. NaN: they cannot be listed."""
+    """Return the disk usage of the files under ``directory``, or NaN if they cannot be listed."""
     total = 0
     try:
         for path in directory.rglob("*"):
             with suppress(FileNotFoundError):
                 total += path.stat().st_blocks * 512
-    except OSError:  # for want of descriptors, when the other numbers are needed most
+    except OSError:  # File descriptors may be exhausted, and then the other metrics matter most.
         return nan
     return float(total)

@@ -1,6 +1,7 @@
-"""Ways between members that do not work although both run. Each member tells the leader, which warns on all (docs/decisions/0118).
+"""Detects partial partitions: pairs of running members that cannot reach each other. Pure.
 
-Pure. The leader's own connections say nothing of those between the others, and those are needed when it dies.
+Each member reports its connectivity to the leader, whose warnings all nodes show. The leader's own
+connections say nothing about those between followers, which are needed to elect report successor.
 """
 
 from __future__ import annotations
@@ -13,17 +14,22 @@ from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.raft.members import Member
 
-# A member that comes back is with the leader a moment before it is with the others, and their word is seconds old.
-_APART_S: Final = 10.0
+# A shorter partition is not reported, because a restarted member connects to the leader slightly
+# before the others, and reports can be seconds old.
+_PARTITION_S_MIN: Final = 10.0
 
 
 @value()
 class Unreached:
-    """What one member does not reach: members without a connection, and blob ports of those that run, with why.
+    """One member's connectivity report.
 
-    Those by address: a member that is behind may ask one that is out of date.
+    ``cores`` lists the members to which it has no connection.
 
-    ``tried``: members whose blob port has answered since they were last connected; None from an older release.
+    ``blob_ports`` gives the error for each blob port of a running member that fails. It is keyed by
+    address, because a member that is behind may probe an outdated one.
+
+    ``tried`` lists the members whose blob port has answered since they last connected. An older
+    release sends None.
     """
 
     cores: tuple[NodeId, ...]
@@ -32,53 +38,69 @@ class Unreached:
 
 
 class Cuts:
-    """The leader's part."""
+    """Turns the members' connectivity reports into warnings. Runs on the leader."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._apart_since: dict[tuple[str, str], float] = {}  # by names
+        self._partitioned_since: dict[
+            tuple[str, str], float
+        ] = {}  # Keyed by the two members' names.
         self.warnings: list[str] = []
-        # For each member, the names of the others of whom it is not known yet that it reaches them.
+        # For each member, the names of the members whose blob ports it has not reached yet.
         self.untried: dict[str, list[str]] = {}
 
     def reset(self) -> None:
-        """This node leads no longer, or only now."""
-        self._apart_since, self.warnings, self.untried = {}, [], {}
+        """Discard all state when this node gains or loses leadership."""
+        self._partitioned_since, self.warnings, self.untried = {}, [], {}
 
-    def update(self, running: Sequence[Member], told: Mapping[NodeId, Unreached]) -> None:
-        """``running``: members that the leader hears, itself too. ``told``: their fresh words; older releases have none."""
+    def update(self, running: Sequence[Member], reports: Mapping[NodeId, Unreached]) -> None:
+        """Recompute the warnings.
+
+        ``running`` lists the members that report to the leader, including the leader. ``reports``
+        holds their fresh connectivity reports, which older releases do not send.
+        """
         now = self._clock.monotonic()
-        words = [(one, told[NodeId(one.node)]) for one in running if one.node in told]
+        reported = [(one, reports[NodeId(one.node)]) for one in running if one.node in reports]
         self.untried = {
-            one.node: [m.name for m in running if m.node != one.node and m.node not in its.tried]
-            for one, its in words
-            if its.tried is not None
+            one.node: [m.name for m in running if m.node != one.node and m.node not in report.tried]
+            for one, report in reported
+            if report.tried is not None
         }
-        apart = {
+        partitioned = {
             (min(one.name, other.name), max(one.name, other.name))
-            for one, unreached in words
+            for one, unreached in reported
             for other in running
             if other.node in unreached.cores
         }
-        self._apart_since = {pair: self._apart_since.get(pair, now) for pair in sorted(apart)}
+        self._partitioned_since = {
+            pair: self._partitioned_since.get(pair, now) for pair in sorted(partitioned)
+        }
         self.warnings = [
-            f"{one} and {other} have had no connection for {now - since:.0f} s, though both run, and an election may need "
-            "it (of three members the next one does): open the way between their node ports; `sos status` on either says what it meets"
-            for (one, other), since in self._apart_since.items()
-            if now - since >= _APART_S
+            f"{one} and {other} have had no connection for {now - since:.0f} s, though both run, "
+            "and an election may need it (with three members, the next one does): restore the "
+            "connection between their node ports; `sos status` on either shows the error"
+            for (one, other), since in self._partitioned_since.items()
+            if now - since >= _PARTITION_S_MIN
         ]
         for target in running:
             port = target.blob_address
-            whys = {one.name: its.blob_ports[port] for one, its in words if port in its.blob_ports}
-            if whys:
-                self.warnings.append(_closed_port(target, whys))
+            errors = {
+                one.name: report.blob_ports[port]
+                for one, report in reported
+                if port in report.blob_ports
+            }
+            if errors:
+                self.warnings.append(_closed_port(target, errors))
 
 
-def _closed_port(target: Member, whys: Mapping[str, str]) -> str:
-    """``whys``: by name of who does not reach it."""
-    names = ", ".join(sorted(whys))
+def _closed_port(target: Member, errors: Mapping[str, str]) -> str:
+    """Describe a failing blob port. ``errors`` is keyed by the name of the member that probed
+    it.
+    """
+    names = ", ".join(sorted(errors))
     return (
-        f"{names} cannot reach the blob port of {target.name}, {target.blob_address} ({whys[min(whys)]}): open that port, "
-        f"or restart {target.name} if its machine got another address, unless descriptors or memory are short on {names}; "
-        "until then no body above 16 KiB goes that way"
+        f"{names} cannot reach the blob port of {target.name}, {target.blob_address} "
+        f"({errors[min(errors)]}): open that port, or restart {target.name} if its machine has a new "
+        f"address, unless descriptors or memory are short on {names}; until then no body above "
+        "16 KiB can be sent on that path"
     )

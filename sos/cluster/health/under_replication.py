@@ -1,6 +1,8 @@
-"""How many blobs have too few copies within reach: by the members' own counters, or counted by the leader's gateway.
+"""Counts the blobs that have too few reachable replicas.
 
-Only the leader looks; what it finds travels in its table, so that every node shows the same. No request waits for it.
+The members' missing-replica counters often give the answer. Otherwise the leader's gateway counts
+in a background job, for which no request waits. The leader sends the result in its table, so that
+every node shows the same.
 """
 
 from __future__ import annotations
@@ -12,14 +14,14 @@ from typing import Any, Final, NamedTuple
 from sos.base.clock import Clock
 from sos.catalog.schema.model import NodeId
 
-_AGAIN_S_MIN: Final = 2.0
-# Nobody counted for so long: what was found before is of another time.
-_UNNEEDED_S_MAX: Final = 10.0
+_RECOUNT_S_MIN: Final = 2.0
+# A count is discarded as stale if none was needed for this long.
+_STALE_S: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Copies:
-    """One member that is connected. ``blobs_owed`` is None until it was compared in full."""
+    """A connected member. ``blobs_owed`` is None until its inventory has been compared in full."""
 
     node: NodeId
     blobs_owed: int | None
@@ -27,14 +29,19 @@ class Copies:
 
 
 class Risk(NamedTuple):
-    """Blobs with fewer copies within reach than a write quorum, and with none; None: not known yet."""
+    """The blobs with fewer reachable replicas than a write quorum, and with none. None is
+    unknown.
+    """
 
     blobs_at_risk: int | None
     unreachable_blobs: int | None
 
 
 class Beyond(NamedTuple):
-    """Blobs that nobody within reach has: how many no member has, and how many each member that is away."""
+    """The blobs without a reachable replica.
+
+    ``lost`` counts those that no member holds, and ``held`` those on each disconnected member.
+    """
 
     lost: int
     held: Mapping[NodeId, int]
@@ -44,7 +51,11 @@ StartJob = Callable[[str, dict[str, Any], Callable[[bool, dict[str, Any]], None]
 
 
 def lacking(owed: Sequence[int | None], needed: int, blobs: int) -> int | None:
-    """How many of ``blobs`` lie on fewer than ``needed`` of the members that owe so many each; None: counters do not tell."""
+    """Return how many of ``blobs`` have fewer than ``needed`` replicas, or None if that is
+    ambiguous.
+
+    ``owed`` holds each member's number of missing replicas.
+    """
     if not blobs or owed.count(0) >= needed:
         return 0
     if len(owed) < needed:
@@ -54,19 +65,20 @@ def lacking(owed: Sequence[int | None], needed: int, blobs: int) -> int | None:
 
 
 class Risks:
-    """Driven twice a second while this node leads."""
+    """Keeps the counts current. Called twice a second on the leader."""
 
     def __init__(self, *, clock: Clock, start_job: StartJob) -> None:
         self._clock = clock
         self._start_job = start_job
         self._is_counting = False
-        self._again_at = self._needed_at = 0.0
-        self._counted: tuple[object, Risk, Beyond | None] | None = None  # in which situation, what
+        self._recount_at = self._needed_at = 0.0
+        # The arguments and the results of the last count.
+        self._counted: tuple[object, Risk, Beyond | None] | None = None
         self.shown = Risk(None, None)
-        self.beyond: Beyond | None = None  # None: not known yet
+        self.beyond: Beyond | None = None  # None while unknown.
 
     def reset(self) -> None:
-        """Another node leads, or this one only now."""
+        """Discard all results when this node gains or loses leadership."""
         self._counted = None
         self.shown = Risk(None, None)
         self.beyond = None
@@ -74,7 +86,11 @@ class Risks:
     def update(
         self, copies: Sequence[Copies], *, away: Sequence[NodeId], quorum: int, blobs: int
     ) -> None:
-        """Look at the members that are connected; ``quorum``: of those that stay; ``blobs``: how many there are."""
+        """Update the counts for the connected members in ``copies``.
+
+        ``quorum`` is the write quorum among the members that are not leaving, and ``blobs`` is the
+        total number of blobs.
+        """
         staying = [one for one in copies if not one.is_leaving]
         known = Risk(
             lacking([one.blobs_owed for one in staying], quorum, blobs),
@@ -100,25 +116,26 @@ class Risks:
                 beyond = beyond or counted_beyond
         self.shown, self.beyond = known, beyond
 
-    def _count(self, situation: dict[str, Any]) -> None:
+    def _count(self, arguments: dict[str, Any]) -> None:
         started = self._clock.monotonic()
-        is_old, self._needed_at = started - self._needed_at > _UNNEEDED_S_MAX, started
-        if self._counted is not None and (is_old or self._counted[0] != situation):
-            self._counted, self._again_at = None, 0.0
-        if self._is_counting or started < self._again_at:
+        is_old, self._needed_at = started - self._needed_at > _STALE_S, started
+        if self._counted is not None and (is_old or self._counted[0] != arguments):
+            self._counted, self._recount_at = None, 0.0
+        if self._is_counting or started < self._recount_at:
             return
 
         def ended(is_done: bool, values: dict[str, Any]) -> None:
             self._is_counting = False
             now = self._clock.monotonic()
-            self._again_at = now + max(_AGAIN_S_MIN, now - started)
+            self._recount_at = now + max(_RECOUNT_S_MIN, now - started)
             if is_done:
                 found = (values["at_risk"], values["unreachable"])
-                # A member that was not compared may lack what it is listed for: none found is no proof that there is none.
-                is_sure = bool(situation["is_compared"])
+                # A member that has not been compared may lack replicas that the catalog lists for
+                # it, so a count of zero proves nothing.
+                is_sure = bool(arguments["is_compared"])
                 risk = Risk(*(n if n or is_sure else None for n in found))
                 is_known = risk.unreachable_blobs is not None
                 beyond = Beyond(values["lost"], values["held"]) if is_known else None
-                self._counted = (situation, risk, beyond)
+                self._counted = (arguments, risk, beyond)
 
-        self._is_counting = self._start_job("count_copies", situation, ended) is not None
+        self._is_counting = self._start_job("count_copies", arguments, ended) is not None

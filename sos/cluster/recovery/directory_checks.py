@@ -34,27 +34,30 @@ from sos.host.process.parent_death import die_with_parent
 from sos.raft.log.journal import FileJournal
 
 _PROBE_S_MAX: Final = 60.0
-_SUSPECT_S_MAX: Final = 3600.0  # all of it is read, however large
-_PROBE_BYTES: Final = 4096  # of its answer: a pipe takes so many in one piece
+_SUSPECT_S_MAX: Final = 3600.0  # A suspect catalog is read in full, however large it is.
+_PROBE_BYTES: Final = 4096  # The child's answer is limited to what a pipe transfers atomically.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OpenDirectory:
-    """A locked data directory whose identity counts this start."""
+    """A locked data directory whose boot number has been incremented for this start."""
 
     lock: Lock
     directory: DataDirectory
-    is_new: bool  # this start made the identity
-    listed: Set[NodeId] | None = None  # the members, as far as its catalog could be asked
+    is_new: bool  # This start created the identity.
+    listed: Set[NodeId] | None = None  # The members, if the catalog was readable.
 
 
 def check_parts(directory: DataDirectory) -> None:
-    """Raises: StartRefused when this incarnation has lost what it promised. A successor has nothing yet."""
+    """Raise StartRefused if this incarnation has lost its journal, catalog or blobs.
+
+    The successor of a damaged directory has no parts yet, and passes.
+    """
     wiped = () if directory.damage is not None else directory.wiped_parts()
     if wiped:
         raise StartRefused(
-            f"{', '.join(map(directory.part, wiped))} is missing or of another incarnation, so this node has "
-            f"lost what it promised: {REJOIN_ADVICE}",
+            f"{', '.join(map(directory.part, wiped))} is missing or of another incarnation, so "
+            f"this node has lost what it promised: {REJOIN_ADVICE}",
             exit_code=EXIT_DAMAGE,
         )
 
@@ -64,12 +67,13 @@ def has_catalog(directory: DataDirectory) -> bool:
 
 
 def probe_catalog(directory: DataDirectory, *, will_serve: bool = False) -> frozenset[NodeId]:
-    """Read the catalog's bones in a child first: on damage LMDB may end its process by a signal.
+    """Check the catalog's structure in a child process, and return the members that it lists.
 
-    ``will_serve``: as for ``probe``. Returns: the members that it lists.
+    A child is used because LMDB can crash with a signal on a corrupt file. ``will_serve`` is passed
+    to ``probe``.
 
-    Forks, without exec: call it before there is a loop, a thread or an open environment. (A fresh
-    interpreter would cost every start 0.3 s of CPU.) Raises: StartRefused.
+    This function forks without exec, which saves 0.3 s of CPU at every start. Call it before any
+    event loop, thread or LMDB environment exists. Raises: StartRefused.
     """
     path = directory.part("catalog")
     parent = os.getpid()
@@ -77,7 +81,7 @@ def probe_catalog(directory: DataDirectory, *, will_serve: bool = False) -> froz
         reading, writing = os.pipe()
         child = os.fork()
     except OSError as error:
-        why = f"no process can be had to read {path}: {error.strerror}"
+        why = f"cannot start a process to read {path}: {error.strerror}"
         raise StartRefused(why, exit_code=EXIT_SHORT) from error
     if child == 0:
         _probe_and_exit(path, writing, parent, will_serve=will_serve)
@@ -85,7 +89,7 @@ def probe_catalog(directory: DataDirectory, *, will_serve: bool = False) -> froz
     poller = select.poll()
     poller.register(reading, select.POLLIN)
     limit_s = _SUSPECT_S_MAX if check_markers.is_suspect(Path(path)) else _PROBE_S_MAX
-    is_answered = bool(poller.poll(limit_s * 1000))  # its words, or the end of the pipe
+    is_answered = bool(poller.poll(limit_s * 1000))  # An answer and the end of the pipe both count.
     text = os.read(reading, _PROBE_BYTES).decode(errors="replace") if is_answered else ""
     os.close(reading)
     if not is_answered:
@@ -93,12 +97,13 @@ def probe_catalog(directory: DataDirectory, *, will_serve: bool = False) -> froz
     _, status = os.waitpid(child, 0)
     code = os.waitstatus_to_exitcode(status)
     if not is_answered:
-        check_markers.clear(Path(path))  # else no start would ever get further
+        # Otherwise every later start would time out on the same full check.
+        check_markers.clear(Path(path))
         raise StartRefused(
             f"{path}: the disk did not answer within {limit_s:.0f} s", exit_code=EXIT_DISK
         )
-    if code == -signal.SIGKILL:  # damage ends LMDB by other signals
-        code, text = EXIT_SHORT, "its reader was killed, perhaps for want of memory (see `dmesg`)"
+    if code == -signal.SIGKILL:  # Corruption crashes LMDB with other signals.
+        code, text = EXIT_SHORT, "its reader was killed, perhaps for lack of memory (see `dmesg`)"
     if code in (EXIT_DISK, EXIT_SHORT):
         raise StartRefused(f"{path} cannot be read: {text}", exit_code=code)
     if code == EXIT_USAGE:
@@ -110,7 +115,7 @@ def probe_catalog(directory: DataDirectory, *, will_serve: bool = False) -> froz
 
 
 def _probe_and_exit(path: str, writing: int, parent: int, *, will_serve: bool) -> NoReturn:
-    """The child's whole life; no cleanup of the parent's runs in it."""
+    """The body of the child process. It exits without running the parent's cleanup."""
     code = EXIT_DAMAGE
     try:
         die_with_parent(parent)
@@ -119,12 +124,13 @@ def _probe_and_exit(path: str, writing: int, parent: int, *, will_serve: bool) -
     except MadeByNewer as error:
         code = error.exit_code
         os.write(writing, str(error).encode()[:_PROBE_BYTES])
-    except (MemoryError, Unavailable) as error:  # also a lack of address space or reader slots
+    # This includes a lack of address space or reader slots.
+    except (MemoryError, Unavailable) as error:
         code = EXIT_SHORT
         os.write(writing, (str(error) or "there is too little memory").encode()[:_PROBE_BYTES])
     except (Corruption, OSError, LmdbError) as error:
         if isinstance(error, OSError) and not isinstance(error, FileNotFoundError):
-            # A full or failing disk says nothing of what is on it.
+            # A full or failing disk does not imply that its data is corrupt.
             code = EXIT_SHORT if is_shortage(error) else EXIT_DISK
         if (refused := misplaced(error)) is not None:
             code = refused.exit_code
@@ -134,5 +140,5 @@ def _probe_and_exit(path: str, writing: int, parent: int, *, will_serve: bool) -
 
 
 def is_journal_unused(journal: FileJournal) -> bool:
-    """Whether this incarnation took no entry and no vote yet."""
+    """Return whether this incarnation has neither stored an entry nor voted."""
     return journal.last_index <= 1 and journal.getCurrentTerm() == 0

@@ -1,11 +1,15 @@
-"""A damaged node comes back as a wiped member, once the others run without it (protocols.md 1.2).
+"""Rebuilds a damaged node as an empty member, once the others run without it.
 
-Damage is found at start, while running, or by a peer; in each case the process leaves a durable note and ends
-with ``EXIT_DAMAGE``, the supervisor starts it again, and that start acts on the note, also if it could find nothing
-wrong: two catalogs that differ both pass their checks. It takes no part, and its directory stays as it is, until a
-majority of the members runs without it (``healers``): what it holds may be the last copy. Then it makes a new incarnation
-durable, puts the old parts into quarantine and begins empty. In a cluster of one there is nobody to be healed by:
-it stops, says what to do, and nothing is moved.
+Damage is detected at start-up, at run time, or by a peer. In each case the process writes a durable
+note and exits with ``EXIT_DAMAGE``, and the supervisor restarts it. That start trusts the note even
+if its own checks pass, because two diverged catalogs are each consistent.
+
+The node then stays out of Raft and leaves its directory untouched until a majority runs without it
+(``rebuild_quorum``), because the directory may hold the last copy of some data. After that, it
+makes a new incarnation durable, moves the old files into quarantine, and starts empty.
+
+The only member of a cluster cannot be rebuilt. It exits with advice, and moves nothing. See
+docs/internals/recovery.md.
 """
 
 from __future__ import annotations
@@ -45,49 +49,55 @@ from sos.config.loader import Config
 from sos.host.disk import Disk
 from sos.raft.transport.boot_numbers import PeerBoots
 
-_NOT_SWEPT: Final = "; while it is there, files in blobs/ that nothing names are kept, too"
-_AGAIN_S: Final = 600
-# Why `sos rejoin` puts a directory aside, by whether a majority forgot what is in it.
-_ASKED_FOR: Final = ("`sos rejoin`", f"{quarantine.ONLY_COPY} of writes that a majority forgot")
+_GC_SUSPENDED_NOTE: Final = "; while it is there, files in blobs/ that nothing names are kept, too"
+_REBUILD_INTERVAL_S: Final = 600
+# The quarantine reasons of `sos rejoin`, indexed by whether the directory holds writes that a
+# majority lost.
+_REJOIN_REASONS: Final = (
+    "`sos rejoin`",
+    f"{quarantine.ONLY_COPY} of writes that a majority forgot",
+)
 
 
 def load_or_return(
     config: Config, *, disk: Disk, ids: IdSource, clock: Clock
 ) -> DataDirectory | None:
-    """The directory's identity; its successor if a note or the identity itself says so; None if there is none yet.
+    """Load the data directory, or return None if it has no identity yet.
 
-    A successor must ``take_place`` before it is used. Raises: StartRefused, FatalStop.
+    If the identity is damaged or a note reports damage, return a successor incarnation instead. The
+    caller must ``take_place`` before using it. Raises: StartRefused, FatalStop.
     """
     path, name = config.node.data, config.node.name
     try:
         directory = DataDirectory.load(disk, path, name=name)
-        why = None if directory is None else _why_noted(disk, path, directory.identity)
+        why = None if directory is None else _noted_damage(disk, path, directory.identity)
     except StartRefused as error:
-        if error.exit_code != EXIT_DAMAGE or not _may_have_company(config, disk):
+        if error.exit_code != EXIT_DAMAGE or not _may_have_peers(config, disk):
             raise
         directory, why = None, str(error)
     if why is None:
         quarantine.remove_note(disk, path)
         return directory
     why = without_advice(why)
-    if OnlyMember(disk, path).is_marked:  # nothing else leaves a note beside that mark
+    # Only an interrupted recovery leaves a note beside this marker.
+    if OnlyMember(disk, path).is_marked:
         raise StartRefused(
             f"{why}; and `sos recover` was cut short: repeat `sos recover {path} --only {name}`"
         )
     own = any_mark(disk, path) if directory is None else directory.identity.incarnation
-    _refuse_again(disk, path, clock.wall_ms(), why, incarnation=own)
+    _refuse_repeated_rebuild(disk, path, clock.wall_ms(), why, incarnation=own)
     successor = DataDirectory.successor(disk, path, name=name, ids=ids, why=why)
     if directory is None:
-        return successor  # `recovery.recall` may tell more
+        return successor  # ``force_recover.recall`` may restore more of the identity.
     if isinstance(directory.identity.formation, Formed):
         successor.take_after(directory.identity)
-    else:  # it never held what others count on
+    else:  # An unformed node holds nothing that others rely on, so it need not wait.
         take_place(successor, disk=disk, path=path, clock=clock)
     return successor
 
 
 def take_place(successor: DataDirectory, *, disk: Disk, path: str, clock: Clock) -> None:
-    """Put aside what is damaged, and begin empty. Raises: StartRefused, FatalStop."""
+    """Quarantine the damaged files and start empty. Raises: StartRefused, FatalStop."""
     why = successor.damage
     successor.take_place(wall_ms=clock.wall_ms())
     log.error("core.came_back_wiped", new_node=successor.identity.node, why=why)
@@ -95,37 +105,41 @@ def take_place(successor: DataDirectory, *, disk: Disk, path: str, clock: Clock)
     quarantine.remove_note(disk, path)
 
 
-def _refuse_again(disk: Disk, path: str, wall_ms: int, why: str, *, incarnation: str) -> None:
-    """A disk that damages one directory after another must not make the others heal it for ever; what a person asked for is
-    no damage.
+def _refuse_repeated_rebuild(
+    disk: Disk, path: str, wall_ms: int, why: str, *, incarnation: str
+) -> None:
+    """Refuse a second rebuild soon after the first, so that a bad disk cannot cause an endless
+    loop.
 
-    What ``incarnation`` put aside while it goes on being that, `sos recover` made again: it never came back empty.
+    Two kinds of quarantine are not rebuilds: one that an operator requested, and one that `sos
+    recover` made while keeping ``incarnation``.
     """
-    for aside in _list_aside(disk, path):
+    for aside in _list_quarantine(disk, path):
         made_ms = quarantine.made_ms(aside)
-        is_recent = made_ms is not None and abs(wall_ms - made_ms) < _AGAIN_S * 1000
-        is_asked_for = aside.why in _ASKED_FOR
-        if is_recent and not is_asked_for and quarantine.made_by(aside) != incarnation:
+        is_recent = made_ms is not None and abs(wall_ms - made_ms) < _REBUILD_INTERVAL_S * 1000
+        is_requested = aside.why in _REJOIN_REASONS
+        if is_recent and not is_requested and quarantine.made_by(aside) != incarnation:
             raise StartRefused(
-                f"{why}; and it came back as an empty member just before, because {aside.why}: check its disk; a "
-                f"start {_AGAIN_S // 60} minutes after that tries again, `sos rejoin {path}` does at once",
+                f"{why}; and it came back as an empty member just before, because {aside.why}: "
+                f"check its disk; a start {_REBUILD_INTERVAL_S // 60} minutes after that tries again, and "
+                f"`sos rejoin {path}` does at once",
                 exit_code=EXIT_DAMAGE,
             )
 
 
-def _list_aside(disk: Disk, path: str) -> tuple[quarantine.PutAside, ...]:
-    """What lies in quarantine. Raises: StartRefused if nothing could be put there."""
+def _list_quarantine(disk: Disk, path: str) -> tuple[quarantine.PutAside, ...]:
+    """List the quarantined directories. Raises: StartRefused, if the quarantine is unusable."""
     try:
         return quarantine.list_aside(disk, path)
     except FileNotFoundError as error:
         raise StartRefused(
-            f"{path}/{quarantine.QUARANTINE_NAME} is a link that leads nowhere, and what this node has is to be put "
-            "there: mount its disk, or remove the link"
+            f"{path}/{quarantine.QUARANTINE_NAME} is a link that leads nowhere, but this node's "
+            "data must be moved there: mount its disk, or remove the link"
         ) from error
 
 
-def _may_have_company(config: Config, disk: Disk) -> bool:
-    """Whether there are others, where the identity cannot be read."""
+def _may_have_peers(config: Config, disk: Disk) -> bool:
+    """Return whether other members may exist, without reading the identity."""
     if OnlyMember(disk, config.node.data).is_marked:
         return False
     if len(config.node.seeds) > 1 or config.node.join:
@@ -133,7 +147,7 @@ def _may_have_company(config: Config, disk: Disk) -> bool:
     return bool(PeerBoots.load(disk, config.node.data).highest)
 
 
-def _why_noted(disk: Disk, path: str, identity: Identity) -> str | None:
+def _noted_damage(disk: Disk, path: str, identity: Identity) -> str | None:
     note = quarantine.read_note(disk, path)
     return note.why if note is not None and note.is_about(identity) else None
 
@@ -141,15 +155,17 @@ def _why_noted(disk: Disk, path: str, identity: Identity) -> str | None:
 def note_damage(
     config: Config, *, disk: Disk, identity: Identity, listed: Set[NodeId] | None, why: str
 ) -> bool:
-    """Make the next start come back as a wiped member; False: nobody could heal it, or nothing can be written.
+    """Write the note that makes the next start rebuild this node.
 
-    ``listed``: the members as the catalog or the log knows them, None if neither can be asked. Raises: Shortage.
+    Return False if there is no other member to rebuild from, or if the note cannot be written.
+    ``listed`` holds the members according to the catalog or the log, and is None if neither is
+    readable. Raises: Shortage.
     """
     if OnlyMember(disk, config.node.data).is_marked:
         return False
     others = None if listed is None else bool(listed - {identity.node})
     if others is None:
-        others = _has_company(config.node.data, disk, identity)
+        others = _has_peers(config.node.data, disk, identity)
     if not others:
         return False
     try:
@@ -163,8 +179,8 @@ def note_damage(
     return True
 
 
-def _has_company(path: str, disk: Disk, identity: Identity | None) -> bool:
-    """Whether others may hold what this node held, as far as that is known without its catalog."""
+def _has_peers(path: str, disk: Disk, identity: Identity | None) -> bool:
+    """Return whether other nodes may hold this node's data, without reading the catalog."""
     if OnlyMember(disk, path).is_marked:
         return False
     formation = None if identity is None else identity.formation
@@ -175,7 +191,7 @@ def _has_company(path: str, disk: Disk, identity: Identity | None) -> bool:
     return bool(PeerBoots.load(disk, path).highest)
 
 
-# --- `sos rejoin`, on a stopped node ----------------------------------------------------------------
+# The functions below implement `sos rejoin`, which runs on a stopped node.
 def rejoin_empty(
     disk: Disk,
     path: str,
@@ -187,11 +203,14 @@ def rejoin_empty(
     name: str | None = None,
     is_forced: bool = False,
 ) -> str:
-    """Make the node of ``path`` an empty member; what was done, in one line. Raises: StartRefused, FatalStop.
+    """Quarantine the data in ``path`` and give the node a new, empty incarnation.
 
-    ``listed``: the members, if anything in it tells. ``is_served``: whether the others serve requests now, without this name.
-    ``name``: whose directory it is, needed where the identity file cannot tell any more. ``is_forced``: also where the
-    others may be no majority.
+    Return one line that says what was done. Raises: StartRefused, FatalStop.
+
+    - ``listed``: the members, if the directory still records them.
+    - ``is_served``: whether the other members serve requests now, without the named node.
+    - ``name``: the node's name, which is required if the identity file is unreadable.
+    - ``is_forced``: proceed even if the others may not be a majority.
     """
     lock = lock_stopped(disk, path)
     try:
@@ -206,47 +225,52 @@ def rejoin_empty(
             DataDirectory(disk, path, identity).finish_renewal()
             if _is_clean(disk, path, identity):
                 return f"{identity.node} is empty already: start it"
-        if not _has_company(path, disk, identity):
+        if not _has_peers(path, disk, identity):
             raise StartRefused(
-                f"{path} is the only member of its cluster: nobody could give it back what it would put aside; if "
-                f"nothing newer ever ran, `sos rejoin {path} --moved`"
+                f"{path} is the only member of its cluster, so no other node could restore its "
+                f"data; if no newer copy of it ever ran, use `sos rejoin {path} --moved`"
             )
         other = None
         if _holds_promises(identity):
             if listed is None and not is_forced:
                 raise StartRefused(
-                    f"nothing in {path} tells any more who the members of its cluster are: if there are two, the other one alone "
-                    "could admit nobody. `--force` if the others serve without this node: there are more, or a `sos recover` left it out"
+                    f"{path} no longer records who the members of its cluster are: if there are "
+                    "two, the other one alone could not admit this node. Use `--force` if the "
+                    "others serve without this node, because there are more of them or a `sos "
+                    "recover` left it out"
                 )
             other = _only_other(name, listed or frozenset())
         if other is not None and not is_forced:
             raise StartRefused(
-                f"{path} belongs to one of two members, and {other} alone is no majority, so nobody could admit it again. "
-                f"If it is damaged, it may still have what {other} lacks: stop both, `sos recover {path} --only {name},{other}`; "
-                f"only if it is a backup, or nothing in it can be used: `sos recover DIR --only {other}` there. `--force` if "
-                f"{other} serves without this one: it was removed, or left out by a recover"
+                f"{path} belongs to one of two members, and {other} alone is no majority, so it "
+                f"could not be admitted again. If it is damaged, it may still have what {other} "
+                f"lacks: stop both, `sos recover {path} --only {name},{other}`; only if it is a "
+                f"backup, or nothing in it can be used: `sos recover DIR --only {other}` there. "
+                f"Use `--force` if {other} serves without this node, because it was removed or "
+                "left out by a recovery"
             )
         knows_more = identity is not None and identity.knows_more
         if knows_more and not is_forced:
             raise StartRefused(f"{knows_more_words(path)}. `--force` if nobody needs them")
         if not is_forced and _holds_promises(identity) and not is_served(name):
             raise StartRefused(
-                f"no other member of {name}'s cluster serves requests now: nobody could heal it, and what it has may be all "
-                "that is left. Start the others first; if too few of them are left: `sos recover` with this node among "
-                "the survivors. `--force` if they serve, and only this machine cannot reach them. "
-                f"If the directory was only moved: `sos rejoin {path} --moved`"
+                f"no other member of {name}'s cluster serves requests now: it could not be "
+                "rebuilt, and its data may be all that is left. Start the others first; if too "
+                "few of them are left: `sos recover` with this node among the survivors. Use "
+                "`--force` if they serve, and only this machine cannot reach them. If the "
+                f"directory was only moved: `sos rejoin {path} --moved`"
             )
-        _list_aside(disk, path)  # before there is a new incarnation
+        _list_quarantine(disk, path)  # Fail now, before a new incarnation exists.
         renewed = DataDirectory.renew(
-            disk, path, name=name, ids=ids, wall_ms=clock.wall_ms(), why=_ASKED_FOR[knows_more]
+            disk, path, name=name, ids=ids, wall_ms=clock.wall_ms(), why=_REJOIN_REASONS[knows_more]
         )
         quarantine.remove_note(disk, path)
         before = name if identity is None else identity.node
-        after = "start it, and a majority of the others heals it"
+        after = "start it, and a majority of the others rebuilds it"
         if other is not None:
             after = (
-                f"start it, and `sos member add` at {other} lets it in, if {other} serves; if it does not, `sos recover DIR "
-                f"--only {other}` there comes first"
+                f"start it, and `sos member add` at {other} admits it, if {other} serves; if it "
+                f"does not, `sos recover DIR --only {other}` there comes first"
             )
         return (
             f"{before} is now {renewed.identity.node}, empty: {after}; what it had is in "
@@ -257,7 +281,7 @@ def rejoin_empty(
 
 
 def _check_owner(name: str, incarnation: str, listed: Set[NodeId], path: str) -> None:
-    """Without its identity file, the marks of a directory and its member list still tell whose it is. Raises: StartRefused."""
+    """Check ``name`` against the incarnation markers and the member list. Raises: StartRefused."""
     for node in listed:
         owner, _, its = node.partition("@")
         if its == incarnation and owner != name:
@@ -265,30 +289,34 @@ def _check_owner(name: str, incarnation: str, listed: Set[NodeId], path: str) ->
 
 
 def _is_clean(disk: Disk, path: str, identity: Identity) -> bool:
-    """Whether it has promised nothing since it came back, and nothing is wrong with it."""
+    """Return whether the directory is an intact, empty incarnation that has promised nothing."""
     is_empty = isinstance(identity.formation, Empty)
     is_whole = not DataDirectory(disk, path, identity).wiped_parts()
-    return is_empty and is_whole and _why_noted(disk, path, identity) is None
+    return is_empty and is_whole and _noted_damage(disk, path, identity) is None
 
 
 def _holds_promises(identity: Identity | None) -> bool:
-    """As far as that can be told."""
+    """Return whether others may rely on the directory. An unreadable identity counts as yes."""
     return identity is None or _may_be_needed(identity)
 
 
 def _may_be_needed(identity: Identity) -> bool:
-    """Whether the others may count on what is there: they did not go on without it, and it is a member's."""
+    """Return whether the directory belongs to a member that no forced recovery has left behind."""
     return isinstance(identity.formation, Formed) and not identity.left_behind
 
 
 def _only_other(name: str, listed: Set[NodeId]) -> str | None:
-    """The name of the other one, if ``name`` is one of two members."""
+    """Return the other member's name, if ``name`` is one of exactly two members."""
     names = {node.partition("@")[0] for node in listed}
     return (names - {name}).pop() if name in names and len(names) == 2 else None
 
 
 def declare_moved(disk: Disk, path: str) -> str:
-    """Take ``path`` as the original; what was done, in one line. Raises: StartRefused, FatalStop."""
+    """Accept ``path`` as the node's original directory, and return one line that says what was
+    done.
+
+    Raises: StartRefused, FatalStop.
+    """
     lock = lock_stopped(disk, path)
     try:
         found = _identity_of(disk, path)
@@ -302,7 +330,10 @@ def declare_moved(disk: Disk, path: str) -> str:
 
 
 def _identity_or_none(disk: Disk, path: str, name: str | None) -> Identity | None:
-    """None where it is damaged or lost, and ``name`` is given in its place. Raises: StartRefused."""
+    """Read the identity, or return None if it is unreadable and ``name`` is given.
+
+    Raises: StartRefused.
+    """
     try:
         identity = _identity_of(disk, path).identity
     except StartRefused as error:
@@ -311,7 +342,8 @@ def _identity_or_none(disk: Disk, path: str, name: str | None) -> Identity | Non
         if name is not None:
             return None
         raise StartRefused(
-            f"{path} does not tell any more whose it is: `sos rejoin {path} --name NAME`, with the name of its node",
+            f"{path} no longer records its node's name: run `sos rejoin {path} --name NAME` with "
+            "that name",
             exit_code=EXIT_DAMAGE,
         ) from error
     if name not in (None, identity.name):
@@ -327,17 +359,18 @@ def _identity_of(disk: Disk, path: str) -> FoundIdentity:
 
 
 def warnings(disk: Disk, path: str, *, is_member: bool) -> list[str]:
-    """What status warns of as long as something lies in the quarantine of data directory ``path``.
+    """Return a status warning for each quarantined directory under ``path``.
 
-    ``is_member``: again. Before that, what was put aside may be all that is left of the cluster.
+    ``is_member`` says whether the node is a member again. Until then, the quarantine may hold all
+    that is left of the cluster.
     """
     until = "nobody wants to look at it any more" if is_member else "this node is a member again"
     try:
         asides = quarantine.list_aside(disk, path)
     except OSError:
-        return []  # somebody deletes it at this moment
+        return []  # Someone is deleting the quarantine right now.
     return [
         f"{aside.path} {quarantine.KEPT_WORDS} ({aside.why}): keep it until {until}"
-        + (_NOT_SWEPT if aside.is_only_copy else "")
+        + (_GC_SUSPENDED_NOTE if aside.is_only_copy else "")
         for aside in asides
     ]
