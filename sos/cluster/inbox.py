@@ -117,7 +117,7 @@ class Inbox:
         if peer == self._raft.leader and index < self._raft.applied_index:
             self._verify_leader_log(self._raft.applied_index)
             return
-        if not self._peers.has_forgotten(peer, index):
+        if not self._peers.has_lost_entries(peer, index):
             return
         is_later = term > self._raft.log_end[1]
         if not is_later and self._contacts.are_enough(self._peers.whole):

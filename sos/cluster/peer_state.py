@@ -140,15 +140,15 @@ class Peers:
         """Record that ``peer`` durably stored the committed entry at ``index``."""
         self._durable_index[peer] = max(self._durable_index.get(peer, 0), index)
 
-    def has_forgotten(self, peer: NodeId, log_end: int) -> bool:
+    def has_lost_entries(self, peer: NodeId, log_end: int) -> bool:
         """Return whether ``peer``, whose log ends at ``log_end``, has lost a committed entry.
 
         No leader truncates a committed entry, so such a loss means that the peer's disk was rolled
         back.
         """
-        has_forgotten = log_end < self._durable_index.get(peer, 0)
-        (self._intact.discard if has_forgotten else self._intact.add)(peer)
-        return has_forgotten
+        has_lost_entries = log_end < self._durable_index.get(peer, 0)
+        (self._intact.discard if has_lost_entries else self._intact.add)(peer)
+        return has_lost_entries
 
     @property
     def whole(self) -> frozenset[NodeId]:
@@ -165,7 +165,7 @@ class Peers:
         return min((max(self._levels.get(node, active), active) for node in nodes), default=active)
 
     def lowest_reported_level(self, nodes: Collection[str]) -> int:
-        """The lowest level among those of ``nodes`` that have reported one."""
+        """Return the lowest level among those of ``nodes`` that have reported one."""
         return min((n for node, n in self._levels.items() if node in nodes), default=LEVEL)
 
     def levels_by_name(self) -> dict[str, int]:

@@ -87,7 +87,7 @@ class Proposer:
         self._may_hear_more = may_hear_more
         self.level = FIRST  # The highest level that this node has proposed.
         # Full disks block commits, so a new entry would only time out with an unknown outcome.
-        self.is_held_up = False
+        self.is_blocked_by_full_disks = False
         self._queue: deque[tuple[Row, Origin]] = deque()
         self._in_flight = 0
         # When an entry was last applied, or operations arrived after an idle period.
@@ -133,7 +133,7 @@ class Proposer:
 
     def enqueue(self, rows: Sequence[Row], origin: Origin) -> None:
         """Queue operations for the log, and reject at once those that cannot be proposed."""
-        free_slots = 0 if self.is_held_up else PROPOSALS_QUEUED_MAX - len(self._queue)
+        free_slots = 0 if self.is_blocked_by_full_disks else PROPOSALS_QUEUED_MAX - len(self._queue)
         if not self._raft.is_leader:
             for row in rows:
                 origin.answer(row[0], Answer.NO_LEADER)
@@ -154,7 +154,9 @@ class Proposer:
             else:
                 origin.answer(row[0], Answer.NOT_YET)
         for row in rows[free_slots:]:
-            origin.answer(row[0], Answer.QUEUE_FULL, DISKS_FULL if self.is_held_up else b"")
+            origin.answer(
+                row[0], Answer.QUEUE_FULL, DISKS_FULL if self.is_blocked_by_full_disks else b""
+            )
         if not self._is_pump_due:
             self._is_pump_due = True
             self._loop.call_soon(self.pump)

@@ -183,7 +183,7 @@ class LeaderTasks:
         A skipped or failed proposal is not retried here, because the next run repeats it.
         """
         kind = type(command)
-        if kind not in self._proposals and not self._member.proposer.is_held_up:
+        if kind not in self._proposals and not self._member.proposer.is_blocked_by_full_disks:
             self._proposals[kind] = self._loop.create_task(self._commit(command))
 
     async def _commit(self, command: RaiseLevel | RaiseSweepFloor) -> None:

@@ -90,8 +90,10 @@ class Reporter:
         report, disk = self._node_report(), self._disk_report()
         peers = member.connected()
         self._send_reports(peers, report, disk)
-        member.proposer.is_held_up = member.disk_admission.do_full_disks_block_commits(
-            member.raft.members, {*member.connected(), member.node}
+        member.proposer.is_blocked_by_full_disks = (
+            member.disk_admission.do_full_disks_block_commits(
+                member.raft.members, {*member.connected(), member.node}
+            )
         )
         member.contacts.announce()
         self._member_list.refresh()

@@ -121,8 +121,8 @@ def _refuse_repeated_rebuild(
         if is_recent and not is_requested and quarantine.made_by(aside) != incarnation:
             raise StartRefused(
                 f"{why}; and it came back as an empty member just before, because {aside.why}: "
-                f"check its disk; a start {_REBUILD_INTERVAL_S // 60} minutes after that tries again, and "
-                f"`sos rejoin {path}` does at once",
+                f"check its disk; a start {_REBUILD_INTERVAL_S // 60} minutes after that tries "
+                f"again, and `sos rejoin {path}` does at once",
                 exit_code=EXIT_DAMAGE,
             )
 

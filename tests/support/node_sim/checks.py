@@ -1,4 +1,4 @@
-"""The promises of ``faults.md`` section 1 that can be seen from inside, checked as things happen."""
+"""Checks the safety promises that are visible inside the nodes, as each event happens."""
 
 from __future__ import annotations
 
@@ -30,31 +30,34 @@ from tests.support.raft_sim.world import World
 if TYPE_CHECKING:
     from tests.support.node_sim.machine import Machine
 
-_SKEW_MS: Final = 15 * 60 * 1000  # further off, a new node is refused
-EXIT_GATEWAY: Final = 1  # of a gateway that met an error which does not end the node
+_SKEW_MS: Final = 15 * 60 * 1000  # A new node whose clock is further off is refused.
+EXIT_GATEWAY: Final = 1  # The exit code of a gateway whose error does not stop the node.
 _REQUEST_VOTE: Final = 4
 _VOTE: Final = 5
 
 
 class Watch:
-    """Told by every machine (``Watcher``). Violations are gathered, not raised: half of the code under test catches much."""
+    """The ``Watcher`` of every machine.
+
+    Violations are collected instead of raised, because the code under test could catch them.
+    """
 
     def __init__(self, world: World) -> None:
         self.violations: list[Violation] = []
         self.machines: dict[str, Machine] = {}
-        # No disk is lost, no member leaves: only then are majorities counted here.
+        # Majorities are checked only while no disk is lost and no member leaves.
         self.is_static = True
         self._world = world
         self._committed: dict[int, tuple[int, int]] = {}  # index -> (term, checksum)
         self._chains: dict[int, bytes] = {}
         self._answers: dict[bytes, bytes] = {}  # request id -> first result
-        self._removed: set[str] = set()  # incarnations
+        self._removed: set[str] = set()  # The removed incarnations.
         self._votes: dict[tuple[str, int], str] = {}
         self._leaders: dict[int, str] = {}
-        self._sweep_floor = 0  # the highest that any node applied
+        self._sweep_floor = 0  # The highest GC watermark that any node has applied.
 
     def elections_without_winner(self) -> int:
-        """Terms in which somebody asked for votes and nobody led."""
+        """Count the terms that had a candidate but no leader."""
         return len({term for _, term in self._votes} - self._leaders.keys())
 
     def fail(self, promise: str, what: str) -> None:
@@ -62,13 +65,13 @@ class Watch:
         self.violations.append(Violation(promise, what))
 
     def check(self) -> None:
-        """Raises: the first violation so far."""
+        """Raise the first violation so far, if there is one."""
         if self.violations:
             raise self.violations[0]
 
-    # --- Watcher --------------------------------------------------------------------------------------
+    # The methods of ``Watcher``.
     def opened(self, machine: Machine) -> None:
-        """P22: the rows are those of the applied index, whichever transaction a power cut took back."""
+        """P22: the rows match the applied index, even if a power cut undid some transactions."""
         assert machine.store is not None
         if machine.may_be_damaged:
             return
@@ -94,7 +97,7 @@ class Watch:
             self._first(entry, results)
 
     def _first(self, entry: Entry, results: list[bytes] | None) -> None:
-        """The first node applies ``entry``: now it is committed, or it never was."""
+        """Check an entry when the first node applies it, by which time it must be committed."""
         majority = len(self.machines) // 2 + 1
         self._check_durable(entry, majority)
         if not isinstance(entry, LogEntry) or entry.kind is not EntryKind.OPERATIONS:
@@ -135,18 +138,18 @@ class Watch:
             self._world.count("blob_owed")
 
     def _check_report(self, report: ReportHolders) -> None:
-        """A copy that a member reports counts from now on: a power cut must leave it."""
+        """A reported replica counts from now on, so it must survive a power cut."""
         for machine in self.machines.values():
             if machine.node_id != report.node:
                 continue
             self._world.count("copies_reported", len(report.gained))
             for blob in report.gained:
-                path = blob_path(machine.blobs, blob)  # it may have been dropped since
+                path = blob_path(machine.blobs, blob)  # The replica may have been deleted since.
                 if path in machine.disk.names and path not in machine.disk.durable_names:
                     self.fail("P12", f"{machine.name} reports {blob.hex()}, which it may lose")
 
     def stopped(self, machine: Machine, code: int, why: str) -> None:
-        """A process may end itself for what was done to its disk, and for nothing else."""
+        """A process may exit only because of a fault that was injected into it."""
         self._world.count(f"exit_{code}")
         hit = [fault for fault in machine.io_errors if fault.hits]
         if code in (EXIT_DISK, EXIT_GATEWAY) and machine.was_full:
@@ -174,7 +177,7 @@ class Watch:
         return abs(machine.clock.wall_offset_ms) > _SKEW_MS
 
     def dropped(self, machine: Machine, name: str) -> None:
-        """P13: what this node's applied catalog names stays."""
+        """P13: a blob that this node's catalog refers to is never deleted."""
         self._world.note(f"{machine.name} drops {name}")
         self._world.count("blob_dropped")
         store = machine.store
@@ -185,12 +188,12 @@ class Watch:
                 self.fail("P13", f"{machine.name} drops {name}, which its catalog names")
 
     def swept(self, name: str) -> None:
-        """P13: a blob that no row names may be one whose command is on its way, unless it lies below the floor."""
+        """P13: an unreferenced blob above the GC watermark may belong to a command in flight."""
         if first_index_of(BlobId(bytes.fromhex(name))) >= self._sweep_floor:
             self.fail("P13", f"{name} is swept above the floor {self._sweep_floor}")
 
     def sent(self, machine: Machine, peer: str, frame: bytes) -> None:
-        """P9: a vote that leaves is the only one of its incarnation and term, in all lives."""
+        """P9: an incarnation sends at most one vote per term, across all restarts."""
         kind = frame[1] if frame[:1] != m.APP_BYTE else 0
         if kind not in (_REQUEST_VOTE, _VOTE):
             return
@@ -208,7 +211,7 @@ class Watch:
             self.fail("P9", f"{node} voted for {other} and {candidate} in term {term}")
 
     def leads(self, node: str, term: int) -> None:
-        """``node`` says that it leads ``term``."""
+        """Record that ``node`` claims to lead ``term``."""
         if term not in self._leaders:
             self._world.note(f"{node} leads {term}")
             self._world.count("leader_change")
@@ -218,7 +221,7 @@ class Watch:
 
 
 def _blob_of(command: Command) -> BlobBody | None:
-    """The blob in a file that a command names."""
+    """Return the blob that a command stores, if it has one."""
     body = None
     if isinstance(command, PutObject | UploadPart):
         body = command.body
@@ -228,7 +231,7 @@ def _blob_of(command: Command) -> BlobBody | None:
 
 
 def _has_entry(machine: Machine, entry: Entry) -> bool:
-    """Whether the disk, as journal and catalog see it, has the entry; a dead node's journal still tells."""
+    """Return whether the entry is durable in the journal or catalog, even if the node is down."""
     if machine.durable_index >= entry.index:
         return True
     journal = machine.journal
@@ -238,11 +241,11 @@ def _has_entry(machine: Machine, entry: Entry) -> bool:
 
 
 def has_file(machine: Machine, path: str) -> bool:
-    """Whether ``path`` is a file, and not a directory."""
+    """Return whether ``path`` is a file and not a directory."""
     return isinstance(machine.disk.names[path], Inode)
 
 
 def has_blob(machine: Machine, body: BlobBody) -> bool:
-    """Whether a power cut would leave the blob on ``machine``, whole."""
+    """Return whether the whole blob would survive a power cut on ``machine``."""
     found = machine.disk.durable_names.get(blob_path(machine.blobs, body.blob))
     return isinstance(found, Inode) and len(found.durable) == file_bytes(body.size_bytes)

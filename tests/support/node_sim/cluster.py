@@ -1,4 +1,4 @@
-"""A cluster of whole nodes on one virtual clock, and the handles that schedules and tests use."""
+"""A cluster of simulated nodes on one virtual clock, with the operations that tests use."""
 
 from __future__ import annotations
 
@@ -42,9 +42,9 @@ _SMALL: Final = TestConfig(
 def node_config(
     data: str, name: str, *, nodes: int = 3, gateways: int = 1, joins_at: str = ""
 ) -> Config:
-    """As `sos serve` has it; the journal so small that members need copies of the catalog.
+    """Return a node's configuration, with a journal so small that members need catalog snapshots.
 
-    ``joins_at``: the host of a node that is not among the seeds, or no longer where they have it.
+    ``joins_at`` is the host of a node that is not a seed, or that has moved from its seed address.
     """
     hosts = {f"n{i}": f"10.0.0.{i}" for i in range(1, nodes + 1)}
     host = joins_at or hosts[name]
@@ -69,7 +69,7 @@ def node_config(
 
 
 class Cluster:
-    """``nodes`` machines that form a cluster when they are started."""
+    """A set of ``nodes`` machines that form a cluster when they are started."""
 
     machine_type: type[Machine] = Machine
     watch_type: type[Watch] = Watch
@@ -95,11 +95,13 @@ class Cluster:
         self._founders = nodes
 
     def config_at(self, name: str, host: str) -> Config:
-        """Of a node that is started at ``host`` with `--join`, and waits for `sos member`."""
+        """Return the configuration of a node at ``host`` that uses `--join` and manual
+        admission.
+        """
         return node_config(str(self.home / name), name, nodes=self._founders, joins_at=host)
 
     def add(self, name: str, host: str) -> Machine:
-        """One more machine, not started yet."""
+        """Add a machine without starting it."""
         self.watch.is_static = False
         machine = self.machines[name] = self.machine_type(
             world=self.world,
@@ -110,13 +112,13 @@ class Cluster:
         return machine
 
     def retire(self, machine: Machine) -> None:
-        """It is switched off, and nobody starts it again or waits for it."""
+        """Switch a machine off for good, so that nothing restarts it or waits for it."""
         self.watch.is_static = False
         machine.kill()
         machine.catalog.close()
         del self.machines[machine.name]
 
-    # --- handles ----------------------------------------------------------------------------------------
+    # Operations for tests and fault schedules.
     def start(self) -> None:
         for machine in self.machines.values():
             machine.start()
@@ -126,7 +128,7 @@ class Cluster:
         ask: Callable[[UseCases], Coroutine[Any, Any, Any]],
         gateway: SimGateway | None = None,
     ) -> list[Any]:
-        """Run a use case, at any gateway if none is named; the list has its answer when there is one."""
+        """Call a service on ``gateway``, or a random one. The returned list receives the answer."""
         answers: list[Any] = []
         gateway = gateway or self.world.load.choice(self.serving())
         cases = gateway.cases
@@ -142,7 +144,7 @@ class Cluster:
         return answers
 
     def ask_change(self, document: dict[str, Any]) -> list[dict[str, Any]]:
-        """Ask whoever leads for a change of members, once; the list has the answer when there is one."""
+        """Send the leader one membership request. The returned list receives the answer."""
         answers: list[dict[str, Any]] = []
         leader = self.leader()
         if leader is None or leader.core is None or leader.member is None:
@@ -156,7 +158,9 @@ class Cluster:
         return answers
 
     def change(self, document: dict[str, Any], seconds: float = 180.0) -> dict[str, Any]:
-        """Ask as `sos member` does, until it is done or refused, or for so long; what was said last."""
+        """Poll as `sos member` does until the change ends or time runs out. Return the last
+        answer.
+        """
         said: dict[str, Any] = {"state": "unknown"}
         end = self.world.now + seconds
         while said["state"] in ("unknown", "working") and self.world.now < end:
@@ -167,14 +171,14 @@ class Cluster:
         return said
 
     def listed(self) -> set[str]:
-        """The names in the leader's list; none without a leader."""
+        """Return the names in the leader's member list, or none if there is no leader."""
         leader = self.leader()
         if leader is None or leader.member is None:
             return set()
         return {member.name for member in leader.member.raft.members.members}
 
     def keep_up(self, pause_s: Callable[[], float]) -> None:
-        """What starts a node again that ended: systemd, or a person."""
+        """Restart every node that exits, as systemd or an operator would."""
 
         def look() -> None:
             self.world.at(_LOOK_S, look)
@@ -198,7 +202,9 @@ class Cluster:
             machine.start()
 
     def heal(self, names: Collection[str] | None = None) -> None:
-        """All faults end; with ``names`` those of these machines and between them, and they hear of no other."""
+        """End all faults. With ``names``, heal only those machines and partition them from the
+        rest.
+        """
         healed = set(self.machines if names is None else names)
         self.streams.heal(healed)
         others = self.machines.keys() - healed
@@ -209,12 +215,12 @@ class Cluster:
             machine.heal()
 
     def is_serving(self) -> bool:
-        """Every gateway serves, and there is a leader."""
+        """Return whether every gateway is serving and there is a leader."""
         wanted = sum(machine.config.node.gateways for machine in self.machines.values())
         return len(self.serving()) == wanted and self.leader() is not None
 
     def is_complete(self) -> bool:
-        """Every machine's node is a member and misses no blob, as far as the leader knows."""
+        """Return whether the leader knows every node to be a member with no missing replicas."""
         leader = self.leader()
         if leader is None or leader.member is None or not self.is_serving():
             return False
@@ -226,7 +232,9 @@ class Cluster:
         return all(compared) and not any(view.blobs_owed for view in views)
 
     def is_whole(self) -> bool:
-        """It is complete, every member is in sync, and all have applied all that is committed."""
+        """Return whether the cluster is complete and in sync, and has applied all committed
+        entries.
+        """
         leader = self.leader()
         if leader is None or leader.member is None or not self.is_complete():
             return False
@@ -238,7 +246,7 @@ class Cluster:
         )
 
     def standing(self) -> str:
-        """Where every node is, for a report."""
+        """Describe the progress of every node, for a failure report."""
         told = []
         for machine in self.machines.values():
             member = machine.member
@@ -268,7 +276,7 @@ class Cluster:
         ]
 
     def leader(self) -> Machine | None:
-        """The running leader of the highest term."""
+        """Return the running leader with the highest term."""
         leaders = []
         for machine in self.machines.values():
             member = machine.member
@@ -277,7 +285,7 @@ class Cluster:
         return self.machines[max(leaders)[1]] if leaders else None
 
     def close(self) -> None:
-        """Leave nothing behind."""
+        """Kill all nodes and delete their files."""
         for machine in self.machines.values():
             if machine.is_up or machine.gateways:
                 machine.kill()

@@ -1,4 +1,4 @@
-"""Checks at rest (``faults.md`` 2.8): all faults have ended, and everybody had time."""
+"""The checks at the end of a run, after all faults have ended and the cluster has settled."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ if TYPE_CHECKING:
 
 _READ_S: Final = 60.0
 _SCRUBBED_S: Final = 120.0
-# An interrupted copy is looked at every ten minutes, and goes at the second look.
+# Partial downloads are examined every ten minutes, and deleted the second time.
 _FORGOTTEN_S: Final = 1300.0
-# Orphans grow old, the floor rises, a sweep comes by, files lose their names.
+# Long enough for orphans to age, the GC watermark to rise, and a sweep to unlink them.
 _SWEPT_S: Final = 90.0
 
 
 def read_all(cluster: Cluster, clients: Clients) -> None:
-    """P1: the last keys, byte for byte through every gateway; the history judges the answers."""
+    """P1: read the final keys through every gateway. The history checker judges the answers."""
     left = clients.read_through(cluster.serving())
     if not cluster.world.wait_for(lambda: not left, _READ_S, step_s=0.1):
         cluster.watch.fail("P1", f"not readable at rest: {sorted(left)[:3]}")
 
 
 def check_at_rest(cluster: Cluster) -> None:
-    """P11 and P14 on every machine."""
+    """Check P11 and P14 on every machine."""
     watch = cluster.watch
     _wait_clean(cluster, _SWEPT_S, step_s=1.0, with_begun=False)
     _wait_clean(cluster, _FORGOTTEN_S, step_s=10.0, with_begun=True)
@@ -58,14 +58,14 @@ def check_at_rest(cluster: Cluster) -> None:
 
 
 def _disagreements(view: View) -> list[tuple[str, str]]:
-    """Counters and rows that do not fit each other, as `sos verify` finds them."""
+    """Return the inconsistencies between counters and rows that `sos verify` would find."""
     problems: list[tuple[str, str]] = []
     audit(view._transaction, lambda *found: problems.append(found), lambda _: None)
     return problems
 
 
 def check_repaired(cluster: Cluster, damaged: set[str]) -> None:
-    """A scrub finds what nobody read, and every copy is made again (P7, scenarios 47 and 48)."""
+    """P7: a scrub finds corrupt replicas that no client has read, and all of them are repaired."""
     leader = cluster.leader()
     if not damaged or leader is None or leader.member is None:
         return
@@ -75,7 +75,7 @@ def check_repaired(cluster: Cluster, damaged: set[str]) -> None:
 
 
 def _bad(cluster: Cluster, damaged: set[str]) -> list[str]:
-    """Copies that are not what the catalog names."""
+    """Return the replicas that do not match the catalog."""
     bad = []
     for machine in cluster.machines.values():
         store = machine.store
@@ -96,7 +96,9 @@ def _bad(cluster: Cluster, damaged: set[str]) -> list[str]:
 
 
 def _wait_clean(cluster: Cluster, seconds: float, *, step_s: float, with_begun: bool) -> None:
-    """P14. ``with_begun``: interrupted copies count as files, too."""
+    """P14: wait until no garbage is left. ``with_begun`` counts partial downloads as garbage
+    too.
+    """
 
     def garbage() -> str:
         found = (_garbage_of(one, with_begun=with_begun) for one in cluster.machines.values())
@@ -107,7 +109,7 @@ def _wait_clean(cluster: Cluster, seconds: float, *, step_s: float, with_begun: 
 
 
 def _garbage_of(machine: Machine, *, with_begun: bool) -> str:
-    """What differs between a catalog's blobs and the files beside it; empty if nothing does."""
+    """Describe how a node's blob files differ from its catalog, or return an empty string."""
     store = machine.store
     if store is None:
         return f"{machine.name} is down"

@@ -1,4 +1,4 @@
-"""One machine: its disk and sockets, and the processes of a node on it, composed as ``sos serve`` composes them."""
+"""One simulated machine: its disk, its sockets, and the processes that `sos serve` would run."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ from tests.support.node_sim.streams import Listener, Streams
 from tests.support.raft_sim.world import SimClock, SimIds, World
 
 SYNC_S: Final = (0.0001, 0.001)
-_RESTART_S: Final = (0.05, 1.0)  # of a gateway, by its supervisor
+_RESTART_S: Final = (0.05, 1.0)  # The delay before the supervisor restarts a gateway.
 
 
 class Watcher(Protocol):
-    """Who checks the promises."""
+    """Receives the events that the safety checks need."""
 
     def opened(self, machine: Machine) -> None:
-        """A core has its journal and its catalog, and is about to take part."""
+        """A core has opened its journal and catalog, and is about to start Raft."""
 
     def applied(
         self, machine: Machine, entry: Entry, results: list[bytes] | None, chain: bytes
@@ -43,17 +43,17 @@ class Watcher(Protocol):
         """An entry is in an open transaction of the catalog; ``chain`` is the digest after it."""
 
     def stopped(self, machine: Machine, code: int, why: str) -> None:
-        """A process ended itself."""
+        """A process has exited by itself."""
 
     def dropped(self, machine: Machine, name: str) -> None:
-        """A blob file is about to lose its name."""
+        """A blob file is about to be unlinked."""
 
     def sent(self, machine: Machine, peer: str, frame: bytes) -> None:
         """A core sends a Raft frame."""
 
 
 class Machine:
-    """A node's machine; what happens on it, ``watcher`` is told."""
+    """The machine of one node. It reports its events to ``watcher``."""
 
     def __init__(
         self,
@@ -70,21 +70,23 @@ class Machine:
         self.clock = SimClock(world)
         self.ids = SimIds(world.process)
         self.sync_range_s = SYNC_S
-        self.crash_in: int | None = None  # changes of the disk until somebody dies
+        self.crash_in: int | None = None  # The number of disk changes until a process crashes.
         self._durable_index = 0
-        self.crash_takes_power: bool | None = None  # None: drawn
-        self.life = 0  # of the node: rises when it starts and when it ends
+        self.crash_takes_power: bool | None = None  # None means that it is chosen at random.
+        self.life = 0  # Incremented whenever the node starts or stops.
         self.link_listener: Listener | None = None
         self.core: SimCore | None = None
         self.gateways: dict[int, SimGateway] = {}
         self.node_id = NodeId("")
         self.may_be_damaged = False
-        self.is_leaving = False  # somebody asked for its removal
-        # When its wall clock was last set, and its offset in ms until then.
+        self.is_leaving = False  # An operator has requested the node's removal.
+        # When the wall clock was last set, and its previous offset in ms.
         self.former_clock = (0.0, 0)
-        self.was_full = False  # its disk: processes may have ended for that
-        self.io_errors: list[PlannedFault] = []  # of syncs, whose process has not ended yet
-        self.journal: FileJournal | None = None  # also a dead core's: it tells what its disk has
+        self.was_full = False  # The disk has been full, which may explain a process's exit.
+        # The injected sync errors whose process has not exited yet.
+        self.io_errors: list[PlannedFault] = []
+        # Kept after the core dies, to show what is on its disk.
+        self.journal: FileJournal | None = None
         self._watcher = watcher
         self.place(config)
         self._make_disk()
@@ -92,7 +94,7 @@ class Machine:
         self.write_back()
 
     def place(self, config: Config) -> None:
-        """Its node, which does not run, is started at these addresses from now on."""
+        """Give the stopped node the addresses for its next start."""
         self.config = config
         self._listeners = [
             self.streams.listen(self.name, str(config.node.listen)),
@@ -100,7 +102,9 @@ class Machine:
         ]
 
     def _make_disk(self) -> None:
-        """An empty disk; what LMDB, pins and copies of the catalog need lies beside it in real files."""
+        """Create an empty simulated disk. LMDB, pins and catalog snapshots use real files beside
+        it.
+        """
         data = self.config.node.data
         self.disk = SimDisk()
         parents = [str(path) for path in reversed(Path(data).parents) if str(path) != "/"]
@@ -112,17 +116,17 @@ class Machine:
             (Path(data) / part).mkdir(parents=True)
 
     def write_back(self) -> None:
-        """What a file system does by itself, now and then."""
+        """Flush dirty data, as a file system does periodically."""
         self.disk.write_back()
         self.world.at(self.world.disk.uniform(0.2, 5.0), self.write_back)
 
-    # --- the supervisor -----------------------------------------------------------------------------
+    # The supervisor's part.
     @property
     def is_up(self) -> bool:
         return self.core is not None
 
     def start(self) -> None:
-        """`sos serve`."""
+        """Start the node, as `sos serve` does."""
         assert self.core is None
         self._open_ports()
         self.core = SimCore.start(self)
@@ -141,7 +145,7 @@ class Machine:
             listener.close()
 
     def kill(self, *, power: bool = False) -> None:
-        """SIGKILL to all processes of the node, or with ``power`` the machine's end."""
+        """Kill all processes of the node. With ``power``, also lose the unsynced data."""
         self.life += 1
         self.crash_in = None
         if power:
@@ -159,7 +163,7 @@ class Machine:
         self.world.count("power_loss" if power else "crash")
 
     def kill_core(self) -> None:
-        """The supervisor stops the node a moment after its core; who restarts it is outside."""
+        """Kill the core. The supervisor stops the node shortly after, and does not restart it."""
         if self.core is None:
             return
         self._end_core()
@@ -177,11 +181,11 @@ class Machine:
         self._end(core.loop, core.disk)
         if self.link_listener is not None:
             self.link_listener.close()
-        assert self.durable_index >= 0  # as it stands when the core ends
+        assert self.durable_index >= 0  # Read the index as of the core's exit.
         self.catalog.core_died()
 
     def kill_gateway(self, number: int) -> None:
-        """The supervisor starts another one."""
+        """Kill a gateway, which the supervisor then replaces."""
         if number not in self.gateways:
             return
         self.world.note(f"{self.name} gateway {number} dies")
@@ -196,7 +200,9 @@ class Machine:
         self.world.at(self.world.process.uniform(*_RESTART_S), restart)
 
     def process_ends(self, loop: SimLoop, code: int) -> None:
-        """One process of the node, whichever it is. ``code``: negative for a signal; all are the same here."""
+        """Handle the exit of any process. ``code`` is negative for a signal, and is ignored
+        here.
+        """
         if self.core is not None and self.core.loop is loop:
             self.kill_core()
         for number, gateway in list(self.gateways.items()):
@@ -215,18 +221,18 @@ class Machine:
             lock.close()
 
     def loops(self) -> list[SimLoop]:
-        """Of the processes that live."""
+        """Return the event loops of the running processes."""
         cores = [] if self.core is None else [self.core.loop]
         return cores + [gateway.loop for gateway in self.gateways.values()]
 
     def set_wall_clock(self, offset_ms: int) -> None:
-        """So far from the true time."""
+        """Set the wall clock's offset from the true time."""
         if offset_ms != self.clock.wall_offset_ms:
             self.former_clock = (self.world.now, self.clock.wall_offset_ms)
             self.clock.wall_offset_ms = offset_ms
 
     def heal(self) -> None:
-        """Whatever was done to it ends, and its node runs."""
+        """End all faults on this machine, and make sure that its node runs."""
         self.crash_in = None
         self.sync_range_s = SYNC_S
         self.disk.planned.clear()
@@ -236,31 +242,31 @@ class Machine:
         for loop in self.loops():
             loop.resume()
         if self.gateways and not self.is_up:
-            self.kill()  # its core is gone, and its supervisor was about to notice
+            self.kill()  # The core is gone, and the supervisor was about to notice.
         if not self.is_up:
             self.start()
 
     def wipe(self) -> None:
-        """All disks are lost."""
+        """Erase all of the machine's disks."""
         if self.is_up or self.gateways:
             self.kill(power=True)
         self.catalog.close()
-        self.node_id = NodeId("")  # who it will be, its next start decides
+        self.node_id = NodeId("")  # The next start chooses the new incarnation.
         self.journal, self._durable_index = None, 0
         self._make_disk()
         self.catalog = NodeCatalog(Path(self.config.node.data) / "catalog")
 
-    # --- how a process ends itself ------------------------------------------------------------------
+    # How a process exits by itself.
     def exits(self, loop: SimLoop, code: int, why: str) -> NoReturn:
-        """``os._exit`` in the process of ``loop``."""
-        why = why.replace(self.config.node.data, self.name)  # its place differs from run to run
+        """Simulate ``os._exit`` in the process that runs ``loop``."""
+        why = why.replace(self.config.node.data, self.name)  # The path differs from run to run.
         self.world.note(f"{self.name} exits {code}: {why}")
         if loop in self.loops():
             self._watcher.stopped(self, code, why)
             self.process_ends(loop, code)
         raise Death
 
-    # --- what processes do to the disk: ``Owner`` of their views ---------------------------------------
+    # The methods of ``Owner``, through which processes change the disk.
     def is_gone(self) -> NoReturn:
         raise Death
 
@@ -269,7 +275,7 @@ class Machine:
 
     def moves(self, old: str, new: str) -> None:
         data = self.config.node.data
-        if old == f"{data}/catalog":  # put aside by a node that comes back as an empty member
+        if old == f"{data}/catalog":  # A rebuilding node is quarantining its catalog.
             self.catalog.close()
             shutil.rmtree(old)
             Path(old).mkdir()
@@ -293,9 +299,9 @@ class Machine:
             self.process_ends(loop, -signal.SIGKILL)
         raise Death
 
-    # --- what is composed ---------------------------------------------------------------------------
+    # The parts from which processes are built.
     def new_loop(self) -> SimLoop:
-        """Of a process; what it does not have is never asked of it."""
+        """Create the event loop of a process. It implements only what SOS uses."""
         return SimLoop(self.world, self.clock, self.streams, self.name)  # type: ignore[abstract]
 
     def inheritance(self, gateway: int) -> Inheritance:
@@ -339,7 +345,7 @@ class Machine:
 
     @property
     def member(self) -> LocalMember | None:
-        """The core's part in Raft, once there is one."""
+        """The core's components, once the node belongs to a cluster."""
         return None if self.core is None else self.core.member
 
     @property
@@ -348,7 +354,7 @@ class Machine:
 
     @property
     def durable_index(self) -> int:
-        """What the catalog keeps whatever happens."""
+        """The applied index that the catalog would keep after a crash."""
         if self.catalog.store is not None:
             self._durable_index = self.catalog.store.inner.durable_index
         return self._durable_index

@@ -1,4 +1,4 @@
-"""The processes of a node, composed as ``sos.core`` and ``sos.node.gateway`` compose them, without ports and signals."""
+"""The simulated core and gateways, built as in ``sos.node`` but without ports and signals."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ TOKEN: Final = "token"
 
 
 class LinkSocket:
-    """The unix socket of one machine (``sos.link.path.Address``), as one process sees it."""
+    """A machine's simulated Unix socket (``sos.link.path.Address``), as one process sees it."""
 
     def __init__(self, machine: Machine, loop: SimLoop) -> None:
         self._machine = machine
@@ -61,14 +61,14 @@ class LinkSocket:
         return cast(socket.socket, self._machine.streams.pair(self._machine.name, listener))
 
     def remove(self) -> None:
-        """The file is in nobody's way."""
+        """Do nothing, because there is no socket file."""
 
     def close(self) -> None:
-        """There is no descriptor."""
+        """Do nothing, because there is no file descriptor."""
 
 
 class SimCore(CoreProcess):
-    """A core without signals and admin port."""
+    """A core without signal handlers and without an admin port."""
 
     loop: SimLoop
     disk: ProcessDisk
@@ -76,7 +76,7 @@ class SimCore(CoreProcess):
 
     @classmethod
     def start(cls, machine: Machine) -> SimCore:
-        """A process; it may be dead when this returns."""
+        """Start a core process, which may have exited again by the time this returns."""
         self = cls.__new__(cls)
         self._state = CoreState()
         self.machine = machine
@@ -87,7 +87,9 @@ class SimCore(CoreProcess):
         return self
 
     async def _main(self) -> None:
-        """As ``sos.node.core_main``, without the child that reads the catalog first."""
+        """Start as ``sos.node.core_main`` does, but without probing the catalog in a child
+        process.
+        """
         machine, config = self.machine, self.machine.config
         try:
             opened = startup.open_directory(
@@ -153,7 +155,7 @@ class SimCore(CoreProcess):
 
 
 class SimGateway:
-    """A gateway without an S3 port: clients call its use cases."""
+    """A gateway without an S3 port. Simulated clients call its services directly."""
 
     def __init__(self, machine: Machine, number: int) -> None:
         self.machine = machine
@@ -170,7 +172,7 @@ class SimGateway:
         return self
 
     async def _main(self) -> None:
-        """As ``sos.node.gateway``."""
+        """Start as ``sos.node.gateway`` does."""
         machine = self.machine
         link = CoreLink(
             address=LinkSocket(machine, self.loop),
@@ -197,7 +199,7 @@ class SimGateway:
             )
         except FatalStop as error:
             self._die(error)
-        except OSError as error:  # its supervisor starts another one
+        except OSError as error:  # The supervisor starts another gateway.
             machine.exits(self.loop, EXIT_GATEWAY, str(error))
         if self.number == 0:
             open_jobs(gateway, stack)
@@ -207,7 +209,7 @@ class SimGateway:
         machine.world.note(f"{machine.name} gateway {self.number} serves")
 
     async def _scan(self, directory: Path) -> None:
-        """As ``scan_running``, in this process."""
+        """Replace ``scan_running`` with a scan in this process."""
         with SharedReader(self.machine.catalog).view() as view:
             check_sum(view, directory)
 
@@ -216,7 +218,7 @@ class SimGateway:
 
 
 async def _verify(path: Path) -> None:
-    """As ``verify_in_child``, in this process."""
+    """Replace ``verify_in_child`` with a check in this process."""
     try:
         verify_snapshot(path)
     except Corruption as error:

@@ -1,4 +1,4 @@
-"""What `sos status` says at a simulated node."""
+"""The status JSON of a simulated node."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from tests.support.node_sim.machine import Machine
 
 
 def status(machine: Machine) -> dict[str, Any]:
-    """Of a node that serves; without the warnings about its directory."""
+    """Return a serving node's status, without the warnings of its process."""
     assert machine.member is not None
     return formed_status(machine.member, is_ready=True, warnings=[])
 
 
 def warnings(machine: Machine) -> list[str]:
-    """But for those about its directory."""
+    """Return the node's warnings, without those of its process."""
     return list(status(machine)["warnings"])

@@ -1,4 +1,4 @@
-"""What `sos doctor` concludes from the JSON of /status."""
+"""Tests of the findings that `sos doctor` derives from the JSON of /status."""
 
 from __future__ import annotations
 
@@ -49,15 +49,15 @@ def _status(*rows: dict[str, Any], **changes: object) -> dict[str, Any]:
     }
 
 
-def test_a_leaving_member_that_is_needed_for_blobs_is_to_be_taken_back() -> None:
+def test_advises_cancelling_a_removal_that_blocks_blob_writes() -> None:
     leaving = _row("n3", leaving=True, in_sync=False, blobs_owed=None)
     worst = diagnose(_status(_row("n1"), _row("n2", reachable=False), leaving))[0]
     assert worst.severity is Severity.BROKEN
     assert "`sos member add n3=10.0.0.3:7000`" in worst.do
 
 
-def test_members_that_come_and_go_are_told_as_that() -> None:
-    """A third one that is being admitted is not to be added, and one that leaves is never compared again."""
+def test_joining_and_leaving_members_get_specific_findings() -> None:
+    """A learner makes a third member unnecessary, and a leaving member is never compared again."""
     healing = _row("n3", voter=False, in_sync=False, blobs_owed=None)
     assert "third" not in str(diagnose(_status(_row("n1"), _row("n2"), healing)))
     leaving = _row("n4", leaving=True, in_sync=False, blobs_owed=None)
@@ -65,8 +65,8 @@ def test_members_that_come_and_go_are_told_as_that() -> None:
     assert "`sos member remove n4`" in finding.do
 
 
-def test_a_member_whose_disk_is_too_small_is_not_just_waited_for() -> None:
-    """A copy that meets the reserve is removed again, so that disk is never called low."""
+def test_warns_if_a_disk_is_too_small_for_the_resync() -> None:
+    """A download that reaches the reserve is deleted, so such a disk is never reported as low."""
     small = _row("n3", in_sync=False, blobs_owed=2, bytes_owed=800 * 10**6, free_bytes=900 * 10**6)
 
     (finding,) = diagnose(_status(_row("n1"), _row("n2"), small))
@@ -74,8 +74,8 @@ def test_a_member_whose_disk_is_too_small_is_not_just_waited_for() -> None:
     assert "800 MB to get and 900 MB free" in finding.do
 
 
-def test_a_full_node_that_hears_no_leader_blames_its_disk() -> None:
-    """Not the network, and not the others, of which it knows nothing."""
+def test_full_node_without_a_leader_is_advised_to_free_space() -> None:
+    """The finding blames neither the network nor the other members, whose state is unknown."""
     rows = [_row(name, in_sync=False, disk_full=name == "n1") for name in ("n1", "n2", "n3")]
 
     no_leader, full = diagnose(_status(*rows, leader=None, ready=False))
@@ -84,43 +84,144 @@ def test_a_full_node_that_hears_no_leader_blames_its_disk() -> None:
     assert "n1 has no room left" in full.what
 
 
-def test_a_sound_cluster_has_no_finding() -> None:
-    """No false alarm: an operator who is woken for nothing stops looking."""
+def test_healthy_cluster_has_no_findings() -> None:
+    """False alarms teach operators to ignore the command."""
     assert diagnose(_status()) == []
 
 
 @pytest.mark.parametrize(
     ("status", "severity", "what", "do"),
     [
-        (_status(cluster_id=None, members=[], waiting=["waiting for n2"]), Severity.BROKEN, "waiting for n2", "start"),
+        (
+            _status(cluster_id=None, members=[], waiting=["waiting for n2"]),
+            Severity.BROKEN,
+            "waiting for n2",
+            "start",
+        ),
         (_status(leader=None), Severity.BROKEN, "no leader", "node ports"),
-        (_status(leader=None, quorum_impossible=["n2", "n3"]), Severity.BROKEN, "n2, n3", "this node is cut off"),
+        (
+            _status(leader=None, quorum_impossible=["n2", "n3"]),
+            Severity.BROKEN,
+            "n2, n3",
+            "this node is cut off",
+        ),
         (_status(ready=False), Severity.BROKEN, "does not serve", "log"),
-        (_status(leader=None, quorum_impossible=["n2", "n3"]), Severity.BROKEN, "n2, n3", "sos recover"),
-        (_status(leader=None, quorum_impossible=["n2", "n3"]), Severity.BROKEN, "n2, n3", "a damaged directory counts"),
-        (_status(_row("n1"), _row("n2"), _row("n3", reachable=False)), Severity.AT_RISK, "no further node may fail", "member replace"),
-        (_status(*(_row(f"n{i}") for i in range(1, 5)), _row("n5", reachable=False)), Severity.AT_RISK, "1 more may fail", "start it"),
-        (_status(_row("n1"), _row("n2", in_sync=False, blobs_owed=7, eta_s=12.0), _row("n3")), Severity.AT_RISK, "7 replicas to get, about 12 s", "wait"),
-        (_status(_row("n1"), _row("n2", in_sync=False, blobs_owed=None), _row("n3")), Severity.AT_RISK, "not compared yet", "wait"),
-        (_status(_row("n1"), _row("n2", in_sync=False, blobs_owed=None, eta_s=9.0, resync={"blobs_done": 4, "blobs_total": 60}), _row("n3")), Severity.AT_RISK, "4 of about 60 replicas, about 9 s", "wait"),
-        (_status(_row("n1"), _row("n2", disk_low=True), _row("n3")), Severity.BROKEN, "n2 is below its disk reserve", "enlarge"),
-        (_status(_row("n1"), _row("n2", disk_low=True, disk_full=True), _row("n3")), Severity.BROKEN, "n2 has no room left", "by hand"),
-        (_status(_row("n1"), _row("n2", disk_old=True), _row("n3")), Severity.AT_RISK, "n2 runs on an older state", "stop none"),
-        (_status(_row("n1"), _row("n2", sync_ms=212.4), _row("n3")), Severity.AT_RISK, "n2 has a slow disk: 212 ms", "replace"),
-        (_status(disk={"free_bytes": 10**10, "total_bytes": 10**12, "low": False}), Severity.NOTE, "10.0 GB free", "plan"),
+        (
+            _status(leader=None, quorum_impossible=["n2", "n3"]),
+            Severity.BROKEN,
+            "n2, n3",
+            "sos recover",
+        ),
+        (
+            _status(leader=None, quorum_impossible=["n2", "n3"]),
+            Severity.BROKEN,
+            "n2, n3",
+            "a damaged directory counts",
+        ),
+        (
+            _status(_row("n1"), _row("n2"), _row("n3", reachable=False)),
+            Severity.AT_RISK,
+            "no further node may fail",
+            "member replace",
+        ),
+        (
+            _status(*(_row(f"n{i}") for i in range(1, 5)), _row("n5", reachable=False)),
+            Severity.AT_RISK,
+            "1 more may fail",
+            "start it",
+        ),
+        (
+            _status(_row("n1"), _row("n2", in_sync=False, blobs_owed=7, eta_s=12.0), _row("n3")),
+            Severity.AT_RISK,
+            "7 replicas to get, about 12 s",
+            "wait",
+        ),
+        (
+            _status(_row("n1"), _row("n2", in_sync=False, blobs_owed=None), _row("n3")),
+            Severity.AT_RISK,
+            "not compared yet",
+            "wait",
+        ),
+        (
+            _status(
+                _row("n1"),
+                _row(
+                    "n2",
+                    in_sync=False,
+                    blobs_owed=None,
+                    eta_s=9.0,
+                    resync={"blobs_done": 4, "blobs_total": 60},
+                ),
+                _row("n3"),
+            ),
+            Severity.AT_RISK,
+            "4 of about 60 replicas, about 9 s",
+            "wait",
+        ),
+        (
+            _status(_row("n1"), _row("n2", disk_low=True), _row("n3")),
+            Severity.BROKEN,
+            "n2 is below its disk reserve",
+            "enlarge",
+        ),
+        (
+            _status(_row("n1"), _row("n2", disk_low=True, disk_full=True), _row("n3")),
+            Severity.BROKEN,
+            "n2 has no room left",
+            "by hand",
+        ),
+        (
+            _status(_row("n1"), _row("n2", disk_old=True), _row("n3")),
+            Severity.AT_RISK,
+            "n2 runs on an older state",
+            "stop none",
+        ),
+        (
+            _status(_row("n1"), _row("n2", sync_ms=212.4), _row("n3")),
+            Severity.AT_RISK,
+            "n2 has a slow disk: 212 ms",
+            "replace",
+        ),
+        (
+            _status(disk={"free_bytes": 10**10, "total_bytes": 10**12, "low": False}),
+            Severity.NOTE,
+            "10.0 GB free",
+            "plan",
+        ),
         (_status(_row("n1"), _row("n2")), Severity.AT_RISK, "two members", "add a third"),
-        (_status(is_member=False, leader=None, ready=False, quorum_impossible=["n2"]), Severity.AT_RISK, "n1 is no member yet", "member add n1="),
+        (
+            _status(is_member=False, leader=None, ready=False, quorum_impossible=["n2"]),
+            Severity.AT_RISK,
+            "n1 is no member yet",
+            "member add n1=",
+        ),
         (_status(blobs_at_risk=3), Severity.AT_RISK, "3 blobs have fewer copies", "wait"),
-        (_status(leader=None, quorum_impossible=["n2"], warnings=[f"n2 at 1.2.3.4:1: {REMOVED}"]), Severity.BROKEN, "was removed", "command"),
-        (_status(warnings=["n2 at 1.2.3.4:1: its clock"]), Severity.AT_RISK, "its clock", "correct what the warning names"),
-        (_status(_row("n1"), _row("n2", version="0.2.0"), _row("n3")), Severity.NOTE, "n2 0.2.0", "rolling upgrade"),
+        (
+            _status(
+                leader=None, quorum_impossible=["n2"], warnings=[f"n2 at 1.2.3.4:1: {REMOVED}"]
+            ),
+            Severity.BROKEN,
+            "was removed",
+            "command",
+        ),
+        (
+            _status(warnings=["n2 at 1.2.3.4:1: its clock"]),
+            Severity.AT_RISK,
+            "its clock",
+            "correct what the warning names",
+        ),
+        (
+            _status(_row("n1"), _row("n2", version="0.2.0"), _row("n3")),
+            Severity.NOTE,
+            "n2 0.2.0",
+            "rolling upgrade",
+        ),
         (_status(version="99.0.0"), Severity.NOTE, "99.0.0", "version of the command"),
     ],
-)  # fmt: skip
-def test_each_trouble_is_named_with_what_to_do(
+)
+def test_each_problem_is_reported_with_advice(
     status: dict[str, Any], severity: Severity, what: str, do: str
 ) -> None:
-    """Says what is wrong and what to do about it."""
     (finding,) = diagnose(status)
     assert finding.severity is severity
     assert what in finding.what
@@ -135,8 +236,8 @@ def test_each_trouble_is_named_with_what_to_do(
         "silent for 2 s",
     ],
 )
-def test_one_trouble_is_told_once(why: str) -> None:
-    """The reason why a link is down belongs to the finding about that member."""
+def test_unreachable_member_is_reported_once(why: str) -> None:
+    """The warning about a failed connection is covered by the finding about that member."""
     away = _status(
         _row("n1"), _row("n2"), _row("n3", reachable=False),
         warnings=[f"n3 at 10.0.0.3:7000: {why}"],
@@ -148,7 +249,7 @@ def test_one_trouble_is_told_once(why: str) -> None:
 
 
 def test_no_advice_to_empty_a_directory_without_a_majority() -> None:
-    """An empty node is healed by a majority, and there is none."""
+    """Only a majority can rebuild an empty node."""
     away = {"leader": None, "ready": False, "quorum_impossible": ["n2", "n3"]}
     gone = [_row(name, reachable=False) for name in ("n2", "n3")]
     found = diagnose(_status(_row("n1"), *gone, **away))
@@ -159,7 +260,7 @@ def test_no_advice_to_empty_a_directory_without_a_majority() -> None:
 def test_no_advice_to_empty_a_directory_that_may_have_the_only_copies(
     unreachable: int | None,
 ) -> None:
-    """protocols.md 3.6: what only that node has would be gone; not counted yet is no zero."""
+    """Blobs that only this node holds would be lost. An unknown count is not the same as zero."""
     away = _status(
         _row("n1"), _row("n2"), _row("n3", reachable=False), unreachable_blobs=unreachable
     )
@@ -168,15 +269,15 @@ def test_no_advice_to_empty_a_directory_that_may_have_the_only_copies(
     assert "`sos rejoin DIR` there keeps them" in do
 
 
-def test_a_directory_that_can_be_read_is_never_to_be_emptied() -> None:
-    """Copies count until somebody reads them: those of the others may have rotted."""
+def test_never_advises_wiping_a_readable_directory() -> None:
+    """The other members' replicas count as intact until they are read, but may be corrupt."""
     (found,) = diagnose(_status(_row("n1"), _row("n2"), _row("n3", reachable=False)))
     assert "`sos rejoin DIR` there keeps" in found.do
     assert "only if its disk is lost: an empty directory is rebuilt automatically" in found.do
 
 
 def test_who_runs_without_its_data_is_not_to_be_started_again() -> None:
-    """Protocols.md 3.7: with an empty and a damaged member, the way on is `sos recover` with what is left."""
+    """With one empty and one damaged member, the way forward is `sos recover` on what is left."""
     gone = [_row(name, reachable=False) for name in ("n2", "n3")]
     status = _status(
         _row("n1"),
@@ -198,18 +299,18 @@ def test_who_runs_without_its_data_is_not_to_be_started_again() -> None:
     del status["without_data"]["n2"]
     (do, *_) = (one.do for one in diagnose(status))
     assert "start n2 with their data directories; look for what n3 had: is the disk mounted" in do
-    assert "only if that cannot be: stop all" in do
+    assert "only if that is impossible: stop all" in do
 
 
-def test_nobody_is_told_to_wait_for_the_healing_of_a_member_that_leaves() -> None:
-    """It is not admitted again (protocols.md 3.6)."""
+def test_never_advises_waiting_for_the_rebuild_of_a_leaving_member() -> None:
+    """A leaving member is not promoted again."""
     rows = _row("n1"), _row("n2"), _row("n3", reachable=False, leaving=True)
     (found,) = diagnose(_status(*rows, without_data={"n3": "empty"}))
     assert "`sos member remove n3`" in found.do
 
 
-def test_an_empty_namesake_elsewhere_is_not_taken_for_the_member() -> None:
-    """The member was said to run without its data, and to be healed: it was down, and only had to be started."""
+def test_empty_node_with_the_same_name_is_not_taken_for_the_member() -> None:
+    """The real member is only down, and must be started instead of rebuilt."""
     namesake = _row("n3", voter=False, address="10.0.9.3:7000")
     rows = _row("n1"), _row("n2"), _row("n3", reachable=False), namesake
     (found,) = diagnose(_status(*rows, without_data={"n3": "empty"}))
@@ -217,22 +318,22 @@ def test_an_empty_namesake_elsewhere_is_not_taken_for_the_member() -> None:
     assert "start it again with its data directory" in found.do
 
 
-def test_a_member_that_is_away_is_not_missed_at_an_address_of_long_ago() -> None:
-    """That of the seed list is dialed, too; it may be that of an earlier node of this name."""
+def test_failure_at_an_outdated_address_is_not_reported() -> None:
+    """A member's seed address is dialed too, and may belong to an earlier node of the same name."""
     rows = _row("n1"), _row("n2"), _row("n3", reachable=False)
     old = "n3 at 10.0.9.3:7000: not reachable: Connection refused"
     (found,) = diagnose(_status(*rows, warnings=[old]))
     assert found.what.startswith("n3 at 10.0.0.3:7000 is not reachable")
 
 
-def test_what_was_put_aside_puts_nothing_at_risk() -> None:
-    """A healed node keeps it for a person: no reason for a script to ring anybody."""
+def test_quarantine_is_only_a_note() -> None:
+    """A rebuilt node keeps its quarantine for inspection, which is no reason to page anyone."""
     (aside,) = diagnose(_status(warnings=[f"/data/quarantine/x {KEPT_WORDS} (rot): keep it"]))
     assert (aside.severity, "delete it" in aside.do) == (Severity.NOTE, True)
 
 
 def test_a_damaged_node_says_what_it_waits_for() -> None:
-    """It needs the others, not another seed list."""
+    """A damaged node needs the other members, not a different seed list."""
     waiting = ["its data directory is damaged (rot)", "n2 at 10.0.0.2:7000: not reachable"]
     (found,) = diagnose(
         _status(cluster_id=None, leader=None, members=[], waiting=waiting, is_damaged=True)
@@ -242,8 +343,10 @@ def test_a_damaged_node_says_what_it_waits_for() -> None:
     assert "seed list" not in found.do
 
 
-def test_blobs_without_a_copy_are_somebodys_who_is_away() -> None:
-    """With every member there, nobody can be started: the warning about damaged blobs says what to do."""
+def test_blobs_are_called_unreachable_only_if_a_member_is_down() -> None:
+    """If all members are reachable, there is no node to start, and only the damage warning is
+    shown.
+    """
     away = _status(_row("n1"), _row("n2"), _row("n3", reachable=False), unreachable_blobs=3)
     assert diagnose(away)[0].what == "3 blobs have no reachable copy: their objects answer 503"
     warning = "3 blobs are damaged on all members"
@@ -253,8 +356,10 @@ def test_blobs_without_a_copy_are_somebodys_who_is_away() -> None:
     assert found.what == warning
 
 
-def test_lost_blobs_are_told_before_the_own_scrub_knows_of_them() -> None:
-    """Or that they are not counted yet; never that nothing is wrong, nor exit code 0."""
+def test_lost_blobs_are_reported_before_the_local_scrub_finds_them() -> None:
+    """Whether or not the lost blobs are counted yet, the doctor must not report a healthy
+    cluster.
+    """
     rows = [_row(name, blobs_owed=3) for name in ("n1", "n2", "n3")]
     (uncounted,) = diagnose(_status(*rows, unreachable_blobs=None, damaged_blobs=0))
     (counted,) = diagnose(_status(*rows, unreachable_blobs=3, blobs_at_risk=3, damaged_blobs=0))
@@ -262,8 +367,8 @@ def test_lost_blobs_are_told_before_the_own_scrub_knows_of_them() -> None:
     assert counted.what.startswith("3 blobs have no good copy")
 
 
-def test_a_note_hides_nothing_that_is_not_known_yet() -> None:
-    """Throughout a rolling upgrade there is one."""
+def test_notes_do_not_hide_pending_checks() -> None:
+    """There is a note throughout every rolling upgrade."""
     rows = [_row("n1", blobs_owed=3), _row("n2", blobs_owed=3, version="0.2.0")]
     rows.append(_row("n3", blobs_owed=3, untried=["n1"]))
     *unknown, note = diagnose(_status(*rows, unreachable_blobs=None, damaged_blobs=0))
@@ -271,14 +376,16 @@ def test_a_note_hides_nothing_that_is_not_known_yet() -> None:
     assert note.severity is Severity.NOTE
 
 
-def test_a_blob_that_nobody_has_is_not_with_who_is_away() -> None:
+def test_damaged_blob_is_not_attributed_to_an_unreachable_member() -> None:
     rows = [_row("n1"), _row("n2"), _row("n3", reachable=False)]
     found = diagnose(_status(*rows, unreachable_blobs=1, damaged_blobs=1, blobs_at_risk=1))
     assert "1 blobs" not in str(found)
 
 
-def test_a_member_without_room_is_none_that_may_fail_or_heal() -> None:
-    """A person who followed the advice stopped all writes, or wiped the second copy of some blobs."""
+def test_full_member_counts_as_failed() -> None:
+    """Advice that ignores a full disk could stop all writes, or wipe the second replica of some
+    blobs.
+    """
     full, away = _row("n1", disk_low=True, disk_full=True), _row("n2", reachable=False)
 
     of_five = str(diagnose(_status(full, away, _row("n3"), _row("n4"), _row("n5"))))
@@ -289,20 +396,19 @@ def test_a_member_without_room_is_none_that_may_fail_or_heal() -> None:
     assert "never with an empty one" in of_three
 
 
-def test_the_worst_comes_first() -> None:
-    """At night the first line counts."""
+def test_findings_are_sorted_by_severity() -> None:
     rows = [_row("n1"), _row("n2", version="0.2.0", in_sync=False), _row("n3", disk_low=True)]
     found = [finding.severity for finding in diagnose(_status(*rows))]
     assert found == [Severity.BROKEN, Severity.AT_RISK, Severity.NOTE]
 
 
 def test_unknown_counts_are_no_finding() -> None:
-    """``null`` is "not known yet", never a number."""
+    """``null`` means that a count is not known yet."""
     assert diagnose(_status(blobs_at_risk=None, unreachable_blobs=None)) == []
 
 
-def test_nobody_is_told_to_wait_for_copies_that_have_no_room() -> None:
-    """A resync to a disk below its reserve never ends by itself."""
+def test_never_advises_waiting_for_a_resync_to_a_low_disk() -> None:
+    """A resync to a disk below its reserve never finishes without intervention."""
     behind = _row("n2", in_sync=False, blobs_owed=7, disk_low=True)
 
     told = [one.do for one in diagnose(_status(_row("n1"), behind, _row("n3"), blobs_at_risk=7))]
@@ -311,7 +417,7 @@ def test_nobody_is_told_to_wait_for_copies_that_have_no_room() -> None:
     assert "make room on n2, then wait for the resync; stop no node meanwhile" in told
 
 
-def test_a_newcomer_without_room_breaks_nothing_and_no_object_is_to_be_deleted() -> None:
+def test_learner_with_a_low_disk_is_only_at_risk() -> None:
     (finding,) = diagnose(_status(_row("n1"), _row("n2", voter=False, disk_low=True)))
     assert finding.severity is Severity.AT_RISK
     assert "delete objects" not in finding.do

@@ -1,4 +1,6 @@
-"""The parts of the core that decide: proposer, holder reports, catch-up, sweep floor, digests, messages."""
+"""Unit tests of the proposer, replica reports, resync scheduling, GC watermark, digests and
+messages.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +57,7 @@ N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")
 
 
 class FakeConsensus:
-    """Raft as a test wants it: entries wait until the test decides them."""
+    """A fake Raft whose entries stay pending until the test completes them."""
 
     def __init__(self, *, is_leader: bool = True, leader: str | None = N1) -> None:
         self.is_leader = is_leader
@@ -96,25 +98,25 @@ def _with_loop(test: Callable[[], Any]) -> None:
     asyncio.run(body())
 
 
-async def _turns(count: int = 5) -> None:
+async def _run_loop(count: int = 5) -> None:
     for _ in range(count):
         await asyncio.sleep(0)
 
 
 async def _until(condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(5):
-        while not condition():  # noqa: ASYNC110 - the parts under test tell nobody
+        while not condition():  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(0.005)
 
 
 def test_waiting_operations_share_an_entry_and_are_answered_in_order() -> None:
-    """Design 5: many operations in one entry; each answered by its own result."""
+    """Each operation of a batched entry receives its own result."""
 
     async def test() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
         proposer = Proposer(raft, clock=ManualClock())
         proposer.submit(_rows(3), origin)
-        await _turns()
+        await _run_loop()
         ((payload, done),) = raft.entries
         assert [o.request_id for o in decode_entry(payload)] == [row[0] for row in _rows(3)]
         done(Applied(index=2, term=1, result=[b"a", b"b", b"c"]))
@@ -135,12 +137,14 @@ def test_waiting_operations_share_an_entry_and_are_answered_in_order() -> None:
     ],
 )
 def test_outcomes_keep_their_certainty(outcome: ProposeOutcome, answer: Answer) -> None:
-    """House style 6: definite refusals are definite, everything else is unknown."""
+    """Only a refused proposal is definitely not applied. Any other failure is an unknown
+    outcome.
+    """
 
     async def test() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
         Proposer(raft, clock=ManualClock()).submit(_rows(1), origin)
-        await _turns()
+        await _run_loop()
         raft.entries[0][1](outcome)
         assert origin.answers[_rows(1)[0][0]][0] is answer
 
@@ -148,7 +152,9 @@ def test_outcomes_keep_their_certainty(outcome: ProposeOutcome, answer: Answer) 
 
 
 def test_batches_of_deletes_do_not_share_an_entry() -> None:
-    """P17: a thousand keys are 20 KB and 20 ms on every member; fifty batches in one piece outlast an election timeout."""
+    """P17: deleting 1,000 keys takes 20 ms on every member, so 50 such batches in one entry would
+    outlast an election timeout.
+    """
 
     async def test() -> None:
         raft = FakeConsensus()
@@ -159,15 +165,15 @@ def test_batches_of_deletes_do_not_share_an_entry() -> None:
         Proposer(raft, clock=ManualClock()).submit(
             [(request_id, 1, command) for request_id, _, _ in _rows(50)], FakeOrigin()
         )
-        await _turns()
+        await _run_loop()
 
         assert {len(decode_entry(payload)) for payload, _ in raft.entries} == {1}
 
     _with_loop(test)
 
 
-def test_large_answers_leave_in_frames_that_fit() -> None:
-    """Each may have 11 KB; a frame over the cap ended the core, or was lost on its way to a follower."""
+def test_large_answers_are_split_into_frames_that_fit() -> None:
+    """An answer can be 11 KB, and a frame over the limit would stop the core or be dropped."""
 
     async def test() -> None:
         raft, frames = FakeConsensus(), list[bytes]()
@@ -179,7 +185,7 @@ def test_large_answers_leave_in_frames_that_fit() -> None:
         for origin in (link, RemoteOrigin(raft, N2)):
             for request_id, _, _ in _rows(1000):
                 origin.answer(request_id, Answer.RESULT, bytes(11_000))
-        await _turns()
+        await _run_loop()
 
         for sent in (frames, [message for _, message in raft.sent]):
             assert sum(map(len, sent)) > 1000 * 11_000
@@ -189,7 +195,7 @@ def test_large_answers_leave_in_frames_that_fit() -> None:
 
 
 def test_the_queue_is_bounded_and_refuses_definitely() -> None:
-    """Design 12: beyond PROPOSALS_QUEUED_MAX operations 503 SlowDown; several entries in flight."""
+    """Operations beyond PROPOSALS_QUEUED_MAX are rejected, which clients see as 503 SlowDown."""
 
     async def test() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
@@ -201,23 +207,25 @@ def test_the_queue_is_bounded_and_refuses_definitely() -> None:
     _with_loop(test)
 
 
-def test_losing_the_leadership_refuses_what_never_was_an_entry() -> None:
-    """Design 5: what waits in the queue was certainly not applied."""
+def test_losing_leadership_rejects_queued_operations() -> None:
+    """A queued operation never reached the log, so it was certainly not applied."""
 
     async def test() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
         proposer = Proposer(raft, clock=ManualClock())
         proposer.submit(_rows(2), origin)
         proposer.reject_queued()
-        await _turns()
+        await _run_loop()
         assert raft.entries == []
         assert {answer for answer, _ in origin.answers.values()} == {Answer.NO_LEADER}
 
     _with_loop(test)
 
 
-def test_only_operations_that_fail_without_a_break_are_a_stall() -> None:
-    """Neither steady writes, nor one failure long ago: scripts wait for `sos doctor`."""
+def test_only_continuous_failures_count_as_a_stall() -> None:
+    """Steady writes and a single old failure are not stalls, because scripts wait on `sos
+    doctor`.
+    """
     stalled_s = []
 
     def test() -> None:
@@ -238,8 +246,10 @@ def test_only_operations_that_fail_without_a_break_are_a_stall() -> None:
     assert stalled_s == [5, 5, 5, 11, 5]
 
 
-def test_followers_forward_and_give_up_as_unknown() -> None:
-    """Design 5: to a leader that is gone the outcome is unknown; without connection it is definite."""
+def test_followers_forward_and_answer_unknown_when_the_leader_is_lost() -> None:
+    """The outcome is unknown if the leader is lost after forwarding, and definite if the send
+    fails.
+    """
 
     async def test() -> None:
         clock = ManualClock()
@@ -267,7 +277,7 @@ def test_followers_forward_and_give_up_as_unknown() -> None:
 
 
 def test_own_commands_are_resent_under_one_id() -> None:
-    """Protocols 5: the core's own commands follow the same rules as a gateway's."""
+    """The core retries its own commands by the same rules as a gateway."""
 
     async def test() -> None:
         raft = FakeConsensus()
@@ -275,7 +285,7 @@ def test_own_commands_are_resent_under_one_id() -> None:
         own = OwnProposals(proposer, clock=ManualClock(), session=b"s" * 8, applied=lambda: 5)
         command = RevokeAccessKey(access_key=AccessKeyId("k"))
         call = asyncio.create_task(own.propose(command))
-        await _turns()
+        await _run_loop()
         raft.entries[0][1](Unknown())
         await _until(lambda: len(raft.entries) == 2)
         first, second = (decode_entry(payload)[0] for payload, _ in raft.entries)
@@ -287,8 +297,10 @@ def test_own_commands_are_resent_under_one_id() -> None:
     _with_loop(test)
 
 
-def test_reports_of_holders_rise_in_sequence_and_the_newest_word_counts() -> None:
-    """Protocols 4.1: a sequence per incarnation, raised by every start; a late report must not undo a newer one."""
+def test_replica_reports_are_sequenced_and_the_newest_wins() -> None:
+    """The sequence rises with every report and every restart, so a late report cannot undo a newer
+    one.
+    """
 
     async def test() -> None:
         proposed: list[ReportHolders] = []
@@ -319,8 +331,10 @@ def test_reports_of_holders_rise_in_sequence_and_the_newest_word_counts() -> Non
     _with_loop(test)
 
 
-def test_reports_of_a_directory_from_a_backup_count() -> None:
-    """P12: the log knows later starts of it; its reports were ignored, and called told."""
+def test_replica_reports_from_a_restored_backup_are_recorded() -> None:
+    """P12: the log knows later starts of a restored directory, so it ignores that directory's first
+    report. The report must be repeated, and not confirmed.
+    """
 
     async def test() -> None:
         last, known = (9 << 32) + 4, [0]
@@ -329,7 +343,7 @@ def test_reports_of_a_directory_from_a_backup_count() -> None:
 
         async def propose(command: Command) -> Result:
             assert isinstance(command, ReportHolders)
-            known[0] = last  # its own catalog was behind
+            known[0] = last  # The node's own catalog was behind.
             counted.extend(command.lost if command.sequence > last else ())
             return Done(existed=command.sequence > last)
 
@@ -346,8 +360,10 @@ def _all_counted(_: Sequence[BlobId]) -> bool:
     return True
 
 
-def test_what_a_new_member_could_not_get_is_owed() -> None:
-    """P12: it was never counted for the blob. While a member runs a release that cannot say so, nothing is called told."""
+def test_replica_that_a_new_member_cannot_fetch_is_reported_missing() -> None:
+    """P12: a new member was never recorded as a holder of the blob. While an older release prevents
+    recording the replica as missing, the report is not confirmed.
+    """
 
     async def test() -> None:
         proposed: list[ReportHolders] = []
@@ -372,7 +388,7 @@ def test_what_a_new_member_could_not_get_is_owed() -> None:
     _with_loop(test)
 
 
-def _no_doubt() -> None:
+def _no_overflow() -> None:
     raise AssertionError("nothing was left out")
 
 
@@ -381,7 +397,7 @@ def _reports(
     *,
     boot: int = 1,
     are_counted: Callable[[Sequence[BlobId]], bool] = _all_counted,
-    on_doubt: Callable[[], None] = _no_doubt,
+    on_doubt: Callable[[], None] = _no_overflow,
     last_sequence: Callable[[], int] = int,
 ) -> HolderReports:
     return HolderReports(
@@ -395,8 +411,8 @@ def _reports(
 
 
 @pytest.mark.parametrize("failure", [OutcomeUnknown("?"), Unavailable("no leader")])
-def test_a_lost_copy_is_told_until_the_catalog_has_it(failure: Exception) -> None:
-    """Quarantined and owed, also if there was no leader then; the newest word is told."""
+def test_lost_replica_is_reported_until_the_catalog_records_it(failure: Exception) -> None:
+    """A lost replica is reported again after a failure, and the newest state of each blob wins."""
 
     async def test() -> None:
         proposed: list[ReportHolders] = []
@@ -407,7 +423,8 @@ def test_a_lost_copy_is_told_until_the_catalog_has_it(failure: Exception) -> Non
             assert isinstance(command, ReportHolders)
             proposed.append(command)
             if len(proposed) == 1:
-                reports.add((blobs[1],), (), answers.append)  # made again meanwhile
+                # The replica is restored in the meantime.
+                reports.add((blobs[1],), (), answers.append)
                 raise failure
             return Done()
 
@@ -423,8 +440,8 @@ def test_a_lost_copy_is_told_until_the_catalog_has_it(failure: Exception) -> Non
     _with_loop(test)
 
 
-def test_a_report_is_made_after_a_look_at_the_catalog_has_failed() -> None:
-    """Scenario 45: the task that sends them ended unseen, and no lost copy was told again."""
+def test_replica_reports_continue_after_a_failed_catalog_read() -> None:
+    """A shortage while reading the catalog must not end the task that sends the reports."""
 
     async def test() -> None:
         troubles, told = [Unavailable("catalog: no memory")], asyncio.Queue[Command]()
@@ -445,8 +462,8 @@ def test_a_report_is_made_after_a_look_at_the_catalog_has_failed() -> None:
     _with_loop(test)
 
 
-def test_what_cannot_be_kept_is_left_to_the_full_comparison() -> None:
-    """Bounded memory: then the leader is told to compare, and never that all is well."""
+def test_report_overflow_triggers_a_full_comparison() -> None:
+    """When the bounded queue overflows, the leader is asked for a full inventory comparison."""
 
     async def test() -> None:
         doubts: list[int] = []
@@ -465,7 +482,7 @@ def test_what_cannot_be_kept_is_left_to_the_full_comparison() -> None:
     _with_loop(test)
 
 
-# --- catch-up -------------------------------------------------------------------------------------
+# Resync scheduling.
 class Jobs:
     def __init__(self) -> None:
         self.started: list[dict[str, Any]] = []
@@ -485,14 +502,14 @@ class Jobs:
 
 
 def test_own_commands_that_the_catalog_forgot_are_unknown() -> None:
-    """Protocols 5.2: too old to remember is no refusal: it may have been applied."""
+    """A request that is too old to deduplicate may have been applied, so it is not a rejection."""
 
     async def test() -> None:
         raft = FakeConsensus()
         proposer = Proposer(raft, clock=ManualClock())
         own = OwnProposals(proposer, clock=ManualClock(), session=b"s" * 8, applied=lambda: 5)
         call = asyncio.create_task(own.propose(RevokeAccessKey(access_key=AccessKeyId("k"))))
-        await _turns()
+        await _run_loop()
         forgotten = encode_result(Rejection.TOO_OLD_TO_REMEMBER)
         raft.entries[0][1](Applied(index=6, term=1, result=[forgotten]))
         with pytest.raises(OutcomeUnknown):
@@ -517,119 +534,121 @@ def _member(
 
 
 def test_rate_and_time_left_follow_the_last_half_minute() -> None:
-    """What a killed copy left counts as done, but is no sign of speed; and clients may slow a resync down."""
+    """Bytes from an interrupted download count as done but not towards the rate, which can also
+    vary.
+    """
     clock, jobs = ManualClock(), Jobs()
-    care = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
-    care.update([_member()], commit_index=1)
+    scheduler = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
+    scheduler.update([_member()], commit_index=1)
 
     for second in range(1, 41):
         clock.advance(1)
-        care.progress(1, {"bytes_done": 40_000 + 100 * second, "bytes_total": 50_000})
+        scheduler.progress(1, {"bytes_done": 40_000 + 100 * second, "bytes_total": 50_000})
 
-    assert (care.resync(N2) or {})["bytes_s"] == 100
-    assert care.eta_s(N2) == 60.0
+    assert (scheduler.resync(N2) or {})["bytes_s"] == 100
+    assert scheduler.eta_s(N2) == 60.0
 
 
-def test_signs_of_life_are_no_progress_and_no_reason_to_warn() -> None:
-    """A comparison of a hundred million blobs takes an hour."""
+def test_resync_heartbeats_are_not_progress_and_cause_no_warning() -> None:
+    """Comparing a hundred million blobs takes an hour."""
     clock, jobs = ManualClock(), Jobs()
-    care = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
-    care.update([_member()], commit_index=1)
+    scheduler = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
+    scheduler.update([_member()], commit_index=1)
 
     for _ in range(60):
         clock.advance(60)
-        care.progress(1, {})
+        scheduler.progress(1, {})
 
-    assert (care.warnings(), care.resync(N2)) == ([], None)
+    assert (scheduler.warnings(), scheduler.resync(N2)) == ([], None)
     clock.advance(300)
-    assert len(care.warnings()) == 1
+    assert len(scheduler.warnings()) == 1
 
 
-def test_failed_resyncs_are_told_after_half_a_minute_and_until_one_goes_on() -> None:
-    """Attempts follow each other quickly while members come and go; the one that succeeds may take an hour."""
+def test_failed_resyncs_warn_after_30_s_until_one_makes_progress() -> None:
+    """Attempts fail quickly while members come and go, and the successful one may take an hour."""
     clock, jobs = ManualClock(), Jobs()
-    care = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
+    scheduler = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
 
     def fail(times: int, pause_s: float) -> None:
         for _ in range(times):
-            care.update([_member()], commit_index=1)
+            scheduler.update([_member()], commit_index=1)
             jobs.ended[-1](False, {"error": "no answer"})
-            care.compare_again({N2})
+            scheduler.compare_again({N2})
             clock.advance(pause_s)
 
     fail(10, 1.0)
-    assert not care.warnings()
+    assert not scheduler.warnings()
     fail(2, 15.0)
-    (text,) = care.warnings()
+    (text,) = scheduler.warnings()
     assert "12 times in a row (no answer)" in text
 
-    care.update([_member()], commit_index=1)
+    scheduler.update([_member()], commit_index=1)
     clock.advance(40)
-    care.progress(len(jobs.started), {})
-    assert not care.warnings()
+    scheduler.progress(len(jobs.started), {})
+    assert not scheduler.warnings()
 
-    # A long pass in which every blob fails: the warning came and went, and no alert for it ever fired.
-    care.progress(len(jobs.started), {"blobs_done": 0, "bytes_done": 0, "failed": 9})
-    assert care.warnings()
-    care.progress(len(jobs.started), {"blobs_done": 0, "bytes_done": 100, "failed": 9})
-    assert not care.warnings()
+    # The warning must stay during a long pass in which every blob fails, or no alert would fire.
+    scheduler.progress(len(jobs.started), {"blobs_done": 0, "bytes_done": 0, "failed": 9})
+    assert scheduler.warnings()
+    scheduler.progress(len(jobs.started), {"blobs_done": 0, "bytes_done": 100, "failed": 9})
+    assert not scheduler.warnings()
 
 
-def test_a_member_is_compared_once_per_connection_and_then_by_its_owed_list() -> None:
-    """Design 10: the full comparison is the truth; the owed list only saves time."""
+def test_member_is_compared_in_full_once_per_connection() -> None:
+    """The full comparison is authoritative. The list of missing replicas only saves time."""
     clock, jobs = ManualClock(), Jobs()
-    care = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
+    scheduler = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
 
-    care.update([_member(caught_up=False)], commit_index=1)
+    scheduler.update([_member(caught_up=False)], commit_index=1)
     assert jobs.started == []
-    care.update([_member()], commit_index=1)
-    care.update([_member()], commit_index=1)
+    scheduler.update([_member()], commit_index=1)
+    scheduler.update([_member()], commit_index=1)
     assert jobs.started == [{"node": N2, "full": True}]
-    assert not care.is_in_sync(_member())
-    care.progress(1, {"bytes_done": 10, "bytes_total": 30})
+    assert not scheduler.is_in_sync(_member())
+    scheduler.progress(1, {"bytes_done": 10, "bytes_total": 30})
     clock.advance(2)
-    assert care.eta_s(N2) == 4.0
+    assert scheduler.eta_s(N2) == 4.0
     jobs.ended[0](True, {})
-    assert care.is_compared(_member())
-    assert care.is_in_sync(_member())
+    assert scheduler.is_compared(_member())
+    assert scheduler.is_in_sync(_member())
 
-    care.update([_member(owed=5)], commit_index=1)
+    scheduler.update([_member(owed=5)], commit_index=1)
     assert len(jobs.started) == 1, "late answers of a write need no resync"
     clock.advance(1.5)
-    care.update([_member(owed=5)], commit_index=1)
+    scheduler.update([_member(owed=5)], commit_index=1)
     assert jobs.started[1] == {"node": N2, "full": False}
     clock.advance(5)
-    assert not care.is_in_sync(_member(owed=5)), "owed for more than 5 s"
+    assert not scheduler.is_in_sync(_member(owed=5)), "missing for more than 5 s"
     jobs.ended[1](False, {"error": "disk"})
     clock.advance(2)
-    care.update([_member(owed=5)], commit_index=1)
+    scheduler.update([_member(owed=5)], commit_index=1)
     assert len(jobs.started) == 3, "a failed job is tried again"
 
-    care.update([_member(connected=False)], commit_index=1)
-    care.update([_member()], commit_index=1)
+    scheduler.update([_member(connected=False)], commit_index=1)
+    scheduler.update([_member()], commit_index=1)
     assert jobs.started[3]["full"], "compared in full after every connection"
 
 
-def test_no_gateway_no_job_and_a_new_leader_compares_for_itself() -> None:
-    """A job needs gateway 0; what an earlier leader knew is forgotten."""
+def test_resync_needs_a_gateway_and_a_new_leader_compares_again() -> None:
+    """A resync needs gateway 0, and a new leader does not trust earlier comparisons."""
     clock, jobs = ManualClock(), Jobs()
-    care = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
+    scheduler = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
     jobs.has_gateway = False
-    care.update([_member()], commit_index=1)
+    scheduler.update([_member()], commit_index=1)
     jobs.has_gateway = True
     clock.advance(2)
-    care.update([_member()], commit_index=1)
+    scheduler.update([_member()], commit_index=1)
     jobs.ended[0](True, {})
-    care.reset()
-    assert not care.is_compared(_member())
+    scheduler.reset()
+    assert not scheduler.is_compared(_member())
 
 
-# --- floor, digests, messages ---------------------------------------------------------------------
+# The GC watermark, digests and messages.
 @given(st.lists(st.tuples(st.floats(0.1, 50), st.integers(0, 9)), max_size=60))
-def test_the_sweep_floor_never_names_an_index_younger_than_its_age(
+def test_gc_watermark_is_never_younger_than_the_minimum_age(
     steps: list[tuple[float, int]],
 ) -> None:
-    """Protocols 4.4: an orphan lives at least its age, by this node's monotonic clock."""
+    """An orphaned blob survives at least the minimum age, by this node's monotonic clock."""
     clock, index = ManualClock(), 1
     samples = FloorSamples(clock=clock, age_s=60.0)
     history: list[tuple[float, int]] = []
@@ -644,7 +663,7 @@ def test_the_sweep_floor_never_names_an_index_younger_than_its_age(
 
 
 def test_digests_that_differ_at_one_index_stop_the_node() -> None:
-    """House style 7: members compare digests at equal index; who stands against a majority stops."""
+    """A node stops if its digest differs from the majority's at the same index."""
     good, bad = {1024: b"a", 2048: b"b"}, {1024: b"a", 2048: b"x"}
     assert _differing(good, good, {3072: b"c"}, majority=2) == []
     with pytest.raises(FatalStop):
@@ -652,13 +671,13 @@ def test_digests_that_differ_at_one_index_stop_the_node() -> None:
 
 
 def test_one_bad_leader_stops_no_good_member() -> None:
-    """The leader has no better claim than others: only the one in the minority stops."""
+    """The leader's digest has no extra weight, so only the node in the minority stops."""
     good, bad = {1024: b"a", 2048: b"b"}, {1024: b"a", 2048: b"x"}
     assert _differing(good, bad, good, majority=2) == [2048]
 
 
-def test_a_member_differs_until_it_agrees_or_is_none_any_more() -> None:
-    """Not only in the seconds in which both tell of the same index."""
+def test_member_stays_diverged_until_it_agrees_or_leaves() -> None:
+    """The warning outlasts the few seconds in which both nodes report the same index."""
     other = NodeId("n2@0000000000000002")
     found = diverged_members(
         {1024: b"a", 1500: b"b"}, {other: _report({1024: b"a", 1500: b"x"})}, {}
@@ -672,8 +691,8 @@ def test_a_member_differs_until_it_agrees_or_is_none_any_more() -> None:
     assert not diverged_members(own, {}, found)
 
 
-def test_without_a_majority_of_digests_nobody_decides() -> None:
-    """One against one: a third report decides, and until then both say that they differ."""
+def test_no_node_stops_without_a_majority_of_digests() -> None:
+    """In a tie, both sides report the difference until a further report decides."""
     good, bad = {1024: b"a"}, {1024: b"x"}
     assert _differing(good, bad, majority=2) == [1024]
     assert _differing(bad, good, majority=2) == [1024]
@@ -684,7 +703,9 @@ def test_without_a_majority_of_digests_nobody_decides() -> None:
 
 
 def _differing(own: dict[int, bytes], *others: dict[int, bytes], majority: int) -> list[int]:
-    """The log indexes at which others differ from a node that goes on. Raises: FatalStop."""
+    """Return the log indexes at which other nodes differ. Raises: FatalStop, if this node must
+    stop.
+    """
     reports = {NodeId(f"n{number}"): _report(digests) for number, digests in enumerate(others)}
     check_digests(own, list(reports.values()), majority=majority)
     return list(diverged_members(own, dict(reports), {}).values())
@@ -702,13 +723,13 @@ def _report(digests: dict[int, bytes] | None = None, applied: int = 9) -> NodeRe
     )
 
 
-def test_up_to_date_is_who_applied_what_was_committed_half_a_second_ago() -> None:
-    """Design 5: in sync means applied up to date; one that stands still near the end is not, nor a silent one."""
+def test_up_to_date_means_the_previous_commit_index_is_applied() -> None:
+    """A member that is stuck near the end of the log is not up to date, nor is a silent one."""
     clock = ManualClock()
     peers = Peers(clock=clock)
     assert not peers.is_up_to_date(N1)
     peers.take_report(N1, _report(applied=100), commit_index=150)
-    assert not peers.is_up_to_date(N1), "of what it does not have nothing is known yet"
+    assert not peers.is_up_to_date(N1), "the first report is behind the commit index"
     clock.advance(0.5)
     peers.take_report(N1, _report(applied=150), commit_index=900)
     assert peers.is_up_to_date(N1)
@@ -722,8 +743,8 @@ def test_up_to_date_is_who_applied_what_was_committed_half_a_second_ago() -> Non
     assert peers.report(N1) is not None
 
 
-def test_reports_and_tables_grow_old() -> None:
-    """Status shows what is fresh, or that it does not know."""
+def test_leader_table_expires() -> None:
+    """The status shows only fresh data."""
     clock = ManualClock()
     peers = Peers(clock=clock)
     peers.take_table(N1, LeaderTable(members=[]))
@@ -735,7 +756,7 @@ def test_reports_and_tables_grow_old() -> None:
 
 @given(st.binary(max_size=200))
 def test_hostile_messages_are_refused(data: bytes) -> None:
-    """Faults 87: bytes of a broken peer give one declared error."""
+    """Arbitrary bytes from a faulty peer raise only AppRefused."""
     try:
         kind, fields = decode_app(data)
         if kind is AppKind.REPORT:
@@ -747,7 +768,6 @@ def test_hostile_messages_are_refused(data: bytes) -> None:
 
 
 def test_message_round_trips() -> None:
-    """What one core says is what the other hears."""
     report = _report({1024: b"a"})
     kind, fields = decode_app(encode_report(report))
     assert kind is AppKind.REPORT
@@ -758,8 +778,8 @@ def test_message_round_trips() -> None:
         check_rows([[b"short", 0, b""]], middle_max=1)
 
 
-def test_the_end_of_a_backlog_is_told_once() -> None:
-    """A member that was away counts as out of sync until it says that it has applied all."""
+def test_end_of_a_backlog_is_signalled_once() -> None:
+    """A member that was behind counts as out of sync until it reports that it has caught up."""
     clock = ManualClock()
     backlog = ApplyBacklog(clock=clock)
     assert not backlog.has_just_cleared(applied_index=1, commit_index=5)
@@ -769,8 +789,8 @@ def test_the_end_of_a_backlog_is_told_once() -> None:
     assert not backlog.has_just_cleared(applied_index=9, commit_index=9)
 
 
-def test_a_member_that_keeps_up_tells_nothing_more() -> None:
-    """Its reports come at their own times: each commit is applied a moment later than it is known."""
+def test_member_that_keeps_up_sends_no_extra_reports() -> None:
+    """Every commit is applied slightly after it is known, which must not trigger extra reports."""
     clock = ManualClock()
     backlog = ApplyBacklog(clock=clock)
     for index in range(2, 50):
@@ -779,19 +799,23 @@ def test_a_member_that_keeps_up_tells_nothing_more() -> None:
         assert not backlog.has_just_cleared(applied_index=index, commit_index=index)
 
 
-def test_a_peer_that_lacks_what_it_had_is_noticed() -> None:
-    """P16, protocols.md 1.3: entries that were never committed may go, and a peer that was away keeps what it had."""
+def test_peer_that_lost_committed_entries_is_detected() -> None:
+    """P16: a peer may lose uncommitted entries, but must keep committed ones across a
+    disconnect.
+    """
     peers = Peers(clock=ManualClock())
-    assert not peers.has_forgotten(N2, 1)
+    assert not peers.has_lost_entries(N2, 1)
     peers.record_durable_index(N2, 7)
     peers.forget(N2)
     peers.record_durable_index(N2, 5)
-    assert not peers.has_forgotten(N2, 7)
-    assert peers.has_forgotten(N2, 6)
+    assert not peers.has_lost_entries(N2, 7)
+    assert peers.has_lost_entries(N2, 6)
 
 
 def test_who_applied_more_than_the_leader_has_keeps_it_and_ends() -> None:
-    """P1: after disks were put back two histories may have the same indexes and terms; Raft takes them for one."""
+    """P1: after a rollback, two histories can share indexes and terms, and Raft cannot tell them
+    apart.
+    """
     check_leader(log_end=12, applied_index=12)
     with pytest.raises(MajorityForgot, match="keep this directory"):
         check_leader(log_end=12, applied_index=13)
@@ -802,5 +826,5 @@ def test_who_applied_more_than_the_leader_has_keeps_it_and_ends() -> None:
     [((0,), False), ((0, 0, 9), False), ((0, 9, 9), True), ((0, -9), True), ((0, 9, -9), True)],
 )
 def test_a_clock_is_off_if_half_of_all_differ(hours: tuple[int, ...], is_off: bool) -> None:
-    """Decision 107: of the members within reach; the first clock is the own one."""
+    """The clocks are those of the reachable members, and the first one is this node's."""
     assert is_clock_off(0, [one * 3_600_000 for one in hours]) is is_off

@@ -1,4 +1,6 @@
-"""What a core knows of its disk and does about it: free space, sync times, hand-over."""
+"""Tests of disk monitoring (free space and sync latency), and of leadership transfer on bad
+disks.
+"""
 
 from __future__ import annotations
 
@@ -27,58 +29,60 @@ FULL = DiskReport(sync_s=None, is_full=True)
 
 
 def _choices(
-    hand_over: HandOver, clock: ManualClock, own: DiskReport, *others: Successor, seconds: float
+    policy: HandOver, clock: ManualClock, own: DiskReport, *others: Successor, seconds: float
 ) -> list[NodeId]:
-    """What is chosen when asked twice a second."""
+    """Consult the policy twice a second, and return the members that it chose."""
     chosen = []
     for _ in range(round(seconds * 2)):
-        heir = hand_over.choose(own, others)
-        if heir is not None:
-            chosen.append(heir)
+        target = policy.choose(own, others)
+        if target is not None:
+            chosen.append(target)
         clock.advance(0.5)
     return chosen
 
 
-def test_a_leader_that_is_slow_for_long_hands_over_to_the_fastest() -> None:
-    """Scenario 35: not for one hiccup, within seconds otherwise."""
+def test_slow_leader_transfers_to_the_fastest_member() -> None:
+    """One slow sync causes no transfer, but lasting slowness does within seconds."""
     clock = ManualClock()
-    hand_over = HandOver(clock)
+    policy = HandOver(clock)
     others = (
         Successor(node=N2, disk=DiskReport(sync_s=0.01, is_full=False)),
         Successor(node=N3, disk=FAST),
     )
-    assert not _choices(hand_over, clock, SLOW, *others, seconds=1.0)
-    assert not _choices(hand_over, clock, FAST, *others, seconds=1.0), "it was a hiccup"
-    assert _choices(hand_over, clock, SLOW, *others, seconds=3.0) == [N3]
+    assert not _choices(policy, clock, SLOW, *others, seconds=1.0)
+    assert not _choices(policy, clock, FAST, *others, seconds=1.0), "it was a hiccup"
+    assert _choices(policy, clock, SLOW, *others, seconds=3.0) == [N3]
 
 
 @pytest.mark.parametrize(
     "disk",
     [
         SLOW,
-        DiskReport(sync_s=0.051, is_full=False),  # better, not clearly
-        DiskReport(sync_s=None, is_full=False),  # nobody knows
+        DiskReport(sync_s=0.051, is_full=False),  # Faster, but not by enough.
+        DiskReport(sync_s=None, is_full=False),  # The latency is unknown.
         FULL,
     ],
 )
-def test_nobody_is_handed_to_who_is_not_clearly_better(disk: DiskReport) -> None:
-    """Where all disks are slow, leadership stays: moving it helps nobody."""
+def test_no_transfer_unless_a_disk_is_clearly_better(disk: DiskReport) -> None:
+    """If all disks are slow, a transfer would not help."""
     clock = ManualClock()
     assert not _choices(HandOver(clock), clock, SLOW, Successor(node=N2, disk=disk), seconds=30.0)
 
 
-def test_it_is_tried_again_when_it_failed_and_rests_when_it_worked() -> None:
-    """It never ping-pongs: at most once a minute."""
+def test_transfer_retries_after_failure_and_backs_off_after_success() -> None:
+    """Leadership moves at most once a minute, so it cannot oscillate."""
     clock = ManualClock()
-    hand_over, other = HandOver(clock), Successor(node=N2, disk=FAST)
-    assert len(_choices(hand_over, clock, SLOW, other, seconds=12.0)) == 3, "each 5 s"
-    hand_over.stepped_down()
-    assert not _choices(hand_over, clock, SLOW, other, seconds=55.0)
-    assert _choices(hand_over, clock, SLOW, other, seconds=6.0)
+    policy, other = HandOver(clock), Successor(node=N2, disk=FAST)
+    assert len(_choices(policy, clock, SLOW, other, seconds=12.0)) == 3, "each 5 s"
+    policy.stepped_down()
+    assert not _choices(policy, clock, SLOW, other, seconds=55.0)
+    assert _choices(policy, clock, SLOW, other, seconds=6.0)
 
 
-def test_a_leader_whose_disk_was_put_back_hands_over_to_one_that_is_well() -> None:
-    """Decision 88: a member does not talk to it; whoever leads next may reach both. Not at once: that member may end first."""
+def test_rolled_back_leader_transfers_to_a_healthy_member() -> None:
+    """The next leader may reach both this node and its accuser. The transfer waits, because the
+    accuser may stop first.
+    """
     clock, old = ManualClock(), replace(FAST, is_old=True)
     others = [Successor(node=N2, disk=FULL), Successor(node=N3, disk=old)]
     assert not _choices(HandOver(clock), clock, old, *others, seconds=30.0)
@@ -87,18 +91,18 @@ def test_a_leader_whose_disk_was_put_back_hands_over_to_one_that_is_well() -> No
     assert set(_choices(HandOver(clock), clock, old, *others, unknown, seconds=16.0)) == {N3}
 
 
-def test_a_word_that_is_not_heard_all_the_time_counts() -> None:
-    """Whoever says that a disk was put back is looked for at another address every few seconds, and not heard then."""
+def test_intermittent_rollback_accusation_counts() -> None:
+    """An accusation pauses every few seconds, while the accuser is dialed at another address."""
     clock, old = ManualClock(), replace(FAST, is_old=True)
-    hand_over, other = HandOver(clock), Successor(node=N2, disk=FAST)
-    heirs = []
+    policy, other = HandOver(clock), Successor(node=N2, disk=FAST)
+    targets = []
     for number in range(8):
-        heirs += _choices(hand_over, clock, FAST if number % 2 else old, other, seconds=3.0)
-    assert set(heirs) == {N2}
+        targets += _choices(policy, clock, FAST if number % 2 else old, other, seconds=3.0)
+    assert set(targets) == {N2}
 
 
-def test_a_full_leader_hands_over_at_once_to_whom_has_room() -> None:
-    """Scenario 38: also to one whose syncs nobody knows."""
+def test_full_leader_transfers_at_once_to_a_member_with_space() -> None:
+    """The target may be a member whose sync latency is unknown."""
     clock = ManualClock()
     others = (
         Successor(node=N2, disk=FULL),
@@ -108,8 +112,8 @@ def test_a_full_leader_hands_over_at_once_to_whom_has_room() -> None:
     assert HandOver(clock).choose(FULL, others[:1]) is None
 
 
-def test_a_full_leader_hands_over_also_if_it_did_so_a_moment_ago() -> None:
-    """Scenario 38: it takes no entries, so nobody could write for the rest of that minute."""
+def test_full_leader_ignores_the_transfer_back_off() -> None:
+    """A full leader accepts no entries, so all writes would fail for the rest of the minute."""
     clock = ManualClock()
     rules, others = (
         HandOver(clock),
@@ -122,8 +126,8 @@ def test_a_full_leader_hands_over_also_if_it_did_so_a_moment_ago() -> None:
     assert rules.choose(FULL, others) == N2
 
 
-def test_sync_times_tell_the_median_of_the_last_moments() -> None:
-    """One hiccup is not a slow disk, and an idle journal says nothing."""
+def test_sync_latency_is_the_median_of_recent_syncs() -> None:
+    """One slow sync does not make a slow disk, and an idle journal gives no result."""
     clock = ManualClock()
     times = SyncTimes(clock)
     seen: list[float] = []
@@ -141,8 +145,8 @@ def test_sync_times_tell_the_median_of_the_last_moments() -> None:
 
 
 @pytest.mark.parametrize(("sync_s", "rest_s"), [(6.0, 0.0), (0.2, 6.0)])
-def test_a_slow_disk_is_known_also_by_few_syncs(sync_s: float, rest_s: float) -> None:
-    """The very slowest was never named, nor that of a leader with little to do."""
+def test_slow_disk_is_detected_from_few_syncs(sync_s: float, rest_s: float) -> None:
+    """A very slow disk, or that of an idle leader, yields few samples in the short window."""
     clock = ManualClock()
     times = SyncTimes(clock)
     for seconds in (*[0.001] * 8, sync_s, sync_s):
@@ -156,10 +160,10 @@ def test_a_slow_disk_is_known_also_by_few_syncs(sync_s: float, rest_s: float) ->
     assert times.typical_s() == sync_s
 
 
-def test_a_size_that_cannot_be_read_costs_no_other_metric(
+def test_unreadable_directory_size_does_not_fail_the_scrape(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 44: without descriptors, `/metrics` was a traceback and no answer."""
+    """`/metrics` must still answer when file descriptors are exhausted."""
 
     def refuse(*_: object) -> None:
         raise OSError(errno.EMFILE, "Too many open files")
@@ -169,8 +173,7 @@ def test_a_size_that_cannot_be_read_costs_no_other_metric(
         assert isnan(_file_bytes(tmp_path))
 
 
-def test_a_timed_disk_notes_every_sync_of_its_files(tmp_path: Path) -> None:
-    """The operator sees how long syncs take."""
+def test_timed_disk_records_every_sync(tmp_path: Path) -> None:
     times = SyncTimes(ManualClock())
     disk = TimedDisk(times)
     seen: list[float] = []
@@ -187,7 +190,7 @@ def test_a_timed_disk_notes_every_sync_of_its_files(tmp_path: Path) -> None:
 def test_a_disk_is_low_below_its_reserve_and_full_below_its_floor(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Design 11: low ends only clearly above the reserve; what asks for room gets an answer of this moment."""
+    """A disk stays low until it is clearly above the reserve, and free space is never cached."""
     watch = DiskWatch(str(tmp_path), sizes=sizes_for(100 * GIB, TestConfig()))
     free = 600 * MIB
 
@@ -216,8 +219,10 @@ def test_a_disk_is_low_below_its_reserve_and_full_below_its_floor(
     assert watch.is_full
 
 
-def test_sizes_follow_a_small_disk_and_what_a_test_set_stays() -> None:
-    """A disk of 256 MiB takes objects too, and below its reserve a delete still finds room for a journal segment."""
+def test_sizes_scale_with_the_disk_unless_overridden() -> None:
+    """A 256 MiB disk accepts objects too, and below its reserve it has room for a delete's journal
+    segment.
+    """
     large = sizes_for(100 * GIB, TestConfig())
     assert (large.reserve, large.floor) == (512 * MIB, 80 * MIB)
     assert (large.segment, large.journal_kept_min) == (
@@ -234,13 +239,13 @@ def test_sizes_follow_a_small_disk_and_what_a_test_set_stays() -> None:
 
 
 @pytest.mark.parametrize("disk", [SLOW, FULL])
-def test_the_word_on_a_disk_comes_back(disk: DiskReport) -> None:
+def test_disk_report_round_trips(disk: DiskReport) -> None:
     kind, fields = decode_app(encode_disk(disk))
     assert kind is AppKind.DISK
     assert check_disk(fields) == disk
 
 
 @pytest.mark.parametrize("fields", [[], [1], [True, True], [1, 1], ["1", False]])
-def test_another_word_on_a_disk_is_refused(fields: list[object]) -> None:
+def test_malformed_disk_report_is_rejected(fields: list[object]) -> None:
     with pytest.raises(AppRefused):
         check_disk(fields)

@@ -1,4 +1,4 @@
-"""What the leader makes of the words of members on whom they do not reach (decision 118)."""
+"""Tests of the warnings that the leader derives from the members' connectivity reports."""
 
 from __future__ import annotations
 
@@ -23,8 +23,10 @@ N2, N3 = (NodeId(one.node) for one in _MEMBERS[1:])
 
 
 @pytest.mark.parametrize(("asked", "count"), [("10.0.0.2:7001", 1), ("10.0.9.9:7001", 0)])
-def test_only_the_address_in_force_counts(asked: str, count: int) -> None:
-    """A member with a full disk has not heard of a move; the advice was to restart the healthy one."""
+def test_only_failures_at_the_current_address_count(asked: str, count: int) -> None:
+    """A member with a full disk misses an address change, which must not implicate the moved
+    member.
+    """
     cuts = Cuts(ManualClock())
 
     cuts.update(_MEMBERS, {N3: Unreached(cores=(), blob_ports={asked: "refused"})})
@@ -32,8 +34,8 @@ def test_only_the_address_in_force_counts(asked: str, count: int) -> None:
     assert len(cuts.warnings) == count
 
 
-def test_a_member_that_is_away_is_no_cut() -> None:
-    """It has a line of its own."""
+def test_member_that_is_down_is_not_a_partition() -> None:
+    """A member that is down has a warning of its own."""
     clock = ManualClock()
     cuts, told = Cuts(clock), {N2: Unreached(cores=(N3,), blob_ports={"10.0.0.3:7001": "refused"})}
 
@@ -47,14 +49,14 @@ def test_a_member_that_is_away_is_no_cut() -> None:
 @pytest.mark.parametrize(
     "fields", [[[]], [[1], {}], [[[]], {}], [[], {"a": 1}], [{}, []], [[], {}, 1], [[], {}, [1]]]
 )
-def test_a_word_of_another_shape_is_refused(fields: list[object]) -> None:
-    """The peer has the cluster key, but may be broken."""
+def test_malformed_connectivity_report_is_rejected(fields: list[object]) -> None:
+    """An authenticated peer may still be faulty."""
     with pytest.raises(messages.AppRefused):
         messages.check_unreached(fields)
 
 
 def test_a_member_of_an_older_release_is_not_waited_for() -> None:
-    """It tells nothing of whom it has tried, and the doctor would never be content."""
+    """An older release does not report its probes, so the doctor would wait for them forever."""
     cuts = Cuts(ManualClock())
     older, newer = messages.check_unreached([[], {}]), messages.check_unreached([[], {}, [N2]])
 

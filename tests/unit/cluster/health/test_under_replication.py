@@ -1,4 +1,4 @@
-"""What `sos status` says of blobs with too few copies: from counters where they tell, else counted."""
+"""Tests of the under-replication counts, which come from counters or from a counting job."""
 
 from __future__ import annotations
 
@@ -26,23 +26,23 @@ NODES = [NodeId(f"n{n}@{n:016x}") for n in range(1, 6)]
     ("owed", "needed", "blobs", "expected"),
     [
         ((), 1, 0, 0),
-        ((0, 0, 7), 2, 9, 0),  # a member that is behind, two that are whole
-        ((0, 7), 2, 9, 7),  # ... and one of those away
-        ((0, None), 2, 9, None),  # a renewed one instead
+        ((0, 0, 7), 2, 9, 0),  # One member is behind, and two are complete.
+        ((0, 7), 2, 9, 7),  # The same, with one complete member down.
+        ((0, None), 2, 9, None),  # The second member has not been compared yet.
         ((7,), 2, 9, 9),
-        ((3, 4), 2, 9, None),  # perhaps the same blobs
+        ((3, 4), 2, 9, None),  # Both may be missing the same blobs.
         ((0, 3, 4), 2, 9, None),
     ],
 )
-def test_counters_tell_the_usual_cases(
+def test_counters_decide_the_usual_cases(
     owed: tuple[int | None, ...], needed: int, blobs: int, expected: int | None
 ) -> None:
-    """protocols.md 4.7: a number is certain, or it is not told."""
+    """A count is reported only if the counters determine it exactly."""
     assert lacking(owed, needed, blobs) == expected
 
 
 class Jobs:
-    """The leader's gateway; a test ends its jobs."""
+    """A fake of the leader's gateway. The test completes its jobs."""
 
     def __init__(self) -> None:
         self.asked: list[dict[str, Any]] = []
@@ -57,8 +57,8 @@ class Jobs:
         return len(self.asked)
 
 
-def test_a_count_of_another_day_is_not_shown() -> None:
-    """The same member is away again: `member remove` goes by what it alone has now."""
+def test_stale_count_is_not_shown() -> None:
+    """When the same member is down again, `sos member remove` needs a current count."""
     clock, jobs = ManualClock(), Jobs()
     risks = Risks(clock=clock, start_job=jobs.start)
     two, away = [Copies(node=node, blobs_owed=3) for node in NODES[:2]], NODES[2:3]
@@ -74,8 +74,8 @@ def test_a_count_of_another_day_is_not_shown() -> None:
     assert (risks.shown, risks.beyond) == (Risk(None, None), None)
 
 
-def test_what_counters_do_not_tell_is_counted_now_and_then() -> None:
-    """protocols.md 4.7: one job at a time, again after a while, and at once when members come or go."""
+def test_ambiguous_cases_are_counted_periodically() -> None:
+    """One job runs at a time. It repeats after a delay, and at once when the members change."""
     clock, jobs = ManualClock(), Jobs()
     risks = Risks(clock=clock, start_job=jobs.start)
     two = [Copies(node=node, blobs_owed=3) for node in NODES[:2]]
@@ -113,7 +113,7 @@ def test_what_counters_do_not_tell_is_counted_now_and_then() -> None:
 
 
 class FakeView:
-    """Blobs and their holders, as a catalog has them once every member was compared."""
+    """A catalog view of blobs and their holders, after every member has been compared."""
 
     def __init__(self, holders: list[frozenset[NodeId]]) -> None:
         self.rows = {
@@ -149,13 +149,15 @@ _HOLDERS = st.lists(st.frozensets(st.sampled_from(NODES)), max_size=600)
 
 @settings(max_examples=50, deadline=None)
 @given(holders=_HOLDERS, live=st.integers(1, 5), leaving=st.booleans())
-def test_both_ways_to_count_find_the_same(
+def test_both_counting_methods_agree(
     holders: list[frozenset[NodeId]], live: int, leaving: bool
 ) -> None:
-    """protocols.md 4.7: by owed lists where all were compared, else by all rows."""
+    """The job uses the missing-replica lists if all members were compared, and otherwise all
+    rows.
+    """
     nodes = NODES[:live]
     staying = nodes[1:] if leaving else nodes
-    away = NODES[live:4]  # the fifth is no member any more
+    away = NODES[live:4]  # The fifth node is no longer a member.
     beyond = [held for held in holders if not held & set(nodes)]
     expected = {
         "at_risk": sum(len(held & set(staying)) < 3 for held in holders),
@@ -177,5 +179,5 @@ def test_both_ways_to_count_find_the_same(
                 )
             )
         if is_compared and len(staying) < 3:
-            continue  # then every blob is at risk, and the core knows it without a job
+            continue  # Every blob is then at risk, which the core knows without a job.
         assert found == expected

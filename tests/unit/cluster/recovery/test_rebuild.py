@@ -1,4 +1,4 @@
-"""When a damaged node comes back by itself, and when it stops and waits for a person (protocols.md 1.2)."""
+"""Tests of when a damaged node rebuilds automatically, and when it waits for an operator."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def _config(path: Path, *, seeds: str = "n1=127.0.0.1:9300") -> Config:
 
 
 def _member(path: Path, *, count: int) -> DataDirectory:
-    """A formed directory of a cluster that began with ``count`` members."""
+    """Create a formed directory of a cluster that started with ``count`` members."""
     directory = DataDirectory.create(DISK, str(path), name="n1", ids=SystemIds())
     record = replace(formation(), members=formation().members[:count])
     directory.write_formed(cluster_id=record.cluster_id, record=encode_formation(record))
@@ -59,7 +59,7 @@ def _member(path: Path, *, count: int) -> DataDirectory:
 
 
 def _start(config: Config, clock: ManualClock) -> DataDirectory:
-    """What a start goes on with, the others running."""
+    """Return the directory that a start ends up with while the other members are running."""
     directory = load_or_return(config, disk=DISK, ids=SystemIds(), clock=clock)
     assert directory is not None
     if directory.damage is not None:
@@ -68,7 +68,7 @@ def _start(config: Config, clock: ManualClock) -> DataDirectory:
 
 
 def test_the_only_member_leaves_no_note(tmp_path: Path) -> None:
-    """In a cluster of one it stops and says what to do; nothing is moved, nothing deleted."""
+    """The only member stops with advice, and nothing is moved or deleted."""
     directory, config = _member(tmp_path, count=1), _config(tmp_path)
     identity = directory.identity
     for listed in (None, frozenset({identity.node})):
@@ -85,8 +85,10 @@ def test_the_only_member_leaves_no_note(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("known", ["list", "formation", "peers"])
-def test_whoever_has_company_leaves_one(tmp_path: Path, known: str) -> None:
-    """Protocols.md 1.2: the catalog's list decides; without it the formation, or that a peer was ever seen."""
+def test_node_with_peers_leaves_a_note(tmp_path: Path, known: str) -> None:
+    """The catalog's member list decides. Without it, the formation record or any known peer
+    does.
+    """
     directory = _member(tmp_path, count=3 if known == "formation" else 1)
     identity, config = directory.identity, _config(tmp_path)
     if known == "peers":
@@ -105,8 +107,8 @@ def test_whoever_has_company_leaves_one(tmp_path: Path, known: str) -> None:
     assert "keep it until this node is a member again" in warning
 
 
-def test_nothing_is_put_aside_behind_a_link_that_leads_nowhere(tmp_path: Path) -> None:
-    """The start ended with a traceback; `sos rejoin` failed after it had made a new incarnation."""
+def test_dangling_quarantine_link_is_refused(tmp_path: Path) -> None:
+    """Both the start and `sos rejoin` must fail cleanly, before a new incarnation exists."""
     identity, config = _member(tmp_path, count=3).identity, _config(tmp_path)
     assert note_damage(config, disk=DISK, identity=identity, listed=None, why="rot")
     (tmp_path / "quarantine").symlink_to(tmp_path / "not-mounted")
@@ -121,7 +123,7 @@ def test_nothing_is_put_aside_behind_a_link_that_leads_nowhere(tmp_path: Path) -
 
 
 def _damaged(path: Path, *, epoch: int = 0) -> DataDirectory:
-    """The successor of a damaged member."""
+    """Return the successor of a damaged member."""
     directory = _member(path, count=3)
     if epoch:
         directory.write_recovered(epoch=epoch, members=b"list")
@@ -157,7 +159,7 @@ def _content(path: Path) -> dict[str, bytes]:
 
 
 def test_a_damaged_directory_stays_as_it_is_while_its_successor_waits(tmp_path: Path) -> None:
-    """Protocols.md 1.2: nothing that a start, or meeting the others, does to the successor reaches the disk."""
+    """No change to the successor reaches the disk before it takes the old directory's place."""
     successor = _damaged(tmp_path)
     before = _content(tmp_path)
 
@@ -171,8 +173,8 @@ def test_a_damaged_directory_stays_as_it_is_while_its_successor_waits(tmp_path: 
     assert isinstance(back.formation, Formed)
 
 
-def test_who_never_held_anything_begins_anew_at_once(tmp_path: Path) -> None:
-    """A first start that was damaged has no majority to wait for: perhaps none has formed yet."""
+def test_unformed_node_rebuilds_at_once(tmp_path: Path) -> None:
+    """A node that is damaged before formation has no majority to wait for."""
     old = DataDirectory.create(DISK, str(tmp_path), name="n1", ids=SystemIds()).identity
     config = _config(tmp_path)
     assert note_damage(config, disk=DISK, identity=old, listed=None, why="rot")
@@ -182,8 +184,8 @@ def test_who_never_held_anything_begins_anew_at_once(tmp_path: Path) -> None:
     assert back.identity.node != old.node
 
 
-def test_a_damaged_node_that_stayed_behind_waits_for_a_person(tmp_path: Path) -> None:
-    """Decisions 81, 86: it is of its old epoch, and all that changes in its directory is what it heard of a later one."""
+def test_damaged_node_from_an_old_epoch_waits_for_an_operator(tmp_path: Path) -> None:
+    """The node keeps its old epoch, and only records the later epoch in its identity file."""
     successor = _damaged(tmp_path, epoch=5 << 32)
     assert successor.identity.epoch == 5 << 32
     before, old = _content(tmp_path), successor.old
@@ -201,19 +203,21 @@ def test_a_damaged_node_that_stayed_behind_waits_for_a_person(tmp_path: Path) ->
     assert refused.value.exit_code == EXIT_REMOVED
     two = frozenset({old.node, OTHER})
     said = _rejoin(tmp_path, listed=two, is_served=False)
-    assert "a majority of the others heals it" in said
+    assert "a majority of the others rebuilds it" in said
 
 
 def test_a_cluster_that_shrank_to_one_is_alone(tmp_path: Path) -> None:
-    """Where its catalog can be read, who is listed now counts, not who was once."""
+    """If the catalog is readable, the current members count, not the former ones."""
     directory = _member(tmp_path, count=3)
     identity = directory.identity
     listed = frozenset({identity.node})
     assert not note_damage(_config(tmp_path), disk=DISK, identity=identity, listed=listed, why="x")
 
 
-def test_the_only_member_in_force_is_known_without_catalog_and_identity(tmp_path: Path) -> None:
-    """P1: whatever else is damaged, and whoever was there once: nobody could give back what it would put aside."""
+def test_only_member_is_recognized_without_catalog_and_identity(tmp_path: Path) -> None:
+    """P1: whatever is damaged, and whichever peers existed once, no other node could restore the
+    data.
+    """
     identity = _member(tmp_path, count=3).identity
     PeerBoots.load(DISK, str(tmp_path)).saw(OTHER, 3)
     config = _config(tmp_path, seeds="n1=127.0.0.1:9300,n2=127.0.0.1:9400")
@@ -234,15 +238,15 @@ def test_the_only_member_in_force_is_known_without_catalog_and_identity(tmp_path
 
 
 def test_an_identity_that_cannot_be_read_is_found_by_the_seeds(tmp_path: Path) -> None:
-    """Protocols.md 1.2: its name is that of the flags, and its cluster that of the seed list."""
+    """The flags supply the node's name, and the seed list supplies its cluster."""
     old = _member(tmp_path, count=3).identity
     (tmp_path / "identity").write_bytes(b"rot")
     config = _config(tmp_path, seeds="n1=127.0.0.1:9300,n2=127.0.0.1:9400")
     assert _start(config, ManualClock()).identity.node != old.node
 
 
-def test_a_directory_that_forgot_its_name_is_told(tmp_path: Path) -> None:
-    """`sos rejoin DIR` is what the refusal of such a directory advises."""
+def test_rejoin_needs_the_name_if_the_identity_is_unreadable(tmp_path: Path) -> None:
+    """The start-up error for such a directory recommends `sos rejoin DIR`."""
     _member(tmp_path, count=3)
     PeerBoots.load(DISK, str(tmp_path)).saw(OTHER, 1)
     with (tmp_path / "identity").open("ab") as file:
@@ -257,10 +261,8 @@ def test_a_directory_that_forgot_its_name_is_told(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("name", "why"), [("n2", "belongs to node 'n1'"), ("N1", "must be 1 to")])
-def test_a_directory_that_forgot_its_name_takes_no_other(
-    tmp_path: Path, name: str, why: str
-) -> None:
-    """Bad input: once it is written, the right one would be refused."""
+def test_rejoin_rejects_a_wrong_name(tmp_path: Path, name: str, why: str) -> None:
+    """Once a wrong name is written, the right one would be refused."""
     listed = THREE | {_member(tmp_path, count=3).identity.node}
     PeerBoots.load(DISK, str(tmp_path)).saw(OTHER, 1)
     (tmp_path / "identity").write_bytes(b"rot")
@@ -270,12 +272,12 @@ def test_a_directory_that_forgot_its_name_takes_no_other(
 
 
 def test_one_of_two_members_is_emptied_only_if_a_person_insists(tmp_path: Path) -> None:
-    """Protocols.md 3.7: the other one is no majority, so nobody could admit it again."""
+    """The other member alone is not a majority, so it could not promote this node again."""
     directory = _member(tmp_path, count=2)
     two = frozenset({directory.identity.node, OTHER})
     with pytest.raises(StartRefused, match=r"n2 alone is no majority.*--only n2.*--force") as no:
         _rejoin(tmp_path, listed=two)
-    # The other one may have been put back, or be damaged, too.
+    # The other member may be rolled back or damaged too.
     assert f"`sos recover {tmp_path} --only n1,n2`" in str(no.value).partition("--only n2")[0]
     assert _start(_config(tmp_path), ManualClock()).identity == directory.identity
 
@@ -284,8 +286,10 @@ def test_one_of_two_members_is_emptied_only_if_a_person_insists(tmp_path: Path) 
     assert "`sos recover DIR --only n2` there comes first" in said
 
 
-def test_who_cannot_tell_the_members_is_emptied_only_if_a_person_insists(tmp_path: Path) -> None:
-    """Protocols.md 3.7: it may be one of two. A lost identity alone hides nothing."""
+def test_rejoin_needs_force_if_the_members_are_unknown(tmp_path: Path) -> None:
+    """The node may be one of two members. Losing only the identity file does not hide the
+    members.
+    """
     _member(tmp_path, count=3)
     with pytest.raises(
         StartRefused, match=r"who the members .*--force.* `sos recover` left it out"
@@ -297,17 +301,17 @@ def test_who_cannot_tell_the_members_is_emptied_only_if_a_person_insists(tmp_pat
         _rejoin(tmp_path, listed=frozenset({NodeId(f"n1@{1:016x}"), OTHER}), name="n1")
 
 
-def test_one_of_two_is_emptied_once_the_other_went_on(tmp_path: Path) -> None:
-    """Decision 81: whoever stayed behind a `sos recover` is told to come back like this."""
+def test_one_of_two_members_may_rejoin_after_being_left_behind(tmp_path: Path) -> None:
+    """A node that `sos recover` left behind is advised to rejoin in this way."""
     directory = _member(tmp_path, count=2)
     directory.write_left_behind(5 << 32)
     two = frozenset({directory.identity.node, OTHER})
     said = _rejoin(tmp_path, listed=two)
-    assert "a majority of the others heals it" in said
+    assert "a majority of the others rebuilds it" in said
 
 
-def test_damage_upon_damage_does_not_spin(tmp_path: Path) -> None:
-    """The second one within minutes is refused until they passed, over any number of restarts."""
+def test_repeated_damage_does_not_cause_a_rebuild_loop(tmp_path: Path) -> None:
+    """A second rebuild within minutes is refused, however often the node restarts."""
     identity, config, clock = _member(tmp_path, count=3).identity, _config(tmp_path), ManualClock()
     note_damage(config, disk=DISK, identity=identity, listed=None, why="the first")
     back = _start(config, clock).identity
@@ -323,8 +327,8 @@ def test_damage_upon_damage_does_not_spin(tmp_path: Path) -> None:
     assert len(os.listdir(tmp_path / "quarantine")) == 2
 
 
-def test_what_a_person_asked_for_is_no_damage(tmp_path: Path) -> None:
-    """After `sos rejoin` a damaged directory is emptied like any other."""
+def test_rejoin_does_not_delay_a_later_rebuild(tmp_path: Path) -> None:
+    """A recent `sos rejoin` does not count as a rebuild."""
     _member(tmp_path, count=3)
     _rejoin(tmp_path)
     config, clock = _config(tmp_path), ManualClock()
@@ -336,7 +340,9 @@ def test_what_a_person_asked_for_is_no_damage(tmp_path: Path) -> None:
 def test_the_supervisor_starts_a_noted_node_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """After damage, only with a note; after a shortage; and not again and again."""
+    """The supervisor restarts after damage only if there is a note, also after a shortage, and
+    never in a loop.
+    """
     config = _config(tmp_path)
     node = Node(config, SystemLauncher(config), SystemClock())
     supervision = Supervision.__new__(Supervision)
@@ -359,7 +365,7 @@ def test_the_supervisor_starts_a_noted_node_once(
     reviver.on_dead(node)
     assert (len(starts), ends) == (1, [EXIT_DAMAGE, EXIT_DISK, EXIT_DAMAGE])
 
-    node.exit_code = EXIT_SHORT  # scenario 44; it has its own turn
+    node.exit_code = EXIT_SHORT  # A shortage has its own restart allowance.
     reviver.on_dead(node)
     reviver.on_dead(node)
     assert (len(starts), ends[3:]) == (2, [EXIT_SHORT])
@@ -368,7 +374,7 @@ def test_the_supervisor_starts_a_noted_node_once(
 
 @pytest.mark.parametrize("is_filled", [False, True], ids=["as it was made", "filled meanwhile"])
 def test_a_refused_first_start_removes_only_what_it_made(tmp_path: Path, is_filled: bool) -> None:
-    """P16: it may wait for days before it is refused, and a person move the blobs of the old disk here."""
+    """P16: a first start can wait for days, during which an operator may move old blobs into it."""
     opened = open_directory(_config(tmp_path), disk=DISK, ids=SystemIds(), clock=ManualClock())
     moved = tmp_path / "blobs" / "last-copy"
     if is_filled:
@@ -380,8 +386,8 @@ def test_a_refused_first_start_removes_only_what_it_made(tmp_path: Path, is_fill
     assert moved.exists() if is_filled else not os.listdir(tmp_path)
 
 
-def test_a_refused_first_start_leaves_what_it_cannot_look_at(tmp_path: Path) -> None:
-    """As without descriptors: the reason of the refusal is told, and no traceback."""
+def test_refused_first_start_keeps_what_it_cannot_list(tmp_path: Path) -> None:
+    """If the directory cannot be listed, the refusal must still be reported without a traceback."""
     opened = open_directory(_config(tmp_path), disk=DISK, ids=SystemIds(), clock=ManualClock())
     (tmp_path / "blobs").rename(tmp_path / "elsewhere")
     (tmp_path / "blobs").touch()
@@ -392,37 +398,41 @@ def test_a_refused_first_start_leaves_what_it_cannot_look_at(tmp_path: Path) -> 
     assert (tmp_path / "identity").exists()
 
 
-def _asides(path: Path) -> list[str]:
+def _quarantined(path: Path) -> list[str]:
     return sorted(aside.name for aside in (path / "quarantine").iterdir())
 
 
 def test_no_member_is_emptied_while_nobody_could_heal_it(tmp_path: Path) -> None:
-    """P1: of three that were all moved by a copying tool, or are all damaged, each would have been emptied in turn."""
+    """P1: if all three directories were copied or damaged, each could otherwise be wiped in
+    turn.
+    """
     _member(tmp_path, count=3)
     before = _content(tmp_path)
-    with pytest.raises(StartRefused, match="nobody could heal it") as no:
+    with pytest.raises(StartRefused, match="could not be rebuilt") as no:
         _rejoin(tmp_path, is_served=False)
     assert "`sos recover` with this node among the survivors" in str(no.value)
     assert _content(tmp_path).items() >= before.items()
     assert "is now n1@" in _rejoin(tmp_path, is_served=False, is_forced=True)
 
 
-def test_what_was_put_aside_stays_until_the_node_was_a_member_again(tmp_path: Path) -> None:
-    """P1: it may be all that is left; only what came after it was worth nothing."""
+def test_quarantine_is_kept_until_the_node_is_a_member_again(tmp_path: Path) -> None:
+    """P1: the first quarantine may be all that is left of the data, unlike the later, empty
+    ones.
+    """
     old = _member(tmp_path, count=3).identity
     _rejoin(tmp_path)
-    (first,) = _asides(tmp_path)
+    (first,) = _quarantined(tmp_path)
     assert first.endswith(old.incarnation)
     assert "is empty already: start it" in _rejoin(tmp_path)
-    for number in range(4):  # its disk damages whatever begins on it
+    for number in range(4):  # The disk corrupts every new incarnation.
         (tmp_path / "journal" / "incarnation").write_text("0" * 16 + "\n")
         _rejoin(tmp_path)
-        assert len(_asides(tmp_path)) == number + 2
-    assert first in _asides(tmp_path)
+        assert len(_quarantined(tmp_path)) == number + 2
+    assert first in _quarantined(tmp_path)
 
 
-def test_what_recover_made_again_was_no_return(tmp_path: Path) -> None:
-    """A start after it, or after one that was cut short, does not speak of a node that came back empty."""
+def test_recover_does_not_delay_a_later_rebuild(tmp_path: Path) -> None:
+    """A quarantine made by `sos recover`, even an interrupted one, does not count as a rebuild."""
     directory = _member(tmp_path, count=3)
     directory.begin_part_anew("journal", wall_ms=ManualClock().wall_ms(), why="rot")
     config, identity = _config(tmp_path), directory.identity
@@ -432,8 +442,8 @@ def test_what_recover_made_again_was_no_return(tmp_path: Path) -> None:
     assert back.damage == "more rot"
 
 
-def test_the_only_survivor_does_not_wait_for_others_after_half_a_recover(tmp_path: Path) -> None:
-    """It would have waited for ever, and held the lock that the repeated command needs."""
+def test_only_survivor_does_not_wait_after_an_interrupted_recover(tmp_path: Path) -> None:
+    """The node would wait forever, holding the lock that the repeated command needs."""
     identity = _member(tmp_path, count=1).identity
     OnlyMember(DISK, str(tmp_path)).mark(is_only=True)
     note = Note(incarnation=identity.incarnation, why="rot", until_epoch=1)
@@ -443,8 +453,8 @@ def test_the_only_survivor_does_not_wait_for_others_after_half_a_recover(tmp_pat
         _start(_config(tmp_path), ManualClock())
 
 
-class _ShutOut(SystemDisk):
-    """As for a user without rights in ``directories``; root would have them all."""
+class _DenyingDisk(SystemDisk):
+    """A disk that denies access to ``directories``, even if the tests run as root."""
 
     def __init__(self, *directories: Path) -> None:
         self._below = tuple(f"{directory}/" for directory in directories)
@@ -466,18 +476,20 @@ class _ShutOut(SystemDisk):
 
 
 def test_parts_that_may_not_be_read_are_no_empty_directory(tmp_path: Path) -> None:
-    """Restored by root and without the identity: a new one was written, and the start after `chown` deleted all parts."""
+    """Treating them as empty would write a new identity, and the start after `chown` would delete
+    them.
+    """
     _member(tmp_path, count=1)
     (tmp_path / "identity").unlink()
-    disk = _ShutOut(*(tmp_path / part for part in PARTS))
+    disk = _DenyingDisk(*(tmp_path / part for part in PARTS))
 
     with pytest.raises(FatalStop, match="Permission denied"):
         load_or_return(_config(tmp_path), disk=disk, ids=SystemIds(), clock=ManualClock())
 
 
 def test_the_wrong_user_is_not_told_that_a_survivor_has_no_identity(tmp_path: Path) -> None:
-    """Who believes that leaves it out of `sos recover`."""
+    """An operator who believed that would leave the node out of `sos recover`."""
     _member(tmp_path, count=3)
 
     with pytest.raises(StartRefused, match="Permission denied"):
-        lock_stopped(_ShutOut(tmp_path), str(tmp_path))
+        lock_stopped(_DenyingDisk(tmp_path), str(tmp_path))
