@@ -100,7 +100,7 @@ def _closed_port(target: Member, errors: Mapping[str, str]) -> str:
     names = ", ".join(sorted(errors))
     return (
         f"{names} cannot reach the blob port of {target.name}, {target.blob_address} "
-        f"({errors[min(errors)]}): open that port, or restart {target.name} if its machine has a new "
-        f"address, unless descriptors or memory are short on {names}; until then no body above "
-        "16 KiB can be sent on that path"
+        f"({errors[min(errors)]}): open that port, or restart {target.name} if its machine has a "
+        f"new address, unless descriptors or memory are short on {names}; until then no body "
+        "above 16 KiB can be sent on that path"
     )

@@ -165,12 +165,15 @@ class Watch:
             self._world.count("refused_for_its_clock")  # a node that lost its disk is a new one
         elif code == EXIT_DAMAGE and machine.may_be_damaged:
             machine.may_be_damaged = False
-            machine.node_id = NodeId("")  # it comes back as an empty member
+            machine.node_id = NodeId("")  # The node rebuilds as a new incarnation.
         else:
             self.fail("P19", f"{machine.name} ended with {code}: {why}")
 
     def _had_wrong_clock(self, machine: Machine) -> bool:
-        """Now, or within the last second: a node ends a moment after the last of the others refused it."""
+        """Return whether the clock is wrong, or was within the last second.
+
+        A node exits shortly after its last peer has refused it.
+        """
         set_at, former_ms = machine.former_clock
         if self._world.now - set_at < 1.0 and abs(former_ms) > _SKEW_MS:
             return True
