@@ -133,7 +133,7 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
         *_check_cluster_size(status),
         *_check_replicas(status),
         *_check_versions(status),
-        *_settings(status),
+        *_check_settings(status),
     ]
     if all(finding.severity is Severity.NOTE for finding in findings):
         findings += _pending_checks(status)
@@ -551,7 +551,7 @@ def _check_versions(status: ClusterStatus | UnformedStatus) -> Iterator[Finding]
         )
 
 
-def _settings(status: ClusterStatus) -> Iterator[Finding]:
+def _check_settings(status: ClusterStatus) -> Iterator[Finding]:
     """Report settings that differ between members.
 
     These are only notes, because a rolling change waits for exit code 0 after each node.

@@ -19,8 +19,6 @@ from sos.node.leader_tasks import LeaderTasks
 from sos.node.member_list_watcher import MemberListWatcher
 from sos.node.periodic import PeriodicTask, Reporter
 
-Member = LocalMember  # moved
-
 
 class Replica:
     """This node's replica of the catalog. It drives the components in ``member``."""
