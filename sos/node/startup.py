@@ -34,9 +34,7 @@ from sos.cluster.bootstrap.identity import (
     Formed,
     lock_directory,
 )
-from sos.cluster.recovery.directory_checks import OpenDirectory, is_journal_unused
-from sos.cluster.recovery.directory_checks import check_parts as check_parts  # moved
-from sos.cluster.recovery.directory_checks import has_catalog as has_catalog
+from sos.cluster.recovery.directory_checks import OpenDirectory, has_catalog, is_journal_unused
 from sos.cluster.recovery.rebuild import load_or_return
 from sos.config.loader import Config, Secrets
 from sos.host.disk import Disk, is_disk_fault

@@ -25,6 +25,7 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.bootstrap.identity import Formed
 from sos.cluster.bootstrap.identity_file import parse_identity
 from sos.cluster.member_list import to_raft_list
+from sos.cluster.recovery.directory_checks import check_parts, has_catalog
 from sos.cluster.schedulers.snapshot_install import decode_point
 from sos.config.loader import Config
 from sos.host.disk import FileIdentity, SystemDisk, SystemFile
@@ -102,14 +103,14 @@ def recover(directory: str, promises: Promises, *, blobs: bool = True) -> None:
     disk = SameDisk()
     opened = startup.open_directory(config, disk=disk, ids=ManualIds(), clock=SystemClock())
     try:
-        startup.check_parts(opened.directory)
+        check_parts(opened.directory)
         identity = opened.directory.identity
         if not isinstance(identity.formation, Formed):
             if promises.has_formed:
                 raise Broken("P9: the node forgot its cluster")
             return
         journal = startup.open_log(config, opened.directory, disk=disk)
-        if startup.has_catalog(opened.directory):
+        if has_catalog(opened.directory):
             probe(opened.directory.part("catalog"))
         record = decode_formation(identity.formation.record)
         store = startup.open_catalog(opened.directory, record, journal)
