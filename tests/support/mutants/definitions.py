@@ -48,11 +48,11 @@ MUTANTS: Final = (
         promises=("P1", "P10", "P12"),
         edits=[
             insert_after(
-                "RaftNode._turn",
-                "self._following.advance_commit()",
+                "RaftNode._tick",
+                "self._follower.advance_commit()",
                 """
-                if core.is_leader():
-                    core.advance_commit(log.last_index)
+                if engine.is_leader():
+                    engine.advance_commit(log.last_index)
                 """,
             )
         ],
@@ -70,8 +70,8 @@ MUTANTS: Final = (
         promises=("P12",),
         edits=[
             delete("FileJournal.setRaftCommitIndex", "if ...: self.sync()"),
-            delete("Applying._apply_from", "self._log.sync()"),
-            delete("RaftNode._turn", "log.sync()"),
+            delete("Applier._apply_from", "self._log.sync()"),
+            delete("RaftNode._tick", "log.sync()"),
         ],
         tests={
             "unit": ["test_commit_index_means_durable"],
@@ -239,11 +239,11 @@ MUTANTS: Final = (
         promises=("P8", "P15"),
         edits=[
             insert_before(
-                "Barriers._turn_rounds",
+                "ReadIndex._advance_rounds",
                 "for peer in self._membership.connected_voters(): ...",
                 """
                 for peer in self._membership.voters - {self._membership.self_id}:
-                    if core.heard_s_ago(peer) < 1.0:
+                    if engine.heard_s_ago(peer) < 1.0:
                         rounds.answered(peer, seq, term)
                 """,
             )
@@ -340,7 +340,7 @@ MUTANTS: Final = (
         bug="A vote is granted without comparing logs.",
         promises=("P1", "P10"),
         edits=[
-            Edit("Candidacy.on_request", "message.last_term", "1 << 60"),
+            Edit("Election.on_request", "message.last_term", "1 << 60"),
             delete("grants_pre_vote", "if candidate_log < own_log: ..."),
         ],
         tests={"crash": [f"{_ELECTION}[more]"], "sim": [_RAFT_SIMULATION]},
@@ -349,7 +349,7 @@ MUTANTS: Final = (
         name="M21",
         bug="A delayed append truncates a log that matches it.",
         promises=("P1", "P10"),
-        edits=[Edit("judge_append", "skip < count", "count < 0")],
+        edits=[Edit("check_append", "skip < count", "count < 0")],
         tests={
             "unit": ["test_only_the_first_difference_cuts"],
             "crash": [f"{_ELECTION}[late-append]"],
