@@ -451,7 +451,7 @@ MUTANTS: Final = (
                 "self._batch = None",
                 """
                 with begin(self._environment, write=True) as transaction:
-                    transaction.put(SOS.STATE_KEY, batch.late)
+                    transaction.put(SOS.STATE_KEY, batch._rows.late)
                 """,
             ),
         ],
@@ -534,10 +534,10 @@ MUTANTS: Final = (
         edits=[
             Edit(
                 "Batch._apply_operations",
-                "encoded = self.stored_result(ANY_id)",
+                "encoded = self._rows.stored_result(ANY_id)",
                 """
                 encoded = None
-                self._take(keys.request_key(ANY_id))
+                self._rows.take(keys.request_key(ANY_id))
                 """,
             )
         ],
