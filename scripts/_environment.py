@@ -1,7 +1,6 @@
-"""Makes the project's own environment (`.venv`) from a lock file; needs nothing but Python 3.11+.
+"""Creates the project's virtual environment (`.venv`) from a lock file, using only Python 3.11+.
 
-Shared by `demo.py`, `check.py`, `bench.py` and the other scripts, so that each can be the first thing a
-person runs on a fresh machine.
+All scripts share this module, so that any of them can be the first command on a fresh machine.
 """
 
 from __future__ import annotations
@@ -23,12 +22,12 @@ LOCKS = {"run": ROOT / "requirements.lock", "dev": ROOT / "requirements-dev.lock
 
 
 def say(text: str) -> None:
-    """One line of progress, at once, also where the output is no terminal."""
+    """Print a line of progress, and flush it even if the output is not a terminal."""
     print(text, flush=True)
 
 
 def fail(text: str) -> None:
-    """End with a one-line message that says what to do."""
+    """Print an error message and exit with code 2."""
     print(f"error: {text}", file=sys.stderr, flush=True)
     raise SystemExit(2)
 
@@ -46,12 +45,12 @@ def _is_current(kind: str) -> bool:
     if not stamp.exists() or not PYTHON.exists():
         return False
     found = stamp.read_text().splitlines()
-    # the development environment holds everything that running needs
+    # The development environment includes all runtime packages.
     return any(_stamp_for(wanted) in found for wanted in {kind, "dev"})
 
 
 def _create_venv() -> None:
-    # of the interpreter that runs this, if that is the environment which is about to go
+    # Use the base interpreter, because this script may run in the environment that is removed next.
     python = getattr(sys, "_base_executable", sys.executable)
     say(f"making an environment in {VENV}")
     shutil.rmtree(VENV, ignore_errors=True)
@@ -60,25 +59,25 @@ def _create_venv() -> None:
         return
     shutil.rmtree(VENV, ignore_errors=True)
     if is_root_on_debian():
-        # Debian splits venv out of python3: bring the missing half
+        # Debian ships the venv module as a separate package.
         say("python3-venv is missing: installing it")
         install_debian_packages(["python3-venv"])
         made = subprocess.run([python, "-m", "venv", str(VENV)], capture_output=True, text=True)
         if made.returncode == 0:
             return
     fail(
-        "python cannot make a virtual environment; install the package python3-venv and run this again\n"
+        "Python cannot create a virtual environment; install python3-venv and try again\n"
         + (made.stderr or made.stdout).strip()
     )
 
 
 def is_root_on_debian() -> bool:
-    """Whether system packages can be had."""
+    """Whether this process can install Debian packages."""
     return os.geteuid() == 0 and shutil.which("apt-get") is not None
 
 
 def install_debian_packages(packages: list[str]) -> bool:
-    """Install system packages; true when apt-get succeeded. Only called as root on Debian."""
+    """Install Debian packages and return whether that succeeded. Requires root."""
     environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
     update = subprocess.run(["apt-get", "update", "-qq"], capture_output=True, env=environment)
     options = ["-y", "-qq", "--no-install-recommends", "--no-upgrade"]
@@ -88,7 +87,10 @@ def install_debian_packages(packages: list[str]) -> bool:
 
 
 def unpack_debian_program(program: str, *, package: str) -> bool:
-    """Put one program of a package into ``.venv/bin``; true when that worked. To install it would start its service."""
+    """Copy one program of a Debian package into ``.venv/bin``, and return whether that succeeded.
+
+    Installing the package would start its service.
+    """
     with tempfile.TemporaryDirectory() as directory:
 
         def succeeds(*command: str | Path) -> bool:
@@ -115,13 +117,11 @@ def _pip(*arguments: str) -> None:
     command = [str(PYTHON), "-m", "pip", "--disable-pip-version-check", "-q", *arguments]
     done = subprocess.run(command, capture_output=True, text=True)
     if done.returncode != 0:
-        fail(
-            f"pip {arguments[0]} did not succeed; is a package index reachable?\n{done.stderr.strip()}"
-        )
+        fail(f"pip {arguments[0]} failed; is a package index reachable?\n{done.stderr.strip()}")
 
 
 def _install_pip() -> None:
-    """The one that the lock file names: that of Debian 12 needs twice as long for the rest."""
+    """Install the locked version of pip. Debian 12's pip takes twice as long for the rest."""
     pin = re.search(r"^pip==.*\n(?: .*\n)+", LOCKS["dev"].read_text(), re.MULTILINE)
     assert pin is not None
     lock = VENV / "pip.lock"
@@ -130,7 +130,7 @@ def _install_pip() -> None:
 
 
 def ensure_environment(kind: str) -> None:
-    """Make ``.venv`` hold exactly what the lock file of ``kind`` ("run" or "dev") names, and SOS itself."""
+    """Install SOS and the packages of the "run" or "dev" lock file into ``.venv``."""
     if sys.version_info < (3, 11):  # noqa: UP036 - this file is what an older Python meets first
         fail(f"SOS needs Python 3.11 or newer, this is {sys.version.split()[0]}")
     if _is_current(kind):
@@ -146,17 +146,17 @@ def ensure_environment(kind: str) -> None:
 
 
 def run_inside(kind: str) -> None:
-    """Return only inside the project's environment: makes it, then replaces this process by itself in it.
+    """Create the environment if necessary, and re-execute the calling script inside it.
 
-    ``execv`` adds no parent process: a signal to the script still reaches what the user started.
-    Compiled modules are kept, whatever the surroundings say: without them each start of a node takes more than twice the CPU.
+    ``execv`` keeps the process id, so signals still reach the script. Bytecode caching is turned
+    on, because each node start takes more than twice the CPU time without it.
     """
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     sys.dont_write_bytecode = False
     try:
         ensure_environment(kind)
     except KeyboardInterrupt:
-        say("stopped; run this again and it begins anew")
+        say("stopped; run this again to start over")
         raise SystemExit(130) from None
     if Path(sys.prefix).resolve() != VENV.resolve():
         os.execv(str(PYTHON), [str(PYTHON), *sys.argv])
@@ -164,5 +164,5 @@ def run_inside(kind: str) -> None:
 
 
 def _leave(number: int, _frame: object) -> None:
-    """As Ctrl-C does: whoever started nodes or made a directory ends them on the way out."""
+    """Exit through ``SystemExit``, so that the script stops its nodes and removes its files."""
     raise SystemExit(128 + number)

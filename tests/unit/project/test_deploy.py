@@ -1,4 +1,4 @@
-"""The service and the containers of docs/deploy start a node with settings that it has; Prometheus takes the rest."""
+"""The files in docs/deploy use valid settings, and Prometheus accepts the alerts and queries."""
 
 from __future__ import annotations
 
@@ -19,21 +19,21 @@ from sos.config.loader import Config, load
 
 DEPLOY = Path(__file__).parents[3] / "docs" / "deploy"
 _SEEDS = "n1=10.0.0.1:7000,n2=10.0.0.2:7000,n3=10.0.0.3:7000"
-# `scripts/check.py` puts it beside the interpreter.
+# `scripts/check.py` installs promtool beside the interpreter.
 _PROMTOOL = shutil.which("promtool") or shutil.which("promtool", path=Path(sys.executable).parent)
 _needs_promtool = pytest.mark.skipif(_PROMTOOL is None, reason="needs promtool")
 
 
 def _served(command: Sequence[str], environment: Mapping[str, str]) -> Config:
-    """What `sos serve` makes of a command line and an environment. Raises: for an option or a variable that it has not."""
+    """Load the configuration as `sos serve` would. An unknown flag or variable raises an error."""
     assert command[0] == "serve"
     flags = dict(serve.make_context("serve", list(command[1:])).params)
     assert flags.pop("config_file") is None
     return load(given_flags(flags), environment=environment)
 
 
-def test_the_service_names_settings_and_exit_codes_that_there_are() -> None:
-    """A misspelt option would show when a machine comes up again at night."""
+def test_service_uses_valid_settings_and_exit_codes() -> None:
+    """A misspelled flag would otherwise show only when the service restarts."""
     unit = (DEPLOY / "sos.service").read_text()
     (command,) = re.findall(r"^ExecStart=\S+/sos (.+)$", unit, re.MULTILINE)
     environment = {
@@ -53,7 +53,7 @@ def test_the_service_names_settings_and_exit_codes_that_there_are() -> None:
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
 def test_systemd_understands_the_service(tmp_path: Path) -> None:
-    """It ignores what it does not know, with no more than a line in its log."""
+    """systemd only logs an unknown directive and then ignores it."""
     unit = tmp_path / "sos.service"
     text = (DEPLOY / "sos.service").read_text()
     unit.write_text(text.replace("ExecStart=/opt/sos/bin/sos", f"ExecStart={sys.executable}"))
@@ -66,8 +66,8 @@ def test_systemd_understands_the_service(tmp_path: Path) -> None:
     assert done.returncode == 0
 
 
-def test_the_containers_name_settings_that_there_are() -> None:
-    """Three nodes that find each other, each with its own name, volume and port."""
+def test_containers_use_valid_settings() -> None:
+    """The three nodes list each other, and each has its own name, volume and port."""
     compose = (DEPLOY / "compose.yaml").read_text()
     (command,) = re.findall(r"^CMD (\[.+\])$", (DEPLOY / "Dockerfile").read_text(), re.MULTILINE)
     shared = dict(re.findall(r"^    (SOS_\w+): (.+)$", compose, re.MULTILINE))
@@ -98,7 +98,7 @@ def _promtool(*arguments: str | Path) -> None:
 
 @_needs_promtool
 def test_each_alert_fires_and_none_for_a_healthy_cluster() -> None:
-    """On made-up series; that nodes export their names is tested beside real ones."""
+    """The series are synthetic. test_monitoring.py checks that real nodes export these names."""
     rules, cases = DEPLOY / "alerts.yml", DEPLOY / "alerts.test.yml"
 
     _promtool("test", "rules", cases)
@@ -109,7 +109,7 @@ def test_each_alert_fires_and_none_for_a_healthy_cluster() -> None:
 
 @_needs_promtool
 def test_prometheus_understands_every_query_of_the_dashboard(tmp_path: Path) -> None:
-    """Grafana shows a wrong one as a small mark on an empty panel."""
+    """Grafana shows an invalid query only as a small mark on an empty panel."""
     panels = json.loads((DEPLOY / "grafana.json").read_text())["panels"]
     queries = [target["expr"] for panel in panels for target in panel["targets"]]
     rules = [

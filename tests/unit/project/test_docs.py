@@ -1,4 +1,4 @@
-"""What the documents say of the tests is there."""
+"""The tests and commands that the documentation names exist."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _FOLDERS = ("", "tests", "tests/integration")
 
 
 def test_every_test_that_the_documents_name_exists() -> None:
-    """A table that a stranger can check: files by path or by name, tests within the files of their row."""
+    """A file is named by path or by name, and a test must be in a file of the same table row."""
     missing = []
     for line in (ROOT / "docs" / "testing.md").read_text().splitlines():
         names = re.findall(r"`(?:python3 )?(\w+/[\w/]+\.py|test_\w+\.py)\b", line)
@@ -29,8 +29,10 @@ def test_every_test_that_the_documents_name_exists() -> None:
     assert missing == []
 
 
-def test_every_promise_has_tests_that_say_so() -> None:
-    """The table of consistency.md: each test is there and names the promise, each deliberate bug breaks it."""
+def test_every_promise_has_tests() -> None:
+    """Each test in the table of consistency.md exists and names its promise, as each mutant
+    does.
+    """
     text = (ROOT / "docs" / "consistency.md").read_text()
     promises, checks = text.split("\n## What checks them\n")
     rows = re.findall(r"^\| (.+?) \| (P\d+|-) \| (.+) \| (.+) \|$", checks, re.MULTILINE)
@@ -48,11 +50,11 @@ def test_every_promise_has_tests_that_say_so() -> None:
         _promises_of(file, name)
 
 
-def test_every_command_of_the_documents_runs_without_anything_installed() -> None:
-    """``python3 scripts/...`` as a stranger types it: the script brings its own packages."""
+def test_documented_scripts_run_with_a_bare_python() -> None:
+    """Each documented script starts with a bare Python, and installs its own packages."""
     bare = Path(sys.base_prefix) / "bin" / "python3"
-    told = "".join(file.read_text() for file in [ROOT / "README.md", *ROOT.glob("docs/*.md")])
-    scripts = sorted(set(re.findall(r"python3 (scripts/\w+\.py)", told)))
+    text = "".join(file.read_text() for file in [ROOT / "README.md", *ROOT.glob("docs/*.md")])
+    scripts = sorted(set(re.findall(r"python3 (scripts/\w+\.py)", text)))
 
     assert "scripts/simulate.py" in scripts
     for script in scripts:
@@ -61,7 +63,7 @@ def test_every_command_of_the_documents_runs_without_anything_installed() -> Non
 
 
 def _promises_of(file: str, name: str) -> set[int]:
-    """The numbers in the docstring of a test, "P1-P3" being three. Raises: if there is no such test."""
+    """The promise numbers in a test's docstring, with ranges such as "P1-P3" expanded."""
     tree = ast.parse((ROOT / "tests" / file).read_text())
     (test,) = (n for n in tree.body if isinstance(n, ast.FunctionDef) and n.name == name)
     ranges = re.findall(r"\bP(\d+)(?:-P(\d+))?\b", ast.get_docstring(test) or "")

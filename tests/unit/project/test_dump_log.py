@@ -1,4 +1,4 @@
-"""scripts/dump_log.py: what a journal holds, for a person, without secrets and without touching it."""
+"""scripts/dump_log.py prints a journal without secrets and without modifying it."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def _operation(command: Command) -> Operation:
 
 
 def _journal(directory: Path) -> Path:
-    """Entries 1 to 4, of which 4 was written twice: the second time in term 2."""
+    """Write entries 1 to 4, and then overwrite entry 4 in term 2."""
     root = AccessKeyId("ROOT")
     journal = open_journal(SystemDisk(), str(directory), incarnation=INCARNATION)
     bucket = CreateBucket(access_key=root, bucket="photos", created_ms=1)
@@ -63,7 +63,7 @@ def _journal(directory: Path) -> Path:
 
 
 def test_entries_are_decoded_without_secrets(tmp_path: Path) -> None:
-    """House style 12, design 11: index, term, kind and commands; no secret; only entries in force; nothing written."""
+    """The output has index, term, kind and commands, and omits superseded entries."""
     directory = _journal(tmp_path)
     before = {path.name: path.read_bytes() for path in directory.iterdir()}
 
@@ -88,8 +88,8 @@ def test_entries_are_decoded_without_secrets(tmp_path: Path) -> None:
     ]
 
 
-def test_what_does_not_parse_is_told(tmp_path: Path) -> None:
-    """A damaged record ends its segment with a line that says where, and exit code 1."""
+def test_corrupt_record_is_reported(tmp_path: Path) -> None:
+    """A corrupt record ends the output of its segment with its position and exit code 1."""
     directory = _journal(tmp_path)
     segment = sorted(directory.glob("*.seg"))[0]
     data = bytearray(segment.read_bytes())
