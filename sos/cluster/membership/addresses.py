@@ -1,4 +1,7 @@
-"""Where members are: a move takes their other ports along, and the list follows who says that it is elsewhere. Pure."""
+"""Keeps the addresses in the member list up to date when a member moves. Pure.
+
+See docs/internals/membership.md, "Moving a member".
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,11 @@ from sos.raft.members import Member
 
 
 def moved(member: Member, address: str) -> Member:
-    """``member`` at another address. Its other ports move along, until it says itself where they are."""
+    """Return ``member`` with a new node address.
+
+    The blob and S3 addresses are derived from the new address. They are a guess, which holds until
+    the member announces its real addresses.
+    """
     before, after = parse_address(member.address), parse_address(address)
 
     def follow(text: str) -> str:
@@ -34,29 +41,38 @@ def moved(member: Member, address: str) -> Member:
 
 
 def is_out_of_reach(member: Member, address: str, situation: Situation) -> bool:
-    """Whether a move to ``address`` would hide ``member`` from the others. One that says it runs there is meant to."""
-    says = situation.relocated.get(NodeId(member.node))
+    """Return whether a move to ``address`` would hide ``member`` on a loopback address.
+
+    The move is taken as intended if the member announces that it already runs at ``address``.
+    """
+    announced = situation.relocated.get(NodeId(member.node))
     members = situation.members.members
     return (
         is_loopback(address)
         and len(members) > 1
         and not any(is_loopback(one.address) for one in members)
-        and (says is None or says.address != address)
+        and (announced is None or announced.address != address)
     )
 
 
 def follow(situation: Situation) -> Step | None:
-    """A member says that it takes blobs or S3 requests elsewhere than the list has it, for example after a move."""
+    """Propose a corrected list if a member announces other blob or S3 addresses than it lists."""
     for member in situation.members.members:
-        says = situation.relocated.get(NodeId(member.node))
-        if says is None or not situation.may_change or not situation.can_commit(situation.members):
+        announced = situation.relocated.get(NodeId(member.node))
+        if (
+            announced is None
+            or not situation.may_change
+            or not situation.can_commit(situation.members)
+        ):
             continue
-        now = replace(member, blob_address=says.blob_address, s3_address=says.s3_address)
-        if len(situation.members.members) == 1:  # nobody else could know where it is
-            now = replace(now, address=says.address)
+        now = replace(member, blob_address=announced.blob_address, s3_address=announced.s3_address)
+        # The only member of a cluster is also the authority on its node address.
+        if len(situation.members.members) == 1:
+            now = replace(now, address=announced.address)
         if now != member:
             why = (
-                f"{member.name} is at {now.address}, takes blobs at {now.blob_address} and requests at "
+                f"{member.name} is at {now.address}, with blob address {now.blob_address} and S3 "
+                "address "
                 f"{now.s3_address}"
             )
             return ProposeList(members=situation.members.with_member(now), why=why)
@@ -64,29 +80,36 @@ def follow(situation: Situation) -> Step | None:
 
 
 def move_advice(member: Member, address: str) -> str:
-    """How a person gives ``member`` that address: one that is leaving cannot be moved."""
+    """Return advice on how to move ``member`` to ``address``. A leaving member cannot be moved."""
     move = f"`sos member move {member.name} {address}`"
     if not member.leaving:
         return move
     return (
-        "it is leaving, so let it go; if it is to stay, end the command that removes it, run "
+        "it is leaving, so no action is needed; to keep it, stop the command that removes it, run "
         f"`sos member add {member.name}={member.address}`, then {move}"
     )
 
 
 def misplaced(situation: Situation) -> list[str]:
-    """Members that are connected, for they dial the others, and that nobody finds where the list has them."""
+    """Return a warning for each member that runs at another address than the listed one.
+
+    Such a member is still connected because it dials its peers, but they cannot dial it.
+    """
     return [
-        f"{member.name} runs at {says.address}, and the others look for it at {member.address}: "
-        + _either_way(member, says.address)
+        f"{member.name} runs at {announced.address}, and the others look for it at "
+        f"{member.address}: " + _mismatch_advice(member, announced.address)
         for member in situation.members.members
-        if (says := situation.relocated.get(NodeId(member.node))) is not None
-        and says.address != member.address
+        if (announced := situation.relocated.get(NodeId(member.node))) is not None
+        and announced.address != member.address
     ]
 
 
-def _either_way(member: Member, address: str) -> str:
-    """A node whose --seeds were forgotten runs on loopback: the list must not follow it there."""
+def _mismatch_advice(member: Member, address: str) -> str:
+    """Return advice on how to resolve an address mismatch.
+
+    A node that was started without its --seeds listens on loopback, so a move there is never
+    advised.
+    """
     back = f"start it with --listen {member.address}"
     if is_loopback(address) and not is_loopback(member.address):
         return back

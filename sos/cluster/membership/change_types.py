@@ -1,4 +1,4 @@
-"""What a person can ask for about the members, and what is answered. Pure values, and the check of what came in."""
+"""Types for membership change requests and their responses, and request validation."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _TEXT_CHARS_MAX: Final = 300
 
 
 class Action(Enum):
-    """What is done with a member; the value travels."""
+    """The kind of a membership change. The values are part of the wire format."""
 
     ADD = "add"
     REMOVE = "remove"
@@ -23,24 +23,27 @@ class Action(Enum):
 
 
 class ChangeState(Enum):
-    """Where a change is; the value travels."""
+    """The state of a membership change. The values are part of the wire format."""
 
     WORKING = "working"
     DONE = "done"
     ALREADY = "already"
     REFUSED = "refused"
-    UNKNOWN = "unknown"  # nobody who could tell answered: ask again
+    UNKNOWN = "unknown"  # The leader did not respond, so the client should retry.
 
 
 class BadChange(ValueError):
-    """What is asked for makes no sense in any cluster."""
+    """The request is invalid regardless of the state of the cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Change:
-    """``address``: of the member that is added or moved. ``new``: the name that replaces ``name``.
+    """A requested membership change.
 
-    ``lost``: so many blobs that only ``name`` has may go with it, for its disk is lost. It is the same change without.
+    - ``address``: the address of the node that is added or moved.
+    - ``new``: the name of the node that replaces ``name``.
+    - ``lost``: how many blobs the operator agrees to lose because only ``name`` holds them and its
+      disk is gone. Requests that differ only in this field are the same change.
     """
 
     action: Action
@@ -59,9 +62,12 @@ class Change:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeAnswer:
-    """``reason``: a sentence; ``step``: what goes on now; ``progress``: counts of that step.
+    """The response to a membership change request.
 
-    ``needs_person``: that step ends only when somebody starts a node, or mends what it names.
+    - ``reason``: a sentence that explains a final state.
+    - ``step``, ``progress``: the current step and its counters.
+    - ``needs_person``: the step cannot end until an operator starts a node or fixes the problem
+      that ``step`` names.
     """
 
     state: ChangeState
@@ -73,14 +79,14 @@ class ChangeAnswer:
 
 
 def parse_change(document: object) -> Change:
-    """The change in a JSON object. Raises: BadChange with one line that says what is wrong."""
+    """Parse a change from a JSON object. Raises: BadChange, with a one-line reason."""
     fields = document if isinstance(document, dict) else {}
     texts = {key: fields.get(key, "") for key in ("action", "name", "address", "new")}
     if not all(isinstance(text, str) and len(text) <= _TEXT_CHARS_MAX for text in texts.values()):
-        raise BadChange("action, name, address and new are texts")
+        raise BadChange("action, name, address and new must be strings of at most 300 characters")
     lost = fields.get("lost", 0)
     if type(lost) is not int or not 0 <= lost < 1 << 63:
-        raise BadChange("lost is a number of blobs")
+        raise BadChange("lost must be a number of blobs")
     try:
         action = Action(texts["action"])
     except ValueError as error:
@@ -107,8 +113,11 @@ def _node_address(text: str) -> str:
         raise BadChange(f"address {text!r}: {error}") from error
     if address.port in EPHEMERAL_PORTS:
         raise BadChange(
-            f"address {text}: node ports lie outside 32768-60999, where outgoing connections take theirs"
+            f"address {text}: node ports must be outside 32768-60999, the range for outgoing "
+            "connections"
         )
     if address.host in ANY_HOSTS:
-        raise BadChange(f"address {text}: the other nodes dial it: give the host that they reach")
+        raise BadChange(
+            f"address {text}: the other nodes cannot dial it: give a host that they reach"
+        )
     return str(address)

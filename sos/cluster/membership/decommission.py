@@ -1,4 +1,7 @@
-"""Who holds all that a leaving member may hold: then it may go (protocols.md 3.6)."""
+"""Determines which remaining members hold every blob, so that a leaving member can be removed.
+
+See docs/internals/membership.md, "Decommissioning".
+"""
 
 from __future__ import annotations
 
@@ -12,47 +15,50 @@ from sos.catalog.store.views import View
 from sos.raft.members import MemberList
 
 _PAGE: Final = 256
-_PAGES_MAX: Final = 32  # this runs in the core's loop: about 0.1 s
+_PAGES_MAX: Final = 32  # Limits a scan to about 0.1 s, because it blocks the core's event loop.
 _NEWEST_INDEX: Final = 2**64
-_REST_TIMES: Final = 10  # as long as a look took
+_CACHE_FACTOR: Final = 10  # A negative result is cached for this multiple of the scan's duration.
 
 
 class Quorum(NamedTuple):
-    """So many of ``nodes`` are enough holders of a blob."""
+    """A blob has enough replicas if ``size`` of ``nodes`` hold it."""
 
     nodes: frozenset[NodeId]
     size: int
 
 
 class TooFew:
-    """Remembers for a while that too few hold all: where thousands of blobs are lost, looking would be all that the leader does.
+    """Briefly caches the result that too few members hold every blob.
 
-    That enough do is never remembered: a member goes by what is so now.
+    Without the cache, the leader would spend all its time scanning when thousands of blobs are
+    lost. A positive result is never cached, because a removal must be based on the current state.
     """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._of: MemberList | None = None
-        self._whole = frozenset[NodeId]()
+        self._cached_for: MemberList | None = None
+        self._complete = frozenset[NodeId]()
         self._until = 0.0
 
-    def whole(self, rest: MemberList, look: Callable[[], frozenset[NodeId]]) -> frozenset[NodeId]:
-        """Those of ``rest`` that hold all, as ``look`` finds them."""
+    def whole(self, rest: MemberList, scan: Callable[[], frozenset[NodeId]]) -> frozenset[NodeId]:
+        """Return the members of ``rest`` that hold every blob, as computed by ``scan``."""
         began = self._clock.monotonic()
-        if rest != self._of or began >= self._until:
-            self._whole = look()
+        if rest != self._cached_for or began >= self._until:
+            self._complete = scan()
             now = self._clock.monotonic()
-            self._of = rest if len(self._whole) < rest.majority else None
-            self._until = now + _REST_TIMES * (now - began)
-        return self._whole
+            self._cached_for = rest if len(self._complete) < rest.majority else None
+            self._until = now + _CACHE_FACTOR * (now - began)
+        return self._complete
 
 
 def owes_only_lost(
     view: View, node: NodeId, owed: int, *, others: frozenset[NodeId], lost: int | None
 ) -> bool:
-    """Whether none of ``others`` has any of the ``owed`` blobs that ``node`` owes.
+    """Return whether none of ``others`` holds any of the ``owed`` blobs that ``node`` is missing.
 
-    ``lost``: how many blobs none of them has, if that was counted: this is asked too often to read many rows.
+    ``lost`` is the number of blobs that none of ``others`` holds, or None if they have not been
+    counted. It replaces the scan for long lists, because this function is called too often to read
+    many rows.
     """
     if owed >= _PAGE:
         return owed == lost
@@ -68,19 +74,23 @@ def holds_all_before(
     if_many: bool = False,
     quorum: Quorum | None = None,
 ) -> bool:
-    """Whether ``node``, which was compared in full, holds every blob that was named before ``index``.
+    """Return whether ``node`` holds every blob that entered the catalog before log ``index``.
 
-    What it owes of later ones does not matter: a write goes on all the time, and each new blob has its quorum of
-    members that stay. A blob id tells from which index on it can have been named, so one that is owed and older
-    is enough to say no; unless none of ``others`` (who could still give it) has it either: it comes from nobody.
-    ``if_many``: the answer where that holds for more blobs than are looked at. ``quorum``: nor is it asked for what they hold.
+    ``node`` must have had a full inventory comparison. Later blobs are ignored, because writes
+    never stop and each new blob already has a write quorum among the remaining members. A blob id
+    encodes the lowest index at which the blob can have been committed, so one missing blob with an
+    older id makes the result False. A missing blob is ignored if none of ``others``, the possible
+    sources, holds it.
+
+    - ``if_many``: the result if the scan reaches its limit and has seen only ignored blobs.
+    - ``quorum``: blobs that this quorum already holds are ignored too.
     """
     after = b""
     for _ in range(_PAGES_MAX):
         page = view.owed(node, after=after, limit=_PAGE)
         for row in page:
             if first_index_of(row.blob) >= index:
-                return True  # in order of blob id: so are all after it
+                return True  # Rows are sorted by blob id, so all further rows are newer too.
             holders = frozenset(view.holders(row.blob))
             is_safe = quorum is not None and len(quorum.nodes & holders) >= quorum.size
             if others & holders and not is_safe:

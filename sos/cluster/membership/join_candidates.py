@@ -1,8 +1,8 @@
-"""Connected nodes that the member list does not hold: what each says of itself twice a second. Pure.
+"""Tracks join candidates, which are connected nodes that are not in the member list. Pure.
 
-A node that lost its disk comes back like this, under its name and a new incarnation, and so does one that is
-new (protocols.md 1.4: an incarnation that is merely unknown is welcome). Until a committed list holds it, it
-counts for nothing.
+A candidate announces itself twice a second. It is either a new node, or a wiped member that has
+returned under its old name with a new incarnation. The handshake accepts an unknown incarnation,
+but the node counts towards no quorum until it is a member.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from sos.base.features import FIRST
 from sos.catalog.schema.model import NodeId
 
 _FRESH_S: Final = 3.0
-_KNOWN_MAX: Final = 64  # all hold the cluster key; a broken one must not fill the memory
+_KNOWN_MAX: Final = 64  # Bounds memory use. Candidates are authenticated, but one may be faulty.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Newcomer:
-    """One of them. ``asks``: it wants to be admitted without a word of an operator."""
+    """A join candidate's announcement. ``asks`` means that it requests automatic promotion."""
 
     node: NodeId
     address: str
@@ -28,7 +28,7 @@ class Newcomer:
     s3_address: str
     asks: bool
     version: str
-    level: int = FIRST  # what its build applies (``sos.base.features``)
+    level: int = FIRST  # The feature level that its build supports.
 
     @property
     def name(self) -> str:
@@ -36,24 +36,27 @@ class Newcomer:
 
 
 class Newcomers:
-    """The newest announcement of each connected one. Every member listens: the next leader knows them too."""
+    """The latest announcement of each connected candidate.
+
+    Every member keeps this table, so that a new leader already knows the candidates.
+    """
 
     def __init__(self, *, clock: Clock) -> None:
         self._clock = clock
-        self._heard: dict[NodeId, tuple[float, Newcomer]] = {}
+        self._announcements: dict[NodeId, tuple[float, Newcomer]] = {}
 
     def take(self, newcomer: Newcomer) -> None:
-        """It announced itself."""
-        if newcomer.node in self._heard or len(self._heard) < _KNOWN_MAX:
-            self._heard[newcomer.node] = (self._clock.monotonic(), newcomer)
+        """Record an announcement."""
+        if newcomer.node in self._announcements or len(self._announcements) < _KNOWN_MAX:
+            self._announcements[newcomer.node] = (self._clock.monotonic(), newcomer)
 
     def forget(self, node: NodeId) -> None:
-        """It is not connected any more."""
-        self._heard.pop(node, None)
+        """Drop a candidate that has disconnected."""
+        self._announcements.pop(node, None)
 
     def known(self) -> dict[NodeId, Newcomer]:
-        """Those who announced themselves within 3 s and are connected, by node id in its order."""
+        """Return the connected candidates that announced themselves within 3 s, sorted by id."""
         now = self._clock.monotonic()
-        for node in [node for node, (at, _) in self._heard.items() if now - at > _FRESH_S]:
-            del self._heard[node]
-        return {node: self._heard[node][1] for node in sorted(self._heard)}
+        for node in [node for node, (at, _) in self._announcements.items() if now - at > _FRESH_S]:
+            del self._announcements[node]
+        return {node: self._announcements[node][1] for node in sorted(self._announcements)}

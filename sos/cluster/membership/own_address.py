@@ -1,10 +1,11 @@
-"""Where a node says that the others reach it: the member list may know better than its command line. Pure.
+"""Chooses the address that this node advertises to its peers. Pure.
 
     own = OwnAddress(config.node)
-    own.compare("10.0.0.1:7000", is_member=True, is_alone=False)  # as the list has it
+    own.compare("10.0.0.1:7000", is_member=True, is_alone=False)  # The listed address.
     own.node, own.blob
 
-A command line stays as it was when a member moves, or names one machine in two ways, as host and as address.
+The member list can be more accurate than the command line. The command line does not change when a
+member is moved, and it may name one machine both by host name and by IP address.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from sos.config.model import ANY_HOSTS, NodeConfig, parse_address, reached_at
 
 
 class OwnAddress:
-    """Of one process; what its list said last."""
+    """The addresses that this process advertises, given the latest member list."""
 
     def __init__(self, config: NodeConfig) -> None:
         own = [seed.address for seed in config.seeds if seed.name == config.name]
@@ -24,21 +25,25 @@ class OwnAddress:
         self.node = self._started = str(config.address)
 
     def compare(self, listed: str, *, is_member: bool, is_alone: bool) -> None:
-        """The list has this node's name at ``listed``. ``is_member``: also its incarnation; ``is_alone``: only that.
+        """Adopt ``listed``, the member list's address for this node's name, if that is safe.
 
-        An empty node takes only an address of its own command line: by that a second machine with the same name
-        is told apart (protocols.md 1.6). A member that agreed once follows `sos member move`, which may come first,
-        and so does one that listens at every address of its machine: the others know best by which they reach it.
+        ``is_member`` means that the list also has this node's incarnation, and ``is_alone`` that it
+        has no other member.
+
+        An empty node adopts only an address from its own command line, which distinguishes it from
+        a second machine with the same name. A member whose address has matched the list once
+        follows `sos member move`, because the move may precede the restart. A member that listens
+        on a wildcard address follows the list too, because its peers know best how they reach it.
         """
         follows = self._is_agreed or (self._is_anywhere and not is_alone)
         if listed in self._names or (is_member and follows):
             self.node, self._is_agreed = listed, True
 
     def started_at(self, listed: str) -> str:
-        """Where its command line has it: ``listed``, unless that is certainly elsewhere."""
+        """Return ``listed``, or the configured address if that is certainly a different one."""
         return listed if self._is_anywhere or listed in self._names else self._started
 
     @property
     def blob(self) -> str:
-        """Where it takes blobs."""
+        """The advertised address of the blob port."""
         return str(reached_at(self._listen, parse_address(self.node).host))

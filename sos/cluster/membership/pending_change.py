@@ -1,7 +1,8 @@
-"""The member change that is under way, at whoever leads. A request lapses when nobody repeats it. Pure.
+"""Tracks the membership change in progress on the leader. Pure.
 
-A member that is marked as leaving is carried through all the same, for the mark stands in the list
-(protocols.md 3.6). The rules are in ``change_rules``.
+A request expires unless the client keeps repeating it. A removal still runs to completion once the
+member is marked as leaving, because that mark is stored in the member list. ``rules`` decides each
+step.
 """
 
 from __future__ import annotations
@@ -16,53 +17,59 @@ from sos.cluster.membership.change_types import Action, Change, ChangeAnswer, Ch
 from sos.cluster.membership.promotion import ProposeList, Situation, Step, Wait
 from sos.cluster.membership.rules import judge, leaving_of, member_of
 
-_LAPSE_S: Final = 15.0  # longer than an election and a few questions that got lost
-_LET_GO_S: Final = 2.0  # who waits for a change repeats it twice a second
+_EXPIRY_S: Final = 15.0  # Longer than an election plus a few lost requests.
+_CLIENT_GONE_S: Final = 2.0  # A waiting client repeats its request twice a second.
 
 
 class Changes:
-    """The change that is under way, at whoever leads; forgotten with the leadership."""
+    """The membership change in progress. The state is discarded when leadership changes."""
 
     def __init__(self, *, clock: Clock) -> None:
         self._clock = clock
         self._change: Change | None = None
-        self._ended: Change | None = None  # done, and its command was not told yet
-        self._asked_at = 0.0
+        self._ended: Change | None = None  # Completed, but not yet reported to its client.
+        self._requested_at = 0.0
 
     def ask(self, change: Change, situation: Situation) -> ChangeAnswer:
-        """Take ``change``, or say why not, or where it is."""
+        """Accept or refuse ``change``, or report its progress."""
         now = self._clock.monotonic()
-        busy = self._in_the_way(change, situation, now)
+        busy = self._blocking_change(change, situation, now)
         if busy is not None:
             return ChangeAnswer(state=ChangeState.REFUSED, reason=busy)
         answer = judge(change, situation).answer
         if answer.state is ChangeState.WORKING:
-            self._change, self._ended, self._asked_at = change, None, now
+            self._change, self._ended, self._requested_at = change, None, now
         elif change == self._change:
             self._change = None
-        elif change == self._ended and now - self._asked_at <= _LAPSE_S:
+        elif change == self._ended and now - self._requested_at <= _EXPIRY_S:
             self._ended = None
         elif answer.state is ChangeState.DONE:
             return replace(answer, state=ChangeState.ALREADY)
         return answer
 
     def next_step(self, situation: Situation) -> Step | None:
-        """What the leader does next; None when there is nothing to do.
+        """Return the leader's next step, or None if there is nothing to do.
 
-        Whoever waits for a change may wait for blobs from a member whose ports the list has wrong.
+        An address correction takes priority over waiting, because the change may be waiting for
+        blobs from a member whose listed ports are wrong.
         """
-        change = self._wanted(situation)
+        change = self._desired(situation)
         verdict = None if change is None else judge(change, situation)
         if self._change and verdict and verdict.answer.state is ChangeState.DONE:
-            # Its command may be gone, and the name may soon be that of another node.
+            # Stop tracking the change now. Its client may have exited, and another node may soon
+            # reuse the name.
             self._change, self._ended = None, self._change
         step = None if verdict is None else verdict.step
-        if _marks(step, situation) and self._clock.monotonic() - self._asked_at > _LET_GO_S:
-            step = None  # its command may have been interrupted, and a mark is carried through
+        if (
+            _starts_removal(step, situation)
+            and self._clock.monotonic() - self._requested_at > _CLIENT_GONE_S
+        ):
+            # The client may have been interrupted, and a marked member would be removed without it.
+            step = None
         return (follow(situation) or step) if step is None or isinstance(step, Wait) else step
 
     def learners(self, situation: Situation) -> frozenset[NodeId]:
-        """The newcomer that is to be added: it is fed before it votes."""
+        """Return the candidate that is being added, which receives the log before it votes."""
         expected = self.expected(situation)
         return frozenset(
             node
@@ -71,8 +78,8 @@ class Changes:
         )
 
     def expected(self, situation: Situation) -> dict[str, str]:
-        """Address by name of the node that is to be added."""
-        change = self._wanted(situation)
+        """Return the node that is being added, as a mapping from its name to its address."""
+        change = self._desired(situation)
         if change is None or change.action not in (Action.ADD, Action.REPLACE):
             return {}
         name = change.new if change.action is Action.REPLACE else change.name
@@ -80,30 +87,33 @@ class Changes:
 
     @property
     def leaver(self) -> str | None:
-        """The name of the member whose removal somebody asks for."""
+        """The name of the member whose removal is requested, if any."""
         change = self._change
         return change.name if change and change.action in (Action.REMOVE, Action.REPLACE) else None
 
     @property
     def is_waited_for(self) -> bool:
-        """Whether a command asks for it now."""
-        return self._change is not None and self._clock.monotonic() - self._asked_at <= _LET_GO_S
+        """Whether a client is currently waiting for the change."""
+        return (
+            self._change is not None
+            and self._clock.monotonic() - self._requested_at <= _CLIENT_GONE_S
+        )
 
     def reset(self) -> None:
-        """This node leads no more: who asked asks the next leader."""
+        """Discard the change when leadership ends. The client repeats it at the next leader."""
         self._change = self._ended = None
 
-    def _wanted(self, situation: Situation) -> Change | None:
-        if self._change is not None and self._clock.monotonic() - self._asked_at > _LAPSE_S:
+    def _desired(self, situation: Situation) -> Change | None:
+        if self._change is not None and self._clock.monotonic() - self._requested_at > _EXPIRY_S:
             self._change = None
         if self._change is not None:
             return self._change
         leaving = leaving_of(situation)
         return None if leaving is None else Change(action=Action.REMOVE, name=leaving.name)
 
-    def _in_the_way(self, change: Change, situation: Situation, now: float) -> str | None:
-        """Which other change is under way; None if ``change`` may begin or go on."""
-        current = self._wanted(situation)
+    def _blocking_change(self, change: Change, situation: Situation, now: float) -> str | None:
+        """Describe the other change that blocks ``change``, or return None if it may proceed."""
+        current = self._desired(situation)
         leaving = leaving_of(situation)
         if current is None or current == change:
             return None
@@ -111,26 +121,34 @@ class Changes:
         state = answer.state
         is_marked = leaving is not None and current.name == leaving.name
         if state is ChangeState.DONE or (state is ChangeState.REFUSED and not is_marked):
-            return None  # it is over; whoever asked for it was perhaps told so by the node that it removed
-        silent_s = now - self._asked_at if self._change is not None else _LAPSE_S
+            # The other change has ended. Its client may have learned that from the removed node.
+            return None
+        silent_s = now - self._requested_at if self._change is not None else _EXPIRY_S
         is_stuck = answer.needs_person and not is_marked
-        if is_stuck and silent_s > _LET_GO_S:
-            return None  # its command gave up, and this may be the corrected one
-        is_about_it = leaving is not None and change.name == leaving.name
-        if is_about_it and change.action is not Action.MOVE and silent_s > _LET_GO_S:
-            return None  # a removal goes on by any command that means it, or is taken back
+        if is_stuck and silent_s > _CLIENT_GONE_S:
+            return None  # The other client has given up, and this may be its corrected request.
+        targets_leaving_member = leaving is not None and change.name == leaving.name
+        if (
+            targets_leaving_member
+            and change.action is not Action.MOVE
+            and silent_s > _CLIENT_GONE_S
+        ):
+            return None  # Any command about the leaving member may continue or cancel its removal.
         if leaving is not None and self._change is None:
             return (
-                f"a change is under way: {current}; `sos member add {leaving.name}={leaving.address}` "
-                "takes it back"
+                f"a change is under way: {current}; `sos member add "
+                f"{leaving.name}={leaving.address}` "
+                "cancels it"
             )
-        lapse_s = _LET_GO_S if is_stuck else _LAPSE_S
-        lapses = f"; it lapses {lapse_s:.0f} s after its command ended" if leaving is None else ""
-        return f"a change is under way: {current}{lapses}"
+        expiry_s = _CLIENT_GONE_S if is_stuck else _EXPIRY_S
+        expires = (
+            f"; it expires {expiry_s:.0f} s after its command ended" if leaving is None else ""
+        )
+        return f"a change is under way: {current}{expires}"
 
 
-def _marks(step: Step | None, situation: Situation) -> bool:
-    """Whether a removal begins with ``step``."""
+def _starts_removal(step: Step | None, situation: Situation) -> bool:
+    """Return whether ``step`` starts a removal by marking a member as leaving."""
     if not isinstance(step, ProposeList) or leaving_of(situation) is not None:
         return False
     return any(member.leaving for member in step.members.members)

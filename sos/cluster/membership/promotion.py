@@ -1,11 +1,13 @@
-"""Who is admitted to the member list, and whose place is cleared for it: the leader's next step. Pure.
+"""Decides the leader's next step in promoting join candidates to members. Pure.
 
-A member that lost its disk comes back under a new incarnation, and is admitted by two entries, never one
-(protocols.md 3.3): the list without the old incarnation; when that is committed and the newcomer has the log but
-for moments, the list with the new one. One entry that exchanged them would lose a write or elect two leaders.
+A wiped member returns with a new incarnation, and is readmitted by two log entries. The first entry
+removes the old incarnation. The second adds the new one, once the first is committed and the
+learner has nearly caught up with the log. A single entry that swapped the two could lose a write or
+allow two leaders.
 
-Nothing is remembered between two looks: whoever leads goes on from the list in force and from the catalog, which
-knows whom lists removed. It votes before it holds every blob (docs/decisions/0040).
+The decision is stateless. Any leader continues from the effective member list and from the removals
+that the catalog records. A new member votes before it holds every blob, because voting needs only
+the log. See docs/internals/membership.md, "Learners and promotion".
 """
 
 from __future__ import annotations
@@ -23,14 +25,15 @@ from sos.link.snapshot_progress import CatalogCopy
 from sos.raft.members import Member, MemberList
 
 _NEAR_ENTRIES: Final = 1000
-# A newcomer that is this close is let in. It gets what it lacks before the list that names it, as the log has an
-# order, so the rest is a matter of moments; on a busy cluster a slow one would never have every committed entry.
+# A learner is promoted when it is at most this many entries behind. The log is ordered, so it
+# receives those entries before the list that adds it. On a busy cluster, a slow learner would never
+# hold every committed entry.
 CLOSE_ENTRIES: Final = 64
 
 
 @value()
 class Absent:
-    """Why a node does not connect. ``is_hopeless``: waiting does not mend it."""
+    """The reason why a node does not connect. ``is_hopeless`` means that waiting cannot help."""
 
     address: str
     why: str
@@ -39,10 +42,12 @@ class Absent:
 
 @value()
 class Look:
-    """The last look at those who stay after a removal (``core.last_look``); by default it is over, and nothing is in the way.
+    """The state of the removal check (``removal_check``). The default means that it has passed.
 
-    ``read_mib``, ``eta_s``: while the last member reads its replicas. ``trouble``: why it could not read all.
-    ``unrepaired``: bad ones that it waits for, once it has read all.
+    - ``is_due``: the check must be started.
+    - ``read_mib``, ``eta_s``: the progress of the scrub on the last remaining member.
+    - ``trouble``: why that scrub could not read every replica.
+    - ``unrepaired``: how many corrupt replicas still await repair after the scrub.
     """
 
     is_due: bool = False
@@ -54,74 +59,91 @@ class Look:
 
 @value()
 class Situation:
-    """What a leader knows when it decides about members; ``connected`` holds the leader itself."""
+    """The leader's view of the cluster, which is the input to every membership decision.
+
+    ``connected`` includes the leader itself.
+    """
 
     leader: NodeId
-    members: MemberList  # in force
-    may_change: (
-        bool  # an entry of the own term is committed, and the last list applied (protocols.md 3.2)
-    )
+    members: MemberList  # The effective list, which may not be committed yet.
+    may_change: bool  # The leader has committed an entry in its term, and the last list is applied.
     commit_index: int
     connected: frozenset[NodeId]
-    unreachable_s: Mapping[NodeId, float] = field(default_factory=dict)  # members not connected
-    away_s_min: float = 10.0  # so long a member was away before a wiped one takes its place
-    newcomers: Mapping[NodeId, Newcomer] = field(default_factory=dict)  # neither listed nor removed
-    learners: frozenset[NodeId] = frozenset()  # fed now
-    # Those of them that have not answered at their blob ports, and why.
+    # How long each disconnected member has been unreachable.
+    unreachable_s: Mapping[NodeId, float] = field(default_factory=dict)
+    # How long a member must be unreachable before a wiped node may replace it.
+    away_s_min: float = 10.0
+    # Join candidates, which are neither listed nor removed.
+    newcomers: Mapping[NodeId, Newcomer] = field(default_factory=dict)
+    learners: frozenset[NodeId] = frozenset()  # The candidates that currently receive the log.
+    # Learners whose blob port has not responded to a probe, with the reason.
     unreached: Mapping[NodeId, str] = field(default_factory=dict)
-    match_index: Mapping[NodeId, int] = field(default_factory=dict)  # of members and learners
-    applied_index: Mapping[NodeId, int] = field(default_factory=dict)  # as they told last
+    match_index: Mapping[NodeId, int] = field(default_factory=dict)  # Covers members and learners.
+    # As last reported by each node.
+    applied_index: Mapping[NodeId, int] = field(default_factory=dict)
     in_sync: frozenset[NodeId] = frozenset()
-    # Compared in full, and owing nothing that was named before the list in force and needs it (``core.leaving``).
+    # Members that had a full inventory comparison and hold every blob that a removal requires (see
+    # ``decommission``).
     whole: frozenset[NodeId] = frozenset()
-    blobs_owed: Mapping[NodeId, int] = field(default_factory=dict)  # of those that were compared
-    # Of those who owe nothing else: blobs that no member has a good copy of.
+    # The number of missing replicas of each member whose inventory was compared.
+    blobs_owed: Mapping[NodeId, int] = field(default_factory=dict)
+    # The number of missing blobs that have no good replica anywhere, for members that miss nothing
+    # else.
     blobs_lost: Mapping[NodeId, int] = field(default_factory=dict)
-    unreachable_blobs: int | None = None  # nobody within reach has them; None: not counted yet
-    # Of members that are away, once it is counted: blobs that they have and nobody within reach.
-    held_alone: Mapping[NodeId, int] = field(default_factory=dict)
-    since_index: Mapping[NodeId, int] = field(default_factory=dict)  # of the first list with them
-    eta_s: Mapping[NodeId, float] = field(default_factory=dict)  # of their resyncs that run
-    failing: Mapping[NodeId, str] = field(default_factory=dict)  # why theirs keep failing
-    catalog_copies: Mapping[NodeId, CatalogCopy] = field(default_factory=dict)  # by who gets one
-    removals: tuple[Removal, ...] = ()  # the newest last
-    relocated: Mapping[NodeId, Newcomer] = field(default_factory=dict)  # members as they say
-    absent: Mapping[str, Absent] = field(default_factory=dict)  # by name that is dialed in vain
-    level: int = FIRST  # what a newcomer must apply (``sos.base.features``)
-    disk_low: frozenset[NodeId] = frozenset()  # they take no blob
-    disk_full: frozenset[NodeId] = frozenset()  # they take no log entry either
-    clocks_ms: Mapping[NodeId, int] = field(default_factory=dict)  # of members that told theirs
+    # The number of blobs that no reachable member holds, or None until they are counted.
+    unreachable_blobs: int | None = None
+    # For each unreachable member, how many of those blobs it holds, once they are counted.
+    sole_holder_blobs: Mapping[NodeId, int] = field(default_factory=dict)
+    # The log index at which each member was added.
+    since_index: Mapping[NodeId, int] = field(default_factory=dict)
+    # The estimated remaining time of each running resync.
+    eta_s: Mapping[NodeId, float] = field(default_factory=dict)
+    # The last error of each resync that keeps failing.
+    failing: Mapping[NodeId, str] = field(default_factory=dict)
+    # The progress of each snapshot transfer, by receiving node.
+    snapshot_transfers: Mapping[NodeId, CatalogCopy] = field(default_factory=dict)
+    removals: tuple[Removal, ...] = ()  # Oldest first.
+    # The addresses that members announce for themselves.
+    relocated: Mapping[NodeId, Newcomer] = field(default_factory=dict)
+    # Nodes that the leader dials without success, by name.
+    absent: Mapping[str, Absent] = field(default_factory=dict)
+    level: int = FIRST  # The feature level that a candidate must support.
+    disk_low: frozenset[NodeId] = frozenset()  # Nodes that accept no blobs.
+    disk_full: frozenset[NodeId] = frozenset()  # Nodes that accept no log entries either.
+    # The wall clock of each member that has reported it.
+    clocks_ms: Mapping[NodeId, int] = field(default_factory=dict)
     look: Look = field(default_factory=Look)
 
     def can_commit(self, members: MemberList) -> bool:
-        """Whether a majority of ``members`` is connected and takes entries."""
+        """Return whether a majority of ``members`` is connected and accepts log entries."""
         return members.is_majority(self.connected - self.disk_full)
 
     def stops_writes(self, members: MemberList) -> bool:
-        """Whether new blobs find their write quorum under the list in force, and would not under ``members``."""
-        return self.takes_blobs(self.members) and not self.takes_blobs(members)
+        """Return whether switching to ``members`` would lose the write quorum for new blobs."""
+        return self.has_write_quorum(self.members) and not self.has_write_quorum(members)
 
-    def takes_blobs(self, members: MemberList) -> bool:
-        """Whether a new blob finds its write quorum among ``members``."""
+    def has_write_quorum(self, members: MemberList) -> bool:
+        """Return whether a new blob can reach its write quorum among ``members``."""
         staying = {member.node for member in members.members if not member.leaving}
         able = self.connected - self.disk_low - self.disk_full
         return len(staying & able) >= members.blob_quorum
 
-    def hindrances(self, members: MemberList) -> str:
-        """Who of ``members`` takes no blob, and why; empty if all do."""
+    def describe_obstacles(self, members: MemberList) -> str:
+        """Describe which of ``members`` cannot accept blobs and why, or return "" if all can."""
         away = [member.name for member in members.members if member.node not in self.connected]
-        told = [f"{', '.join(away)} cannot be reached"] if away else []
-        told += [
-            f"the disk of {member.name} is {'full' if member.node in self.disk_full else 'nearly full'}"
+        reasons = [f"{', '.join(away)} cannot be reached"] if away else []
+        reasons += [
+            f"the disk of {member.name} is "
+            f"{'full' if member.node in self.disk_full else 'nearly full'}"
             for member in members.members
             if member.node in self.connected & (self.disk_low | self.disk_full)
         ]
-        return " and ".join(told)
+        return " and ".join(reasons)
 
 
 @value()
 class ProposeList:
-    """Append this list, which differs from the one in force by one member."""
+    """Step: propose this list, which differs from the effective list in one member."""
 
     members: MemberList
     why: str
@@ -129,41 +151,51 @@ class ProposeList:
 
 @value()
 class HandOver:
-    """The leader itself stands in the way of the next step: another one is to lead."""
+    """Step: transfer leadership, because the leader itself is being removed."""
 
     why: str
 
 
 @value()
 class Wait:
-    """Nothing can be done now. ``is_near``: what is waited for comes within moments, so look at every turn.
+    """Step: wait, because no progress is possible now.
 
-    ``needs_person``: it does not come by itself. ``looks_at``: the last look at these members is to begin.
+    - ``is_near``: the condition is expected within moments, so it is checked on every tick.
+    - ``needs_person``: the condition requires action by an operator.
+    - ``members_to_check``: the removal check must start for these members.
     """
 
     reason: str
     is_near: bool = False
     needs_person: bool = False
-    looks_at: frozenset[NodeId] = frozenset()
+    members_to_check: frozenset[NodeId] = frozenset()
 
 
 Step = ProposeList | HandOver | Wait
 
 
 def learners(situation: Situation) -> frozenset[NodeId]:
-    """Whom to feed: those whose name is a member's or is to come back, and those who ask."""
+    """Return the candidates that should receive the log.
+
+    A candidate qualifies if it has a member's name, or if it may join without an operator.
+    """
     members = situation.members
     names = {member.name for member in members.members if not member.leaving}
     return frozenset(
         node
         for node, newcomer in situation.newcomers.items()
-        if (newcomer.name in names or may_enter(newcomer, situation))
-        and newcomer.level >= situation.level  # it could not start on what it would get
+        if (newcomer.name in names or may_join(newcomer, situation))
+        # An older build could not open the data that it would receive.
+        and newcomer.level >= situation.level
     )
 
 
 def next_step(situation: Situation) -> Step | None:
-    """The first thing that can be done for anybody; else what the first one waits for; None: nobody is there."""
+    """Return the first possible action for any candidate.
+
+    If every candidate must wait, return the most urgent wait. Return None if there are no
+    candidates.
+    """
     waits: list[Wait] = []
     for step in _steps(situation):
         if not isinstance(step, Wait):
@@ -173,24 +205,27 @@ def next_step(situation: Situation) -> Step | None:
 
 
 def first_of(step: Step | None, wanted: Step | None) -> Step | None:
-    """What can be done for a newcomer goes before what a person ``wanted``; what it waits for does not."""
+    """Choose between a candidate's ``step`` and the step of an operator's change, ``wanted``.
+
+    An action for a candidate takes priority, but a wait does not.
+    """
     return step if wanted is None or isinstance(step, ProposeList | HandOver) else wanted
 
 
 def warnings(situation: Situation) -> list[str]:
-    """What every newcomer waits for."""
+    """Return the reason why each waiting candidate waits."""
     return [step.reason for step in _steps(situation) if isinstance(step, Wait)]
 
 
 def _steps(situation: Situation) -> Iterator[Step]:
-    """One per newcomer: at most one of a name, for two of them would both be waited for."""
+    """Yield the next step for each candidate, except one that has a leaving member's name."""
     for newcomer in situation.newcomers.values():
         listed = _named(situation.members, newcomer.name)
         if listed is not None:
             if not listed.leaving:
-                yield clear_place(listed, newcomer, situation)
-        elif may_enter(newcomer, situation):
-            yield let_in(newcomer, situation)
+                yield remove_old_incarnation(listed, newcomer, situation)
+        elif may_join(newcomer, situation):
+            yield promote(newcomer, situation)
         else:
             yield Wait(
                 reason=f"{newcomer.name} at {newcomer.address} waits to be admitted: "
@@ -198,23 +233,31 @@ def _steps(situation: Situation) -> Iterator[Step]:
             )
 
 
-def may_enter(newcomer: Newcomer, situation: Situation) -> bool:
-    """Without an operator: it asks, or its name was removed only because it had lost its disk."""
+def may_join(newcomer: Newcomer, situation: Situation) -> bool:
+    """Return whether the candidate may join without an operator.
+
+    It may if it requests automatic promotion, or if its name was removed only because of a wipe.
+    """
     if _named(situation.members, newcomer.name) is not None:
         return False
     if newcomer.asks:
         return True
-    return comes_back(newcomer.name, situation)
+    return was_wiped(newcomer.name, situation)
 
 
-def comes_back(name: str, situation: Situation) -> bool:
-    """Whether ``name`` was removed, and only because it had lost its disk."""
+def was_wiped(name: str, situation: Situation) -> bool:
+    """Return whether ``name`` was last removed because of a wipe, and not by an operator."""
     last = next((one for one in reversed(situation.removals) if _name(one.node) == name), None)
     return last is not None and not last.leaving
 
 
-def clear_place(old: Member, newcomer: Newcomer, situation: Situation) -> Step:
-    """The first entry: the old incarnation goes, for what it promised is forgotten (protocols.md 1.6, 3.3, 3.7)."""
+def remove_old_incarnation(old: Member, newcomer: Newcomer, situation: Situation) -> Step:
+    """Decide the first entry for a wiped member, which removes its old incarnation.
+
+    The old incarnation must go because its votes and acknowledgements are lost. The candidate must
+    have the listed address and the old incarnation must have been unreachable for a while, so that
+    a second machine with the same name cannot evict a live member.
+    """
     name, node = newcomer.name, NodeId(old.node)
     if newcomer.level < situation.level:
         return _too_old(newcomer)
@@ -222,29 +265,38 @@ def clear_place(old: Member, newcomer: Newcomer, situation: Situation) -> Step:
     if newcomer.address != old.address:
         return Wait(
             reason=f"two nodes carry the name {name}: the member at {old.address} "
-            f"{'cannot be reached' if node not in situation.connected else 'is connected'}, and an empty one "
-            f"at {newcomer.address}. If the disk of {name} is lost and the empty one is to take its place: "
-            f"`sos member move {name} {newcomer.address}`, or start it with {old.address} in its --seeds or --listen if "
+            f"{'cannot be reached' if node not in situation.connected else 'is connected'}, and "
+            "an empty one "
+            f"at {newcomer.address}. If the disk of {name} is lost and the empty one is to take "
+            "its place: "
+            f"`sos member move {name} {newcomer.address}`, or start it with {old.address} in its "
+            "--seeds or --listen if "
             "it runs there; else stop it"
         )
     if node in situation.connected or away_s < situation.away_s_min:
         return Wait(
-            reason=f"{name} came back without its data; its old incarnation {node} is removed once it was "
-            f"away for {situation.away_s_min:.0f} s"
+            reason=(
+                f"{name} came back without its data; its old incarnation {node} is removed once "
+                "it was "
+                f"away for {situation.away_s_min:.0f} s"
+            ),
         )
     rest = situation.members.without(old.node)
     if not rest.members or not situation.can_commit(rest):
         return Wait(
-            reason=f"quorum_impossible: {name} came back without its data and cannot be admitted while "
-            f"{situation.hindrances(rest) or 'every other member cannot be reached'}"
+            reason=(
+                f"quorum_impossible: {name} came back without its data and cannot be admitted "
+                "while "
+                f"{situation.describe_obstacles(rest) or 'every other member cannot be reached'}"
+            ),
         )
     if not situation.may_change:
-        return _before_change(name)
+        return _wait_for_previous_change(name)
     return ProposeList(members=rest, why=f"{node} lost its data and came back as {newcomer.node}")
 
 
-def let_in(newcomer: Newcomer, situation: Situation) -> Step:
-    """The second entry, or the only one of a new member."""
+def promote(newcomer: Newcomer, situation: Situation) -> Step:
+    """Decide the entry that promotes a learner. For a wiped member, this is the second entry."""
     name, node = newcomer.name, newcomer.node
     members = situation.members
     if newcomer.level < situation.level:
@@ -255,19 +307,24 @@ def let_in(newcomer: Newcomer, situation: Situation) -> Step:
             reason=f"{name} says that its address is {newcomer.address}, which is that of {taken}",
             needs_person=True,
         )
-    nowhere = next((m for m in members.members if parse_address(m.address).host in ANY_HOSTS), None)
-    if nowhere is not None:
+    wildcard = next(
+        (m for m in members.members if parse_address(m.address).host in ANY_HOSTS), None
+    )
+    if wildcard is not None:
         return Wait(
-            reason=f"{nowhere.name} tells {nowhere.address}, which nobody else can dial: start it again with "
-            "--listen HOST:PORT, as the others reach it",
+            reason=(
+                f"{wildcard.name} advertises {wildcard.address}, which no other node can dial: "
+                "start it again with "
+                "--listen HOST:PORT, as the others reach it"
+            ),
             needs_person=True,
         )
-    if not comes_back(name, situation) and (mixed := _mixes_loopback(newcomer, members)):
+    if not was_wiped(name, situation) and (mixed := _mixes_loopback(newcomer, members)):
         return Wait(reason=mixed, needs_person=True)
     match = situation.match_index.get(node, 0)
     behind = situation.commit_index - match
     if node not in situation.learners or match <= 0 or behind > CLOSE_ENTRIES:
-        copy, is_full = situation.catalog_copies.get(node), node in situation.disk_full
+        copy, is_full = situation.snapshot_transfers.get(node), node in situation.disk_full
         entries = f"{max(match, 0)} of {situation.commit_index} log entries"
         but = f", but the disk of {name} is full" if is_full else ""
         return Wait(
@@ -283,44 +340,56 @@ def let_in(newcomer: Newcomer, situation: Situation) -> Step:
             s3_address=newcomer.s3_address,
         )
     )
-    # Who heals brings back what was; every removal waits for that. But of two, each is needed for every write.
-    is_examined = not comes_back(name, situation) or len(members.members) == 1
-    if node in situation.unreached and is_examined:
+    # A rebuilt member only restores the previous list, and every removal waits for it, so it skips
+    # the next checks. The exception is a cluster of two, where every write needs both members.
+    needs_checks = not was_wiped(name, situation) or len(members.members) == 1
+    if node in situation.unreached and needs_checks:
         return _unreached(newcomer, situation.unreached[node])
-    stops_writes = is_examined and situation.stops_writes(proposed)
+    stops_writes = needs_checks and situation.stops_writes(proposed)
     if stops_writes or not situation.can_commit(proposed):
         return Wait(
-            reason=f"{name} is not admitted while {situation.hindrances(proposed)}",
+            reason=f"{name} is not admitted while {situation.describe_obstacles(proposed)}",
             needs_person=bool(
                 proposed.nodes & situation.connected & (situation.disk_low | situation.disk_full)
             ),
         )
     if not situation.may_change:
-        return _before_change(name)
+        return _wait_for_previous_change(name)
     return ProposeList(members=proposed, why=f"{node} has the log")
 
 
 def _mixes_loopback(newcomer: Newcomer, members: MemberList) -> str | None:
-    """That the leader reaches it says nothing of the others, nor of the way back. A list that is mixed already may be mended."""
+    """Return why the candidate is refused if it would mix loopback and routable addresses.
+
+    That the leader can reach the candidate does not prove that the other members can, or that the
+    candidate can reach them. A list that is already mixed is accepted, so that it can be repaired.
+    """
     name, address = newcomer.name, newcomer.address
     if any(is_loopback(member.address) == is_loopback(address) for member in members.members):
         return None
     if is_loopback(address):
         return (
-            f"{name} tells {address}, which only its own machine reaches: start {name} with --listen HOST:PORT, as the "
+            f"{name} advertises {address}, which only its own machine reaches: start {name} with "
+            "--listen HOST:PORT, as the "
             "members reach it"
         )
     first = members.members[0]
-    mend = (
+    advice = (
         f"start {first.name} again with --listen HOST:PORT, as the others reach it"
         if len(members.members) == 1
         else "first give each member an address that all reach (`sos member move`)"
     )
-    return f"{name} is at {address}, and {first.name} at {first.address}, which only its own machine reaches: {mend}"
+    return (
+        f"{name} is at {address}, and {first.name} at {first.address}, which only its own machine "
+        f"reaches: {advice}"
+    )
 
 
 def _unreached(newcomer: Newcomer, why: str) -> Wait:
-    """Every member raises the write quorum of blobs, also one that gets none (docs/decisions/0092)."""
+    """Wait until the learner's blob port responds.
+
+    Every member counts towards the size of the write quorum, even one that cannot receive blobs.
+    """
     asked = f"{newcomer.name} is admitted once it answers at its blob port, {newcomer.blob_address}"
     if not why:
         return Wait(reason=asked, is_near=True)
@@ -331,13 +400,16 @@ def _unreached(newcomer: Newcomer, why: str) -> Wait:
 
 def _too_old(newcomer: Newcomer) -> Wait:
     return Wait(
-        reason=f"{newcomer.name} runs sos {newcomer.version}, which cannot apply what this cluster has stored: start "
-        "it with the version of the other nodes",
+        reason=(
+            f"{newcomer.name} runs sos {newcomer.version}, which cannot apply what this cluster "
+            "has stored: start "
+            "it with the version of the other nodes"
+        ),
         needs_person=True,
     )
 
 
-def _before_change(name: str) -> Wait:
+def _wait_for_previous_change(name: str) -> Wait:
     return Wait(reason=f"{name} is admitted after the change that is under way", is_near=True)
 
 

@@ -1,7 +1,8 @@
-"""Carries out, while this node leads, what the member list needs next: decided by ``admission`` and ``changes``.
+"""Drives the member list towards the desired state while this node is the leader.
 
-One list entry at a time; Raft itself refuses one that the rules forbid (``raft/members.py``). Nothing is kept here
-that the next leader would need.
+``promotion`` and ``rules`` decide each step, and this module executes it. It proposes one list at a
+time, and Raft independently rejects an unsafe list. It keeps no state that the next leader would
+need.
 """
 
 from __future__ import annotations
@@ -31,22 +32,24 @@ from sos.raft.members import MemberList
 from sos.raft.messages import encode_members
 from sos.raft.node import RaftNode
 
-_HAND_OVER_S: Final = 3.0  # an attempt holds writes for at most an election
-# Of a member without room: so many of the blobs that it cannot take are looked up, in the core's loop, twice a second.
-_OWED_MAX: Final = 2048
+# The pause between transfer attempts. Each one blocks writes for up to one election.
+_TRANSFER_INTERVAL_S: Final = 3.0
+# For a member that is low on disk space, the most missing replicas whose other holders are looked
+# up. The lookups block the core's event loop twice a second.
+_MISSING_LOOKUPS_MAX: Final = 2048
 
 
 class ChangesWanted(Protocol):
-    """What a person asked for (``changes.Changes``)."""
+    """The change that an operator has requested. ``pending_change`` implements this."""
 
     def next_step(self, situation: Situation) -> Step | None: ...
 
     def learners(self, situation: Situation) -> frozenset[NodeId]:
-        """Whom to feed for it."""
+        """Return the candidates that must receive the log for this change."""
         ...
 
     def expected(self, situation: Situation) -> dict[str, str]:
-        """Address by name of a node that is to be added and is not here."""
+        """Return the node that is still to be added, as a mapping from name to address."""
         ...
 
     @property
@@ -59,7 +62,7 @@ class ChangesWanted(Protocol):
 
 
 class MemberDriver:
-    """The leader's part; ``reset`` when the leadership goes."""
+    """Executes membership steps on the leader. Call ``reset`` when leadership changes."""
 
     def __init__(
         self,
@@ -79,51 +82,55 @@ class MemberDriver:
         away_s_min: float,
         level: Callable[[], int] = lambda: FIRST,
     ) -> None:
-        """``views``: what the leader knows of the copies of members and learners. ``level``: what a newcomer must apply."""
+        """Create the reconciler.
+
+        ``views`` returns the replica state of the members and learners. ``level`` returns the
+        feature level that a candidate must support.
+        """
         self._node = node
         self._raft = raft
         self._store = store
         self._contacts = contacts
         self._peers = peers
-        self._catch_up = catch_up
+        self._resync = catch_up
         self._changes = changes
         self._views = views
         self._risks = risks
         self._reach = reach
-        self._last_look = last_look
+        self._removal_check = last_look
         self._is_proposing = False
         self._away_s_min = away_s_min
         self._level = level
         self._is_near = False
-        self._told = ""
+        self._logged_reason = ""
         self._clock = clock
-        self._too_few = TooFew(clock)
-        self._hand_over_at_s = 0.0
-        self._heir = 0
+        self._shortfall = TooFew(clock)
+        self._next_transfer_at_s = 0.0
+        self._transfer_attempts = 0
         self.learners: dict[NodeId, Newcomer] = {}
         self.warnings: list[str] = []
 
     def reset(self) -> None:
-        """This node leads no longer, or only now."""
+        """Discard all state, because this node has gained or lost leadership."""
         self._is_near = False
-        self._told = ""
+        self._logged_reason = ""
         self.learners = {}
         self.warnings = []
         self._contacts.expected = {}
         self._raft.set_learners(())
         self._reach.update({})
         self._changes.reset()
-        self._last_look.reset()
+        self._removal_check.reset()
 
     def situation(self, views: Sequence[MemberView] | None = None) -> Situation:
-        """What this leader knows now."""
+        """Collect the leader's current view of the cluster."""
         raft = self._raft
         views = self._views() if views is None else views
         reports = {view.node: self._peers.report(view.node) for view in views}
         disks = {view.node: self._peers.disk(view.node) for view in views}
         removals = self._removals()
         out = {removal.node for removal in removals}
-        etas = {view.node: self._catch_up.eta_s(view.node) for view in views}
+        etas = {view.node: self._resync.eta_s(view.node) for view in views}
         copies = {view.node: self._peers.catalog_copy(view.node) for view in views}
         beyond = self._risks.beyond
         return Situation(
@@ -137,7 +144,8 @@ class MemberDriver:
             newcomers={
                 node: newcomer
                 for node, newcomer in self._contacts.strangers().items()
-                if node not in out  # its last word may be younger than its removal
+                # A node's last announcement may be more recent than its removal.
+                if node not in out
             },
             learners=frozenset(self.learners),
             unreached=self._reach.unreached(),
@@ -147,20 +155,20 @@ class MemberDriver:
             applied_index={
                 node: report.applied_index for node, report in reports.items() if report is not None
             },
-            in_sync=frozenset(view.node for view in views if self._catch_up.is_in_sync(view)),
-            whole=self._whole(raft.members, views),
+            in_sync=frozenset(view.node for view in views if self._resync.is_in_sync(view)),
+            whole=self._complete_members(raft.members, views),
             blobs_owed={
-                view.node: view.blobs_owed for view in views if self._catch_up.is_compared(view)
+                view.node: view.blobs_owed for view in views if self._resync.is_compared(view)
             },
             blobs_lost={view.node: view.blobs_owed for view in views if view.owes_only_lost},
             unreachable_blobs=self._risks.shown.unreachable_blobs,
-            held_alone={} if beyond is None else beyond.held,
+            sole_holder_blobs={} if beyond is None else beyond.held,
             since_index={
                 view.node: view.since_index for view in views if view.since_index is not None
             },
             eta_s={node: eta for node, eta in etas.items() if eta is not None},
-            failing=self._catch_up.failing(),
-            catalog_copies={node: copy for node, copy in copies.items() if copy is not None},
+            failing=self._resync.failing(),
+            snapshot_transfers={node: copy for node, copy in copies.items() if copy is not None},
             removals=removals,
             relocated=self._contacts.relocated.known(),
             absent=self._contacts.absent(),
@@ -168,23 +176,31 @@ class MemberDriver:
             disk_low=frozenset(view.node for view in views if view.is_disk_low),
             disk_full=frozenset(node for node, one in disks.items() if one and one.is_full),
             clocks_ms=self._peers.clocks_ms(raft.members),
-            look=self._last_look.state(self._changes.leaver, raft.members),
+            look=self._removal_check.state(self._changes.leaver, raft.members),
         )
 
-    def _whole(self, members: MemberList, views: Sequence[MemberView]) -> frozenset[NodeId]:
-        """Asked for only while somebody is leaving: it reads rows."""
+    def _complete_members(
+        self, members: MemberList, views: Sequence[MemberView]
+    ) -> frozenset[NodeId]:
+        """Return the remaining members that hold every blob.
+
+        This scans the catalog, so it is computed only while a member is leaving.
+        """
         if not any(member.leaving for member in members.members):
             return frozenset()
         rest = MemberList(members=tuple(one for one in members.members if not one.leaving))
-        return self._too_few.whole(rest, lambda: self._read_whole(rest, views))
+        return self._shortfall.whole(rest, lambda: self._scan_complete_members(rest, views))
 
-    def _read_whole(self, rest: MemberList, views: Sequence[MemberView]) -> frozenset[NodeId]:
+    def _scan_complete_members(
+        self, rest: MemberList, views: Sequence[MemberView]
+    ) -> frozenset[NodeId]:
         staying = rest.nodes
-        # The one that leaves may be away for a while. What only others have that are away stays with them.
+        # The leaving member counts as a source even while it is unreachable. Other unreachable
+        # members do not, because they keep their replicas after the removal.
         sources = frozenset(
             view.node for view in views if view.is_connected or view.node not in staying
         )
-        compared = [one for one in views if one.node in staying and self._catch_up.is_compared(one)]
+        compared = [one for one in views if one.node in staying and self._resync.is_compared(one)]
         quorum = Quorum(frozenset(one.node for one in compared), rest.majority)
         with self._store.view() as catalog:
             index = catalog.member_list().index
@@ -197,7 +213,9 @@ class MemberDriver:
                     index,
                     others=sources,
                     if_many=view.owes_only_lost,
-                    quorum=quorum if view.is_disk_low and view.blobs_owed <= _OWED_MAX else None,
+                    quorum=quorum
+                    if view.is_disk_low and view.blobs_owed <= _MISSING_LOOKUPS_MAX
+                    else None,
                 )
             )
 
@@ -206,14 +224,17 @@ class MemberDriver:
             return view.removals()
 
     def update(self, views: Sequence[MemberView]) -> None:
-        """Look, and do the next thing. Twice a second while this node leads."""
+        """Decide and execute the next step. The leader calls this twice a second."""
         self._advance(self.situation(views))
         self._reach.update(self.learners)
         if self._changes.is_waited_for:
-            self._catch_up.hurry()
+            self._resync.hurry()
 
     def turn(self) -> None:
-        """At every turn of Raft: a newcomer on a busy cluster is close to the end of the log for moments only."""
+        """Retry an imminent step. This is called on every Raft tick.
+
+        On a busy cluster, a learner is close to the end of the log only for moments.
+        """
         raft = self._raft
         if not (self._is_near and raft.is_leader and raft.may_change_members):
             return
@@ -225,45 +246,52 @@ class MemberDriver:
         step, wanted = promotion.next_step(situation), self._changes.next_step(situation)
         is_near = any(isinstance(one, Wait) and one.is_near for one in (step, wanted))
         step = promotion.first_of(step, wanted)
-        if len(situation.members.members) == 1:  # whoever comes in has to reach it
+        # Correct the only member's address first, because a candidate must be able to dial it.
+        if len(situation.members.members) == 1:
             step = follow(situation) or step
         self._contacts.expected = self._changes.expected(situation)
-        self._feed(situation, promotion.learners(situation) | self._changes.learners(situation))
+        self._replicate_to(
+            situation, promotion.learners(situation) | self._changes.learners(situation)
+        )
         self.warnings = promotion.warnings(situation) + misplaced(situation)
         self._is_near = is_near
         if isinstance(step, ProposeList):
             self._propose(step, situation)
         elif isinstance(step, HandOver):
-            self._hand_over(step, situation)
+            self._transfer_leadership(step, situation)
         elif isinstance(step, Wait):
-            self._tell(step.reason)
-            if step.looks_at:
-                self._last_look.begin(step.looks_at)
+            self._log_wait(step.reason)
+            if step.members_to_check:
+                self._removal_check.begin(step.members_to_check)
 
-    def _hand_over(self, step: HandOver, situation: Situation) -> None:
-        """To one after the other, with pauses: writes wait during each attempt, and an heir may be unable to lead."""
+    def _transfer_leadership(self, step: HandOver, situation: Situation) -> None:
+        """Transfer leadership, trying the other members in turn.
+
+        The attempts are spaced out because each one blocks writes, and the target may be unable to
+        lead.
+        """
         now = self._clock.monotonic()
-        heirs = sorted(
+        targets = sorted(
             member.node
             for member in situation.members.members
             if member.node in situation.connected - {self._node} and not member.leaving
         )
-        if not heirs or now < self._hand_over_at_s:
+        if not targets or now < self._next_transfer_at_s:
             return
-        self._hand_over_at_s = now + _HAND_OVER_S
-        self._tell(step.why)
-        self._raft.transfer_leadership(heirs[self._heir % len(heirs)])
-        self._heir += 1
+        self._next_transfer_at_s = now + _TRANSFER_INTERVAL_S
+        self._log_wait(step.why)
+        self._raft.transfer_leadership(targets[self._transfer_attempts % len(targets)])
+        self._transfer_attempts += 1
 
-    def _tell(self, text: str) -> None:
-        """Each reason once, not twice a second; numbers in it do not make it another one."""
+    def _log_wait(self, text: str) -> None:
+        """Log a reason for waiting, unless it differs from the previous one only in numbers."""
         shape = "".join(character for character in text if not character.isdigit())
-        if shape != self._told:
-            self._told = shape
+        if shape != self._logged_reason:
+            self._logged_reason = shape
             log.info("core.members.waits", why=text)
 
-    def _feed(self, situation: Situation, wanted: frozenset[NodeId]) -> None:
-        """Nobody before an entry of this term is committed (docs/decisions/0090)."""
+    def _replicate_to(self, situation: Situation, wanted: frozenset[NodeId]) -> None:
+        """Set the learners. There are none until the leader has committed an entry in its term."""
         if not self._raft.has_committed_own_term:
             wanted = frozenset()
         learners = {

@@ -1,4 +1,8 @@
-"""Before a member leaves, those who stay are looked at anew: the catalog counts a copy until somebody misses it (docs/decisions/0104)."""
+"""Verifies the replicas of the remaining members before a member is removed.
+
+The catalog counts a replica until a node notices that it is gone, so the leaving member may hold
+the last good replica of a blob. See docs/internals/membership.md, "The removal check".
+"""
 
 from __future__ import annotations
 
@@ -12,40 +16,45 @@ from sos.cluster.schedulers.resync import CatchUp
 from sos.cluster.schedulers.scrub import Scrubs
 from sos.raft.members import MemberList
 
-_ATTEMPTS_MAX: Final = 2  # a gateway may die in one
+_ATTEMPTS_MAX: Final = 2  # One retry, because a gateway may crash during the scrub.
 
 
 class LastLook:
-    """Of the leader, once for each removal."""
+    """Runs the removal check on the leader, once for each removal."""
 
     def __init__(self, catch_up: CatchUp, scrubs: Scrubs) -> None:
-        self._catch_up = catch_up
+        self._resync = catch_up
         self._scrubs = scrubs
-        self._about: tuple[str | None, Set[str]] | None = None
+        self._subject: tuple[str | None, Set[str]] | None = None
         self._is_alone = False
         self._attempts = 0
 
     def reset(self) -> None:
-        """This node leads no longer, or only now."""
-        self._about, self._is_alone, self._attempts = None, False, 0
+        """Discard the check, because leadership or the removal has changed."""
+        self._subject, self._is_alone, self._attempts = None, False, 0
 
     def begin(self, staying: Set[NodeId]) -> None:
-        """Have them compared again. One alone, which is this node then, also reads all that it has: no other copy will be left."""
+        """Start a new inventory comparison of the ``staying`` members.
+
+        If only one member stays, that member is this node. It then also scrubs all its replicas,
+        because they will be the only ones.
+        """
         self._is_alone = len(staying) == 1
         self._attempts += 1
-        self._catch_up.compare_again(staying)
+        self._resync.compare_again(staying)
         if self._is_alone:
             self._scrubs.start_here()
 
     def state(self, asked: str | None, members: MemberList) -> Look:
-        """How far it is for the member whose removal is ``asked`` for, or that is marked; any other look counts no more.
+        """Return the state of the check for the member named ``asked``, or else the leaving member.
 
-        Comparisons are waited for as all others are.
+        A check for another member or another member list is discarded. The result does not cover
+        the inventory comparisons, which the rules wait for like any other comparison.
         """
         marked = next((member.name for member in members.members if member.leaving), None)
-        if (about := (asked or marked, members.nodes)) != self._about:
+        if (about := (asked or marked, members.nodes)) != self._subject:
             self.reset()
-            self._about = about
+            self._subject = about
         if not self._is_alone:
             return Look(is_due=not self._attempts)
         scrub = self._scrubs.own()

@@ -1,7 +1,8 @@
-"""Whether a change of the members is sound, what comes next for it, and what to tell. Pure.
+"""Decides whether a membership change is safe, its next step, and the response to it. Pure.
 
-A change is the state that is wanted, not a step: each turn, whoever leads derives the next step from the list in
-force. So nothing is lost with the command, the node it asks, or the leader, and a change that is done is "already".
+A change describes a desired state. The current leader derives the next step from the effective
+member list each time, so a change survives the loss of the client, of the node that it contacted,
+or of the leader. Repeating a completed change is harmless. See docs/internals/membership.md.
 """
 
 from __future__ import annotations
@@ -21,32 +22,32 @@ from sos.cluster.membership.promotion import (
     Situation,
     Step,
     Wait,
-    clear_place,
-    comes_back,
-    let_in,
+    promote,
+    remove_old_incarnation,
+    was_wiped,
 )
 from sos.raft.members import Member, MemberList
 
 _NEAR_ENTRIES: Final = 1000
-_GONE_S: Final = 60.0  # without a word: more than a restart
-_IF_STUCK: Final = "; if `sos doctor` shows that it cannot be admitted, mend that, or stop it"
+_GONE_S: Final = 60.0  # A member that is unreachable for this long is not merely restarting.
+_IF_STUCK: Final = "; if `sos doctor` shows that it cannot be admitted, fix that, or stop it"
 _BEING_APPLIED: Final = "the last change of members is being applied"
-_COMES_BACK: Final = "lost its disk, and started again it comes back by itself"
+_REJOINS: Final = "lost its disk, and started again it comes back by itself"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Verdict:
-    """``step``: what the leader does next for it; None: nothing is left, or nothing can be done."""
+    """The response to a change and the leader's next step, which is None if there is none."""
 
     answer: ChangeAnswer
     step: Step | None = None
 
 
 def judge(change: Change, situation: Situation) -> Verdict:
-    """Where ``change`` is, and its next step."""
+    """Return the state of ``change`` and its next step."""
     verdict = _judge(change, situation)
     if isinstance(verdict.step, ProposeList | HandOver) and not situation.may_change:
-        wait = Wait(reason=f"{change} goes on when the last change is stored")
+        wait = Wait(reason=f"{change} continues once the last change is stored")
         return replace(verdict, step=wait)
     return verdict
 
@@ -75,19 +76,19 @@ def _judge_add(name: str, address: str, situation: Situation) -> Verdict:
         return _judge_absent(name, address, situation)
     if newcomer.address != address:
         return _refused(f"{name} says that its address is {newcomer.address}, not {address}")
-    step = let_in(newcomer, situation)
+    step = promote(newcomer, situation)
     if isinstance(step, ProposeList):
         return _working(f"{name} is to become a member", step)
     assert isinstance(step, Wait)
     if step.needs_person:
         return _stuck(step.reason, step)
-    copy = situation.catalog_copies.get(newcomer.node)
+    copy = situation.snapshot_transfers.get(newcomer.node)
     eta_s = situation.eta_s.get(newcomer.node) if copy is None else copy.eta_s
     return _working(step.reason, step, eta_s=eta_s)
 
 
 def _judge_absent(name: str, address: str, situation: Situation) -> Verdict:
-    """To be added, and not here: the leader dials it, to find out why."""
+    """Evaluate the addition of a node that is not connected. The leader dials it to learn why."""
     where = f"{name} at {address}"
     absent = situation.absent.get(name)
     if absent is None or absent.address != address:
@@ -98,24 +99,25 @@ def _judge_absent(name: str, address: str, situation: Situation) -> Verdict:
 
 
 def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict:
-    """To be added, and in the list."""
+    """Evaluate the addition of a node that is already in the member list."""
     name, node = member.name, NodeId(member.node)
     if member.address != address:
         return _refused(
-            f"{name} is a member with the address {member.address}, not {address}: {move_advice(member, address)}"
+            f"{name} is a member with the address {member.address}, not {address}: "
+            f"{move_advice(member, address)}"
         )
     if member.leaving:
         step = ProposeList(
             members=situation.members.with_member(replace(member, leaving=False)),
             why=f"{name} stays",
         )
-        return _working(f"{name} is to stay: its mark as leaving is to be taken back", step)
+        return _working(f"{name} is to stay: its removal is being cancelled", step)
     if node in situation.in_sync and situation.may_change:
         return _done(f"{name} at {address} is a member and in sync{_lost(node, situation)}")
     if node not in situation.connected:
-        return _stuck(_why_away(member, situation))
+        return _stuck(_why_unreachable(member, situation))
     owed = situation.blobs_owed.get(node)
-    but = _but(MemberList(members=(member,)), situation)
+    but = _obstacle_suffix(MemberList(members=(member,)), situation)
     text = f"{name} is a member and {'gets the blobs' if owed else 'catches up'}{but}"
     if node in situation.disk_full or (owed and node in situation.disk_low):
         return _stuck(text + _stopped_writes(member, situation))
@@ -126,7 +128,7 @@ def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict
     if owed is None:
         text = f"{name} is a member; its blobs are compared, and it gets what it lacks{but}"
         return _working(text, eta_s=situation.eta_s.get(node))
-    holders = [one for one, held in situation.held_alone.items() if held]
+    holders = [one for one, held in situation.sole_holder_blobs.items() if held]
     if holders and owed == situation.unreachable_blobs:
         text = f"{name} is a member; it lacks {owed} blobs until {_names(holders)} can be reached"
         silent_s = min(situation.unreachable_s.get(one, 0.0) for one in holders)
@@ -136,19 +138,24 @@ def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict
 
 
 def _stopped_writes(new: Member, situation: Situation) -> str:
-    """The end of a line, if the larger quorum that came with ``new`` is not reached."""
+    """Return a message suffix if adding ``new`` raised the write quorum beyond reach."""
     members = situation.members
-    if situation.takes_blobs(members) or not situation.takes_blobs(members.without(new.node)):
+    if situation.has_write_quorum(members) or not situation.has_write_quorum(
+        members.without(new.node)
+    ):
         return ""
-    return f"; writes are refused while {situation.hindrances(members)}: make room, or `sos member remove {new.name}`"
+    return (
+        f"; writes are refused while {situation.describe_obstacles(members)}: free disk space, or "
+        f"`sos member remove {new.name}`"
+    )
 
 
-def _why_away(member: Member, situation: Situation) -> str:
-    """An empty node may run in its place."""
+def _why_unreachable(member: Member, situation: Situation) -> str:
+    """Explain why ``member`` is not connected. An empty node may be running under its name."""
     newcomer = _newcomer_of(situation, member.name)
     if newcomer is None:
         return f"{member.name} is a member; waiting for it to connect"
-    step = clear_place(member, newcomer, situation)
+    step = remove_old_incarnation(member, newcomer, situation)
     return step.reason if isinstance(step, Wait) else step.why
 
 
@@ -158,7 +165,7 @@ def _judge_remove(change: Change, situation: Situation) -> Verdict:
     if member is None:
         if any(one.name == name and one.asks for one in situation.newcomers.values()):
             return _working(f"{name} is being admitted again; it is removed after that{_IF_STUCK}")
-        # A list without it may be in force before its removal is in the catalog.
+        # A list without the member can take effect before the catalog records the removal.
         if not situation.may_change:
             return _working(_BEING_APPLIED)
         if _was_removed(name, situation):
@@ -175,43 +182,51 @@ def _judge_remove(change: Change, situation: Situation) -> Verdict:
     if ahead := unchecked_clocks(situation.clocks_ms, situation.members, rest):
         behind = [node for node in situation.clocks_ms if node not in ahead]
         text = (
-            f"the clock of {_names(ahead)} is more than 15 minutes ahead of that of {_names(behind)}: without {name}, "
+            f"the clock of {_names(ahead)} is more than 15 minutes ahead of that of "
+            f"{_names(behind)}: without {name}, "
             "lifecycle rules and locks would go by the later time; set the clock that is wrong"
         )
         return _working(text, Wait(reason=text)) if member.leaving else _refused(text)
-    healing = [
+    rebuilding = [
         one.name
         for one in situation.newcomers.values()
-        if comes_back(one.name, situation) and member_of(situation, one.name) is None
+        if was_wiped(one.name, situation) and member_of(situation, one.name) is None
     ]
-    if healing:  # counted in no list now: without this member the others could be one disk
-        text = f"{healing[0]} lost its disk and is being admitted again; {name} is removed after that{_IF_STUCK}"
+    # A rebuilding node is in no list, so this removal could leave the data on a single disk.
+    if rebuilding:
+        text = (
+            f"{rebuilding[0]} lost its disk and is being admitted again; {name} is removed after "
+            f"that{_IF_STUCK}"
+        )
         return _working(text, Wait(reason=text))
     if situation.leader == member.node:
-        return _hand_over(member, rest, situation)
+        return _transfer_leadership(member, rest, situation)
     if not member.leaving:
         return _mark(member, rest, change.lost, situation)
-    return _see_out(member, rest, change.lost, situation)
+    return _finish_removal(member, rest, change.lost, situation)
 
 
 def _mark(member: Member, rest: MemberList, lost: int, situation: Situation) -> Verdict:
-    """From its mark on it counts for no new blob, and still for the size of the quorum (protocols.md 3.6).
+    """Decide whether ``member`` can be marked as leaving.
 
-    Of four, the three others are needed until it is gone: if one of them takes no blob, that must be a matter of moments.
+    A leaving member receives no new blobs, but still counts towards the size of the write quorum.
+    With four members, every write then needs all three others. If one of them cannot accept blobs,
+    the mark is delayed until the removal can follow at once.
     """
     name = member.name
     if _may_hold_more(member, rest, situation):
         text = f"{name} is compared first: it may have blobs that others lack"
         return _working(text, Wait(reason=text))
-    kept = _is_kept(member, lost, situation) or _is_looking(member, rest, situation)
+    kept = _sole_holder_verdict(member, lost, situation) or _check_verdict(member, rest, situation)
     if kept is not None:
         return kept
     marked = situation.members.with_member(replace(member, leaving=True))
-    copying = [NodeId(m.node) for m in rest.members if _may_get_more(NodeId(m.node), situation)]
+    copying = [NodeId(m.node) for m in rest.members if _may_miss_blobs(NodeId(m.node), situation)]
     if situation.stops_writes(marked) and len(rest.members) - len(copying) < rest.majority:
         text = (
-            f"{name} leaves once more of the others hold every blob: writes would stop until then, for "
-            f"{situation.hindrances(rest)}"
+            f"{name} leaves once more of the others hold every blob: writes would stop until "
+            "then, because "
+            f"{situation.describe_obstacles(rest)}"
         )
         etas = [situation.eta_s[node] for node in copying if node in situation.eta_s]
         return _working(text, Wait(reason=text), eta_s=max(etas, default=None))
@@ -219,58 +234,72 @@ def _mark(member: Member, rest: MemberList, lost: int, situation: Situation) -> 
     return _working(f"{name} is to be marked as leaving", step)
 
 
-def _is_looking(member: Member, rest: MemberList, situation: Situation) -> Verdict | None:
-    """Why ``member`` stays for now: it may have what the others lost unnoticed. None: the last look at them is over."""
+def _check_verdict(member: Member, rest: MemberList, situation: Situation) -> Verdict | None:
+    """Return a verdict while the removal check blocks the removal, or None once it has passed.
+
+    ``member`` may hold replicas that the others have lost without noticing.
+    """
     look, staying = situation.look, [NodeId(one.node) for one in rest.members]
     names = _names(staying)
     if look.is_due:
-        text = f"the copies of {names} are looked through before {member.name} leaves"
-        return _working(text, Wait(reason=text, looks_at=frozenset(staying)))
+        text = f"the replicas of {names} are verified before {member.name} leaves"
+        return _working(text, Wait(reason=text, members_to_check=frozenset(staying)))
     if look.unrepaired:
         text = (
-            f"{names} makes its bad copies again before {member.name} leaves{_but(rest, situation)}"
+            f"{names} repairs its corrupt replicas before {member.name} "
+            f"leaves{_obstacle_suffix(rest, situation)}"
         )
         return _working(text, Wait(reason=text), {"bad copies": look.unrepaired})
     if look.read_mib is not None:
         text = (
-            f"{names} reads all its copies before {member.name} leaves: they will be the only ones"
+            f"{names} reads all its replicas before {member.name} leaves: they will be the only "
+            "ones"
         )
         return _working(text, Wait(reason=text), {"MiB read": look.read_mib}, look.eta_s)
     if look.trouble is not None:
         return _refused(
-            f"{names} could not read all its copies, and they would be the only ones ({look.trouble}): mend that, see "
+            f"{names} could not read all its replicas, and they would be the only ones "
+            f"({look.trouble}): fix that, check "
             "that `sos scrub --now` finds nothing, then repeat this"
         )
     return None
 
 
-def _may_get_more(node: NodeId, situation: Situation) -> bool:
-    """Whether it lacks, for all that is known, a blob that somebody within reach has."""
+def _may_miss_blobs(node: NodeId, situation: Situation) -> bool:
+    """Return whether ``node`` may be missing a blob that a reachable member holds."""
     owed = situation.blobs_owed.get(node)
     has_all = owed is not None and owed <= (situation.unreachable_blobs or 0)
     return node not in situation.in_sync and not has_all
 
 
-def _is_kept(member: Member, lost: int, situation: Situation) -> Verdict | None:
-    """Why ``member``, which is away, stays: for what only it has. None: it may go, or that is not counted yet."""
+def _sole_holder_verdict(member: Member, lost: int, situation: Situation) -> Verdict | None:
+    """Return a verdict if an unreachable ``member`` must stay because it alone holds some blobs.
+
+    Return None if it may be removed. Before those blobs are counted, only a member that became
+    unreachable recently is kept.
+    """
     node, name = NodeId(member.node), member.name
     if node in situation.connected:
         return None
     away_s = situation.unreachable_s.get(node, 0.0)
-    count = situation.held_alone.get(node)
+    count = situation.sole_holder_blobs.get(node)
     if count is None:
-        text = f"{name} cannot be reached: what only it has is being counted"
+        text = f"{name} cannot be reached: the blobs that only it holds are being counted"
         is_new = away_s < situation.away_s_min and not member.leaving
         return _working(text, Wait(reason=text)) if is_new else None
     if count <= lost:
         return None
-    others = [one for one, held in situation.held_alone.items() if held and one != node]
+    others = [one for one, held in situation.sole_holder_blobs.items() if held and one != node]
     here = _newcomer_of(situation, name)
     do = "start it" + (", and its removal goes on" if member.leaving else "")
-    if here is not None:  # under a new incarnation, perhaps with its old blobs
-        do = f"let it in again with `sos member add {name}={member.address}`, for it may have kept them"
+    if here is not None:  # The node runs under a new incarnation, and may have kept its blobs.
+        do = (
+            f"add it again with `sos member add {name}={member.address}`, because it may have "
+            "kept them"
+        )
     text = (
-        f"{count} blobs are only on {_names([node, *others])}, which cannot be reached: {do}; if the disk of {name} is "
+        f"{count} blobs are only on {_names([node, *others])}, which cannot be reached: {do}; if "
+        f"the disk of {name} is "
         f"lost for good, repeat this with `--lost {count}`"
     )
     if away_s < (_GONE_S if member.leaving else situation.away_s_min):
@@ -279,44 +308,56 @@ def _is_kept(member: Member, lost: int, situation: Situation) -> Verdict | None:
 
 
 def _may_hold_more(member: Member, rest: MemberList, situation: Situation) -> bool:
-    """Who is leaving is not compared any more, and a copy that the catalog does not know of would go with it."""
+    """Return whether ``member`` needs an inventory comparison before it is marked as leaving.
+
+    A leaving member is no longer compared, so a replica that the catalog does not record would be
+    lost with it.
+    """
     is_compared = member.node in situation.blobs_owed
     is_here = member.node in situation.connected
     owed = [situation.blobs_owed.get(NodeId(node)) for node in rest.nodes]
-    # A new leader has compared nobody.
+    # A new leader has not compared any inventory yet.
     is_unknown = 0 not in owed and situation.in_sync.isdisjoint(rest.nodes)
     return is_here and not is_compared and (any(owed) or is_unknown)
 
 
-def _hand_over(leader: Member, rest: MemberList, situation: Situation) -> Verdict:
-    """Writes wait while a leader hands over: not before another member has nearly all of the log."""
+def _transfer_leadership(leader: Member, rest: MemberList, situation: Situation) -> Verdict:
+    """Transfer leadership once another member has nearly caught up with the log.
+
+    Writes are blocked during the transfer, so it must be short.
+    """
     near = situation.commit_index - _NEAR_ENTRIES
     if any(situation.match_index.get(NodeId(node), -1) >= near for node in rest.nodes):
         return _working(
-            f"{leader.name} leads: it hands over first", HandOver(why=f"{leader.name} is removed")
+            f"{leader.name} is the leader and transfers leadership first",
+            HandOver(why=f"{leader.name} is removed"),
         )
-    text = f"{leader.name} leads, and hands over once another member has caught up in the log"
+    text = (
+        f"{leader.name} is the leader and transfers leadership once another member has caught up "
+        "in the log"
+    )
     return _working(text, Wait(reason=text))
 
 
-def _see_out(member: Member, rest: MemberList, lost: int, situation: Situation) -> Verdict:
-    """It goes once each blob that was there at its mark lies on a write quorum of the others (protocols.md 3.6).
+def _finish_removal(member: Member, rest: MemberList, lost: int, situation: Situation) -> Verdict:
+    """Remove a leaving member once every older blob has a write quorum among the others.
 
-    Where a majority of the rest is ``whole``, each has its quorum; blobs named after the mark count the
-    leaving member for nothing. A restart keeps it; without what only it has it goes by the word of a person.
+    That holds when a majority of ``rest`` is in ``situation.whole``. Blobs written after the mark
+    never counted on the leaving member. A member that merely restarts is waited for. Blobs that
+    only an unreachable member holds are given up only with the operator's consent (``lost``).
     """
-    # Others may have gone since the mark.
-    if len(rest.members) == 1 and (looking := _is_looking(member, rest, situation)) is not None:
-        return looking
+    # Other members may have been removed since the mark.
+    if len(rest.members) == 1 and (checking := _check_verdict(member, rest, situation)) is not None:
+        return checking
     holding = situation.whole & rest.nodes
     if len(holding) >= rest.majority:
         text = f"{member.name} is to be removed"
         return _working(text, ProposeList(members=rest, why=text))
-    kept = _is_kept(member, lost, situation)
+    kept = _sole_holder_verdict(member, lost, situation)
     if kept is not None:
         return kept
     is_away = member.node not in situation.connected
-    given_up = situation.held_alone.get(NodeId(member.node), 0) if is_away else 0
+    given_up = situation.sole_holder_blobs.get(NodeId(member.node), 0) if is_away else 0
     if 0 < given_up <= lost:
         text = f"{member.name} is to be removed, and with it {given_up} blobs that only it had"
         return _working(text, ProposeList(members=rest, why=text))
@@ -325,8 +366,8 @@ def _see_out(member: Member, rest: MemberList, lost: int, situation: Situation) 
     names = _names(behind)
     etas = [situation.eta_s[node] for node in behind if node in situation.eta_s]
     return _working(
-        f"{names} {'gets' if len(behind) == 1 else 'get'} what only {member.name} and too few others hold"
-        + _but(rest, situation),
+        f"{names} {'gets' if len(behind) == 1 else 'get'} the blobs that would have too few "
+        f"replicas without {member.name}" + _obstacle_suffix(rest, situation),
         Wait(reason=f"{member.name} is leaving; {names} must hold every blob first"),
         {"blobs owed": sum(count or 0 for count in owed)} if None not in owed else {},
         max(etas, default=None),
@@ -349,13 +390,16 @@ def _judge_move(change: Change, situation: Situation) -> Verdict:
         newcomer = _newcomer_of(situation, name)
         if newcomer is not None and newcomer.address == address and not member.leaving:
             return _done(f"{name} is at {address}, and the empty node there takes its place")
-        says = situation.relocated.get(NodeId(member.node))
-        if member.node in situation.connected and (says is None or says.address == address):
+        announced = situation.relocated.get(NodeId(member.node))
+        if member.node in situation.connected and (
+            announced is None or announced.address == address
+        ):
             return _done(f"{name} is at {address}")
         return _done(f"{name} is at {address}; start it with --listen {address}")
     if is_out_of_reach(member, address, situation):
         return _refused(
-            f"{address} is an address that only its own machine reaches: name the one at which the others reach "
+            f"{address} is an address that only its own machine reaches: name the one at which "
+            "the others reach "
             f"{name}; if all run on one machine, first start it with --listen {address}"
         )
     return _working(
@@ -368,8 +412,11 @@ def _judge_move(change: Change, situation: Situation) -> Verdict:
 
 
 def _move_unlisted(name: str, address: str, situation: Situation) -> Verdict:
-    """One that lost its disk has no entry to change for a while: its next one gets the address that it tells."""
-    if not comes_back(name, situation):
+    """Evaluate the move of a name that is not in the member list.
+
+    A wiped member is briefly unlisted. It is then added at the address that it announces.
+    """
+    if not was_wiped(name, situation):
         return _unlisted(name, situation)
     newcomer = _newcomer_of(situation, name)
     if newcomer is not None and newcomer.address == address:
@@ -378,39 +425,48 @@ def _move_unlisted(name: str, address: str, situation: Situation) -> Verdict:
         )
     now = "is not connected" if newcomer is None else f"runs at {newcomer.address}"
     return _refused(
-        f"{name} lost its disk, is in no list now, and {now}: start it with --listen {address}, and it is admitted "
+        f"{name} lost its disk, is in no list now, and {now}: start it with --listen {address}, "
+        "and it is admitted "
         "there by itself"
     )
 
 
 def _unlisted(name: str, situation: Situation) -> Verdict:
-    """Who has lost its disk is known only when the list without it is applied."""
+    """Refuse an unlisted name, but only after the last list is applied.
+
+    Until then, the catalog does not show whether the name belongs to a wiped member.
+    """
     if not situation.may_change:
         return _working(_BEING_APPLIED)
     return _refused(_unknown(name, situation))
 
 
 def _judge_replace(change: Change, situation: Situation) -> Verdict:
-    """First the new one in, then the old one out; one that is gone as soon as the new one votes.
+    """Evaluate a replacement, which adds the new member and then removes the old one.
 
-    Else four members would need three for as long as the new one copies, and one more failure would stop all.
+    An old member that is gone for good is removed as soon as the new one votes. Otherwise a cluster
+    of three would need three of four members during the whole resync, and one more failure would
+    stop it.
     """
     removal = _judge_removal(change, situation)
-    is_healing = comes_back(change.name, situation)
-    if member_of(situation, change.name) is None and not is_healing:
-        is_new_in = member_of(situation, change.new) or comes_back(change.new, situation)
+    is_rebuilding = was_wiped(change.name, situation)
+    if member_of(situation, change.name) is None and not is_rebuilding:
+        is_new_in = member_of(situation, change.new) or was_wiped(change.new, situation)
         if removal.answer.state is ChangeState.REFUSED or not is_new_in:
             return _unlisted(change.name, situation)
     old, new = member_of(situation, change.name), member_of(situation, change.new)
-    if old is not None and new is not None and not _came_for(old, new, situation):
+    if old is not None and new is not None and not _joined_to_replace(old, new, situation):
         return _refused(
-            f"{new.name} is no new member, so this would only remove {old.name}: start a new node and name that, or "
+            f"{new.name} is not a new member, so this would only remove {old.name}: start a new "
+            "node and name that, or "
             f"`sos member remove {old.name}`"
         )
     if old is not None and old.address == change.address:
         return _refused(
-            f"{change.address} is the address of {old.name}: `sos member remove {old.name}` first, then `sos member add "
-            f"{change.new}={change.address}`; or, if the disk of {old.name} is lost, start the new node as {old.name} with "
+            f"{change.address} is the address of {old.name}: `sos member remove {old.name}` "
+            "first, then `sos member add "
+            f"{change.new}={change.address}`; or, if the disk of {old.name} is lost, start the "
+            f"new node as {old.name} with "
             "an empty directory, and it takes that place by itself"
         )
     added = _judge_add(change.new, change.address, situation)
@@ -421,34 +477,40 @@ def _judge_replace(change: Change, situation: Situation) -> Verdict:
         if is_gone and new is not None and removal.step is not None:
             return removal
         if old and new and not is_gone and old.node not in situation.connected:
-            # Whatever keeps the new one: until the silent one is out, it counts for the size of quorums.
+            # Do not let the client give up, whatever delays the new member. The unreachable member
+            # enlarges every quorum until it is removed.
             return replace(added, answer=replace(added.answer, needs_person=False))
         return added
     if removal.answer.state is ChangeState.DONE:
         lost = "" if new is None else _lost(NodeId(new.node), situation)
         left = _count(len(situation.members.members))
-        back = f"; {change.name} {_COMES_BACK}" if is_healing else ""
+        back = f"; {change.name} {_REJOINS}" if is_rebuilding else ""
         return _done(
-            f"{change.new} at {change.address} is a member, {change.name} is none: {left}{lost}{back}"
+            f"{change.new} at {change.address} is a member, {change.name} is none: "
+            f"{left}{lost}{back}"
         )
     if removal.answer.state is ChangeState.WORKING:
-        # The new one may have been there for long, and meant by mistake: then this only removes the old one.
+        # Show the resulting size. If the operator named an existing member by mistake, the command
+        # only removes the old one.
         left = _count(sum(member is not old for member in situation.members.members))
-        step = f"{change.new} is a member; without {change.name} there will be {left}: {removal.answer.step}"
+        step = (
+            f"{change.new} is a member; without {change.name} there will be {left}: "
+            f"{removal.answer.step}"
+        )
         return replace(removal, answer=replace(removal.answer, step=step))
     return removal
 
 
-def _came_for(old: Member, new: Member, situation: Situation) -> bool:
-    """Whether ``new`` may have come in to replace ``old``, by this command or by itself: it is the younger member.
+def _joined_to_replace(old: Member, new: Member, situation: Situation) -> bool:
+    """Return whether ``new`` may have joined to replace ``old``, that is, whether it joined later.
 
-    One that lost its disk and came back is young by that alone: then the youngest of the others may have, if it made
-    their number even.
+    A rebuilt ``old`` has a recent join index only because of the rebuild. In that case the newest
+    of the other members qualifies, if it made the number of members even.
     """
     since = situation.since_index
     new_since, old_since = since.get(NodeId(new.node)), since.get(NodeId(old.node), 0)
     members = situation.members
-    if comes_back(old.name, situation) and len(members.members) % 2 == 0:
+    if was_wiped(old.name, situation) and len(members.members) % 2 == 0:
         others = members.nodes - {old.node, new.node}
         old_since = min(
             old_since, max((since.get(NodeId(node), 0) for node in others), default=old_since)
@@ -457,28 +519,29 @@ def _came_for(old: Member, new: Member, situation: Situation) -> bool:
 
 
 def _is_gone(member: Member, lost: int, situation: Situation) -> bool:
-    """By the word of a person, or for its silence."""
+    """Return whether ``member`` is long unreachable, or an operator has declared its disk lost."""
     away_s = situation.unreachable_s.get(NodeId(member.node), 0.0)
     return away_s >= _GONE_S or (lost > 0 and member.node not in situation.connected)
 
 
 def _judge_removal(change: Change, situation: Situation) -> Verdict:
-    """One that lost its disk stands in no list for a while and comes back by itself: it goes after that.
+    """Evaluate a removal, including that of a wiped member.
 
-    Only then does the catalog know that a person removed it.
+    A wiped member is briefly unlisted and rejoins automatically. It is removed after it has
+    rejoined, because only then does the catalog record that an operator removed it.
     """
     name = change.name
     verdict = _judge_remove(change, situation)
-    if member_of(situation, name) is not None or not comes_back(name, situation):
+    if member_of(situation, name) is not None or not was_wiped(name, situation):
         return verdict
     if _newcomer_of(situation, name) is not None:
         return _working(f"{name} is being admitted again; it is removed after that{_IF_STUCK}")
     if verdict.answer.state is not ChangeState.DONE:
         return verdict
-    return _done(f"{name} is no member; it {_COMES_BACK}")
+    return _done(f"{name} is no member; it {_REJOINS}")
 
 
-# --- words --------------------------------------------------------------------------------------------
+# --- Lookups and messages -------------------------------------------------------------------------
 def member_of(situation: Situation, name: str) -> Member | None:
     return next((member for member in situation.members.members if member.name == name), None)
 
@@ -501,16 +564,19 @@ def _owner_of(address: str, situation: Situation, *, other_than: str) -> str | N
 
 
 def _no_majority(rest: MemberList, situation: Situation) -> str | None:
-    """Why the members of ``rest`` could commit nothing now, or store no blob where all can; None if they can."""
+    """Return why ``rest`` could not commit or would lose the write quorum, or None if it works."""
     if situation.can_commit(rest) and not situation.stops_writes(rest):
         return None
-    return f"{situation.hindrances(rest)}, and {rest.majority} of {len(rest.members)} are needed"
+    return (
+        f"{situation.describe_obstacles(rest)}, and {rest.majority} of {len(rest.members)} are "
+        "needed"
+    )
 
 
-def _but(members: MemberList, situation: Situation) -> str:
-    """The end of a line about copies, if some of ``members`` can take none."""
-    hindrances = situation.hindrances(members)
-    return f", but {hindrances}" if hindrances else ""
+def _obstacle_suffix(members: MemberList, situation: Situation) -> str:
+    """Return a message suffix that names those of ``members`` that cannot accept replicas."""
+    describe_obstacles = situation.describe_obstacles(members)
+    return f", but {describe_obstacles}" if describe_obstacles else ""
 
 
 def _two_left(situation: Situation) -> str:
@@ -528,7 +594,7 @@ def _names(nodes: list[NodeId]) -> str:
 
 
 def _lost(node: NodeId, situation: Situation) -> str:
-    """What ``node`` does not have, for nobody could give it."""
+    """Return a message suffix about the blobs that ``node`` lacks and no member can supply."""
     count = situation.blobs_lost.get(node)
     if not count:
         return ""
@@ -536,16 +602,17 @@ def _lost(node: NodeId, situation: Situation) -> str:
 
 
 def _unknown(name: str, situation: Situation) -> str:
-    """Why nothing can be done with a name that the list does not have."""
+    """Return the reason for refusing a name that is not in the member list."""
     newcomer = _newcomer_of(situation, name)
     if newcomer is not None:
         return (
-            f"{name} at {newcomer.address} only waits to be admitted: `sos member add {name}={newcomer.address}` lets it in; "
+            f"{name} at {newcomer.address} only waits to be admitted: `sos member add "
+            f"{name}={newcomer.address}` adds it; "
             "else stop it, or start it with another --listen"
         )
     names = ", ".join(member.name for member in situation.members.members)
     if _was_removed(name, situation):
-        return f"{name} was removed; members are {names}: `sos member add` lets a node in"
+        return f"{name} was removed; members are {names}: `sos member add` adds a node"
     return f"unknown member {name}; members are {names}"
 
 

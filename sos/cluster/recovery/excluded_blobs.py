@@ -1,4 +1,7 @@
-"""Blobs that only those have whom `sos recover` leaves out: a member votes before it has them (docs/decisions/0040)."""
+"""Counts the blobs that are held only by members that `sos recover` excludes.
+
+A member votes before it holds every blob, so survivors with the whole log can still lack blobs.
+"""
 
 from __future__ import annotations
 
@@ -13,33 +16,38 @@ from sos.catalog.store.views import View
 
 
 def count_left_out(view: View, unapplied: Iterable[bytes], kept: Set[str]) -> int:
-    """How many blobs have holders, and none among ``kept``. ``unapplied``: payloads of the entries after ``view``.
+    """Return the number of blobs that have holders, but none among ``kept``.
 
-    What those delete, or are refused for, counts all the same: rather too many.
+    ``unapplied`` holds the payloads of the log entries after ``view``. Blobs that those entries
+    delete, and blobs of commands that will be rejected, are still counted, so the result is an
+    upper bound.
     """
     newer = _holders_after(view, unapplied)
-    count = sum(_is_left_out(holders, kept) for holders in newer.values())
+    count = sum(_is_excluded(holders, kept) for holders in newer.values())
     if any(_has_all(view, NodeId(node)) for node in kept):
         return count
     after = b""
     while page := view.blobs(after):
-        count += sum(one.blob not in newer and _is_left_out(one.holders, kept) for one in page)
+        count += sum(one.blob not in newer and _is_excluded(one.holders, kept) for one in page)
         after = page[-1].blob
     return count
 
 
-def _is_left_out(holders: Collection[NodeId], kept: Set[str]) -> bool:
+def _is_excluded(holders: Collection[NodeId], kept: Set[str]) -> bool:
     return bool(holders) and kept.isdisjoint(holders)
 
 
 def _has_all(view: View, node: NodeId) -> bool:
-    """Only of a founder the owed list is known to be complete."""
+    """Return whether ``node`` certainly holds every blob.
+
+    The list of missing replicas is known to be complete only for a founding member.
+    """
     copies = view.member_copies(node)
     return copies is not None and copies.since_index <= 1 and not copies.blobs_owed
 
 
 def _holders_after(view: View, payloads: Iterable[bytes]) -> dict[BlobId, set[NodeId]]:
-    """Of the blobs that these entries name or report."""
+    """Return the holders of each blob that the entries in ``payloads`` create or report on."""
     holders: dict[BlobId, set[NodeId]] = {}
     for command in _commands(payloads):
         if isinstance(body := _body_of(command), BlobBody):
@@ -56,9 +64,9 @@ def _holders_after(view: View, payloads: Iterable[bytes]) -> dict[BlobId, set[No
 
 def _commands(payloads: Iterable[bytes]) -> Iterator[Command]:
     for payload in payloads:
-        with suppress(PackingError):  # a list of members
+        with suppress(PackingError):  # A member list is not a batch of commands.
             for operation in decode_entry(payload):
-                with suppress(PackingError):  # apply refuses it, too
+                with suppress(PackingError):  # Apply also rejects an undecodable command.
                     yield decode_command(operation.command)
 
 

@@ -1,10 +1,10 @@
-"""The mark of a node that is the only member of its cluster: nobody else has what it has.
+"""The marker file of a node that is the only member of its cluster.
 
-    DIR/only-member     there as long as the list in force names nobody else
+    DIR/only-member     exists while the effective member list has no other member
 
-Whether others can heal a damaged node decides whether it may be emptied. The seed list and the formation tell who was there
-once, and the catalog, which knows who is there now, may be what is damaged; so this stands beside all of them, and that the file
-is there says everything.
+A damaged node may be emptied only if other members can rebuild it. The seed list and the formation
+record show only past members, and the catalog, which has the current ones, may be the damaged part.
+The marker is therefore a separate file, and only its existence matters.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ _TEXT: Final = (
 
 
 class OnlyMember:
-    """The mark in data directory ``path``."""
+    """The marker in the data directory ``path``."""
 
     def __init__(self, disk: Disk, path: str) -> None:
-        """Raises: OSError, of a shortage."""
+        """Check whether the marker exists. Raises: OSError, on a resource shortage."""
         self._disk = disk
         self._path = path
         self.is_marked = disk.exists(os.path.join(path, MARK_NAME))
 
     def mark(self, *, is_only: bool) -> None:
-        """Make it say so; durable when this returns. Raises: FatalStop."""
+        """Durably create or remove the marker. Raises: FatalStop."""
         if is_only == self.is_marked:
             return
         try:
@@ -43,7 +43,7 @@ class OnlyMember:
                 self._disk.unlink(os.path.join(self._path, MARK_NAME))
                 self._disk.fsync_directory(self._path)
         except DiskFull as error:
-            log.warning("core.only_member.unsaved", why=str(error))  # asked for again soon
+            log.warning("core.only_member.unsaved", why=str(error))  # The caller retries soon.
             return
         except OSError as error:
             raise FatalStop(f"{self._path}: {error}", exit_code=EXIT_DISK) from error

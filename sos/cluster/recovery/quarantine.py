@@ -1,11 +1,17 @@
-"""What a node puts aside when it comes back as a wiped member, and the note that makes it do so.
+"""The damage note that triggers a rebuild, and the quarantine that keeps the old files.
 
-    DIR/damaged                              left before the process ends: the next start takes it as damage
-    DIR/quarantine/<time>-<incarnation>/     the parts that the old incarnation left, and in ``why`` what was found
-                                             and ``only-copy``, empty, if ``why`` begins so: either may rot;
-                                             in ``earlier`` the names of those that were there: a clock may be set back
+    DIR/damaged         written before the process exits; the next start treats it as damage
+    DIR/quarantine/<time>-<incarnation>/
+        ...             the parts of the data directory that the old incarnation left
+        why             the damage that was found
+        only-copy       empty; exists if ``why`` starts with ``ONLY_COPY``
+        earlier         the names of the quarantine directories that already existed
 
-Nothing in quarantine is ever read again by a node; the newest two are kept for a person to look at.
+``only-copy`` duplicates ``why`` because either file may become corrupt. ``earlier`` orders the
+directories even if the clock is set back.
+
+A node never uses quarantined data again. The newest two directories are kept for an operator to
+inspect. See docs/internals/recovery.md, "Quarantine".
 """
 
 from __future__ import annotations
@@ -32,19 +38,22 @@ from sos.host.disk import Disk
 QUARANTINE_NAME: Final = "quarantine"
 WHY_NAME: Final = "why"
 KEPT: Final = 2
-ONLY_COPY: Final = "the only copy"  # begins the reason of what a node never deletes
+# A directory whose reason starts with this text is never deleted automatically.
+ONLY_COPY: Final = "the only copy"
 _ONLY_COPY_NAME: Final = "only-copy"
 _EARLIER_NAME: Final = "earlier"
-KEPT_WORDS: Final = "has what this node had before"  # in what status warns of
+# Identifies the status warning about a quarantine.
+KEPT_WORDS: Final = "has what this node had before"
 _VERSION: Final = 1
-_MOMENT: Final = "%Y%m%dT%H%M%SZ"
+_TIME_FORMAT: Final = "%Y%m%dT%H%M%SZ"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Note:
-    """Damage of ``incarnation``; a note about another one was acted upon before.
+    """A record that ``incarnation`` is damaged. A note about another incarnation is obsolete.
 
-    ``until_epoch``: `sos recover` has mended the damage once the identity is in this epoch; 0: nobody is mending it.
+    ``until_epoch`` is set by `sos recover`: the damage is repaired once the identity has reached
+    that epoch. It is 0 if no repair is in progress.
     """
 
     incarnation: str
@@ -52,23 +61,23 @@ class Note:
     until_epoch: int = 0
 
     def is_about(self, identity: Identity) -> bool:
-        """Whether the directory of ``identity`` has this damage still."""
+        """Return whether the note still applies to the directory of ``identity``."""
         is_mended = 0 < self.until_epoch <= identity.epoch
         return self.incarnation == identity.incarnation and not is_mended
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PutAside:
-    """One directory in quarantine. ``is_only_copy``: it has writes that no other catalog has."""
+    """One quarantined directory. ``is_only_copy`` means that no other catalog has its writes."""
 
     path: str
     why: str
     is_only_copy: bool
 
 
-# --- the note -------------------------------------------------------------------------------------
+# --- The damage note ------------------------------------------------------------------------------
 def leave_note(disk: Disk, path: str, note: Note) -> None:
-    """Durable when it returns. Raises: OSError, FatalStop."""
+    """Write the note durably. Raises: OSError, FatalStop."""
     document = {"version": _VERSION, "incarnation": note.incarnation, "why": note.why}
     if note.until_epoch:
         document["until_epoch"] = note.until_epoch
@@ -76,7 +85,7 @@ def leave_note(disk: Disk, path: str, note: Note) -> None:
 
 
 def read_note(disk: Disk, path: str) -> Note | None:
-    """The note, None if there is none or it fails its checks. Raises: OSError, MadeByNewer."""
+    """Return the note, or None if it is absent or corrupt. Raises: OSError, MadeByNewer."""
     data = read_file(disk, os.path.join(path, DAMAGE_NOTE_NAME))
     document = None if data is None else decode_document(data)
     if document is None:
@@ -90,15 +99,18 @@ def read_note(disk: Disk, path: str) -> Note | None:
 
 
 def remove_note(disk: Disk, path: str) -> None:
-    """Raises: OSError, FatalStop."""
+    """Durably remove the note, if there is one. Raises: OSError, FatalStop."""
     if disk.exists(os.path.join(path, DAMAGE_NOTE_NAME)):
         disk.unlink(os.path.join(path, DAMAGE_NOTE_NAME))
         disk.fsync_directory(path)
 
 
-# --- quarantine -----------------------------------------------------------------------------------
+# --- The quarantine -------------------------------------------------------------------------------
 def put_aside(disk: Disk, path: str, *, name: str, part: str, why: str) -> None:
-    """Move ``path/part`` into the quarantine ``name``, if it is not there yet. Raises: OSError, FatalStop."""
+    """Move ``path/part`` into the quarantine directory ``name``, unless it is already there.
+
+    Raises: OSError, FatalStop.
+    """
     quarantine = os.path.join(path, QUARANTINE_NAME)
     directory = os.path.join(quarantine, name)
     for parent, child in ((path, quarantine), (quarantine, directory)):
@@ -113,19 +125,21 @@ def put_aside(disk: Disk, path: str, *, name: str, part: str, why: str) -> None:
         write_file(disk, directory, WHY_NAME, f"{why}\n".encode())
     target = os.path.join(directory, part)
     if disk.exists(target):
-        return  # a renewal that was cut short: what stands in its place is the new one, not ready yet
+        # An interrupted renewal already moved the part. ``path/part`` is its unfinished
+        # replacement.
+        return
     disk.rename(os.path.join(path, part), target)
     disk.fsync_directory(directory)
     disk.fsync_directory(path)
 
 
 def list_aside(disk: Disk, path: str) -> tuple[PutAside, ...]:
-    """What lies in quarantine, by name. Raises: OSError."""
+    """Return the quarantined directories, sorted by name. Raises: OSError."""
     quarantine = os.path.join(path, QUARANTINE_NAME)
-    try:  # not ``exists``: that says no, too, of an inode that has rotted
+    try:  # ``exists`` is not used here, because it also returns False for a corrupt inode.
         names = disk.listing(quarantine)
     except FileNotFoundError:
-        if disk.exists(quarantine):  # a link, perhaps to a disk that is not mounted
+        if disk.exists(quarantine):  # A dangling link, perhaps to a disk that is not mounted.
             raise
         return ()
     found = []
@@ -140,42 +154,49 @@ def list_aside(disk: Disk, path: str) -> tuple[PutAside, ...]:
 
 
 def has_only_copy(disk: Disk, path: str) -> bool:
-    """Whether a catalog in quarantine names what no other does. Raises: OSError."""
+    """Return whether a quarantined catalog has writes that no other has. Raises: OSError."""
     return any(aside.is_only_copy for aside in list_aside(disk, path))
 
 
 def mark_only_copies(disk: Disk, path: str) -> None:
-    """Nobody will heal this node: all that it put aside may have what no other catalog has. Raises: OSError, FatalStop."""
-    with suppress(FileNotFoundError):  # a link that leads nowhere: nothing is swept then
+    """Protect every quarantined directory from deletion, because no peer will rebuild this node.
+
+    Any of them may hold writes that no other catalog has. Raises: OSError, FatalStop.
+    """
+    # With a dangling link, garbage collection does not run anyway.
+    with suppress(FileNotFoundError):
         for aside in list_aside(disk, path):
             if disk.is_directory(aside.path):
                 write_file(disk, aside.path, _ONLY_COPY_NAME, b"")
 
 
 def quarantine_name(wall_ms: int, incarnation: str) -> str:
-    """The name of what ``incarnation`` ("": nobody can tell) leaves at this moment."""
-    moment = datetime.fromtimestamp(wall_ms / 1000, UTC).strftime(_MOMENT)
+    """Return the quarantine directory name for ``incarnation``, which is "" if unknown."""
+    moment = datetime.fromtimestamp(wall_ms / 1000, UTC).strftime(_TIME_FORMAT)
     return f"{moment}-{incarnation or 'unknown'}"
 
 
 def made_ms(aside: PutAside) -> int | None:
-    """When it was put aside, by its name; None if a person renamed it."""
+    """Return the creation time in the directory's name, or None if an operator renamed it."""
     moment = os.path.basename(aside.path).partition("-")[0]
     try:
-        made = datetime.strptime(moment, _MOMENT).replace(tzinfo=UTC)
+        made = datetime.strptime(moment, _TIME_FORMAT).replace(tzinfo=UTC)
     except ValueError:
         return None
     return int(made.timestamp() * 1000)
 
 
 def made_by(aside: PutAside) -> str:
-    """The incarnation whose it was, by its name."""
+    """Return the incarnation in the directory's name."""
     return os.path.basename(aside.path).partition("-")[2]
 
 
 def drop_oldest(disk: Disk, path: str) -> None:
-    """Keep the newest two, for a node that is a member again: what lies there longer was healed. Raises: OSError."""
-    asides = [one for one in list_aside(disk, path) if _may_go(disk, one)]
+    """Delete all but the newest two deletable directories. Raises: OSError.
+
+    Call this only when the node is a member again, which means that it was rebuilt.
+    """
+    asides = [one for one in list_aside(disk, path) if _is_deletable(disk, one)]
     later = Counter(name for one in asides for name in _earlier(disk, one))
     for aside in asides:
         if later[os.path.basename(aside.path)] >= KEPT:
@@ -183,13 +204,17 @@ def drop_oldest(disk: Disk, path: str) -> None:
             disk.rmdir(aside.path)
 
 
-def _may_go(disk: Disk, aside: PutAside) -> bool:
-    """Not with blobs, which may be the last copies although the node was healed; nor what a person renamed."""
+def _is_deletable(disk: Disk, aside: PutAside) -> bool:
+    """Return whether the directory may be deleted automatically.
+
+    A directory is kept if it is an only copy, if an operator renamed it, or if it contains blobs,
+    which may be the last replicas even after a rebuild.
+    """
     if aside.is_only_copy or made_ms(aside) is None:
         return False
     return "blobs" not in disk.listing(aside.path)
 
 
 def _earlier(disk: Disk, aside: PutAside) -> list[str]:
-    """The names that were in quarantine when it was made; none if the release before made it."""
+    """Return the directories that existed before ``aside``. Older releases did not record them."""
     return os.fsdecode(read_file(disk, os.path.join(aside.path, _EARLIER_NAME)) or b"").splitlines()

@@ -1,6 +1,7 @@
-"""A catalog whose file is mostly free pages is written anew when its disk is low, or nearly (docs/decisions/0097).
+"""Compacts a catalog file that is mostly free pages when the disk is low on space, or nearly so.
 
-LMDB uses the pages of deleted rows again, but never gives them back to the file system, where blobs need them.
+LMDB reuses the pages of deleted rows, but never returns them to the file system, where blobs need
+the space.
 """
 
 from __future__ import annotations
@@ -21,11 +22,14 @@ from sos.cluster.health.disk_space import DiskWatch
 from sos.cluster.schedulers.snapshot_install import encode_point, installed_at
 from sos.host.disk import is_disk_fault
 
-_RETRY_S: Final = 60.0  # each attempt holds up deletes and reads
+_RETRY_S: Final = 60.0  # Each attempt delays deletes and reads.
 
 
 class Compaction:
-    """While it ``is_running`` nothing may be applied: the copy takes the place of what it was made of."""
+    """Replaces the catalog with a compacted copy.
+
+    No entry may be applied while ``is_running`` is true, because the copy would not contain it.
+    """
 
     def __init__(
         self, *, store: CatalogStore, disk: DiskWatch, clock: Clock, on_swapped: Callable[[], None]
@@ -36,7 +40,7 @@ class Compaction:
         self._on_swapped = on_swapped
         self._task: asyncio.Task[None] | None = None
         self._failed_at = -inf
-        self._live_bytes = 0  # at the last look
+        self._live_bytes = 0  # As of the previous check.
         self._has_handed_over = False
 
     @property
@@ -44,7 +48,11 @@ class Compaction:
         return self._task is not None
 
     def update(self, hand_over: Callable[[], bool]) -> None:
-        """Once a second. ``hand_over``: asks another member to lead, if this one does; whether it asked."""
+        """Start a compaction if one is due. This is called once a second.
+
+        ``hand_over`` starts a leadership transfer if this node is the leader, and returns whether
+        it did.
+        """
         if not self._is_due():
             self._has_handed_over = False
         elif not self._has_handed_over and hand_over():
@@ -54,7 +62,11 @@ class Compaction:
             self._task.add_done_callback(self._ended)
 
     def _is_due(self) -> bool:
-        """The copy fits on the disk and brings writes back; and deletes no longer make it smaller."""
+        """Return whether to compact now.
+
+        The copy must fit on the disk and free enough space for writes to resume, and the live data
+        must have stopped shrinking.
+        """
         if self.is_running or not self._disk.is_tight:
             return False
         space = self._store.space()
@@ -66,14 +78,15 @@ class Compaction:
         )
 
     async def wait(self) -> None:
-        """Until no thread reads the catalog for this."""
+        """Wait until no compaction thread reads the catalog."""
         if self._task is not None:
             await asyncio.wait((self._task,))
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._task = None
         if not task.cancelled():
-            task.result()  # a bug or a FatalStop reaches the loop's handler, which stops the process
+            # A bug or a FatalStop reaches the event loop's handler, which stops the process.
+            task.result()
 
     async def _run(self) -> None:
         store = self._store
@@ -81,7 +94,7 @@ class Compaction:
         file, generation, space = store.compacted_file, store.generation, store.space()
         why = await self._copy(file)
         if store.generation != generation:
-            why = "a copy from another member has come meanwhile"
+            why = "a snapshot from another member was installed meanwhile"
         elif self._disk.room_bytes() < self._disk.floor_bytes // 2:
             why = "the disk has filled meanwhile"
         if why is None:
@@ -96,25 +109,29 @@ class Compaction:
         self._on_swapped()
 
     async def _copy(self, file: Path) -> str | None:
-        """Why there is no whole and durable copy; None: there is. Raises: FatalStop."""
+        """Write a durable copy. Return None on success, or the reason. Raises: FatalStop."""
         try:
             await asyncio.to_thread(self._store.copy_snapshot, file)
         except (Corruption, LmdbError, OSError, Shortage) as error:
-            return _excuse(error, file)
+            return _failure_reason(error, file)
         return None
 
     def _swap(self, file: Path) -> str | None:
-        """Why the catalog is as it was; None: it is the copy now. Raises: FatalStop, Corruption, Shortage."""
+        """Install the copy. Return None on success, or the reason why the catalog is unchanged.
+
+        Raises: FatalStop, Corruption, Shortage.
+        """
         try:
             point = installed_at(self._store.boundary)
             self._store.install_snapshot(file, b"" if point is None else encode_point(point))
-        except OSError as error:  # of a look; once something is changed it is a FatalStop
-            return _excuse(error, file)
+        # Only a read can raise this. After the first modification, errors are FatalStop.
+        except OSError as error:
+            return _failure_reason(error, file)
         return None
 
 
-def _excuse(error: Exception, file: Path) -> str:
-    """``error`` in words. Raises: FatalStop, if the disk failed."""
+def _failure_reason(error: Exception, file: Path) -> str:
+    """Return the message of ``error``. Raises: FatalStop, if the error is a disk fault."""
     if is_disk_fault(error):
         raise FatalStop(f"{file}: {error}", exit_code=EXIT_DISK) from error
     return str(error)

@@ -1,4 +1,7 @@
-"""The sweep floor: how far back an upload may have begun and still be named (protocols.md 4.4). Pure."""
+"""Computes the GC watermark: the lowest log index at which a committable upload began. Pure.
+
+See docs/internals/blob-lifecycle.md.
+"""
 
 from __future__ import annotations
 
@@ -8,10 +11,11 @@ from sos.base.clock import Clock
 
 
 class FloorSamples:
-    """(monotonic time, applied index) of this node; a new leader uses its own samples.
+    """This node's samples of (monotonic time, applied index). A new leader uses its own samples.
 
-    No wall clock and no file time is trusted. A node that just started has no old samples, so its floor
-    rises only after ``age_s``: orphans live longer, never shorter.
+    Wall clocks and file times are not trusted. A node that has just started has no old samples, so
+    its watermark rises only after ``age_s``. That can delay the collection of orphaned blobs, but
+    never makes it early.
     """
 
     def __init__(self, *, clock: Clock, age_s: float) -> None:
@@ -20,11 +24,11 @@ class FloorSamples:
         self._samples: deque[tuple[float, int]] = deque()
 
     def sample(self, applied_index: int) -> None:
-        """Note where the log is now."""
+        """Record the current applied index."""
         self._samples.append((self._clock.monotonic(), applied_index))
 
     def floor(self) -> int | None:
-        """The newest index that was applied at least ``age_s`` ago; None when nothing is that old."""
+        """Return the newest index that was applied at least ``age_s`` ago, or None."""
         oldest_allowed = self._clock.monotonic() - self._age_s
         floor = None
         while self._samples and self._samples[0][0] <= oldest_allowed:

@@ -1,7 +1,8 @@
-"""The leader's care for lifecycle rules: now and then its gateway 0 looks for what fell due (``workers/lifecycle``).
+"""Schedules the periodic lifecycle scan (``workers/lifecycle``) on the leader's gateway 0.
 
-What goes, goes for good, so one wrong clock must not decide: the walk gets a time that the clocks of a majority of the
-members have passed. Nothing is kept here that the next leader would need.
+Expiration is permanent, so a single wrong clock must not trigger it. The scan is given a time that
+the clocks of a majority of the members have passed. The scheduler keeps no state that the next
+leader would need.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ _RETRY_S: Final = 30.0
 
 
 class Expiry:
-    """Driven twice a second while this node leads."""
+    """Starts lifecycle scans. The leader calls ``update`` twice a second."""
 
     def __init__(
         self,
@@ -28,7 +29,7 @@ class Expiry:
         cancel_job: CancelJob,
         period_s: float,
     ) -> None:
-        """``now_ms``: by a majority of clocks, None if it is not known."""
+        """``now_ms`` returns the time that a majority of clocks has passed, or None if unknown."""
         self._clock = clock
         self._now_ms = now_ms
         self._start_job = start_job
@@ -38,7 +39,7 @@ class Expiry:
         self._due_at_s = 0.0
 
     def update(self) -> None:
-        """Start a walk if one is due."""
+        """Start a scan if one is due."""
         if self._job is not None or self._clock.monotonic() < self._due_at_s:
             return
         now_ms = self._now_ms()
@@ -46,7 +47,7 @@ class Expiry:
             self._job = self._start_job("expire", {"now_ms": now_ms}, self._ended)
 
     def reset(self) -> None:
-        """This node leads no longer, or only now."""
+        """Cancel the running scan, because this node has gained or lost leadership."""
         if self._job is not None:
             self._cancel_job(self._job)
         self._due_at_s = 0.0

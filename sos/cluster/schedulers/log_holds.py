@@ -1,7 +1,8 @@
-"""Keeps the log behind copies of this node's catalog while members fetch them.
+"""Prevents log compaction while a member fetches a snapshot of this node's catalog.
 
-A member that installs a copy goes on from the log right after it: what a busy leader compacted meanwhile would
-make it begin again, for ever. The fetching core asks, and renews; so a hold outlives nobody for long.
+After installing a snapshot, a member continues with the next log entry. If a busy leader had
+compacted that entry, the member would need another snapshot and might never catch up. The fetching
+core requests the hold and renews it, so the hold expires soon after that core fails.
 """
 
 from __future__ import annotations
@@ -17,9 +18,10 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.raft.node import RaftNode
 
 RENEW_S: Final = 2.0
-# Also after the last renewal: the member installs, and is fed from there.
+# How long a hold lasts after a renewal. This also gives the member time to install the snapshot and
+# resume replication.
 _HELD_S: Final = 10.0
-_CAUGHT_UP_ENTRIES: Final = 100  # fewer than any journal keeps
+_CAUGHT_UP_ENTRIES: Final = 100  # Fewer entries than any journal retains.
 
 
 @dataclass(slots=True)
@@ -30,7 +32,7 @@ class _Hold:
 
 
 class LogHolds:
-    """One hold per member, of its newest fetch."""
+    """Keeps one hold for each member, for its latest fetch."""
 
     def __init__(self, *, raft: RaftNode, store: CatalogStore, clock: Clock) -> None:
         self._raft = raft
@@ -40,7 +42,11 @@ class LogHolds:
         self._held_from: int | None = None
 
     def asked(self, peer: NodeId, *, fetch: int) -> None:
-        """``peer`` fetches a copy, which shows at least what is applied now; 0: it gave up."""
+        """Create or renew the hold for the snapshot that ``peer`` is fetching.
+
+        The snapshot includes at least the entries that are applied now. A ``fetch`` of 0 releases
+        the hold.
+        """
         hold = self._holds.get(peer)
         until_s = self._clock.monotonic() + _HELD_S
         if fetch == 0:
@@ -49,15 +55,16 @@ class LogHolds:
             hold.until_s = until_s
             return
         else:
-            # One less: the entry before the copy's travels with it.
+            # A snapshot also carries the entry before its last one, so hold one more.
             index = min(self._store.durable_index, self._raft.applied_index) - 1
             self._holds[peer] = _Hold(fetch, index, until_s)
         self._apply()
 
     def update(self, applied: Callable[[NodeId], int | None]) -> None:
-        """Go along with members that installed their copy, let go of those that caught up or fell silent.
+        """Advance the holds of members that installed their snapshot, and release finished holds.
 
-        ``applied``: the applied index that a member last told.
+        A hold ends when its member has caught up or stops renewing it. ``applied`` returns a
+        member's last reported applied index.
         """
         if not self._holds:
             return

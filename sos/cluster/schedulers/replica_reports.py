@@ -1,4 +1,4 @@
-"""Reports of this node's own copies, on their way into the catalog in batches."""
+"""Batches reports of replicas that this node gained or lost, and commits them to the catalog."""
 
 from __future__ import annotations
 
@@ -14,19 +14,22 @@ from sos.catalog.schema.commands import Command, ReportHolders
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.results import Done, Rejection, Result
 
-_PAUSE_S: Final = 0.02  # reports of one batch of late answers arrive within this
-_RETRY_S: Final = 0.5  # without a leader an attempt takes seconds by itself
-_BLOBS_MAX: Final = 256  # 20 us each on every member, in which nothing else is applied
-_KEPT_MAX: Final = 200_000  # about 25 MB; a resync waits for each of its small reports
+_PAUSE_S: Final = 0.02  # Long enough to collect the reports of one batch of late replica writes.
+_RETRY_S: Final = 0.5  # Without a leader, the attempt itself takes seconds.
+_BLOBS_MAX: Final = 256  # Each blob blocks the apply loop of every member for about 20 us.
+# About 25 MB. A resync cannot fill this, because it waits for each of its reports.
+_PENDING_MAX: Final = 200_000
 _COUNTER_BITS: Final = 32
 
 Answered = Callable[[bool], None]
 
 
 class HolderReports:
-    """One report in flight at a time, in order: apply ignores a sequence that is not higher (protocols.md 4.1).
+    """Sends replica reports one at a time and in order.
 
-    What was not committed is kept and told again: a lost copy that stays counted is one that nobody makes again.
+    Order matters because apply ignores a report whose sequence number is not higher than the last.
+    A report that was not committed is sent again, because a lost replica that the catalog still
+    counts would never be repaired.
     """
 
     def __init__(
@@ -39,10 +42,13 @@ class HolderReports:
         on_doubt: Callable[[], None],
         last_sequence: Callable[[], int],
     ) -> None:
-        """``are_counted``: whether the catalog has each of these blobs among what this node holds or owes.
+        """Create the queue.
 
-        ``on_doubt``: more waits than can be kept; only a full comparison knows it all then. ``last_sequence``: of this
-        node's newest report in the catalog.
+        - ``are_counted``: whether the catalog lists every given blob as held or missing on this
+          node.
+        - ``on_doubt``: called when the queue overflows, after which only a full inventory
+          comparison can correct the catalog.
+        - ``last_sequence``: the sequence number of this node's latest report in the catalog.
         """
         self._propose = propose
         self._node = node
@@ -50,35 +56,42 @@ class HolderReports:
         self._are_counted = are_counted
         self._on_doubt = on_doubt
         self._last_sequence = last_sequence
-        self._news: dict[BlobId, bool] = {}  # blob -> has it now; the newest word counts
+        # Whether this node now holds each blob. The latest report wins.
+        self._pending: dict[BlobId, bool] = {}
         self._answers: list[Answered] = []
         self._task: asyncio.Task[None] | None = None
 
     def add(self, gained: Sequence[BlobId], lost: Sequence[BlobId], answered: Answered) -> None:
-        """Report soon; ``answered(True)`` once the catalog has it, ``False`` when the first attempt failed."""
-        if len(self._news) + len(gained) + len(lost) > _KEPT_MAX:
+        """Queue a report.
+
+        ``answered`` is called with True once the report is committed, or with False if the first
+        attempt fails.
+        """
+        if len(self._pending) + len(gained) + len(lost) > _PENDING_MAX:
             self._on_doubt()
             answered(False)
             return
         for blob in gained:
-            self._news[blob] = True
+            self._pending[blob] = True
         for blob in lost:
-            self._news[blob] = False
+            self._pending[blob] = False
         self._answers.append(answered)
         if self._task is None:
             self._task = asyncio.get_running_loop().create_task(self._send_all())
-            # A bug or damage reaches the loop's handler, which stops the process.
+            # A bug or corruption reaches the event loop's handler, which stops the process.
             self._task.add_done_callback(lambda task: task.cancelled() or task.result())
 
     async def _send_all(self) -> None:
         waiting: list[Answered] = []
         is_failing = False
-        while self._news or self._answers:
+        while self._pending or self._answers:
             await asyncio.sleep(_RETRY_S if is_failing else _PAUSE_S)
             waiting += self._answers
             self._answers = []
-            batch = {blob: self._news.pop(blob) for blob in list(islice(self._news, _BLOBS_MAX))}
-            is_all = not self._news
+            batch = {
+                blob: self._pending.pop(blob) for blob in list(islice(self._pending, _BLOBS_MAX))
+            }
+            is_all = not self._pending
             error = await self._send(batch)
             if error is not None and not is_failing:
                 log.warning("core.holders.unreported", blobs=len(batch), why=error)
@@ -90,7 +103,10 @@ class HolderReports:
         self._task = None
 
     async def _send(self, batch: dict[BlobId, bool]) -> str | None:
-        """Why the report is not, or not certainly, in the catalog; None: it is. What may be missing there is kept."""
+        """Propose one report. Return None if it was committed, or else the reason.
+
+        A batch that may not have been committed is queued again.
+        """
         if not batch:
             return None
         try:
@@ -98,8 +114,9 @@ class HolderReports:
             try:
                 result = await self._propose(command)
             except NotYet as error:
-                # What can be told is; a comparison that rests on the rest fails, and tells it again. Kept here, it would
-                # fail every later report, too.
+                # The feature level does not allow ``owes_lost`` yet, so report the rest. A
+                # comparison that depends on it fails and reports again. Queuing the batch again
+                # would make every later report fail too.
                 result = await self._propose(replace(command, owes_lost=False))
                 if not isinstance(result, Rejection):
                     return str(error)
@@ -111,16 +128,17 @@ class HolderReports:
             why = (
                 result.name
                 if isinstance(result, Rejection)
-                else "a report of a later start came first"
+                else "a report from a later boot was applied first"
             )
         for blob, has in batch.items():
-            self._news.setdefault(blob, has)
+            self._pending.setdefault(blob, has)
         return why
 
     def _command(self, batch: dict[BlobId, bool]) -> ReportHolders:
-        """Raises: Unavailable."""
+        """Build the next report. Raises: Unavailable."""
         if (last := self._last_sequence()) > self._sequence:
-            # A directory from a backup counts its starts again: go on as a start after the one that reported last.
+            # A directory restored from a backup reuses boot numbers. Continue as if this were the
+            # boot after the one that reported last.
             self._sequence = ((last >> _COUNTER_BITS) + 1) << _COUNTER_BITS
         self._sequence += 1
         lost = tuple(blob for blob, has in batch.items() if not has)

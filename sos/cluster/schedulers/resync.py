@@ -1,8 +1,14 @@
-"""The leader's care for every member's blobs: which one to compare, what it owes, whether it is in sync.
+"""Schedules resyncs on the leader, and tracks whether each member's replicas are in sync.
 
-Decides only; a resync itself is a job of the leader's gateway 0. The full comparison is the truth, the owed
-list only saves time: a member is compared in full after each (re)connection, whenever it may have lost copies
-without a word to the catalog (its *doubt* rises, or its gateway is away), before another one leaves, and once an hour.
+This module only makes decisions. The resync itself is a job on the leader's gateway 0. A full
+inventory comparison is authoritative, and the catalog's list of missing replicas is only a
+shortcut. A member is compared in full:
+
+- after each connection or reconnection;
+- when it may have lost replicas without reporting them, which shows as a new inventory generation
+  (``doubt``) or a missing gateway;
+- before another member is removed;
+- once an hour.
 """
 
 from __future__ import annotations
@@ -17,53 +23,74 @@ from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.cluster.schedulers.transfer_rate import RecentRate
 
-_OWED_S: Final = 1.0  # late answers of a write arrive within this, and need no resync
-_IN_SYNC_OWED_S: Final = 5.0  # design, section 5
+_LATE_REPLICA_S: Final = 1.0  # Late replica writes complete within this time, and need no resync.
+# A member is still in sync while no replica has been missing for longer than this.
+_IN_SYNC_MISSING_S: Final = 5.0
 _RETRY_S: Final = 1.0
-# Of blobs that nobody can give now: asked for again at once when members come or go.
+# The longest back-off, for blobs that no member can supply. It is reset when a member connects or
+# disconnects.
 _RETRY_S_MAX: Final = 30.0
-_HURRIED_S: Final = 5.0  # while a command waits: it must not give up for a failure that is mended
-# Of a member that calls its disk low: it may have room for some, and each attempt goes through all that it owes.
+# The longest back-off while a client waits, so that it does not give up on a failure that is
+# already fixed.
+_CLIENT_WAITING_RETRY_S: Final = 5.0
+# The retry interval for a member that is low on disk space. Some blobs may still fit, but each
+# attempt scans all its missing replicas.
 _LOW_RETRY_S: Final = 120.0
-# Bad copies that made no good one may have met a read error, or too little room: again after 1, 4 and 16 minutes.
+# Rebuilding a blob from corrupt replicas may fail because of a read error or lack of space. It is
+# retried after 1, 4 and 16 minutes, and so on.
 _LOST_RETRY_S: Final = 60.0
 _LOST_RETRY_TIMES: Final = 4
-_FEW_BLOBS: Final = 256  # cost little to go through, and one may replace a bad copy
-_COMPARE_AGAIN_S: Final = 3600.0  # finds files that went while nobody read them
+# So few missing replicas are cheap to retry, and one may replace a corrupt replica.
+_FEW_BLOBS: Final = 256
+# Detects replica files that vanished and have not been read since.
+_COMPARE_AGAIN_S: Final = 3600.0
 _SHOWN: Final = ("blobs_done", "blobs_total", "bytes_done", "bytes_total")
-_JOBS_MAX: Final = 2  # members resynced at a time: the foreground keeps most of the disk
-# From then on a job leaves its turn to others: it may take days, and yields to clients.
+# The limit on concurrent resyncs, which leaves most disk bandwidth to clients.
+_JOBS_MAX: Final = 2
+# A job that has run this long no longer counts towards ``_JOBS_MAX``. It may take days, and it is
+# rate-limited.
 _LONG_JOB_S: Final = 30.0
-# Without a word of a job. The thinnest link that still copies brings a block in a minute.
+# A job that reports nothing for this long is stalled. The slowest usable link transfers one block a
+# minute.
 _SILENT_S: Final = 300.0
-# So many jobs in a row have failed, over so long, before that is told: a node that starts again is no trouble.
+# Failures are reported only after this many in a row, over ``_FAILING_S``, so that a node restart
+# causes no warning.
 _FAILURES_MIN: Final = 6
 _FAILING_S: Final = 30.0
-_LOOKS: Final = 32  # that are remembered: more than those of ``_IN_SYNC_OWED_S``
+# The number of commit index samples to keep, which covers more than ``_IN_SYNC_MISSING_S``.
+_COMMIT_SAMPLES: Final = 32
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberView:
-    """What the leader knows of one member now; ``owed`` is None when the catalog has no row for it."""
+    """The leader's current view of one member's or learner's replicas."""
 
     node: NodeId
     is_connected: bool
-    is_fit: bool  # as it reports: gateway 0 is there, and no rotten bodies wait to be put back
-    is_caught_up: bool  # near enough to begin with its blobs
+    # The node reports that gateway 0 runs, and that no corrupt inline bodies await repair.
+    is_fit: bool
+    is_caught_up: bool  # The node is close enough to the end of the log to start a resync.
     is_up_to_date: bool
-    doubt: int  # other than at the last comparison: that one no longer counts
+    doubt: int  # The inventory generation. A change invalidates the last comparison.
     blobs_owed: int
     bytes_owed: int
-    owed_from_index: int = 0  # of the log: no upload of what it owes began before that was applied
-    owes_only_lost: bool = False  # blobs that no member has a good copy of: nothing to wait for
+    owed_from_index: int = 0  # No upload of a missing blob began before this log index was applied.
+    # No missing blob has a good replica anywhere, so there is nothing to wait for.
+    owes_only_lost: bool = False
     is_disk_low: bool = False
-    since_index: int | None = None  # of the log: since when it is a member; None: not applied yet
-    # Else a learner: it owes nothing yet, and misses what is named meanwhile.
+    # The log index at which the member was added, or None until that entry is applied.
+    since_index: int | None = None
+    # False for a learner. The catalog tracks no missing replicas for a learner, so it misses the
+    # blobs that are written meanwhile.
     is_listed: bool = True
 
 
 class _Lost(NamedTuple):
-    """What a member owes that nobody has: bad copies are tried at once for each such state, then seldom."""
+    """A summary of a member's missing blobs that have no good replica anywhere.
+
+    Whenever the summary changes, a rebuild from corrupt replicas is tried at once, and then with
+    back-off.
+    """
 
     blobs: int = 0
     size_bytes: int = 0
@@ -71,62 +98,74 @@ class _Lost(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Care:
-    """One member or learner, while it stays connected and this node leads."""
+class _ResyncState:
+    """The resync state of one member or learner, kept while it is connected to this leader."""
 
     compared_at: float | None = None
-    compared_doubt: int = 0
+    compared_generation: int = 0
     compared_listed: bool = True
-    owed_since: float | None = None
+    missing_since: float | None = None
     lost: _Lost = field(default_factory=_Lost)
-    lost_pause_s: float = 0.0  # grows with each job that began since ``lost`` is as it is
-    job_lacked_room: bool = False  # when it began: its own copy may make the disk low, each time
+    lost_pause_s: float = 0.0  # Grows with each job that starts while ``lost`` is unchanged.
+    # Whether the disk was low when the job began. A later value is useless, because the job's own
+    # writes may make the disk low each time.
+    job_had_low_disk: bool = False
     job_id: int | None = None
     job_compares: bool = False
-    job_doubt: int = 0  # the member's when the job began
-    pause_s: float = _RETRY_S  # after the next failure; doubles with each in a row
+    job_generation: int = 0  # The member's inventory generation when the job began.
+    # The back-off after the next failure. It doubles with each consecutive failure.
+    pause_s: float = _RETRY_S
     retry_at: float = 0.0
     started: float = 0.0
     ended: float = 0.0
     progress: dict[str, Any] = field(default_factory=dict)
     rate: RecentRate = field(default_factory=lambda: RecentRate(0.0))
-    heard_at: float = 0.0  # of the job that runs
-    # Jobs in a row that brought no byte and left something: how many, since when, and why the last one.
+    reported_at: float = 0.0  # When the running job last reported.
+    # Consecutive jobs that copied nothing and left replicas missing: their number, the time of the
+    # first, and the last error.
     failures: int = 0
     failing_since: float = 0.0
     error: str = ""
-    # Blobs that do not come are told of otherwise: it has no room, nobody has them, or a holder is away.
-    is_excused: bool = False
-    # When the log was committed how far.
-    looks: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=_LOOKS))
+    # Another warning explains the missing replicas: the disk is low, no member has them, or a
+    # holder is unreachable.
+    is_explained: bool = False
+    # Samples of (time, commit index).
+    commit_samples: deque[tuple[float, int]] = field(
+        default_factory=lambda: deque(maxlen=_COMMIT_SAMPLES)
+    )
 
-    def note_owed(self, member: MemberView, now: float, commit_index: int) -> None:
-        """Under steady writes a member that is a little late always owes some blob, and none for long."""
-        self.looks.append((now, commit_index))
+    def record_missing(self, member: MemberView, now: float, commit_index: int) -> None:
+        """Update ``missing_since``, the time when the oldest missing replica was noticed.
+
+        Under steady writes, a slightly slow member always misses some replica, but none for long.
+        """
+        self.commit_samples.append((now, commit_index))
         if member.blobs_owed == 0 or member.owes_only_lost:
-            self.owed_since = None
-            self._note_lost(member, now)
-        elif self.owed_since is None:
-            self.owed_since = now
+            self.missing_since = None
+            self._record_lost(member, now)
+        elif self.missing_since is None:
+            self.missing_since = now
         else:
-            before_uploads = [at for at, index in self.looks if index < member.owed_from_index]
-            self.owed_since = max([self.owed_since, *before_uploads])
+            before_uploads = [
+                at for at, index in self.commit_samples if index < member.owed_from_index
+            ]
+            self.missing_since = max([self.missing_since, *before_uploads])
 
-    def _note_lost(self, member: MemberView, now: float) -> None:
+    def _record_lost(self, member: MemberView, now: float) -> None:
         lost = _Lost(member.blobs_owed, member.bytes_owed, member.owed_from_index)
-        if lost.blobs > self.lost.blobs:  # a scrub may wait for it
+        if lost.blobs > self.lost.blobs:  # A scrub may be waiting for the repair.
             self.retry_soon(now)
-        if lost != self.lost or (self.job_lacked_room and not member.is_disk_low):
+        if lost != self.lost or (self.job_had_low_disk and not member.is_disk_low):
             self.lost, self.lost_pause_s = lost, 0.0
 
     def note(self, progress: dict[str, Any], now: float) -> None:
-        """``progress`` is empty where the job only says that it looks through rows."""
-        self.heard_at = now
+        """Record a progress report. ``progress`` is empty while the job only scans the catalog."""
+        self.reported_at = now
         if progress:
             self.progress = progress
             self.rate.note(progress["bytes_done"], now)
 
-    def note_end(self, error: str | None, now: float) -> None:
+    def record_end(self, error: str | None, now: float) -> None:
         if not self.failures:
             self.failing_since = now
         self.failures = 0 if error is None or self._has_copied() else self.failures + 1
@@ -136,16 +175,22 @@ class _Care:
         return bool(self.progress.get("bytes_done"))
 
     def keeps_failing(self, now: float) -> bool:
-        """Not while a job goes on that may succeed, nor when none is started any more."""
+        """Return whether the resync fails persistently.
+
+        The result is False while a running job may still succeed, and when jobs are no longer
+        started.
+        """
         if self.failures < _FAILURES_MIN or now - self.failing_since < _FAILING_S:
             return False
         if self.job_id is None:
             return now - self.ended <= 2 * _RETRY_S_MAX
-        may_succeed = self.heard_at - self.started >= _FAILING_S and not self.progress.get("failed")
+        may_succeed = self.reported_at - self.started >= _FAILING_S and not self.progress.get(
+            "failed"
+        )
         return not self._has_copied() and not may_succeed
 
     def retry_soon(self, now: float) -> None:
-        """Something has changed: earlier failures say nothing of the next attempt."""
+        """Reset the back-off, because conditions have changed since the earlier failures."""
         self.retry_at, self.pause_s = min(self.retry_at, now + _RETRY_S), _RETRY_S
 
 
@@ -154,22 +199,22 @@ CancelJob = Callable[[int], None]
 
 
 class CatchUp:
-    """Driven twice a second while this node leads; forgets everything when it does not."""
+    """Starts resync jobs. The leader calls ``update`` twice a second, and ``reset`` at the end."""
 
     def __init__(self, *, clock: Clock, start_job: StartJob, cancel_job: CancelJob) -> None:
         self._clock = clock
         self._start_job = start_job
         self._cancel_job = cancel_job
-        self._care: dict[NodeId, _Care] = {}
+        self._states: dict[NodeId, _ResyncState] = {}
 
     def reset(self) -> None:
-        """This node leads no longer: another leader compares for itself."""
-        for node in list(self._care):
+        """Discard all state when leadership ends. The next leader runs its own comparisons."""
+        for node in list(self._states):
             self._forget(node)
 
     def _forget(self, node: NodeId) -> None:
-        """What is still asked for on behalf of a member that left, or of a leader that was, ends."""
-        job_id = self._care.pop(node).job_id
+        """Discard the state of ``node`` and cancel its job."""
+        job_id = self._states.pop(node).job_id
         if job_id is not None:
             self._cancel_job(job_id)
 
@@ -178,163 +223,189 @@ class CatchUp:
         now = self._clock.monotonic()
         connected = {member.node for member in members if member.is_connected}
         is_one_away = len(connected) < len(members)
-        gone = self._care.keys() - connected
-        if gone or connected - self._care.keys():  # other holders can be asked, or fewer
-            for care in self._care.values():
-                care.retry_soon(now)
+        gone = self._states.keys() - connected
+        if gone or connected - self._states.keys():  # The set of available sources has changed.
+            for state in self._states.values():
+                state.retry_soon(now)
         for node in gone:
             self._forget(node)
         for member in members:
             if not member.is_connected:
                 continue
-            care = self._care.setdefault(member.node, _Care())
-            if care.compared_at is not None and not _still_counts(care, member):
-                care.compared_at = None
-                care.retry_soon(now)
-            if care.job_id is not None and member.doubt != care.job_doubt:
-                # It talks to a process that may have ended without a word, and would wait for its answer until a deadline.
-                care.job_doubt = member.doubt
-                self._cancel_job(care.job_id)
-            care.note_owed(member, now, commit_index)
-            care.is_excused = member.is_disk_low or member.owes_only_lost or is_one_away
-            if not member.blobs_owed and not _needs_comparison(care, now):
-                care.failures = 0  # no job will come that could succeed
-            if self._is_due(member, care, now):
-                self._start(member, care, now)
+            state = self._states.setdefault(member.node, _ResyncState())
+            if state.compared_at is not None and not _is_comparison_valid(state, member):
+                state.compared_at = None
+                state.retry_soon(now)
+            if state.job_id is not None and member.doubt != state.job_generation:
+                # The job's peer process may have died silently, and the job would wait until its
+                # deadline.
+                state.job_generation = member.doubt
+                self._cancel_job(state.job_id)
+            state.record_missing(member, now, commit_index)
+            state.is_explained = member.is_disk_low or member.owes_only_lost or is_one_away
+            if not member.blobs_owed and not _needs_comparison(state, now):
+                state.failures = 0  # No further job will run that could reset the count.
+            if self._is_due(member, state, now):
+                self._start(member, state, now)
 
     def compare_again(self, nodes: Set[NodeId]) -> None:
-        """The last comparisons of ``nodes`` count no more; nor one that runs, though it goes on copying."""
-        for node in self._care.keys() & nodes:
-            care = self._care[node]
-            care.compared_at, care.job_compares = None, False
-            care.retry_soon(self._clock.monotonic())
+        """Invalidate the comparisons of ``nodes``, including running ones, which keep copying."""
+        for node in self._states.keys() & nodes:
+            state = self._states[node]
+            state.compared_at, state.job_compares = None, False
+            state.retry_soon(self._clock.monotonic())
 
     def hurry(self) -> None:
-        """Somebody waits: what has failed is tried again soon."""
-        for care in self._care.values():
-            care.retry_at = min(care.retry_at, care.ended + _HURRIED_S)
+        """Shorten the back-off of failed jobs, because a client is waiting."""
+        for state in self._states.values():
+            state.retry_at = min(state.retry_at, state.ended + _CLIENT_WAITING_RETRY_S)
 
-    def _is_due(self, member: MemberView, care: _Care, now: float) -> bool:
-        if care.job_id is not None or now < care.retry_at:
+    def _is_due(self, member: MemberView, state: _ResyncState, now: float) -> bool:
+        if state.job_id is not None or now < state.retry_at:
             return False
         if not member.is_caught_up or not member.is_fit:
             return False
         running = sum(
             other.job_id is not None and now - other.started < _LONG_JOB_S
-            for other in self._care.values()
+            for other in self._states.values()
         )
-        owes = care.owed_since is not None and now - care.owed_since >= _OWED_S
-        # Bad copies may make a good one.
-        owes |= member.owes_only_lost and now - care.ended >= care.lost_pause_s
-        rest_s = _RETRY_S_MAX if member.blobs_owed <= _FEW_BLOBS else _LOW_RETRY_S
-        rests = member.is_disk_low and now - care.ended < rest_s
-        return running < _JOBS_MAX and ((owes and not rests) or _needs_comparison(care, now))
+        needs_copy = (
+            state.missing_since is not None and now - state.missing_since >= _LATE_REPLICA_S
+        )
+        # A good replica may be rebuilt from several corrupt ones.
+        needs_copy |= member.owes_only_lost and now - state.ended >= state.lost_pause_s
+        low_disk_pause_s = _RETRY_S_MAX if member.blobs_owed <= _FEW_BLOBS else _LOW_RETRY_S
+        is_paused = member.is_disk_low and now - state.ended < low_disk_pause_s
+        return running < _JOBS_MAX and (
+            (needs_copy and not is_paused) or _needs_comparison(state, now)
+        )
 
-    def _start(self, member: MemberView, care: _Care, now: float) -> None:
-        is_full = _needs_comparison(care, now)
+    def _start(self, member: MemberView, state: _ResyncState, now: float) -> None:
+        is_full = _needs_comparison(state, now)
         doubt, is_listed = member.doubt, member.is_listed
 
         def ended(is_done: bool, values: dict[str, Any]) -> None:
             failed = values.get("failed", 0) if is_done else 0
             why = values.get(
-                "error", f"no holder could give {failed} blobs, or it has no room for them"
+                "error",
+                f"no holder could supply {failed} blobs, or the member has no space for them",
             )
-            is_trouble = not is_done or (failed and not care.is_excused)
-            care.job_id = None
-            care.note_end(why if is_trouble else None, self._clock.monotonic())
-            # Blobs that nobody can give stand in the owed list: comparing again would tell nothing new.
-            if care.job_compares and is_done:
-                care.compared_at, care.compared_doubt = self._clock.monotonic(), doubt
-                care.compared_listed = is_listed
+            is_trouble = not is_done or (failed and not state.is_explained)
+            state.job_id = None
+            state.record_end(why if is_trouble else None, self._clock.monotonic())
+            # Blobs that could not be copied are listed as missing, so another comparison would find
+            # nothing new.
+            if state.job_compares and is_done:
+                state.compared_at, state.compared_generation = self._clock.monotonic(), doubt
+                state.compared_listed = is_listed
             if not is_done:
-                care.lost_pause_s = 0.0
+                state.lost_pause_s = 0.0
             if failed:
-                care.owed_since = float("-inf")  # no write that is still under way
-                care.looks.clear()
+                state.missing_since = float("-inf")  # These replicas are not merely late writes.
+                state.commit_samples.clear()
             if is_done and not failed:
                 log.info("core.resync.done", member=member.node, full=is_full, **values)
-                care.pause_s = _RETRY_S
-                care.retry_at = 0.0 if is_full else self._clock.monotonic() + _OWED_S
+                state.pause_s = _RETRY_S
+                state.retry_at = 0.0 if is_full else self._clock.monotonic() + _LATE_REPLICA_S
                 return
-            care.retry_at = self._clock.monotonic() + care.pause_s
-            care.pause_s = min(2 * care.pause_s, _RETRY_S_MAX)
+            state.retry_at = self._clock.monotonic() + state.pause_s
+            state.pause_s = min(2 * state.pause_s, _RETRY_S_MAX)
             log.warning("core.resync.failed", member=member.node, why=why)
 
-        care.started, care.job_doubt, care.job_compares = now, doubt, is_full
-        care.rate, care.heard_at, care.job_lacked_room = RecentRate(now), now, member.is_disk_low
-        care.job_id = self._start_job("resync", {"node": member.node, "full": is_full}, ended)
-        if care.job_id is None:
-            care.retry_at = now + _RETRY_S
+        state.started, state.job_generation, state.job_compares = now, doubt, is_full
+        state.rate, state.reported_at, state.job_had_low_disk = (
+            RecentRate(now),
+            now,
+            member.is_disk_low,
+        )
+        state.job_id = self._start_job("resync", {"node": member.node, "full": is_full}, ended)
+        if state.job_id is None:
+            state.retry_at = now + _RETRY_S
         else:
             if member.owes_only_lost:
-                care.lost_pause_s = max(_LOST_RETRY_TIMES * care.lost_pause_s, _LOST_RETRY_S)
+                state.lost_pause_s = max(_LOST_RETRY_TIMES * state.lost_pause_s, _LOST_RETRY_S)
             log.info("core.resync.started", member=member.node, full=is_full)
 
     def progress(self, job_id: int, values: dict[str, Any]) -> None:
-        """A running job said how far it is."""
-        for care in self._care.values():
-            if care.job_id == job_id:
-                care.note(values, self._clock.monotonic())
+        """Record the progress of a running job."""
+        for state in self._states.values():
+            if state.job_id == job_id:
+                state.note(values, self._clock.monotonic())
 
-    # --- status -----------------------------------------------------------------------------------
+    # --- Status -----------------------------------------------------------------------------------
     def warnings(self) -> list[str]:
-        """Of resyncs that waiting does not end."""
-        now, told = self._clock.monotonic(), []
-        for node, care in self._care.items():
+        """Return a warning for each resync that is stalled or keeps failing."""
+        now, lines = self._clock.monotonic(), []
+        for node, state in self._states.items():
             name = node.partition("@")[0]
-            if care.job_id is not None and now - care.heard_at >= _SILENT_S:
-                told.append(
-                    f"the resync of {name} has not moved for {now - care.heard_at:.0f} s: unless another line names a cause, "
-                    f"restart {name}, and if that does not help the leader; report it with their logs"
+            if state.job_id is not None and now - state.reported_at >= _SILENT_S:
+                lines.append(
+                    f"the resync of {name} has not moved for {now - state.reported_at:.0f} s: "
+                    "unless another line names a cause, "
+                    f"restart {name}, and if that does not help the leader; report it with their "
+                    "logs"
                 )
-            elif care.keeps_failing(now):
-                told.append(
-                    f"the resync of {name} has failed {care.failures} times in a row ({care.error}): look at the logs of {name} and of the leader"
+            elif state.keeps_failing(now):
+                lines.append(
+                    f"the resync of {name} has failed {state.failures} times in a row "
+                    f"({state.error}): look at the logs of {name} and of the leader"
                 )
-        return told
+        return lines
 
     def failing(self) -> dict[NodeId, str]:
-        """Members whose resyncs fail again and again, with the last reason."""
+        """Return the last error of each member whose resync keeps failing."""
         now = self._clock.monotonic()
-        return {node: care.error for node, care in self._care.items() if care.keeps_failing(now)}
+        return {
+            node: state.error for node, state in self._states.items() if state.keeps_failing(now)
+        }
 
     def is_compared(self, member: MemberView) -> bool:
-        """Whether its owed list says all that is missing: never that of a learner, which has none."""
-        care = self._care.get(member.node) if member.is_listed else None
-        return care is not None and care.compared_at is not None and _still_counts(care, member)
+        """Return whether the member's list of missing replicas is complete. A learner has none."""
+        state = self._states.get(member.node) if member.is_listed else None
+        return (
+            state is not None
+            and state.compared_at is not None
+            and _is_comparison_valid(state, member)
+        )
 
     def is_in_sync(self, member: MemberView) -> bool:
-        """Applied up to date, compared in full since it connected, and nothing that anybody has owed for more than 5 s."""
+        """Return whether the member is in sync.
+
+        It must be up to date in the log and have a valid full comparison. No replica that another
+        member could supply may have been missing for more than 5 s.
+        """
         if not self.is_compared(member) or not member.is_up_to_date:
             return False
-        owed_since = None if member.owes_only_lost else self._care[member.node].owed_since
-        return owed_since is None or self._clock.monotonic() - owed_since <= _IN_SYNC_OWED_S
+        missing_since = None if member.owes_only_lost else self._states[member.node].missing_since
+        return (
+            missing_since is None or self._clock.monotonic() - missing_since <= _IN_SYNC_MISSING_S
+        )
 
     def resync(self, node: NodeId) -> dict[str, Any] | None:
-        """How far the running resync of ``node`` is, in blobs and bytes, and its pace; None when none runs."""
-        care = self._care.get(node)
-        if care is None or care.job_id is None or "bytes_done" not in care.progress:
+        """Return the progress and rate of the running resync of ``node``, or None."""
+        state = self._states.get(node)
+        if state is None or state.job_id is None or "bytes_done" not in state.progress:
             return None
-        shown = {name: care.progress.get(name) for name in _SHOWN}
-        return {**shown, "bytes_s": round(care.rate.bytes_s(self._clock.monotonic()))}
+        shown = {name: state.progress.get(name) for name in _SHOWN}
+        return {**shown, "bytes_s": round(state.rate.bytes_s(self._clock.monotonic()))}
 
     def eta_s(self, node: NodeId) -> float | None:
-        """Seconds that the running resync still takes at its recent pace; None when none runs or none is known."""
-        care = self._care.get(node)
-        if care is None or care.job_id is None:
+        """Estimate the remaining seconds of the running resync, or return None if unknown."""
+        state = self._states.get(node)
+        if state is None or state.job_id is None:
             return None
-        done, total = care.progress.get("bytes_done"), care.progress.get("bytes_total")
-        bytes_s = care.rate.bytes_s(self._clock.monotonic())
+        done, total = state.progress.get("bytes_done"), state.progress.get("bytes_total")
+        bytes_s = state.rate.bytes_s(self._clock.monotonic())
         if not isinstance(done, int) or not isinstance(total, int) or not bytes_s:
             return None
         return round((total - done) / bytes_s, 1)
 
 
-def _still_counts(care: _Care, member: MemberView) -> bool:
-    """Whether nothing happened since the last comparison that could have cost copies in silence."""
-    is_same = member.is_listed == care.compared_listed
-    return is_same and member.is_fit and member.doubt == care.compared_doubt
+def _is_comparison_valid(state: _ResyncState, member: MemberView) -> bool:
+    """Return whether the member cannot have lost replicas silently since its last comparison."""
+    is_same = member.is_listed == state.compared_listed
+    return is_same and member.is_fit and member.doubt == state.compared_generation
 
 
-def _needs_comparison(care: _Care, now: float) -> bool:
-    return care.compared_at is None or now - care.compared_at >= _COMPARE_AGAIN_S
+def _needs_comparison(state: _ResyncState, now: float) -> bool:
+    return state.compared_at is None or now - state.compared_at >= _COMPARE_AGAIN_S

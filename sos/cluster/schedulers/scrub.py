@@ -1,7 +1,7 @@
-"""Scrubs of the whole cluster: keeps this node's own one running, asks all for a pass, tells all how theirs goes.
+"""Schedules this node's scrubs, and exchanges scrub requests and states with its peers.
 
-The reading is a job of each node's gateway 0. A pass that a person asks for carries the id of that request, so
-that whoever asked can tell its end from that of another one.
+The scrub itself is a job on each node's gateway 0. A pass that an operator requests carries a
+request id, so that the client can distinguish the end of its pass from the end of another.
 """
 
 from __future__ import annotations
@@ -16,23 +16,24 @@ from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
 
-_TELL_S: Final = 2.0  # an unchanged state is told again: a peer may have just connected
+# An unchanged state is sent again at this interval, because a peer may have just connected.
+_BROADCAST_S: Final = 2.0
 _REQUEST_BYTES: Final = 8
 _REQUESTS_KEPT: Final = 8
-# So long a request is told again; `sos scrub` waits a little longer for a node to begin.
+# How long a request is resent. `sos scrub` waits slightly longer for a node to start.
 _REPEAT_S: Final = 12.0
 
 StartJob = Callable[[str, dict[str, Any], Callable[[bool, dict[str, Any]], None]], int | None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Heard:
+class _PeerState:
     at: float
     state: dict[str, Any]
 
 
 class Scrubs:
-    """Belongs to one core; turned by ``update`` twice a second."""
+    """The scrub scheduler of one core, which calls ``update`` twice a second."""
 
     def __init__(
         self,
@@ -49,38 +50,39 @@ class Scrubs:
         self._broadcast = broadcast
         self._clock = clock
         self._ids = ids
-        self._paced_job: int | None = None
+        self._background_job: int | None = None
         self._now_job: int | None = None
-        self._is_wanted = False  # no job has begun for the newest request yet
-        # The newest pass stands for them all.
+        self._is_pending = False  # No job has started for the newest request yet.
+        # The newest pass satisfies all of these requests.
         self._requests: deque[str] = deque(maxlen=_REQUESTS_KEPT)
-        self._repeated: tuple[str, float] | None = None  # asked for here: a request, and until when
-        self._error: str | None = None  # what ended that job before its time
+        # A request that originated here, and the time until which it is resent.
+        self._repeated: tuple[str, float] | None = None
+        self._error: str | None = None  # Why the last requested pass ended early.
         self._values: dict[str, Any] = {}
-        self._heard: dict[NodeId, _Heard] = {}
-        self._told: dict[str, Any] = {}
-        self._told_at = 0.0
+        self._peer_states: dict[NodeId, _PeerState] = {}
+        self._sent_state: dict[str, Any] = {}
+        self._sent_at = 0.0
 
     def update(self) -> None:
-        """Start what is due, tell the peers what is new."""
-        if self._paced_job is None:
-            self._paced_job = self._start_job("scrub", {}, self._paced_ended)
-        if self._is_wanted and self._now_job is None:
+        """Start the jobs that are due, and broadcast this node's state."""
+        if self._background_job is None:
+            self._background_job = self._start_job("scrub", {}, self._background_ended)
+        if self._is_pending and self._now_job is None:
             self._now_job = self._start_job("scrub_now", {}, self._now_ended)
             if self._now_job is not None:
-                self._is_wanted, self._error = False, None
+                self._is_pending, self._error = False, None
                 log.info("core.scrub.started", request=self._requests[-1])
         now = self._clock.monotonic()
         state = self.own()
-        if state != self._told or now - self._told_at >= _TELL_S:
+        if state != self._sent_state or now - self._sent_at >= _BROADCAST_S:
             self._broadcast(messages.encode_scrub_state(state))
-            self._told, self._told_at = state, now
+            self._sent_state, self._sent_at = state, now
             # A peer may have just connected.
             if self._repeated is not None and now < self._repeated[1]:
                 self._broadcast(messages.encode_scrub_request(self._repeated[0]))
 
-    def _paced_ended(self, is_done: bool, values: dict[str, Any]) -> None:
-        self._paced_job = None
+    def _background_ended(self, is_done: bool, values: dict[str, Any]) -> None:
+        self._background_job = None
 
     def _now_ended(self, is_done: bool, values: dict[str, Any]) -> None:
         self._now_job = None
@@ -91,54 +93,55 @@ class Scrubs:
         log.warning("core.scrub.failed", why=self._error)
 
     def progress(self, job_id: int, values: dict[str, Any]) -> None:
-        """A running job said how far it is."""
-        if job_id in (self._paced_job, self._now_job):
+        """Record the progress of a running job."""
+        if job_id in (self._background_job, self._now_job):
             self._values = values
 
-    # --- passes on request ------------------------------------------------------------------------
+    # --- Requested passes -------------------------------------------------------------------------
     def start_now(self, request: str | None = None) -> str:
-        """Have every connected node read all its replicas now: the request's id.
+        """Ask every connected node to scrub all its replicas now, and return the request id.
 
-        While a pass that was asked for runs here, it is that one's: asking twice reads once.
-        ``request``: an earlier one, which only those take that do not know it.
+        If a requested pass is already running here, its id is returned and no second pass starts.
+        ``request`` resends an earlier id, which only affects nodes that have not seen it.
         """
         if request is None:
             request = self._new_request() if self._is_done() else self._requests[-1]
         if request not in self._requests:
-            self._want(request)
+            self._enqueue(request)
         self._repeated = (request, self._clock.monotonic() + _REPEAT_S)
         self._broadcast(messages.encode_scrub_request(request))
         self.update()
         return request
 
     def start_here(self) -> None:
-        """A pass of this node alone, after the one that may be running."""
+        """Start a pass on this node only, after any pass that is running."""
         self.take_request(self._new_request())
 
     def take_request(self, request: str) -> None:
-        """A peer was asked by a person."""
+        """Handle a scrub request. A request id that is already known is ignored."""
         if request not in self._requests:
-            self._want(request)
+            self._enqueue(request)
             self.update()
 
     def _new_request(self) -> str:
         return self._ids.random_bytes(_REQUEST_BYTES).hex()
 
-    def _want(self, request: str) -> None:
+    def _enqueue(self, request: str) -> None:
         self._requests.append(request)
-        self._is_wanted = True
+        self._is_pending = True
 
     def _is_done(self) -> bool:
-        return not self._is_wanted and self._now_job is None
+        return not self._is_pending and self._now_job is None
 
     def take_state(self, peer: NodeId, state: dict[str, Any]) -> None:
-        self._heard[peer] = _Heard(at=self._clock.monotonic(), state=state)
+        self._peer_states[peer] = _PeerState(at=self._clock.monotonic(), state=state)
 
-    # --- pictures ---------------------------------------------------------------------------------
+    # --- Status -----------------------------------------------------------------------------------
     def own(self) -> dict[str, Any]:
-        """This node's state; ``request``: of the pass that was asked for last, ``is_done`` when that one ended.
+        """Return this node's scrub state.
 
-        ``requests``: that one and some before it, whose askers it serves as well.
+        ``request`` is the latest request id, and ``is_done`` says whether its pass has ended.
+        ``requests`` also lists the recent earlier ids, which that pass satisfies too.
         """
         return {
             **self._values,
@@ -149,20 +152,20 @@ class Scrubs:
         }
 
     def states(self, members: Sequence[NodeId]) -> list[dict[str, Any]]:
-        """One row per member; ``age_s`` is null for one that never told anything."""
+        """Return one row for each member. ``age_s`` is None for a member that never reported."""
         now = self._clock.monotonic()
         rows: list[dict[str, Any]] = []
         for member in members:
             if member == self._node:
                 rows.append({"node": member, "age_s": 0.0, **self.own()})
                 continue
-            heard = self._heard.get(member)
-            age_s = None if heard is None else round(now - heard.at, 1)
-            rows.append({**({} if heard is None else heard.state), "node": member, "age_s": age_s})
+            known = self._peer_states.get(member)
+            age_s = None if known is None else round(now - known.at, 1)
+            rows.append({**({} if known is None else known.state), "node": member, "age_s": age_s})
         return rows
 
     @property
     def damaged_blobs(self) -> int | None:
-        """Blobs without any good copy; None until a gateway told."""
+        """The number of blobs without a good replica, or None until a gateway has reported it."""
         count = self._values.get("damaged_blobs")
         return count if isinstance(count, int) else None

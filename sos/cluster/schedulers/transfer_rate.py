@@ -1,19 +1,20 @@
-"""How fast a long copy goes. Pure."""
+"""Measures the recent throughput of a long transfer. Pure."""
 
 from __future__ import annotations
 
 from collections import deque
 from typing import Final
 
-# The rate is that of so long: clients change the pace, and what a killed copy left is counted in one step.
+# The averaging window. A window is needed because client load changes the rate, and because a
+# resumed transfer reports its earlier bytes in one step.
 _SPAN_S: Final = 30.0
 
 
 class RecentRate:
-    """Of a count of bytes that begins at 0; times are monotonic seconds."""
+    """The rate of a byte counter that starts at 0. Times are monotonic seconds."""
 
     def __init__(self, now: float) -> None:
-        # When how many bytes were done; the first is the last one before ``_SPAN_S`` began.
+        # Samples of (time, bytes done). The first is the last sample before the window.
         self._marks: deque[tuple[float, int]] = deque([(now, 0)])
 
     def note(self, bytes_done: int, now: float) -> None:
@@ -22,6 +23,6 @@ class RecentRate:
             self._marks.popleft()
 
     def bytes_s(self, now: float) -> float:
-        """Falls while nothing is noted."""
+        """Return the recent rate, which decays while no progress is recorded."""
         (since, before), (_, done) = self._marks[0], self._marks[-1]
         return max(done - before, 0) / max(now - since, 0.001)

@@ -1,13 +1,14 @@
-"""Members that an operator adds, removes, replaces and moves, a disk that is wiped meanwhile, and one blob that must not
-be lost by it (protocols.md 3.3, 3.6).
+"""Models membership changes with a concurrent disk wipe, and one blob that must survive them.
 
-The rules are the product's own: what a leader proposes is ``admission`` and ``Changes``, what it may append
-is ``check_change``, how many must hold a blob is ``blob_quorum``. At each look a leader reaches whom it likes and has
-any of the wishes or none, so wishes lapse, come again and differ between leaders. It judges as if its last list were
-applied: ``check_change`` alone holds it back. An election may come at any moment, and a hand-over is one of them.
+The model calls the product's own rules. ``promotion`` and ``pending_change`` decide what a leader
+proposes, ``check_change`` what it may append, and ``blob_quorum`` how many members must hold a
+blob. At each decision, the leader reaches any subset of the nodes and has any one of the requests
+or none, so requests expire, return and differ between leaders. The leader decides as if its last
+list were applied, so only ``check_change`` restrains it. An election may happen at any time, which
+also covers leadership transfer.
 
-Steps are left out where they only take possibilities away: no acknowledgement is lost, no leader restarts, nobody
-votes beyond a majority, and a copy of the blob is made only at the moment when a list needs it.
+Steps that only remove possibilities are omitted: no acknowledgement is lost, no leader restarts, no
+more than a majority votes, and the blob is replicated only when a list requires it.
 """
 
 from __future__ import annotations
@@ -27,9 +28,9 @@ from sos.cluster.membership.promotion import (
     ProposeList,
     Situation,
     Step,
-    comes_back,
     first_of,
     next_step,
+    was_wiped,
 )
 from sos.raft.members import MemberList, check_change
 from tests.support.models.raft import (
@@ -62,8 +63,9 @@ from tests.support.models.raft import (
 TOO_FEW: Final = "a removal leaves the blob without a write quorum of holders"
 
 _NOBODY: Final[Listed] = frozenset()
-_AWAY_S: Final = 60.0  # a shorter absence only makes a leader wait
-_LOOKS_MAX: Final = 12  # of a leader in calm: a wiped one, a mark, then a replacement
+_AWAY_S: Final = 60.0  # A shorter absence only makes the leader wait.
+# The most decisions needed without faults: a rebuild, a mark, then a replacement.
+_DECISIONS_MAX: Final = 12
 
 
 def add(place: int) -> Change:
@@ -74,25 +76,28 @@ def remove(place: int) -> Change:
     return Change(action=Action.REMOVE, name=f"n{place}")
 
 
-def exchange(old: int, new: int) -> Change:
+def replacement(old: int, new: int) -> Change:
     return Change(action=Action.REPLACE, name=f"n{old}", new=f"n{new}", address=address_of(new))
 
 
 def move(place: int) -> Change:
-    """If that node is wiped, it comes back at this address."""
+    """If the node is wiped, it returns at this address."""
     return Change(action=Action.MOVE, name=f"n{place}", address=address_of(place, is_moved=True))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rules(Raft):
-    """More bounds, and more mutants.
+    """Additional bounds and mutants for this model.
 
-    ``nodes``: members and those who wait to be added. ``lists``: at most in a log. ``holders``: of a blob that is there
-    from the start; none: it is written at any moment, to any write quorum. ``begins``: steps that come first.
-    ``wiped``: one of these loses its disk, at any moment.
+    - ``nodes``: the number of members and join candidates.
+    - ``lists``: the most member lists in one log.
+    - ``holders``: the holders of a blob that exists from the start. If there are none, the blob is
+      written at any time, to any write quorum.
+    - ``begins``: steps that are taken before the search.
+    - ``wiped``: one of these nodes loses its disk, at any time.
     """
 
-    wishes: tuple[Change, ...]
+    requests: tuple[Change, ...]
     nodes: int = 4
     lists: int = 3
     holders: tuple[int, ...] = (0, 1)
@@ -107,7 +112,7 @@ class Rules(Raft):
 
 
 class Row(NamedTuple):
-    """A list: its members, those who are marked, and those at their second address."""
+    """A member list: its members, those marked as leaving, and those that have moved."""
 
     listed: Listed
     leaving: Listed = _NOBODY
@@ -115,7 +120,9 @@ class Row(NamedTuple):
 
 
 class Catalog(NamedTuple):
-    """What a log tells: each list, the founders' first; after how many lists the blob was named."""
+    """The state derived from a log: every member list, starting with the founders', and the number
+    of lists that precede the blob's entry.
+    """
 
     lists: tuple[Row, ...]
     named: int | None
@@ -140,7 +147,7 @@ def _catalog(rules: Rules, log: tuple[Entry, ...]) -> Catalog:
 
 
 def _subsets(of: Listed) -> list[Listed]:
-    """The small ones first."""
+    """Return the subsets in order of increasing size."""
     return [frozenset(some) for n in range(len(of) + 1) for some in combinations(sorted(of), n)]
 
 
@@ -148,14 +155,18 @@ def _ids(whos: Iterable[Who]) -> frozenset[NodeId]:
     return frozenset(map(node_id, whos))
 
 
-# --- what a leader decides, by the product's rules --------------------------------------------------
+# --- The leader's decisions, by the product's rules -----------------------------------------------
 def _situation(
     rules: Rules, catalog: Catalog, me: Who, there: Listed, holders: Listed, *, is_counted: bool
 ) -> Situation:
-    """As ``MemberDriver.situation``. All of ``there`` are fed and compared; ``is_counted``: what only the others have."""
+    """Build a situation like ``MemberDriver.situation``.
+
+    All of ``there`` are up to date and compared. ``is_counted`` says whether the blobs that only
+    unreachable members hold have been counted.
+    """
     listed, leaving, _ = catalog.lists[-1]
     owing = _NOBODY if catalog.named is None else there - holders
-    # As ``leaving.holds_all_before``: not waited for is a blob named after the mark, or one that nobody can give.
+    # Like ``holds_all_before``, ignore a blob that was written after the mark or has no source.
     is_old = catalog.named is not None and catalog.named < len(catalog.lists)
     is_awaited = is_old and bool(holders & (there | leaving)) and not rules.blobs_not_awaited
     whole = (there & listed) - leaving - (owing if is_awaited else _NOBODY)
@@ -163,7 +174,7 @@ def _situation(
     away = listed - there if is_counted else _NOBODY
     new = {
         node_id(who): newcomer(
-            who, asks=False, is_moved=who[1] > 0 and move(who[0]) in rules.wishes
+            who, asks=False, is_moved=who[1] > 0 and move(who[0]) in rules.requests
         )
         for who in sorted(there - listed)
     }
@@ -181,7 +192,7 @@ def _situation(
         whole=_ids(whole) if leaving else frozenset(),
         blobs_owed={node_id(who): int(who in owing) for who in there},
         unreachable_blobs=int(is_beyond) if is_counted else None,
-        held_alone={node_id(who): int(is_beyond and who in holders) for who in away},
+        sole_holder_blobs={node_id(who): int(is_beyond and who in holders) for who in away},
         since_index={
             node_id(who): next(at for at, then in enumerate(catalog.lists) if who in then.listed)
             for who in listed
@@ -194,10 +205,10 @@ def _situation(
     )
 
 
-def _look(wish: Change | None, situation: Situation) -> tuple[Step | None, bool]:
-    """The step of a leader whose earlier wishes have lapsed, and whether the operator still waits."""
+def _decide(request: Change | None, situation: Situation) -> tuple[Step | None, bool]:
+    """Return the step of a leader with no earlier request, and whether the operator still waits."""
     changes = Changes(clock=ManualClock())
-    waits = wish is not None and changes.ask(wish, situation).state is ChangeState.WORKING
+    waits = request is not None and changes.ask(request, situation).state is ChangeState.WORKING
     return first_of(next_step(situation), changes.next_step(situation)), waits
 
 
@@ -215,7 +226,7 @@ def _in_model(members: MemberList) -> Row:
 def _proposals(
     rules: Rules, catalog: Catalog, me: Who, reached: Listed, holders: Listed
 ) -> list[tuple[MemberList, Listed]]:
-    """Every list that ``me`` may propose, with each of the least sets of new copies after which it does."""
+    """Return each list that ``me`` may propose, with each minimal set of new replicas it needs."""
     listed = catalog.lists[-1].listed
     found: dict[MemberList, set[Listed]] = {}
     for peers in _subsets(reached - {me}):
@@ -228,8 +239,8 @@ def _proposals(
             situation = _situation(
                 rules, catalog, me, there, holders | copies, is_counted=is_counted
             )
-            for wish in (None, *rules.wishes):
-                step, _ = _look(wish, situation)
+            for request in (None, *rules.requests):
+                step, _ = _decide(request, situation)
                 if isinstance(step, ProposeList):
                     found.setdefault(step.members, set()).add(copies)
     return [
@@ -240,7 +251,7 @@ def _proposals(
     ]
 
 
-# --- the steps --------------------------------------------------------------------------------------
+# --- Steps ----------------------------------------------------------------------------------------
 @cache
 def _majorities(listed: Listed, place: int) -> list[tuple[int, ...]]:
     others = sorted(other for other, _ in listed if other != place)
@@ -255,18 +266,18 @@ def _steps(rules: Rules, world: World) -> Iterator[Move]:
             catalog, commit = _catalog(rules, node.log), commit_index(rules, world, place)
             yield from _writes(rules, world, place, catalog)
             yield from _lists(rules, world, place, catalog, commit)
-            yield from _feeds(rules, world, place, catalog, commit)
+            yield from _replications(rules, world, place, catalog, commit)
         if world.wipes_left and place in rules.wiped and world.committed:
             yield wiped(world, place)
 
 
 def _present(world: World) -> Listed:
-    """The incarnations that have their disks."""
+    """Return the incarnations that have not been wiped."""
     return frozenset(who_is(world, place) for place in range(len(world.nodes)))
 
 
 def _writes(rules: Rules, world: World, place: int, catalog: Catalog) -> Iterator[Move]:
-    """Holders are counted against the list in force at the entry (protocols.md 4.2)."""
+    """Write the blob. Its holders are counted against the list that is effective at its entry."""
     if not world.writes_left:
         return
     listed, leaving, _ = catalog.lists[-1]
@@ -275,7 +286,7 @@ def _writes(rules: Rules, world: World, place: int, catalog: Catalog) -> Iterato
     for holders in combinations(sorted(counted), catalog.members.blob_quorum):
         after = world._replace(writes_left=0, holders=frozenset(holders))
         yield (
-            f"n{place} names the blob on {_words(holders)}",
+            f"n{place} commits the blob, stored on {_names(holders)}",
             *appending(rules, after, place, entry),
         )
 
@@ -286,7 +297,7 @@ def _lists(rules: Rules, world: World, place: int, catalog: Catalog, commit: int
     if len(catalog.lists) > rules.lists:
         return
     before, present = catalog.lists[-1].listed, _present(world)
-    # A look at somebody who is wiped by now is as good as one before the wipe.
+    # Observing a node that is now wiped is equivalent to having observed it before the wipe.
     reached = (before | {who for who, _ in node.match}) & present - catalog.removed
     is_stored = not any(entry.listed is not None for entry in node.log[commit:])
     for members, copies in _proposals(rules, catalog, me, reached, world.holders):
@@ -304,24 +315,32 @@ def _lists(rules: Rules, world: World, place: int, catalog: Catalog, commit: int
         entry = Entry(node.term, listed=listed, leaving=leaving, moved=moved)
         after, wrong = appending(rules, world._replace(holders=holders), place, entry)
         is_short = len(holders & (listed - leaving)) < members.blob_quorum
-        # What a wipe took is no fault of a list, unless the list takes another copy away.
+        # A replica lost to a wipe is not the list's fault, unless the list removes another one.
         sent_away = (before - listed) & present
         is_to_blame = bool(sent_away & holders if holders - present else sent_away)
         if is_to_blame and catalog.named is not None and is_short:
             wrong = TOO_FEW
-        told = f"{_words(listed)}, leaving {_words(leaving)}; the blob is on {_words(holders)}"
-        yield f"n{place} appends the list {told}", after, wrong
+        description = (
+            f"{_names(listed)}, leaving {_names(leaving)}; the blob is on {_names(holders)}"
+        )
+        yield f"n{place} appends the list {description}", after, wrong
 
 
-def _feeds(rules: Rules, world: World, place: int, catalog: Catalog, commit: int) -> Iterator[Move]:
-    """Members and learners get all; a removed one gets its list once that is committed, from who appended it (3.4)."""
+def _replications(
+    rules: Rules, world: World, place: int, catalog: Catalog, commit: int
+) -> Iterator[Move]:
+    """Replicate the log to members and learners.
+
+    A removed member receives the list that removes it only once that is committed, from the leader
+    that appended it.
+    """
     node, removed = world.nodes[place], catalog.removed
     for other in range(rules.nodes):
         who, upto = who_is(world, other), None
         if other == place:
             continue
         if who not in removed | catalog.lists[-1].listed and not (commit or rules.learners_at_once):
-            continue  # as ``MemberDriver._feed``
+            continue  # As in ``MemberDriver._replicate_to``.
         if who in removed:
             indexes = range(len(node.log), 0, -1)
             upto = next((i for i in indexes if who in listed_in(rules, node.log[:i])), 0) + 1
@@ -331,18 +350,18 @@ def _feeds(rules: Rules, world: World, place: int, catalog: Catalog, commit: int
                 upto -= 1
         after = replicate(world, place, other, acknowledged=True, upto=upto)
         if after is not None and after != world:
-            yield f"n{place} feeds n{other}", *committing(rules, after, place)
+            yield f"n{place} replicates to n{other}", *committing(rules, after, place)
 
 
-def _words(whos: Iterable[Who]) -> str:
+def _names(whos: Iterable[Who]) -> str:
     return " ".join(f"n{place}" + "'" * wipes for place, wipes in sorted(whos)) or "nobody"
 
 
-# --- dead ends --------------------------------------------------------------------------------------
-def _comes_back(rules: Rules, world: World) -> bool:
-    """All run and reach each other but those who were removed: is one elected, and does it bring every wish to an end?
+# --- Liveness -------------------------------------------------------------------------------------
+def _makes_progress(rules: Rules, world: World) -> bool:
+    """Return whether a leader is elected and completes every request once all faults have ended.
 
-    A list of two with one that is wiped needs a person (protocols.md 3.7), and is no finding.
+    A list of two members with one of them wiped requires `sos recover`, and is not a violation.
     """
     term, present = max(node.term for node in world.nodes) + 1, _present(world)
     lists = [listed_in(rules, node.log) for node in world.nodes]
@@ -363,29 +382,35 @@ def _comes_back(rules: Rules, world: World) -> bool:
 
 @cache
 def _ends(rules: Rules, catalog: Catalog, leader: Who, holders: Listed, present: Listed) -> bool:
-    wishes = (None, *rules.wishes)
-    return all(_wish_ends(rules, catalog, leader, holders, present, wish) for wish in wishes)
+    requests = (None, *rules.requests)
+    return all(
+        _request_completes(rules, catalog, leader, holders, present, request)
+        for request in requests
+    )
 
 
-def _wish_ends(
+def _request_completes(
     rules: Rules,
     catalog: Catalog,
     leader: Who,
     holders: Listed,
     present: Listed,
-    wish: Change | None,
+    request: Change | None,
 ) -> bool:
-    """Each list is committed at once, each copy is made. In the end nobody is leaving, nobody waits, and who was wiped
-    is a member again, unless a person removed it or has yet to move it.
+    """Return whether the request completes if every list commits and every resync succeeds.
+
+    At the end, no member is leaving and no client waits. A wiped node is a member again, unless an
+    operator removed it or still has to move it.
     """
-    for _ in range(_LOOKS_MAX):
+    for _ in range(_DECISIONS_MAX):
         listed, leaving, _ = catalog.lists[-1]
         there = present - catalog.removed
-        if wish is not None and wish.address in {address_of(at) for at, _ in present - there}:
-            wish = None  # a removed incarnation never comes back: waiting for it is no dead end
+        if request is not None and request.address in {address_of(at) for at, _ in present - there}:
+            # A removed incarnation never returns, so waiting for it is not a violation.
+            request = None
         holders |= listed & there if holders & there else _NOBODY
         situation = _situation(rules, catalog, leader, there, holders, is_counted=True)
-        step, waits = _look(wish, situation)
+        step, waits = _decide(request, situation)
         if isinstance(step, HandOver) and not rules.never_hands_over:
             leader = min(listed & there - leaving - {leader})
         elif isinstance(step, ProposeList):
@@ -400,14 +425,14 @@ def _wish_ends(
             catalog = catalog._replace(lists=(*catalog.lists, _in_model(step.members)))
         else:
             empty = {place for place, _ in listed - present}
-            unmoved = {place for place in empty if move(place) in {*rules.wishes} - {wish}}
-            is_out = any(comes_back(one.name, situation) for one in situation.newcomers.values())
+            unmoved = {place for place in empty if move(place) in {*rules.requests} - {request}}
+            is_out = any(was_wiped(one.name, situation) for one in situation.newcomers.values())
             return not (waits or leaving or empty - unmoved or is_out)
     return False
 
 
 def search(rules: Rules, *, seconds_max: float = SEARCH_S_MAX, blocks: bool = True) -> Found:
-    """``blocks``: also look for dead ends."""
+    """Search the model. With ``blocks``, also look for states that can make no progress."""
     start = World(
         nodes=tuple(Node() for _ in range(rules.nodes)),
         wipes_left=int(bool(rules.wiped)),
@@ -415,6 +440,8 @@ def search(rules: Rules, *, seconds_max: float = SEARCH_S_MAX, blocks: bool = Tr
         holders=frozenset((place, 0) for place in rules.holders),
     )
     for words in rules.begins:
-        start = next(after for told, after, _ in _steps(rules, start) if told == words)
-    goes_on = partial(_comes_back, rules) if blocks else None
+        start = next(
+            after for description, after, _ in _steps(rules, start) if description == words
+        )
+    goes_on = partial(_makes_progress, rules) if blocks else None
     return explore(start, partial(_steps, rules), goes_on, seconds_max)

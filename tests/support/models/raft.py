@@ -1,8 +1,9 @@
-"""A Raft of a page, and the search over every interleaving of its steps.
+"""A minimal Raft model, and a search over every interleaving of its steps.
 
-A call between two nodes is one step, so that what is in flight is either there or lost; a message that is lost is a
-step that is not taken, a node that is cut off is one that is not chosen, a lost acknowledgement is a replication
-without one. What a leader does with lists is not here: ``wipes`` and ``changes`` ask the product.
+A call between two nodes is one atomic step. A lost message is a step that is not taken, a
+partitioned node is one that is not chosen, and a lost acknowledgement is a replication step without
+one. Membership decisions are not modelled here: ``wipes`` and ``changes`` call the product for
+them.
 """
 
 from __future__ import annotations
@@ -18,19 +19,23 @@ from sos.cluster.membership.join_candidates import Newcomer
 from sos.raft.members import Member, MemberList
 
 PLACES: Final = (0, 1, 2)
-SEARCH_S_MAX: Final = 60.0  # for a hung search; the bounds of the instances end it long before
+SEARCH_S_MAX: Final = 60.0  # Ends a hung search. The bounds of each instance end it much earlier.
 
 LACKS: Final = "a leader lacks a committed entry"
 DIFFER: Final = "two commits differ"
 TWO_LEADERS: Final = "two leaders in one term"
 BLOCKED: Final = "blocked although all nodes run"
 
-Who = tuple[int, int]  # place, incarnation
+Who = tuple[int, int]  # (node number, incarnation)
 Listed = frozenset[Who]
 
 
 class Entry(NamedTuple):
-    """``listed``, ``leaving`` and ``moved``: of an entry that holds a member list. ``write``: of one that a client was promised."""
+    """A log entry.
+
+    ``listed``, ``leaving`` and ``moved`` describe a member list. ``write`` identifies a client
+    write.
+    """
 
     term: int
     listed: Listed | None = None
@@ -40,7 +45,7 @@ class Entry(NamedTuple):
 
 
 class Node(NamedTuple):
-    """``match``: on a leader, what each node acknowledged; None on the others."""
+    """One node. ``match`` holds the index that each node acknowledged, or None on a non-leader."""
 
     incarnation: int = 0
     term: int = 0
@@ -49,7 +54,11 @@ class Node(NamedTuple):
 
 
 class World(NamedTuple):
-    """``committed``: the longest log that was ever committed. ``led``: who led in which term. ``holders``: of the blob."""
+    """A state of the model.
+
+    ``committed`` is the longest log that was ever committed, ``led`` records the leader of each
+    term, and ``holders`` are the nodes that hold the blob.
+    """
 
     nodes: tuple[Node, ...]
     committed: tuple[Entry, ...] = ()
@@ -59,12 +68,15 @@ class World(NamedTuple):
     holders: Listed = frozenset()
 
 
-Move = tuple[str, World, str]  # in words, the world after it, what is wrong with that
+Move = tuple[str, World, str]  # (description, resulting state, violation or "")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Raft:
-    """The bounds of an instance (``places``: its first members), and mutants: rules that the product does not have."""
+    """The bounds of an instance, and mutants that break a rule of the product.
+
+    ``places`` is the number of founding members.
+    """
 
     places: tuple[int, ...] = PLACES
     terms: int = 2
@@ -72,7 +84,7 @@ class Raft:
     unknown_refused: bool = False
 
 
-# --- a Raft of a page -------------------------------------------------------------------------------
+# --- The Raft model -------------------------------------------------------------------------------
 def who_is(world: World, place: int) -> Who:
     return place, world.nodes[place].incarnation
 
@@ -127,7 +139,7 @@ def elect(
 ) -> World | None:
     node, me = world.nodes[place], who_is(world, place)
     if me not in listed_in(rules, node.log):
-        return None  # protocols.md 1.5
+        return None  # A node campaigns only if its own effective list contains it.
     after, having = world, {me}
     for voter in voters:
         other = world.nodes[voter]
@@ -146,7 +158,7 @@ def elect(
 def replicate(
     world: World, leader: int, follower: int, *, acknowledged: bool, upto: int | None = None
 ) -> World | None:
-    """``upto``: the last index that is sent; None: the whole log."""
+    """Replicate the log up to index ``upto``, or all of it if that is None."""
     node, other = world.nodes[leader], world.nodes[follower]
     if node.match is None or other.term > node.term:
         return None
@@ -163,7 +175,7 @@ def replicate(
 
 
 def committing(rules: Raft, world: World, place: int) -> tuple[World, str]:
-    """The world with what its leader has committed by now, and what is wrong with that."""
+    """Advance the leader's commit index, and return the new state and any violation."""
     node = world.nodes[place]
     prefix = node.log[: commit_index(rules, world, place)]
     shorter, longer = sorted((prefix, world.committed), key=len)
@@ -195,7 +207,7 @@ def elections(
             yield f"n{place} is elected in term {term} by {voters}", after, wrong or differs
 
 
-# --- in the product's words -------------------------------------------------------------------------
+# --- Conversion to the product's types ------------------------------------------------------------
 @cache
 def node_id(who: Who) -> NodeId:
     return NodeId(f"n{who[0]}@{who[1]:016x}")
@@ -237,12 +249,13 @@ def newcomer(who: Who, *, asks: bool, is_moved: bool = False) -> Newcomer:
     )
 
 
-# --- the search -------------------------------------------------------------------------------------
+# --- The search -----------------------------------------------------------------------------------
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Found:
-    """``wrong`` is empty when nothing was found; then ``is_complete`` tells whether all was searched.
+    """The result of a search.
 
-    ``lists``: the places of every list that was committed on some path.
+    ``wrong`` describes the violation. If it is empty, ``is_complete`` says whether every state was
+    visited. ``lists`` holds the node numbers of every list that was committed on some path.
     """
 
     wrong: str
@@ -255,10 +268,13 @@ class Found:
 def explore(
     start: World,
     steps: Callable[[World], Iterable[Move]],
-    comes_back: Callable[[World], bool] | None,
+    makes_progress: Callable[[World], bool] | None,
     seconds_max: float,
 ) -> Found:
-    """Breadth first, so that what is found is shortest. ``comes_back``: False of a dead end; None: not looked for."""
+    """Search breadth first, so that a counterexample is as short as possible.
+
+    ``makes_progress`` returns False for a state that can make no progress. None skips that check.
+    """
     end = time.monotonic() + seconds_max
     came: dict[World, tuple[World, str] | None] = {start: None}
     front = [start]
@@ -284,10 +300,11 @@ def explore(
         for world in front:
             if time.monotonic() > end:
                 return found("")
-            if comes_back is not None and not comes_back(world):
+            if makes_progress is not None and not makes_progress(world):
                 return found(BLOCKED, world)
             for label, after, wrong in steps(world):
-                # Before the look at ``came``: a sound step may have led to the same world.
+                # Check this before ``came``, because a valid step may already have reached the same
+                # state.
                 if wrong:
                     here = found(wrong, world)
                     return replace(here, path=(*here.path, label))

@@ -1,7 +1,8 @@
-"""Wiped members and their lists: every interleaving of three nodes (protocols.md 3.3).
+"""Models the readmission of wiped members, over every interleaving of three nodes.
 
-The rules are the product's own: what a leader proposes is ``admission.next_step``, what it may append is
-``check_change``. A disk may be wiped at any moment once every node is a committed voter.
+The model calls the product's own rules: ``promotion.next_step`` decides what a leader proposes, and
+``check_change`` what it may append. A disk may be wiped at any time once every node is a committed
+voter.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ from tests.support.models.raft import (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rules(Raft):
-    """More bounds, and more mutants."""
+    """Additional bounds and mutants for this model."""
 
     wipes: int = 1
     writes: int = 1
@@ -56,12 +57,17 @@ class Rules(Raft):
     two_wipes_at_once: bool = False
 
 
-# --- what a leader decides, by the product's rules --------------------------------------------------
+# --- The leader's decisions, by the product's rules -----------------------------------------------
 @cache
 def _next_list(
-    me: Who, listed: Listed, may_change: bool, commit: int, there: Listed, match: frozenset[tuple[Who, int]]
-) -> Listed | None:  # fmt: skip
-    """The list that a leader proposes which reaches ``there``; whoever else is listed was away for long."""
+    me: Who,
+    listed: Listed,
+    may_change: bool,
+    commit: int,
+    there: Listed,
+    match: frozenset[tuple[Who, int]],
+) -> Listed | None:
+    """Return the list that a leader proposes if only ``there`` has been reachable for long."""
     newcomers = {node_id(who): newcomer(who, asks=True) for who in sorted(there - listed)}
     away: Mapping[NodeId, float] = {node_id(who): 60.0 for who in listed - there}
     step = next_step(
@@ -96,7 +102,7 @@ def _decide(rules: Rules, world: World, place: int, peers: tuple[int, ...]) -> L
     if proposed is None:
         return None
     if rules.one_entry and proposed < listed:
-        # mutant: the newcomer takes the place of its old incarnation in one entry
+        # Mutant: a single entry swaps the old incarnation for the new one.
         (gone,) = listed - proposed
         proposed |= {who_is(world, gone[0])}
     refusal = check_change(
@@ -109,7 +115,7 @@ def _decide(rules: Rules, world: World, place: int, peers: tuple[int, ...]) -> L
     return proposed if refusal is None or rules.one_entry else None
 
 
-# --- the search -------------------------------------------------------------------------------------
+# --- The search -----------------------------------------------------------------------------------
 def _steps(rules: Rules, world: World) -> Iterator[Move]:
     for place in rules.places:
         others = tuple(other for other in rules.places if other != place)
@@ -145,9 +151,9 @@ def _leading(
         for acknowledged in (True, False):
             replicated = replicate(world, place, other, acknowledged=acknowledged)
             if replicated is not None and replicated != world:
-                told = "" if acknowledged else ", and the answer is lost"
+                suffix = "" if acknowledged else ", and the acknowledgement is lost"
                 yield (
-                    f"n{place} feeds n{other}{told}",
+                    f"n{place} replicates to n{other}{suffix}",
                     *committing(rules, replicated, place),
                 )
     yield f"n{place} restarts", with_node(world, place, node._replace(match=None)), ""
@@ -160,8 +166,10 @@ def _wipes(rules: Rules, world: World, place: int) -> Iterator[Move]:
         yield wiped(world, place)
 
 
-def _comes_back(rules: Rules, world: World) -> bool:
-    """All run and reach each other, and nobody fails: does every present incarnation become a committed voter?"""
+def _makes_progress(rules: Rules, world: World) -> bool:
+    """Return whether every live incarnation becomes a committed voter once all faults have
+    ended.
+    """
     term = max(node.term for node in world.nodes) + 1
     calm = world._replace(nodes=tuple(node._replace(match=None) for node in world.nodes))
     for place in sorted(rules.places, key=lambda p: log_end(world.nodes[p].log), reverse=True):
@@ -178,7 +186,7 @@ def _heals(rules: Rules, world: World, place: int, others: tuple[int, ...]) -> b
     for _ in range(8):
         for other in others:
             world = replicate(world, place, other, acknowledged=True) or world
-        # An old incarnation never connects again; every present one does.
+        # An old incarnation never connects again, but every live one does.
         listed = _decide(rules, world, place, others)
         if listed is not None:
             node = world.nodes[place]
@@ -190,18 +198,18 @@ def _heals(rules: Rules, world: World, place: int, others: tuple[int, ...]) -> b
 
 
 def search(rules: Rules, *, seconds_max: float = SEARCH_S_MAX, blocks: bool = True) -> Found:
-    """``blocks``: also look for dead ends."""
+    """Search the model. With ``blocks``, also look for states that can make no progress."""
     healing: dict[tuple[tuple[int, int, tuple[Entry, ...]], ...], bool] = {}
 
-    def comes_back(world: World) -> bool:
+    def makes_progress(world: World) -> bool:
         if not world.committed:
             return True
         lasting = tuple((n.incarnation, n.term, n.log) for n in world.nodes)
         if lasting not in healing:
-            healing[lasting] = _comes_back(rules, world)
+            healing[lasting] = _makes_progress(rules, world)
         return healing[lasting]
 
     start = World(
         nodes=tuple(Node() for _ in PLACES), wipes_left=rules.wipes, writes_left=rules.writes
     )
-    return explore(start, partial(_steps, rules), comes_back if blocks else None, seconds_max)
+    return explore(start, partial(_steps, rules), makes_progress if blocks else None, seconds_max)

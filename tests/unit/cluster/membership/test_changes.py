@@ -1,4 +1,4 @@
-"""Member changes by command: what is asked, what the leader does next, what is told (protocols.md 3; P12, P16)."""
+"""Membership changes: request validation, the leader's steps, and the responses (P12, P16)."""
 
 from __future__ import annotations
 
@@ -57,19 +57,22 @@ def _situation(*names: str, leader: str = "n1", leaving: str = "", **more: Any) 
 
 
 def _away(name: str, held: int | None, *, for_s: float = 0.0, **more: Any) -> Situation:
-    """``name`` of n1, n2 and n3 is away, with so many blobs that only it has; None: not counted yet."""
+    """Return three members, with ``name`` unreachable and the only holder of some blobs.
+
+    A count of None means that those blobs have not been counted yet.
+    """
     others = frozenset(map(_node, ("n1", "n2", "n3"))) - {_node(name)}
     given: dict[str, Any] = {
         "connected": others,
         "in_sync": others,
         "unreachable_s": {_node(name): for_s},
-        "held_alone": {} if held is None else {_node(name): held},
+        "sole_holder_blobs": {} if held is None else {_node(name): held},
     }
     return _situation("n1", "n2", "n3", **given | more)
 
 
-def test_a_command_that_gives_up_says_that_writes_have_stopped() -> None:
-    """Three members wrote on with one low disk; four with two do not."""
+def test_stuck_addition_reports_that_writes_have_stopped() -> None:
+    """Three members can write with one low disk, but four members with two low disks cannot."""
     names, low = ("n1", "n2", "n3", "n4"), frozenset(map(_node, ("n2", "n4")))
     situation = _situation(*names, in_sync=frozenset(), blobs_owed={_node("n4"): 1}, disk_low=low)
 
@@ -84,7 +87,7 @@ def test_a_command_that_gives_up_says_that_writes_have_stopped() -> None:
 
 
 def _newcomer(name: str, *, asks: bool = False) -> dict[str, Any]:
-    """A newcomer that has all of the log and is fed."""
+    """Return a learner that has the whole log."""
     member = _member(name)
     newcomer = Newcomer(
         node=_node(name),
@@ -117,7 +120,7 @@ def _replace(old: str, new: str, *, lost: int = 0) -> Change:
 
 
 async def _nobody(_: object) -> None:
-    """Takes no connection."""
+    """Refuse every connection."""
 
 
 def _proposed(change: Change, situation: Situation) -> MemberList:
@@ -126,7 +129,7 @@ def _proposed(change: Change, situation: Situation) -> MemberList:
     return step.members
 
 
-# --- what is asked --------------------------------------------------------------------------------
+# --- Request validation ---------------------------------------------------------------------------
 @pytest.mark.parametrize(
     ("document", "told"),
     [
@@ -136,24 +139,27 @@ def _proposed(change: Change, situation: Situation) -> MemberList:
         ({"action": "add", "name": "n4", "address": "h:99999"}, "expected HOST:PORT"),
         ({"action": "move", "name": "n4", "address": "h:40000"}, "outside 32768-60999"),
         ({"action": "move", "name": "n4", "address": "n4=h:7000"}, "expected HOST:PORT"),
-        ({"action": "move", "name": "n4", "address": "0.0.0.0:7000"}, "the host that they reach"),
-        ({"action": "replace", "name": "n1", "new": "n1", "address": "h:1"}, "cannot replace itself"),
-        ({"action": "remove", "name": 7}, "are texts"),
+        ({"action": "move", "name": "n4", "address": "0.0.0.0:7000"}, "a host that they reach"),
+        (
+            {"action": "replace", "name": "n1", "new": "n1", "address": "h:1"},
+            "cannot replace itself",
+        ),
+        ({"action": "remove", "name": 7}, "must be strings"),
         ({"action": "remove", "name": "n1", "lost": "all"}, "a number of blobs"),
         ({"action": "remove", "name": "n1", "lost": -1}, "a number of blobs"),
         ({"action": "remove", "name": "n1", "lost": 1 << 64}, "a number of blobs"),
         (["remove"], "add, remove, replace or move"),
     ],
-)  # fmt: skip
-def test_nonsense_is_refused_with_a_line(document: object, told: str) -> None:
-    """Bad input is one line that says what is wrong, nothing is asked of anybody."""
+)
+def test_invalid_request_is_refused_in_one_line(document: object, told: str) -> None:
+    """Invalid input yields a one-line reason before any node is contacted."""
     with pytest.raises(BadChange, match=told):
         parse_change(document)
 
 
-# --- add ------------------------------------------------------------------------------------------
-def test_a_newcomer_is_fed_and_then_added() -> None:
-    """Decision 40: it has the log but for moments before it votes."""
+# --- Add ------------------------------------------------------------------------------------------
+def test_learner_catches_up_before_promotion() -> None:
+    """A learner must have nearly caught up with the log before it votes."""
     ready = _situation("n1", "n2", "n3", **_newcomer("n4"))
     assert _proposed(_add("n4"), ready) == _list("n1", "n2", "n3", "n4")
     behind = replace(ready, match_index={_node("n4"): 35})
@@ -164,14 +170,14 @@ def test_a_newcomer_is_fed_and_then_added() -> None:
     assert isinstance(judge(_add("n4"), busy).step, Wait)
 
 
-def test_the_next_entry_is_not_told_as_done() -> None:
-    """It is not even proposed when the line is printed, and after Ctrl-C it may never be."""
+def test_pending_entry_is_not_reported_as_done() -> None:
+    """The entry is not yet proposed when the line is printed, and after Ctrl-C it may never be."""
     three = _situation("n1", "n2", "n3")
     marked = _situation("n1", "n2", "n3", leaving="n3", whole=_list("n1", "n2").nodes)
     cases = {
         "n3 is to be marked as leaving": (_remove("n3"), three),
         "n3 is to be removed": (_remove("n3"), marked),
-        "n3 is to stay: its mark as leaving is to be taken back": (_add("n3"), marked),
+        "n3 is to stay: its removal is being cancelled": (_add("n3"), marked),
         "n4 is to become a member": (_add("n4"), replace(three, **_newcomer("n4"))),
         "n3 is to move to h:7000": (Change(action=Action.MOVE, name="n3", address="h:7000"), three),
     }
@@ -182,7 +188,7 @@ def test_the_next_entry_is_not_told_as_done() -> None:
 
 
 def test_an_added_member_is_done_when_it_is_in_sync() -> None:
-    """The command ends when the member counts; repeating it says so."""
+    """The command ends when the member is in sync, and a repeated command reports that."""
     situation = _situation("n1", "n2", "n3")
     assert judge(_add("n3"), situation).answer.state is ChangeState.DONE
     lagging = replace(
@@ -196,8 +202,8 @@ def test_an_added_member_is_done_when_it_is_in_sync() -> None:
     )
 
 
-def test_who_does_not_come_is_told_why() -> None:
-    """Unreachable is waited for, another cluster or key is refused; nothing changes."""
+def test_addition_reports_why_a_node_does_not_connect() -> None:
+    """An unreachable node is waited for. A node of another cluster or key is refused."""
     situation = _situation("n1", "n2", "n3")
     absent = Absent(address=_member("n4").address, why="not reachable: refused", is_hopeless=False)
     assert judge(_add("n4"), situation).answer.step == "waiting for n4 at 10.0.0.4:7000 to connect"
@@ -222,17 +228,17 @@ def test_who_does_not_come_is_told_why() -> None:
         (_replace("n9", "n4"), "unknown member n9"),
     ],
 )
-def test_what_cannot_be_is_refused(change: Change, told: str) -> None:
-    """One line, nothing changed."""
+def test_impossible_change_is_refused(change: Change, told: str) -> None:
+    """The refusal is one line, and nothing changes."""
     verdict = judge(change, _situation("n1", "n2", "n3"))
     assert verdict.answer.state is ChangeState.REFUSED
     assert told in verdict.answer.reason
     assert verdict.step is None
 
 
-# --- remove ---------------------------------------------------------------------------------------
+# --- Remove ---------------------------------------------------------------------------------------
 def test_a_removal_marks_waits_and_removes() -> None:
-    """protocols.md 3.6: not before a majority of the rest holds every blob that was there at the mark."""
+    """The removal waits until a majority of the rest holds every blob from before the mark."""
     assert _proposed(_remove("n3"), _situation("n1", "n2", "n3")) == _list(
         "n1", "n2", "n3", leaving="n3"
     )
@@ -249,8 +255,8 @@ def test_a_removal_marks_waits_and_removes() -> None:
     assert "if either fails, nothing is read or written" in answer.reason
 
 
-def test_nobody_leaves_uncompared_while_others_lack_something() -> None:
-    """protocols.md 3.6: it may hold the only good copy of what the catalog takes for lost."""
+def test_member_is_compared_before_leaving_if_others_miss_blobs() -> None:
+    """The member may hold the only good replica of a blob that the catalog considers lost."""
     nodes = dict.fromkeys(map(_node, ("n1", "n2")), 1)
     situation = _situation("n1", "n2", "n3", blobs_owed=nodes)
     verdict = judge(_remove("n3"), situation)
@@ -258,12 +264,12 @@ def test_nobody_leaves_uncompared_while_others_lack_something() -> None:
     assert "n3 is compared first" in verdict.answer.step
     compared = replace(situation, blobs_owed=nodes | {_node("n3"): 1})
     assert isinstance(judge(_remove("n3"), compared).step, ProposeList)
-    gone = replace(situation, connected=frozenset(nodes), held_alone={_node("n3"): 0})
+    gone = replace(situation, connected=frozenset(nodes), sole_holder_blobs={_node("n3"): 0})
     assert isinstance(judge(_remove("n3"), gone).step, ProposeList)
 
 
-def test_nobody_leaves_a_last_member_that_cannot_read_its_copies() -> None:
-    """Decision 104: they may be sound, but nobody knows."""
+def test_removal_is_refused_if_the_last_member_has_unreadable_replicas() -> None:
+    """The unreadable replicas may be intact, but that is unknown."""
     reading = _situation("n1", "n2", look=Look(read_mib=7, eta_s=3.0))
     answer = judge(_remove("n2"), reading).answer
     assert (answer.progress, answer.eta_s) == ({"MiB read": 7}, 3.0)
@@ -271,12 +277,12 @@ def test_nobody_leaves_a_last_member_that_cannot_read_its_copies() -> None:
     verdict = judge(_remove("n2"), replace(reading, look=Look(trouble="no memory")))
 
     assert (verdict.answer.state, verdict.step) == (ChangeState.REFUSED, None)
-    assert "n1 could not read all its copies" in verdict.answer.reason
+    assert "n1 could not read all its replicas" in verdict.answer.reason
     assert "no memory" in verdict.answer.reason
 
 
-def test_a_last_member_that_has_no_room_for_its_repairs_is_named() -> None:
-    """P16: they wait for a person."""
+def test_removal_names_a_last_member_without_space_for_repairs() -> None:
+    """P16: the repairs wait for an operator."""
     look, low = Look(read_mib=7, unrepaired=3), frozenset({_node("n1")})
 
     verdict = judge(_remove("n2"), _situation("n1", "n2", look=look, disk_low=low))
@@ -286,8 +292,8 @@ def test_a_last_member_that_has_no_room_for_its_repairs_is_named() -> None:
     assert verdict.answer.progress == {"bad copies": 3}
 
 
-def test_the_last_look_is_also_for_who_is_away_and_for_who_became_the_last_one() -> None:
-    """Decision 104: a member that only reboots has its copies still; and a third one may go after the mark."""
+def test_removal_check_also_runs_for_unreachable_and_newly_last_members() -> None:
+    """A rebooting member still has its replicas, and a third member may be lost after the mark."""
     due, whole = Look(is_due=True), frozenset({_node("n1")})
     for situation, staying in (
         (_away("n3", 0, look=due), {"n1", "n2"}),
@@ -295,11 +301,11 @@ def test_the_last_look_is_also_for_who_is_away_and_for_who_became_the_last_one()
     ):
         step = judge(_remove("n3"), situation).step
         assert isinstance(step, Wait)
-        assert step.looks_at == {*map(_node, staying)}
+        assert step.members_to_check == {*map(_node, staying)}
 
 
-def test_a_new_leader_lets_nobody_leave_before_it_has_compared() -> None:
-    """protocols.md 3.6: that nobody is known to lack something does not say that nobody does."""
+def test_new_leader_compares_inventories_before_a_removal() -> None:
+    """Before any comparison, the absence of known missing replicas proves nothing."""
     situation = _situation("n1", "n2", "n3", in_sync=frozenset())
     assert "n3 is compared first" in judge(_remove("n3"), situation).answer.step
     for name in ("n1", "n3"):
@@ -307,8 +313,8 @@ def test_a_new_leader_lets_nobody_leave_before_it_has_compared() -> None:
         assert isinstance(judge(_remove("n3"), compared).step, ProposeList)
 
 
-def test_a_replacement_that_fails_does_not_hold_up_who_is_leaving() -> None:
-    """Of four with one leaving, every blob needs the three others."""
+def test_failing_replacement_does_not_block_a_leaving_member() -> None:
+    """With four members and one of them leaving, every write needs the other three."""
     old = frozenset(map(_node, ("n1", "n2", "n3")))
     situation = _situation(
         "n1", "n2", "n3", "n4", leaving="n3", connected=old, in_sync=old, whole=old
@@ -316,8 +322,8 @@ def test_a_replacement_that_fails_does_not_hold_up_who_is_leaving() -> None:
     assert _proposed(_replace("n3", "n4"), situation) == _list("n1", "n2", "n4")
 
 
-def test_who_alone_has_blobs_is_not_removed_for_a_restart() -> None:
-    """protocols.md 3.6: it comes back with them; the mark is not made, and who waits is told what to do."""
+def test_sole_holder_is_not_removed_during_a_restart() -> None:
+    """The member may return with its blobs, so it is not marked and the client gets advice."""
     for unknown in (_away("n3", None), _away("n3", 24)):
         verdict = judge(_remove("n3"), unknown)
         assert verdict.answer.state is ChangeState.WORKING
@@ -326,15 +332,16 @@ def test_who_alone_has_blobs_is_not_removed_for_a_restart() -> None:
     assert verdict.answer.state is ChangeState.REFUSED
     assert not isinstance(verdict.step, ProposeList)
     assert verdict.answer.reason == (
-        "24 blobs are only on n3, which cannot be reached: start it; if the disk of n3 is lost for good, repeat this "
+        "24 blobs are only on n3, which cannot be reached: start it; if the disk of n3 is lost "
+        "for good, repeat this "
         "with `--lost 24`"
     )
-    # What cannot be counted for long holds up nobody: the mark alone gives up nothing.
+    # A count that stays unavailable does not block the mark, because the mark alone loses nothing.
     assert isinstance(judge(_remove("n3"), _away("n3", None, for_s=11.0)).step, ProposeList)
 
 
-def test_who_is_away_while_it_leaves_takes_nothing_along() -> None:
-    """protocols.md 3.6: the removal waits for it, or for a person who names how much is lost."""
+def test_unreachable_leaving_member_is_kept_for_its_blobs() -> None:
+    """The removal waits for the member, or for an operator to accept the loss with --lost."""
     marked = _list("n1", "n2", "n3", leaving="n3")
     away = _away("n3", 24, for_s=30.0, members=marked)
     assert isinstance(judge(_remove("n3"), away).step, Wait)
@@ -342,39 +349,43 @@ def test_who_is_away_while_it_leaves_takes_nothing_along() -> None:
     assert _proposed(_remove("n3", lost=24), away) == _list("n1", "n2")
     long = replace(away, unreachable_s={_node("n3"): 61.0})
     assert judge(_remove("n3"), long).answer.state is ChangeState.REFUSED
-    # Counted a moment ago.
+    # The count is from just before the member reconnected.
     back = replace(away, connected=frozenset(map(_node, ("n1", "n2", "n3"))))
     assert isinstance(judge(_remove("n3", lost=24), back).step, Wait)
 
 
-def test_a_removal_that_waits_for_its_member_stays_the_one_change() -> None:
-    """Nobody else begins one meanwhile; the same with a word on what is lost goes on, at once."""
+def test_removal_waiting_for_its_member_blocks_other_changes() -> None:
+    """No other change may start meanwhile, but the same removal with --lost proceeds at once."""
     changes = Changes(clock=_Clock())
     away = _away("n3", 24, for_s=61.0, members=_list("n1", "n2", "n3", leaving="n3"))
     assert changes.ask(_remove("n3"), away).state is ChangeState.REFUSED
-    assert "takes it back" in changes.ask(_remove("n2"), away).reason
+    assert "cancels it" in changes.ask(_remove("n2"), away).reason
     assert isinstance(changes.next_step(away), Wait)
     assert changes.ask(_remove("n3", lost=24), away).state is ChangeState.WORKING
     assert isinstance(changes.next_step(away), ProposeList)
 
 
-def test_who_came_back_under_another_incarnation_may_have_kept_its_blobs() -> None:
-    """Marked as leaving it is not let in by itself, and its old incarnation never comes."""
+def test_new_incarnation_of_a_leaving_member_may_have_kept_its_blobs() -> None:
+    """A leaving member is not readmitted automatically, and its old incarnation never returns."""
     newcomer = replace(_newcomer("n3")["newcomers"][_node("n3")], node=NodeId(f"n3@{7:016x}"))
     marked = _list("n1", "n2", "n3", leaving="n3")
     away = _away("n3", 5, for_s=61.0, members=marked, newcomers={newcomer.node: newcomer})
     assert "`sos member add n3=10.0.0.3:7000`" in judge(_remove("n3"), away).answer.reason
 
 
-def test_an_added_member_says_what_nobody_could_give_it() -> None:
-    """It is in sync without the blobs that are damaged on all members; whoever waited is told."""
+def test_addition_reports_blobs_without_a_good_replica() -> None:
+    """The member is in sync without the blobs that are corrupt everywhere, and the response says
+    so.
+    """
     answer = judge(_add("n3"), _situation("n1", "n2", "n3", blobs_lost={_node("n3"): 2})).answer
     assert answer.state is ChangeState.DONE
     assert "2 blobs that no member has a good copy of: `sos scrub` lists them" in answer.reason
 
 
-def test_a_member_is_added_although_another_one_is_away_for_good() -> None:
-    """Blobs that only that one has would keep the command for ever; a restart it waits for."""
+def test_addition_completes_while_another_member_is_lost() -> None:
+    """Blobs that only a lost member holds must not block the command, but a restart is waited
+    for.
+    """
     owed = {"unreachable_blobs": 24, "blobs_owed": {_node("n3"): 24}, "in_sync": frozenset()}
     gone = _away("n2", 24, for_s=61.0, **owed)
     answer = judge(_add("n3"), gone).answer
@@ -387,15 +398,17 @@ def test_a_member_is_added_although_another_one_is_away_for_good() -> None:
 
 
 @pytest.mark.parametrize("was_leaving", [False, True])
-def test_an_earlier_removal_of_the_name_does_not_end_this_one(was_leaving: bool) -> None:
-    """It was "done" before its entry was committed, and of one that had once healed: "it comes back by itself"."""
+def test_earlier_removal_of_the_name_does_not_complete_a_new_one(was_leaving: bool) -> None:
+    """The removal is not done until its own entry is committed, even if the name was rebuilt
+    before.
+    """
     earlier = (Removal(node=NodeId(f"n3@{1:016x}"), leaving=was_leaving),)
     between = _situation("n1", "n2", removals=earlier, may_change=False)
     assert judge(_remove("n3"), between).answer.state is ChangeState.WORKING
 
 
-def test_who_was_just_removed_is_not_unknown() -> None:
-    """The new list is in force a moment before it is applied: whoever asks then is not told of a mistake."""
+def test_just_removed_member_is_not_reported_as_unknown() -> None:
+    """A list takes effect just before it is applied. A request in between must not be refused."""
     changes = Changes(clock=_Clock())
     assert changes.ask(_remove("n3"), _situation("n1", "n2", "n3")).state is ChangeState.WORKING
     between = _situation("n1", "n2", may_change=False)
@@ -404,8 +417,10 @@ def test_who_was_just_removed_is_not_unknown() -> None:
     assert changes.ask(_remove("n3"), applied).state is ChangeState.DONE
 
 
-def test_who_comes_back_by_itself_is_removed_after_that() -> None:
-    """It lost its disk, and is between its two list entries: "already" would be undone within moments."""
+def test_wiped_member_is_removed_after_it_rejoins() -> None:
+    """A wiped member between its two entries rejoins within moments, so "already" would be
+    wrong.
+    """
     lost = (Removal(node=NodeId(f"n3@{1:016x}"), leaving=False),)
     between = _situation("n1", "n2", removals=lost, **_newcomer("n3"))
     for change in (_remove("n3"), _replace("n3", "n2")):
@@ -417,8 +432,10 @@ def test_who_comes_back_by_itself_is_removed_after_that() -> None:
     assert "started again it comes back" in away.reason
 
 
-def test_a_member_that_is_gone_leaves_once_the_new_one_votes() -> None:
-    """Four members need three: while n4 copies for hours, one more failure would stop the cluster."""
+def test_lost_member_is_removed_once_its_replacement_votes() -> None:
+    """Four members need three, so one more failure during the resync of n4 would stop the
+    cluster.
+    """
     here = frozenset(map(_node, ("n1", "n2", "n4")))
     whole = frozenset(map(_node, ("n1", "n2")))
     now: dict[str, Any] = {"connected": here, "in_sync": whole, "whole": whole}
@@ -430,11 +447,11 @@ def test_a_member_that_is_gone_leaves_once_the_new_one_votes() -> None:
     assert _proposed(change, replace(situation, members=marked)) == _list("n1", "n2", "n4")
     restarting = replace(situation, unreachable_s={_node("n3"): 10.0})
     assert judge(change, restarting).step is None
-    holds_some = replace(situation, held_alone={_node("n3"): 16})
+    holds_some = replace(situation, sole_holder_blobs={_node("n3"): 16})
     verdict = judge(change, holds_some)
     assert (verdict.answer.state, type(verdict.step)) == (ChangeState.REFUSED, Wait)
     given_up = _proposed(
-        _replace("n3", "n4", lost=16), replace(restarting, held_alone={_node("n3"): 16})
+        _replace("n3", "n4", lost=16), replace(restarting, sole_holder_blobs={_node("n3"): 16})
     )
     assert given_up == marked
     copying = judge(
@@ -444,12 +461,14 @@ def test_a_member_that_is_gone_leaves_once_the_new_one_votes() -> None:
     assert copying.answer.state is ChangeState.WORKING
 
 
-def test_nobody_leaves_while_another_one_heals() -> None:
-    """P12: of three with one wiped, the list in force names two; without the second a write would lie on one disk."""
+def test_removal_waits_for_a_rebuilding_member() -> None:
+    """P12: with one of three wiped, the list has two members. A removal would leave a single
+    disk.
+    """
     lost = (Removal(node=NodeId(f"n2@{1:016x}"), leaving=False),)
-    healing = _situation("n1", "n3", removals=lost, **_newcomer("n2"))
+    rebuilding = _situation("n1", "n3", removals=lost, **_newcomer("n2"))
 
-    verdict = judge(_remove("n3"), healing)
+    verdict = judge(_remove("n3"), rebuilding)
     assert verdict.answer.state is ChangeState.WORKING
     assert "n2 lost its disk" in verdict.answer.step
     assert isinstance(verdict.step, Wait)
@@ -458,8 +477,8 @@ def test_nobody_leaves_while_another_one_heals() -> None:
     assert isinstance(judge(_remove("n3"), healed).step, ProposeList)
 
 
-def test_who_leaves_does_not_wait_for_its_own_healing() -> None:
-    """It had lost a disk before, and loses this one while it is marked: it is never let in, and was waited for."""
+def test_leaving_member_does_not_wait_for_its_own_rebuild() -> None:
+    """A member that is wiped while leaving is never readmitted, even if it was rebuilt before."""
     lost = (Removal(node=NodeId(f"n3@{1:016x}"), leaving=False),)
     again = replace(_newcomer("n3")["newcomers"][_node("n3")], node=NodeId(f"n3@{7:016x}"))
     rest = frozenset(map(_node, ("n1", "n2")))
@@ -473,10 +492,10 @@ def test_who_leaves_does_not_wait_for_its_own_healing() -> None:
 
 @pytest.mark.parametrize("owed", [{}, {_node("n4"): 0}, {_node("n4"): 6}])
 @pytest.mark.parametrize("change", [_add("n4"), _replace("n3", "n4")])
-def test_a_change_that_waits_for_room_on_the_new_member_says_so(
+def test_change_reports_a_full_disk_on_the_new_member(
     change: Change, owed: dict[NodeId, int]
 ) -> None:
-    """P16: it gets nothing meanwhile, and only a person can make room."""
+    """P16: the new member receives nothing until an operator frees disk space."""
     old, new = frozenset(map(_node, ("n1", "n2", "n3"))), frozenset({_node("n4")})
     copying = _situation("n1", "n2", "n3", "n4", in_sync=old, blobs_owed=owed)
 
@@ -488,8 +507,8 @@ def test_a_change_that_waits_for_room_on_the_new_member_says_so(
     assert "disk" not in judge(change, replace(copying, disk_low=old)).answer.step
 
 
-def test_who_heals_is_let_in_however_full_its_disk_is() -> None:
-    """Removals wait for that, and the cluster is then as it was before."""
+def test_rebuilding_member_is_promoted_despite_a_low_disk() -> None:
+    """Removals wait for the readmission, which only restores the previous cluster."""
     lost = (Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),)
     low = frozenset(map(_node, ("n1", "n4")))
     situation = _situation("n1", "n2", "n3", disk_low=low, **_newcomer("n4"))
@@ -497,8 +516,10 @@ def test_who_heals_is_let_in_however_full_its_disk_is() -> None:
     assert isinstance(judge(_add("n4"), replace(situation, removals=lost)).step, ProposeList)
 
 
-def test_the_second_member_answers_at_its_blob_port_whatever_its_name() -> None:
-    """After `sos recover` a new machine may have the name of a lost one; with it no blob would find two holders."""
+def test_second_member_always_needs_a_reachable_blob_port() -> None:
+    """After `sos recover`, a new machine may reuse a lost name. Every write would need its blob
+    port.
+    """
     lost = (Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),)
     situation = _situation("n1", removals=lost, **_newcomer("n4"))
     assert isinstance(judge(_add("n4"), situation).step, ProposeList)
@@ -506,8 +527,11 @@ def test_the_second_member_answers_at_its_blob_port_whatever_its_name() -> None:
     assert isinstance(judge(_add("n4"), replace(situation, unreached=unreached)).step, Wait)
 
 
-def test_the_second_member_has_room_whatever_its_name() -> None:
-    """After `sos recover` lost writes may fill its disk: let in, it would stop all writes, and could not be emptied."""
+def test_second_member_always_needs_disk_space() -> None:
+    """After `sos recover`, lost writes may fill the node's disk.
+
+    As a member, it would block all writes and could not be emptied.
+    """
     lost = (Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),)
     low = frozenset({_node("n4")})
     situation = _situation("n1", removals=lost, disk_low=low, **_newcomer("n4"))
@@ -516,20 +540,20 @@ def test_the_second_member_has_room_whatever_its_name() -> None:
     assert "the disk of n4 is nearly full" in step.reason
 
 
-def test_a_leader_hands_over_before_it_is_removed() -> None:
-    """protocols.md 3.5: the library's leader counts itself always."""
+def test_leader_transfers_leadership_before_its_removal() -> None:
+    """PySyncObj always counts the leader towards the majority, even after its removal."""
     match = {_node("n1"): 5, _node("n2"): 99}
     situation = _situation("n1", "n2", "n3", leader="n3", match_index=match)
     assert isinstance(judge(_remove("n3"), situation).step, HandOver)
     marked = replace(situation, members=_list("n1", "n2", "n3", leaving="n3"))
     assert isinstance(judge(_remove("n3"), marked).step, HandOver)
-    # Writes would wait for as long as nobody else has the log.
+    # Writes would be blocked until another member has the log.
     behind = replace(situation, commit_index=5000)
     assert isinstance(judge(_remove("n3"), behind).step, Wait)
 
 
 def test_a_removal_leaves_a_working_majority() -> None:
-    """What would leave none is refused with the names; one that is marked waits for them."""
+    """A removal that would lose the majority is refused with the names. A marked member waits."""
     away = frozenset({_node("n1"), _node("n3")})
     verdict = judge(_remove("n3"), _situation("n1", "n2", "n3", connected=away))
     assert verdict.answer.state is ChangeState.REFUSED
@@ -552,8 +576,8 @@ def test_a_removal_leaves_a_working_majority() -> None:
         ((9, 9, 0, 0), False),
     ],
 )
-def test_a_removal_does_not_put_the_time_forward(hours: tuple[int, ...], goes: bool) -> None:
-    """What expires is gone for good. It is the last of these clocks that is to go."""
+def test_removal_does_not_advance_the_cluster_time(hours: tuple[int, ...], goes: bool) -> None:
+    """Expiration is permanent, so the last member with the earlier clock must not be removed."""
     clocks = {f"n{number}": one * 3_600_000 for number, one in enumerate(hours, 1)}
     *_, last = clocks
     situation = _situation(*clocks, clocks_ms={_node(name): ms for name, ms in clocks.items()})
@@ -564,7 +588,7 @@ def test_a_removal_does_not_put_the_time_forward(hours: tuple[int, ...], goes: b
 
 
 def test_a_refusal_names_the_clocks_that_differ() -> None:
-    """n4 came for n3, which is dead and tells no time, and it is the clock of n4 that is wrong."""
+    """n4 replaces n3, which is dead and reports no time. The clock of n4 is the wrong one."""
     clocks_ms = {_node("n1"): 9_000_000, _node("n2"): 9_000_000, _node("n4"): 1}
     situation = _situation(
         "n1", "n2", "n3", "n4", connected=frozenset(clocks_ms), clocks_ms=clocks_ms
@@ -575,9 +599,9 @@ def test_a_refusal_names_the_clocks_that_differ() -> None:
     assert "of n1, n2 is more than 15 minutes ahead of that of n4: without n3," in reason
 
 
-# --- replace and move -----------------------------------------------------------------------------
+# --- Replace and move -----------------------------------------------------------------------------
 def test_replace_adds_before_it_removes() -> None:
-    """One request, in the order that never leaves fewer copies."""
+    """This order never reduces the number of replicas."""
     change = _replace("n3", "n4")
     first = _situation("n1", "n2", "n3", **_newcomer("n4"))
     assert _proposed(change, first) == _list("n1", "n2", "n3", "n4")
@@ -589,8 +613,8 @@ def test_replace_adds_before_it_removes() -> None:
     assert judge(change, over).answer.state is ChangeState.DONE
 
 
-def test_a_wrong_address_removes_nobody() -> None:
-    """The old one is gone for long and the new one votes: it was removed first, and the slip was told after that."""
+def test_replacement_with_a_wrong_address_removes_no_member() -> None:
+    """The address is validated first, even if the old member is long gone and the new one votes."""
     here = frozenset(map(_node, ("n1", "n2", "n4")))
     now: dict[str, Any] = {"connected": here, "unreachable_s": {_node("n3"): 61.0}}
     change = replace(_replace("n3", "n4"), address="10.0.0.44:7000")
@@ -600,8 +624,8 @@ def test_a_wrong_address_removes_nobody() -> None:
     assert (verdict.answer.state, verdict.step) == (ChangeState.REFUSED, None)
 
 
-def test_who_is_between_its_two_entries_can_be_replaced() -> None:
-    """It lost its disk, and died again: it is in no list, and is no unknown member."""
+def test_unlisted_wiped_member_can_be_replaced() -> None:
+    """A member that was wiped and then died is in no list, but its name is still known."""
     lost = (Removal(node=_node("n3"), leaving=False),)
     between = _situation("n1", "n2", removals=lost, **_newcomer("n4"))
     assert _proposed(_replace("n3", "n4"), between) == _list("n1", "n2", "n4")
@@ -610,32 +634,34 @@ def test_who_is_between_its_two_entries_can_be_replaced() -> None:
     assert "n3 lost its disk, and started again it comes back" in answer.reason
 
 
-def test_who_is_between_its_two_entries_is_where_it_says() -> None:
-    """The move that lets an empty node take a member's place ends after the first of them, and with "unknown member"."""
+def test_move_of_an_unlisted_wiped_member_uses_its_announced_address() -> None:
+    """The move that lets an empty node replace a member must still succeed after the first
+    entry.
+    """
     lost = (Removal(node=_node("n3"), leaving=False),)
     there = Change(action=Action.MOVE, name="n3", address=_member("n3").address)
-    healing = _situation("n1", "n2", removals=lost, newcomers=_newcomer("n3")["newcomers"])
-    assert judge(there, healing).answer.state is ChangeState.DONE
-    unapplied = replace(healing, removals=(), may_change=False)
+    rebuilding = _situation("n1", "n2", removals=lost, newcomers=_newcomer("n3")["newcomers"])
+    assert judge(there, rebuilding).answer.state is ChangeState.DONE
+    unapplied = replace(rebuilding, removals=(), may_change=False)
     assert judge(there, unapplied).answer.state is ChangeState.WORKING
 
-    for situation in (healing, replace(healing, newcomers={})):
+    for situation in (rebuilding, replace(rebuilding, newcomers={})):
         verdict = judge(replace(there, address="10.0.0.9:7000"), situation)
         assert (verdict.answer.state, verdict.step) == (ChangeState.REFUSED, None)
         assert "lost its disk" in verdict.answer.reason
         assert "start it with --listen 10.0.0.9:7000" in verdict.answer.reason
-    taken = judge(replace(there, address=_member("n1").address), healing).answer
+    taken = judge(replace(there, address=_member("n1").address), rebuilding).answer
     assert "is the address of n1" in taken.reason
 
 
-def test_an_empty_node_that_runs_is_not_waited_for_or_to_be_started() -> None:
-    """Before the first entry the list has the old incarnation, which never connects again."""
+def test_running_empty_node_is_not_reported_as_stopped() -> None:
+    """Before the first entry, the list has the old incarnation, which never connects again."""
     (newcomer,) = _newcomer("n3")["newcomers"].values()
     empty = replace(newcomer, node=NodeId(f"n3@{7:016x}"))
-    healing = _away("n3", 0, newcomers={empty.node: empty})
+    rebuilding = _away("n3", 0, newcomers={empty.node: empty})
 
-    added = judge(Change(action=Action.ADD, name="n3", address=empty.address), healing)
-    moved_there = judge(Change(action=Action.MOVE, name="n3", address=empty.address), healing)
+    added = judge(Change(action=Action.ADD, name="n3", address=empty.address), rebuilding)
+    moved_there = judge(Change(action=Action.MOVE, name="n3", address=empty.address), rebuilding)
 
     assert added.answer.step.startswith("n3 came back without its data")
     assert added.step is None
@@ -643,8 +669,8 @@ def test_an_empty_node_that_runs_is_not_waited_for_or_to_be_started() -> None:
     assert "start it" not in moved_there.answer.reason
 
 
-def test_who_waits_or_was_removed_is_no_unknown_member() -> None:
-    """`sos member list` shows the one, and showed the other."""
+def test_candidates_and_removed_members_are_not_reported_as_unknown() -> None:
+    """`sos member list` shows the candidate, and used to show the removed member."""
     gone = (Removal(node=_node("n5"), leaving=True),)
     situation = _situation("n1", "n2", "n3", removals=gone, **_newcomer("n4"))
     move = Change(action=Action.MOVE, name="n4", address="10.0.0.9:7000")
@@ -656,8 +682,8 @@ def test_who_waits_or_was_removed_is_no_unknown_member() -> None:
         assert "n5 was removed" in judge(change, situation).answer.reason
 
 
-def test_a_new_machine_at_the_old_address_is_told_its_two_ways() -> None:
-    """Two members cannot have one address, also for a moment; that alone helps nobody."""
+def test_replacement_at_the_old_address_is_refused_with_alternatives() -> None:
+    """Two members can never share an address, so the refusal offers both alternatives."""
     change = replace(_replace("n3", "n4"), address=_member("n3").address)
     answer = judge(change, _away("n3", 0, for_s=61.0)).answer
     assert answer.state is ChangeState.REFUSED
@@ -666,7 +692,9 @@ def test_a_new_machine_at_the_old_address_is_told_its_two_ways() -> None:
 
 
 def test_a_replacement_says_how_many_members_it_leaves() -> None:
-    """A new member that came long ago looks like one that came for this: then it only removes the old one."""
+    """A member that joined long ago may be taken for the replacement, and then the cluster
+    shrinks.
+    """
     since = {_node("n1"): 1, _node("n2"): 20, _node("n3"): 30}
     grown = _situation("n1", "n2", "n3", leader="n2", since_index=since)
     answer = judge(_replace("n1", "n3"), grown).answer
@@ -678,36 +706,42 @@ def test_a_replacement_says_how_many_members_it_leaves() -> None:
     assert answer.reason == "n3 at 10.0.0.3:7000 is a member, n1 is none: 2 members"
 
 
-def test_who_heals_is_not_counted_off_twice_by_its_replacement() -> None:
-    """It is in no list: a person who reads of two members stops a change that leaves three."""
+def test_replacement_subtracts_a_rebuilding_member_only_once() -> None:
+    """A rebuilding member is in no list. Too low a count would make an operator cancel the
+    change.
+    """
     lost = (Removal(node=_node("n3"), leaving=False),)
-    healing = _situation("n1", "n2", "n4", removals=lost, newcomers=_newcomer("n3")["newcomers"])
-    assert "there will be 3 members" in judge(_replace("n3", "n4"), healing).answer.step
+    rebuilding = _situation("n1", "n2", "n4", removals=lost, newcomers=_newcomer("n3")["newcomers"])
+    assert "there will be 3 members" in judge(_replace("n3", "n4"), rebuilding).answer.step
 
 
 def test_a_replacement_waits_for_a_new_member_that_lost_its_disk() -> None:
-    """The old one has just gone, and the new one is between its two entries: nothing is wrong with the command."""
+    """The old member is already removed and the new one is between its two entries, which is
+    valid.
+    """
     removals = (
         Removal(node=_node("n3"), leaving=True),
         Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),
     )
-    healing = _situation("n1", "n2", removals=removals, **_newcomer("n4"))
-    assert _proposed(_replace("n3", "n4"), healing) == _list("n1", "n2", "n4")
+    rebuilding = _situation("n1", "n2", removals=removals, **_newcomer("n4"))
+    assert _proposed(_replace("n3", "n4"), rebuilding) == _list("n1", "n2", "n4")
     down = judge(_replace("n3", "n4"), _situation("n1", "n2", removals=removals)).answer
     assert (down.needs_person, "waiting for n4" in down.step) == (True, True)
-    assert judge(_replace("n9", "n4"), healing).answer.state is ChangeState.REFUSED
+    assert judge(_replace("n9", "n4"), rebuilding).answer.state is ChangeState.REFUSED
 
 
 def test_a_replacement_is_not_refused_before_a_lost_disk_is_in_the_catalog() -> None:
-    """The list without the one that heals, old or new, is in force a moment before the catalog tells why it went."""
+    """The list without a wiped member takes effect just before the catalog records the reason."""
     gone = (Removal(node=_node("n3"), leaving=True),)
-    for healing, removals in (("n3", ()), ("n4", gone)):
-        between = _situation("n1", "n2", removals=removals, may_change=False, **_newcomer(healing))
+    for rebuilding, removals in (("n3", ()), ("n4", gone)):
+        between = _situation(
+            "n1", "n2", removals=removals, may_change=False, **_newcomer(rebuilding)
+        )
         assert judge(_replace("n3", "n4"), between).answer.state is ChangeState.WORKING
 
 
-def test_a_name_that_never_was_is_not_replaced() -> None:
-    """A slip of the pen must not read as done while the member that was meant stays."""
+def test_replacement_of_an_unknown_name_is_refused() -> None:
+    """A mistyped name must not be reported as done while the intended member stays."""
     situation = _situation("n1", "n2", "n3", "n4")
     answer = judge(_replace("n33", "n4"), situation).answer
     assert answer.state is ChangeState.REFUSED
@@ -718,20 +752,24 @@ def test_a_name_that_never_was_is_not_replaced() -> None:
 
 
 def test_an_old_member_replaces_nobody() -> None:
-    """A slip of the pen would only remove one: three members became two. Who came in for it is newer, and goes on."""
+    """A mistyped name would shrink the cluster from three to two. A real replacement joined
+    later.
+    """
     since = {_node("n1"): 1, _node("n2"): 1, _node("n3"): 1, _node("n4"): 90}
     situation = _situation("n1", "n2", "n3", "n4", since_index=since)
     verdict = judge(_replace("n3", "n2"), situation)
     assert (verdict.answer.state, verdict.step) == (ChangeState.REFUSED, None)
-    assert "n2 is no new member" in verdict.answer.reason
+    assert "n2 is not a new member" in verdict.answer.reason
     assert "`sos member remove n3`" in verdict.answer.reason
     assert isinstance(judge(_replace("n3", "n4"), situation).step, ProposeList)
     marked = replace(situation, members=_list("n1", "n2", "n3", "n4", leaving="n3"))
     assert judge(_replace("n3", "n2"), marked).answer.state is ChangeState.WORKING
 
 
-def test_an_old_member_does_not_replace_one_that_has_healed() -> None:
-    """Healed, n3 is the youngest; only one that made the number even may have come for it."""
+def test_older_member_cannot_replace_a_rebuilt_member() -> None:
+    """The rebuilt n3 is the newest member. Only a member that made the count even may replace
+    it.
+    """
     since = {_node("n1"): 1, _node("n2"): 50, _node("n3"): 900, _node("n4"): 800}
     lost = (Removal(node=NodeId(f"n3@{1:016x}"), leaving=False),)
     three = _situation("n1", "n2", "n3", since_index=since, removals=lost)
@@ -741,8 +779,8 @@ def test_an_old_member_does_not_replace_one_that_has_healed() -> None:
     assert isinstance(judge(_replace("n3", "n4"), four).step, ProposeList)
 
 
-def test_a_move_takes_the_other_ports_along() -> None:
-    """They are right until the node says itself where they are."""
+def test_move_updates_the_blob_and_s3_addresses() -> None:
+    """The derived addresses hold until the node announces its own."""
     now = moved(_member("n2"), "10.9.9.9:7500")
     assert (now.address, now.blob_address, now.s3_address) == (
         "10.9.9.9:7500",
@@ -756,7 +794,7 @@ def test_a_move_takes_the_other_ports_along() -> None:
     assert judge(change, after).answer.state is ChangeState.DONE
 
 
-# --- one at a time --------------------------------------------------------------------------------
+# --- One change at a time -------------------------------------------------------------------------
 class _Clock:
     def __init__(self) -> None:
         self.now = 0.0
@@ -769,7 +807,9 @@ class _Clock:
 
 
 def test_one_change_at_a_time() -> None:
-    """A second one is refused with the name of the first; what nobody repeats lapses."""
+    """A second change is refused with the name of the first. A request that is not repeated
+    expires.
+    """
     clock = _Clock()
     changes = Changes(clock=clock)
     situation = _situation("n1", "n2", "n3", **_newcomer("n4") | {"match_index": {}})
@@ -782,8 +822,8 @@ def test_one_change_at_a_time() -> None:
     assert changes.ask(_remove("n3"), situation).state is ChangeState.WORKING
 
 
-def test_a_mistyped_address_does_not_hold_up_the_right_one() -> None:
-    """Bad input: once its command has ended; while that runs it is the one change."""
+def test_mistyped_address_does_not_block_the_corrected_request() -> None:
+    """The mistyped request blocks the corrected one only while its command is still running."""
     clock = _Clock()
     changes = Changes(clock=clock)
     situation = _situation("n1", "n2", "n3")
@@ -804,16 +844,16 @@ def test_a_mistyped_address_does_not_hold_up_the_right_one() -> None:
     ],
 )
 @pytest.mark.parametrize("change", [_add("n4"), _replace("n3", "n4")], ids=str)
-def test_what_waiting_does_not_mend_is_told_apart(
+def test_steps_that_need_an_operator_are_flagged(
     change: Change, more: dict[str, Any], needs_person: bool
 ) -> None:
-    """Bad input: a closed blob port, an old release, nobody there. The command ends then; it would wait for ever."""
+    """A closed blob port, an old release or an absent node would make the command wait forever."""
     answer = judge(change, _situation("n1", "n2", "n3", **_newcomer("n4") | more)).answer
     assert (answer.state, answer.needs_person) == (ChangeState.WORKING, needs_person)
 
 
-def test_done_once_is_already_later() -> None:
-    """Who worked for it hears done; who repeats it, already."""
+def test_repeated_change_is_reported_as_already_done() -> None:
+    """The client that drove the change gets DONE, and a later repetition gets ALREADY."""
     changes = Changes(clock=_Clock())
     lagging = _situation("n1", "n2", "n3", in_sync=frozenset())
     assert changes.ask(_add("n3"), lagging).state is ChangeState.WORKING
@@ -823,8 +863,8 @@ def test_done_once_is_already_later() -> None:
     assert changes.next_step(situation) is None
 
 
-def test_who_runs_at_its_new_address_is_not_to_be_started() -> None:
-    """It was started there first, or the command is repeated."""
+def test_move_does_not_advise_starting_a_running_member() -> None:
+    """The node was started at the new address first, or the command is repeated."""
     move = Change(action=Action.MOVE, name="n3", address=_member("n3").address)
     says = replace(_newcomer("n3")["newcomers"][_node("n3")], address="10.0.9.3:7000")
     elsewhere = _situation("n1", "n2", "n3", relocated={says.node: says})
@@ -833,16 +873,18 @@ def test_who_runs_at_its_new_address_is_not_to_be_started() -> None:
     assert "start it with --listen" in judge(move, elsewhere).answer.reason
 
 
-def test_what_is_over_is_in_nobodys_way() -> None:
-    """The node that was removed may have told it: then nobody asks the leader again."""
+def test_finished_change_does_not_block_the_next() -> None:
+    """The removed node may have sent the final response, so the client never asks the leader
+    again.
+    """
     changes = Changes(clock=_Clock())
     assert changes.ask(_remove("n3"), _situation("n1", "n2", "n3")).state is ChangeState.WORKING
     gone = _situation("n1", "n2", removals=(Removal(node=_node("n3"), leaving=True),))
     assert changes.ask(_remove("n2"), gone).state is ChangeState.WORKING
 
 
-def test_a_removal_that_is_over_does_not_mean_the_next_member_of_that_name() -> None:
-    """Nobody asked for its end, as after Ctrl-C: `add` was refused for it, and the new n3 was to leave."""
+def test_finished_removal_does_not_affect_a_new_member_of_that_name() -> None:
+    """After Ctrl-C, no client collects the result. A new n3 must still be able to join and stay."""
     changes = Changes(clock=_Clock())
     assert changes.ask(_remove("n3"), _situation("n1", "n2", "n3")).state is ChangeState.WORKING
     removals = (Removal(node=NodeId(f"n3@{1:016x}"), leaving=True),)
@@ -862,10 +904,12 @@ def test_a_removal_that_is_over_does_not_mean_the_next_member_of_that_name() -> 
         ({"action": "remove", "name": "n2"}, "unknown"),
     ],
 )
-def test_a_node_tells_of_its_own_removal_whom_it_kept_waiting(
+def test_removed_node_reports_its_removal_to_a_waiting_client(
     document: dict[str, str], state: str
 ) -> None:
-    """Its leader's answer is lost with the connection; the command would end with "no answer" after a change that is done."""
+    """The leader's response is lost with the connection, but the command must still report
+    success.
+    """
     removed: list[NodeId] = []
 
     class Follower:
@@ -901,7 +945,7 @@ def test_a_node_tells_of_its_own_removal_whom_it_kept_waiting(
 def test_nobody_moves_to_a_host_without_an_address(
     host: str, state: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A slip of the pen was "done", and the others could not find the member after their next start."""
+    """A move to a mistyped host would make the member unreachable after the next restart."""
 
     def look_up(name: str, port: int, **_: object) -> list[object]:
         if name == "host2":
@@ -912,12 +956,12 @@ def test_nobody_moves_to_a_host_without_an_address(
     requests = _requests_without_leader()
     answer = asyncio.run(requests.ask({"action": "move", "name": "n2", "address": f"{host}:7000"}))
     assert answer["state"] == state
-    told = f"{host} has no address: Name or service not known"
-    assert (answer["reason"] == told) == (state == "refused")
+    unresolved = f"{host} has no address: Name or service not known"
+    assert (answer["reason"] == unresolved) == (state == "refused")
 
 
 def test_a_member_moves_to_loopback_only_once_it_runs_there() -> None:
-    """A leader that listens everywhere answers its own call at 127.0.0.1, where no other machine finds it."""
+    """A leader on a wildcard address can reach itself at 127.0.0.1, but no other machine can."""
     move = Change(action=Action.MOVE, name="n1", address="127.0.0.1:7000")
     answer = judge(move, _situation("n1", "n2", "n3")).answer
     assert answer.state is ChangeState.REFUSED
@@ -949,8 +993,8 @@ def _requests_without_leader() -> ChangeRequests:
     )
 
 
-def test_the_mark_carries_a_removal_through() -> None:
-    """Command, node and leader may die: the next leader goes on; and it can be taken back."""
+def test_marked_removal_continues_without_its_client() -> None:
+    """The next leader continues the removal without the client, and `add` can cancel it."""
     clock = _Clock()
     changes = Changes(clock=clock)
     marked = _situation("n1", "n2", "n3", leaving="n3", whole=frozenset({_node("n1"), _node("n2")}))
@@ -958,7 +1002,7 @@ def test_the_mark_carries_a_removal_through() -> None:
     assert isinstance(step, ProposeList)
     assert step.members == _list("n1", "n2")
     answer = changes.ask(_add("n4"), marked)
-    assert "remove n3; `sos member add n3=10.0.0.3:7000` takes it back" in answer.reason
+    assert "remove n3; `sos member add n3=10.0.0.3:7000` cancels it" in answer.reason
     assert changes.ask(_add("n3"), marked).state is ChangeState.WORKING
     step = changes.next_step(marked)
     assert isinstance(step, ProposeList)
@@ -967,7 +1011,7 @@ def test_the_mark_carries_a_removal_through() -> None:
 
 @pytest.mark.parametrize("change", [_remove("n3"), _replace("n3", "n4")], ids=str)
 def test_no_removal_begins_after_its_command_was_interrupted(change: Change) -> None:
-    """P16: what it had waited for came seconds after Ctrl-C, and the member went."""
+    """P16: the member stays even if the awaited condition arrives seconds after Ctrl-C."""
     clock = _Clock()
     changes = Changes(clock=clock)
     ready = _situation("n1", "n2", "n3", "n4")
@@ -980,8 +1024,8 @@ def test_no_removal_begins_after_its_command_was_interrupted(change: Change) -> 
     assert isinstance(changes.next_step(ready), ProposeList)
 
 
-def test_a_removal_that_is_asked_for_is_not_taken_back() -> None:
-    """One person waits for it: another one hears that."""
+def test_awaited_removal_cannot_be_cancelled() -> None:
+    """While one client waits for the removal, a cancellation by another is refused."""
     clock = _Clock()
     changes = Changes(clock=clock)
     marked = _situation("n1", "n2", "n3", leaving="n3")
@@ -991,8 +1035,8 @@ def test_a_removal_that_is_asked_for_is_not_taken_back() -> None:
     assert changes.ask(_add("n3"), marked).state is ChangeState.WORKING
 
 
-def test_the_list_follows_a_member_that_says_where_its_ports_are() -> None:
-    """After a move: blobs and requests reach it where it listens."""
+def test_list_adopts_the_ports_that_a_member_announces() -> None:
+    """After a move, blobs and requests must reach the member where it listens."""
     member = _member("n2")
     says = Newcomer(
         node=_node("n2"),
@@ -1010,27 +1054,30 @@ def test_the_list_follows_a_member_that_says_where_its_ports_are() -> None:
     )
 
 
-def test_a_member_that_is_elsewhere_is_warned_of() -> None:
-    """It is connected, for it dials the others; two such members could not find each other without a third."""
+def test_member_at_an_unlisted_address_causes_a_warning() -> None:
+    """The member is connected because it dials out, but two such members could not find each
+    other.
+    """
     says = replace(_newcomer("n2")["newcomers"][_node("n2")], address="10.0.9.2:7000")
     here = _newcomer("n3")["newcomers"][_node("n3")]
     situation = _situation("n1", "n2", "n3", relocated={_node("n2"): says, _node("n3"): here})
     (warning,) = misplaced(situation)
     assert warning == (
-        "n2 runs at 10.0.9.2:7000, and the others look for it at 10.0.0.2:7000: `sos member move n2 10.0.9.2:7000`, "
+        "n2 runs at 10.0.9.2:7000, and the others look for it at 10.0.0.2:7000: `sos member move "
+        "n2 10.0.9.2:7000`, "
         "or start it with --listen 10.0.0.2:7000"
     )
 
 
-def test_nobody_is_advised_to_move_a_member_to_loopback() -> None:
-    """There it runs when its --seeds were forgotten."""
+def test_move_to_loopback_is_never_advised() -> None:
+    """A node listens on loopback if it was started without its --seeds."""
     says = replace(_newcomer("n2")["newcomers"][_node("n2")], address="127.0.0.1:9300")
     (warning,) = misplaced(_situation("n1", "n2", "n3", relocated={_node("n2"): says}))
     assert warning.endswith("at 10.0.0.2:7000: start it with --listen 10.0.0.2:7000")
 
 
-def test_the_advice_for_a_leaving_member_that_is_elsewhere_can_be_followed() -> None:
-    """It was `sos member move` alone, which is refused while the mark stands."""
+def test_advice_for_a_relocated_leaving_member_works() -> None:
+    """`sos member move` alone would be refused while the member is marked as leaving."""
     says = replace(_newcomer("n3")["newcomers"][_node("n3")], address="10.0.9.3:7000")
     situation = _situation("n1", "n2", "n3", leaving="n3", relocated={_node("n3"): says})
     (warning,) = misplaced(situation)
@@ -1048,8 +1095,8 @@ def test_the_advice_for_a_leaving_member_that_is_elsewhere_can_be_followed() -> 
     assert misplaced(situation) == []
 
 
-def test_a_cluster_of_one_says_itself_where_it_is() -> None:
-    """Others may have been told by `sos member move`, and know better; also while somebody waits for a change."""
+def test_only_member_updates_its_own_address() -> None:
+    """In a larger cluster, `sos member move` is the authority. This also holds during a change."""
     member = _member("n1")
     says = replace(_newcomer("n1")["newcomers"][_node("n1")], address="10.0.9.1:7000")
     situation = _situation("n1", relocated={_node("n1"): says})
@@ -1062,10 +1109,10 @@ def test_a_cluster_of_one_says_itself_where_it_is() -> None:
     assert Changes(clock=_Clock()).next_step(group) is None
 
 
-# --- what a leaving member holds ------------------------------------------------------------------
+# --- Blobs of a leaving member --------------------------------------------------------------------
 @pytest.mark.parametrize("count", [1, 2, 3, 4, 5])
-def test_gateways_ask_for_the_quorum_that_apply_demands(count: int) -> None:
-    """protocols.md 3.6, 4.2: one rule on both sides, or every write would be made twice."""
+def test_gateways_and_apply_use_the_same_write_quorum(count: int) -> None:
+    """Gateways and apply must use the same quorum, or every write would be retried."""
     names = [f"n{number + 1}" for number in range(count)]
     for leaving in ("", *(names if count > 1 else ())):
         rows = _list(*names, leaving=leaving).members
@@ -1083,8 +1130,8 @@ def test_gateways_ask_for_the_quorum_that_apply_demands(count: int) -> None:
         assert MemberList(members=rows).blob_quorum == write_quorum(listed)
 
 
-class _Owed:
-    """A catalog in which somebody owes these blobs."""
+class _FakeView:
+    """A fake catalog view in which a member is missing the given blobs."""
 
     def __init__(self, holders: dict[BlobId, tuple[NodeId, ...]]) -> None:
         self._holders = holders
@@ -1101,16 +1148,16 @@ def _blob(index: int, number: int = 0) -> BlobId:
     return BlobId(index.to_bytes(8, "big") + number.to_bytes(8, "big"))
 
 
-def test_only_blobs_from_before_the_mark_hold_a_leaving_member() -> None:
-    """protocols.md 3.6: writes that go on are in nobody's way; what nobody has, nobody can bring."""
+def test_only_blobs_from_before_the_mark_delay_a_removal() -> None:
+    """Neither new writes nor blobs without any replica delay the removal."""
     node, giver = _node("n1"), frozenset({_node("n2")})
 
     def holds(holders: dict[BlobId, tuple[NodeId, ...]]) -> bool:
-        return holds_all_before(cast("Any", _Owed(holders)), node, 100, others=giver)
+        return holds_all_before(cast("Any", _FakeView(holders)), node, 100, others=giver)
 
     assert holds({})
     assert holds({_blob(100): (_node("n2"),), _blob(101): (_node("n2"),)})
     assert not holds({_blob(99): (_node("n2"),), _blob(101): (_node("n2"),)})
     assert holds({_blob(99): (_node("n7"),), _blob(100): (_node("n2"),)})
-    # More than it looks at: it does not know.
+    # There are more rows than the scan reads, so the result is unknown.
     assert not holds({_blob(1, number): () for number in range(300)})

@@ -1,4 +1,4 @@
-"""Whether a member holds all that a leaving one may hold."""
+"""The check that a remaining member holds every blob that a leaving member may hold."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ def _blob(index: int, number: int = 0) -> BlobId:
     return blob
 
 
-class Owing:
-    """The part of a view that is asked: what ``NODE`` owes, and who holds it."""
+class FakeView:
+    """A fake catalog view with the missing replicas of ``NODE`` and their holders."""
 
     def __init__(self, owed: dict[BlobId, frozenset[NodeId]]) -> None:
         self._owed = owed
@@ -38,24 +38,24 @@ class Owing:
 
 
 def _holds_all(owed: dict[BlobId, frozenset[NodeId]]) -> bool:
-    view = cast(View, Owing(owed))
+    view = cast(View, FakeView(owed))
     return holds_all_before(view, NODE, 100, others=frozenset({OTHER}))
 
 
-def test_what_somebody_can_still_give_has_to_come_first() -> None:
-    """P14 (protocols.md 3.6): a member goes when each older blob has its quorum among the others."""
+def test_missing_replica_with_a_source_blocks_the_removal() -> None:
+    """P14: a member is removed only when each older blob has a write quorum among the others."""
     assert _holds_all({})
     assert not _holds_all({_blob(99): frozenset({OTHER})})
-    # Named after the mark: it has its own quorum.
+    # A blob written after the mark already has its own quorum.
     assert _holds_all({_blob(100): frozenset({OTHER})})
 
 
-def test_what_nobody_has_is_told_from_what_somebody_has() -> None:
-    """A few are looked up at each look; many are compared with what the leader's gateway counted."""
+def test_lost_blobs_are_distinguished_from_missing_replicas() -> None:
+    """A short list is looked up row by row. A long one is compared with the gateway's count."""
 
     def is_lost(owed: dict[BlobId, frozenset[NodeId]], counted: int | None = None) -> bool:
         others = frozenset({OTHER})
-        view = cast(View, Owing(owed))
+        view = cast(View, FakeView(owed))
         return owes_only_lost(view, NODE, len(owed), others=others, lost=counted)
 
     assert not is_lost({})
@@ -68,19 +68,19 @@ def test_what_nobody_has_is_told_from_what_somebody_has() -> None:
     assert not is_lost(many)
 
 
-def test_any_number_of_blobs_that_nobody_can_give_keeps_nobody() -> None:
-    """protocols.md 3.6: who is gone for good has nothing to copy from; however much that is, its removal ends."""
+def test_lost_blobs_never_block_a_removal() -> None:
+    """A member that is gone for good cannot be copied from, so its removal must still complete."""
     lost = {_blob(5, number): frozenset[NodeId]() for number in range(1000)}
     assert _holds_all(lost)
     assert not _holds_all({**lost, _blob(6): frozenset({OTHER})})
-    more = cast(View, Owing({_blob(5, number): frozenset[NodeId]() for number in range(9000)}))
+    more = cast(View, FakeView({_blob(5, number): frozenset[NodeId]() for number in range(9000)}))
     for counted in (False, True):
         others = frozenset({OTHER})
         assert holds_all_before(more, NODE, 100, others=others, if_many=counted) == counted
 
 
-def test_a_long_look_is_repeated_at_once_only_if_it_lets_a_member_go() -> None:
-    """With 10,000 lost blobs each took 70 ms a member, several times a second, in the loop that sends heartbeats."""
+def test_only_negative_scan_results_are_cached() -> None:
+    """Scanning many lost blobs is slow, and blocks the event loop that sends heartbeats."""
     rows = (Member(node=one, address="", blob_address="", s3_address="") for one in (NODE, OTHER))
     rest, clock = MemberList(members=tuple(rows)), ManualClock()
     too_few = TooFew(clock)

@@ -1,10 +1,16 @@
-"""Explicit-state search over the rules of wiped members and of member changes (protocols.md 3; ``tests/model``).
+"""Model checking of the rules for wiped members and membership changes.
 
-Searched for: a leader without a committed entry, two commits that differ, two leaders of one term, a removal that
-leaves a blob without a write quorum of holders, and a state from which the cluster cannot come back although all
-nodes run and reach each other.
+The models are in ``tests/support/models``. The search looks for these violations:
 
-    python -m tests.unit.cluster.membership.test_model [SECONDS]     further than in continuous integration; for each instance
+- a leader that lacks a committed entry;
+- two commits that differ;
+- two leaders in one term;
+- a removal that leaves a blob without a write quorum of holders;
+- a state from which the cluster makes no progress although all nodes are up and connected.
+
+To search further than CI does, give the time for each instance:
+
+    python -m tests.unit.cluster.membership.test_model [SECONDS]
 """
 
 from __future__ import annotations
@@ -17,18 +23,20 @@ from typing import Final
 import pytest
 
 from tests.support.models import changes, wipes
-from tests.support.models.changes import TOO_FEW, add, exchange, move, remove
+from tests.support.models.changes import TOO_FEW, add, move, remove, replacement
 from tests.support.models.raft import BLOCKED, DIFFER, LACKS, TWO_LEADERS
 
 _LOST: Final = {LACKS, DIFFER, TWO_LEADERS}
 _BLOCKED: Final = {BLOCKED}
 
-# --- wipes ------------------------------------------------------------------------------------------
+# --- Wipes ----------------------------------------------------------------------------------------
 SMALL: Final = wipes.Rules(writes=0)
 
 
 def test_one_wipe_loses_nothing_and_blocks_nothing() -> None:
-    """P12, P13 (protocols.md 3.3): removed by one entry and admitted by another, whatever happens in between."""
+    """P12, P13: one entry removes the old incarnation and another adds the new one, in any
+    schedule.
+    """
     found = wipes.search(SMALL)
     assert (found.wrong, found.path) == ("", ())
     assert found.is_complete, "the search was cut off: it proves nothing"
@@ -44,31 +52,33 @@ def test_one_wipe_loses_nothing_and_blocks_nothing() -> None:
         (wipes.Rules(places=(0, 1), writes=0), _BLOCKED),
     ],
     ids=["counted by name", "one entry", "second wipe too early", "one of two wiped"],
-)  # fmt: skip
-def test_without_a_rule_the_search_finds_what_it_prevents(
+)
+def test_search_finds_a_violation_without_each_wipe_rule(
     rules: wipes.Rules, wrong: set[str]
 ) -> None:
-    """The search can fail. The last two are the cases that need a person (protocols.md 3.7)."""
+    """The search can find violations. The last two cases require `sos recover`."""
     found = wipes.search(rules, blocks=wrong is _BLOCKED)
     assert found.wrong in wrong, found
 
 
-# --- changes ----------------------------------------------------------------------------------------
-REPLACE: Final = changes.Rules(wishes=(exchange(0, 3),))
-TWICE: Final = changes.Rules(wishes=(exchange(0, 3), exchange(1, 4)), nodes=5, lists=6, terms=1)
-WRITTEN: Final = changes.Rules(wishes=(remove(0),), nodes=3, holders=())
-AT_ODDS: Final = changes.Rules(wishes=(add(3), remove(0), add(0)), lists=2)
-ONE_AND_TWO: Final = changes.Rules(
-    wishes=(add(1), remove(0), remove(1)), places=(0,), nodes=2, holders=(0,), lists=4, terms=3
+# --- Changes --------------------------------------------------------------------------------------
+REPLACE: Final = changes.Rules(requests=(replacement(0, 3),))
+TWICE: Final = changes.Rules(
+    requests=(replacement(0, 3), replacement(1, 4)), nodes=5, lists=6, terms=1
 )
-TWO_ADDED: Final = changes.Rules(wishes=(add(3), add(4)), nodes=5, lists=2)
-MOVED: Final = changes.Rules(wishes=(move(1),), nodes=3, wiped=(0, 1, 2))
-REMOVE_AND_WIPE: Final = changes.Rules(wishes=(remove(0),), nodes=3, wiped=(0, 1, 2), lists=4)
+WRITTEN: Final = changes.Rules(requests=(remove(0),), nodes=3, holders=())
+CONFLICTING: Final = changes.Rules(requests=(add(3), remove(0), add(0)), lists=2)
+ONE_AND_TWO: Final = changes.Rules(
+    requests=(add(1), remove(0), remove(1)), places=(0,), nodes=2, holders=(0,), lists=4, terms=3
+)
+TWO_ADDED: Final = changes.Rules(requests=(add(3), add(4)), nodes=5, lists=2)
+MOVED: Final = changes.Rules(requests=(move(1),), nodes=3, wiped=(0, 1, 2))
+REMOVE_AND_WIPE: Final = changes.Rules(requests=(remove(0),), nodes=3, wiped=(0, 1, 2), lists=4)
 REPLACE_AND_WIPE: Final = replace(REPLACE, wiped=(0, 1, 2, 3), lists=5, terms=1)
-ADD_AND_WIPE: Final = changes.Rules(wishes=(add(3),), wiped=(0, 1, 2, 3))
-# Majorities of two lists that each add one can miss each other only from an even number of members on.
+ADD_AND_WIPE: Final = changes.Rules(requests=(add(3),), wiped=(0, 1, 2, 3))
+# Two lists that each add one member have disjoint majorities only if the original count is even.
 TWO_LEAD: Final = changes.Rules(
-    wishes=(add(4), add(5)),
+    requests=(add(4), add(5)),
     places=(0, 1, 2, 3),
     nodes=6,
     lists=1,
@@ -83,19 +93,27 @@ TWO_LEAD: Final = changes.Rules(
         (REPLACE, {(1, 2, 3)}),
         (TWICE, {(2, 3, 4)}),
         (WRITTEN, {(1, 2)}),
-        (AT_ODDS, {(0, 1, 2, 3), (1, 2)}),
+        (CONFLICTING, {(0, 1, 2, 3), (1, 2)}),
         (ONE_AND_TWO, {(0,), (1,)}),
         (MOVED, {(0, 1), (0, 2), (1, 2), (0, 1, 2)}),
         (REMOVE_AND_WIPE, {(0, 2), (1, 2)}),
         (REPLACE_AND_WIPE, {(0, 1, 3), (1, 2, 3)}),
     ],
-    ids=["replace", "replace twice", "a blob written meanwhile", "wishes at odds", "one and two members",
-         "a move and a wipe", "a removal and a wipe", "a replacement and a wipe"],
-)  # fmt: skip
+    ids=[
+        "replace",
+        "replace twice",
+        "a blob written meanwhile",
+        "conflicting requests",
+        "one and two members",
+        "a move and a wipe",
+        "a removal and a wipe",
+        "a replacement and a wipe",
+    ],
+)
 def test_a_change_of_members_loses_nothing_and_blocks_nothing(
     rules: changes.Rules, reached: set[tuple[int, ...]]
 ) -> None:
-    """protocols.md 3.1, 3.2, 3.4 to 3.6, whoever leads and whatever it was asked."""
+    """The rules hold for every choice of leader and request."""
     found = changes.search(rules)
     assert (found.wrong, found.path) == ("", ())
     assert found.is_complete, "the search was cut off: it proves nothing"
@@ -112,9 +130,16 @@ def test_a_change_of_members_loses_nothing_and_blocks_nothing(
         (replace(REPLACE, never_hands_over=True), _BLOCKED),
         (replace(ADD_AND_WIPE, learners_at_once=True), _BLOCKED),
     ],
-    ids=["before the own term", "before the last list", "blobs not awaited", "leaving counted", "no hand-over", "learners at once"],
-)  # fmt: skip
-def test_without_a_rule_of_changes_the_search_finds_what_it_prevents(
+    ids=[
+        "before the own term",
+        "before the last list",
+        "blobs not awaited",
+        "leaving counted",
+        "no leader transfer",
+        "learners at once",
+    ],
+)
+def test_search_finds_a_violation_without_each_change_rule(
     rules: changes.Rules, wrong: set[str]
 ) -> None:
     found = changes.search(rules, blocks=wrong is _BLOCKED)
@@ -122,11 +147,12 @@ def test_without_a_rule_of_changes_the_search_finds_what_it_prevents(
 
 
 def test_a_removal_does_not_wait_for_a_blob_that_only_an_absent_member_has() -> None:
-    """The product does less than protocols.md 3.6 says (``MemberDriver._whole``), where it has grown faster than it copied.
+    """Documents a known limit, in a cluster that grew faster than it could resync.
 
-    The blob was short of holders before and loses none, but it is not brought to a write quorum either.
+    A blob that only an unreachable member holds is not brought to a write quorum before a removal.
+    It was already under-replicated, and it loses no replica.
     """
-    grown = changes.Rules(wishes=(remove(3),), places=(0, 1, 2, 3), holders=(0,), terms=1)
+    grown = changes.Rules(requests=(remove(3),), places=(0, 1, 2, 3), holders=(0,), terms=1)
     found = changes.search(grown, blocks=False)
     assert found.wrong == TOO_FEW
     assert found.path[-1].endswith("the list n0 n1 n2, leaving nobody; the blob is on n0")
@@ -138,7 +164,9 @@ def _search_further(seconds_max: float) -> None:
         "one wipe and two writes": wipes.Rules(writes=2),
         "two wipes in turn": wipes.Rules(wipes=2, entries=6),
         "three terms": wipes.Rules(terms=3),
-        "mutant: an unknown incarnation is refused": wipes.Rules(unknown_refused=True, terms=3, wipes=2, writes=0),
+        "mutant: an unknown incarnation is refused": wipes.Rules(
+            unknown_refused=True, terms=3, wipes=2, writes=0
+        ),
         "replace in three terms": replace(REPLACE, terms=3),
         "replace, and a blob written meanwhile": replace(REPLACE, holders=()),
         "replace twice in two terms": replace(TWICE, terms=2),
@@ -147,8 +175,10 @@ def _search_further(seconds_max: float) -> None:
         "replace, a wipe, and a blob written meanwhile": replace(REPLACE_AND_WIPE, holders=()),
         "two are added": TWO_ADDED,
         "two leaders add one each": TWO_LEAD,
-        "more wishes at odds": replace(AT_ODDS, wishes=(*AT_ODDS.wishes, remove(1)), lists=4),
-    }  # fmt: skip
+        "more conflicting requests": replace(
+            CONFLICTING, requests=(*CONFLICTING.requests, remove(1)), lists=4
+        ),
+    }
     for name, rules in instances.items():
         began = time.monotonic()
         if isinstance(rules, wipes.Rules):

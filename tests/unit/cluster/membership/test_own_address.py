@@ -1,4 +1,4 @@
-"""Where a node says that it is reached (protocols.md 1.6, 3.1)."""
+"""The address that a node advertises."""
 
 from __future__ import annotations
 
@@ -16,44 +16,45 @@ def _own(seed: str, listen: str) -> OwnAddress:
 
 
 @pytest.mark.parametrize(
-    ("seed", "listen", "listed", "told"),
+    ("seed", "listen", "listed", "expected"),
     [
         (OLD, NEW, NEW, NEW),  # moved: the command line still has the seed list of the first day
-        (NAME, OLD, NAME, NAME),  # two ways to name one machine: as the others know it
+        (NAME, OLD, NAME, NAME),  # One machine with two names: the listed one wins.
         (OLD, "0.0.0.0:7000", OLD, OLD),
-        (OLD, NEW, "10.0.0.8:7000", NEW),  # another machine's
+        (OLD, NEW, "10.0.0.8:7000", NEW),  # The listed address belongs to another machine.
         (OLD, "0.0.0.0:7000", NEW, OLD),
     ],
 )
-def test_an_empty_node_is_told_apart_by_its_command_line(
-    seed: str, listen: str, listed: str, told: str
+def test_empty_node_adopts_only_a_configured_address(
+    seed: str, listen: str, listed: str, expected: str
 ) -> None:
     own = _own(seed, listen)
     own.compare(listed, is_member=False, is_alone=False)
-    assert own.node == told
+    assert own.node == expected
 
 
 def test_a_member_follows_its_move() -> None:
-    """`sos member move` may come before the start at the new address."""
+    """`sos member move` may precede the restart at the new address."""
     own = _own(OLD, OLD)
     own.compare(OLD, is_member=True, is_alone=True)
     own.compare(NEW, is_member=True, is_alone=True)
     assert own.node == NEW
 
 
-def test_a_member_says_where_it_really_is() -> None:
-    """Moved in the list alone, or started elsewhere without a word: the others would not find it again."""
+def test_member_announces_its_actual_address() -> None:
+    """If only the list or only the node has moved, the peers could not find the node again."""
     own = _own(OLD, OLD)
     own.compare(OLD, is_member=True, is_alone=False)
     assert own.started_at(OLD) == OLD
     own.compare(NEW, is_member=True, is_alone=False)
     assert (own.node, own.started_at(NEW)) == (NEW, OLD)
-    assert _own(NAME, OLD).started_at(NAME) == NAME  # two ways to name one machine
-    assert _own(OLD, "0.0.0.0:7000").started_at(NEW) == NEW  # the others know best
+    assert _own(NAME, OLD).started_at(NAME) == NAME  # One machine with two names.
+    # With a wildcard address, the list wins.
+    assert _own(OLD, "0.0.0.0:7000").started_at(NEW) == NEW
 
 
-def test_who_listens_everywhere_follows_the_others() -> None:
-    """Its seed list may be older than its address; alone it is the only one to know."""
+def test_wildcard_listener_adopts_the_listed_address() -> None:
+    """The seed list may be outdated, so the list wins, unless the node is the only member."""
     own = _own(OLD, "0.0.0.0:7000")
     own.compare(NEW, is_member=True, is_alone=True)
     assert (own.node, own.blob) == (OLD, "10.0.0.3:7001")

@@ -1,4 +1,4 @@
-"""Admission of newcomers: the table of the leader's next steps (protocols.md 1.6, 3.2, 3.3, 3.7)."""
+"""Promotion of join candidates: the leader's next step in each situation."""
 
 from __future__ import annotations
 
@@ -60,25 +60,28 @@ def _situation(
     removals: tuple[Removal, ...] = (),
     may_change: bool = True,
 ) -> Situation:
-    """``a`` leads; ``connected``: names of members; every newcomer is a learner that holds ``match`` of 100 entries."""
+    """Build a situation in which ``a`` is the leader.
+
+    ``connected`` names members. Every candidate is a learner that holds ``match`` of 100 entries.
+    """
     up = {_node(name) for name in connected}
-    strangers = {newcomer.node: newcomer for newcomer in newcomers}
+    candidates = {newcomer.node: newcomer for newcomer in newcomers}
     return Situation(
         leader=_node("a"),
         members=members,
         may_change=may_change,
         commit_index=100,
-        connected=frozenset({*up, *strangers}),
+        connected=frozenset({*up, *candidates}),
         unreachable_s={NodeId(node): away_s for node in members.nodes - up},
-        newcomers=strangers,
-        learners=frozenset(strangers),
-        match_index=dict.fromkeys(strangers, match),
+        newcomers=candidates,
+        learners=frozenset(candidates),
+        match_index=dict.fromkeys(candidates, match),
         removals=removals,
     )
 
 
 FIRST = "without the old incarnation"
-SECOND = "with the newcomer"
+SECOND = "with the candidate"
 
 
 @pytest.mark.parametrize(
@@ -112,8 +115,8 @@ SECOND = "with the newcomer"
     ],
     ids=range(25),
 )
-def test_the_next_step(situation: Situation, expected: str | None) -> None:
-    """P8, P16: by two entries, never one; nothing without a majority, the 10 s and every committed entry."""
+def test_next_promotion_step_matches_the_table(situation: Situation, expected: str | None) -> None:
+    """P8, P16: readmission takes two entries, a majority, a 10 s absence and a caught-up log."""
     step = next_step(situation)
     before = situation.members
     if expected == FIRST:
@@ -132,8 +135,8 @@ def test_the_next_step(situation: Situation, expected: str | None) -> None:
         assert step.reason in warnings(situation)
 
 
-def test_one_who_waits_does_not_hold_up_another() -> None:
-    """Design 10: what can be done is done."""
+def test_waiting_candidate_does_not_block_another() -> None:
+    """The leader takes the first step that is possible for any candidate."""
     waits = _newcomer("b", address="x:1")
     situation = _situation(THREE, waits, WIPED)
     step = next_step(situation)
@@ -142,8 +145,8 @@ def test_one_who_waits_does_not_hold_up_another() -> None:
     assert len(warnings(situation)) == 1
 
 
-def test_who_is_fed() -> None:
-    """protocols.md 1.4: those who may become members catch up before; others wait for a word of an operator."""
+def test_only_eligible_candidates_become_learners() -> None:
+    """Only candidates that may become members receive the log. The others wait for an operator."""
     asks, waits = _newcomer("d", asks=True), _newcomer("e")
     situation = _situation(THREE, WIPED, asks, waits)
     assert learners(situation) == {WIPED.node, asks.node}
@@ -153,8 +156,8 @@ def test_who_is_fed() -> None:
     assert not learners(_situation(leaving, WIPED))
 
 
-def test_newcomers_are_forgotten() -> None:
-    """Only who is connected and spoke within 3 s is one; a broken peer does not fill the memory."""
+def test_silent_and_disconnected_candidates_expire() -> None:
+    """A candidate must be connected and have announced itself within 3 s. The table is bounded."""
     clock = ManualClock()
     newcomers = Newcomers(clock=clock)
     newcomers.take(WIPED)
@@ -169,8 +172,8 @@ def test_newcomers_are_forgotten() -> None:
     assert len(newcomers.known()) < 100
 
 
-def test_the_messages_of_joining() -> None:
-    """P20: what does not fit the schema is refused as a whole."""
+def test_join_messages_are_validated() -> None:
+    """P20: a message that does not match the schema is refused as a whole."""
     kind, fields = messages.decode_app(messages.encode_join(WIPED))
     assert kind is messages.AppKind.JOIN
     assert messages.check_join(WIPED.node, fields) == WIPED
@@ -185,16 +188,18 @@ def test_the_messages_of_joining() -> None:
             messages.check_members(wrong)
 
 
-def test_nobody_joins_who_could_not_reach_the_members() -> None:
-    """`--listen 0.0.0.0:9300` serves a cluster of one well, until it grows."""
+def test_no_promotion_while_a_member_advertises_a_wildcard_address() -> None:
+    """`--listen 0.0.0.0:9300` works for a single node, but a second node cannot dial that
+    address.
+    """
     everywhere = _list(replace(_member("a"), address="0.0.0.0:9300"))
     step = next_step(_situation(everywhere, _newcomer("b", asks=True), connected="a"))
     assert isinstance(step, Wait)
-    assert "a tells 0.0.0.0:9300, which nobody else can dial" in step.reason
+    assert "a advertises 0.0.0.0:9300, which no other node can dial" in step.reason
 
 
 @pytest.mark.parametrize(
-    ("first", "new", "told"),
+    ("first", "new", "expected"),
     [
         ("10.0.0.1", "127.0.0.1", "start b with"),
         ("a", "localhost", "start b with"),
@@ -202,16 +207,20 @@ def test_nobody_joins_who_could_not_reach_the_members() -> None:
         ("127.0.0.1", "127.0.0.2", None),
     ],
 )
-def test_loopback_and_other_addresses_do_not_mix(first: str, new: str, told: str | None) -> None:
-    """A leader may reach what no other member does; it is in sync then, and takes no blob of theirs."""
+def test_loopback_and_other_addresses_do_not_mix(
+    first: str, new: str, expected: str | None
+) -> None:
+    """The leader may reach a node that no other member can, which would then get none of their
+    blobs.
+    """
     members = _list(replace(_member("a"), address=f"{first}:9300"))
     newcomer = _newcomer("b", address=f"{new}:9400", asks=True)
 
     step = next_step(_situation(members, newcomer, connected="a"))
 
-    if told is None:
+    if expected is None:
         assert isinstance(step, ProposeList)
     else:
         assert isinstance(step, Wait)
         assert step.needs_person
-        assert told in step.reason
+        assert expected in step.reason

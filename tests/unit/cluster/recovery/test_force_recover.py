@@ -1,4 +1,4 @@
-"""What `sos recover` makes of a survivor's list, and what it refuses (protocols.md 3.7)."""
+"""The plan that `sos recover` derives from a survivor's member list, and its refusals."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ def _survey(members: MemberList = ALL, *counted: MemberList) -> Survey:
 
 
 def _damaged(survey: Survey) -> Survey:
-    return replace(survey, salvage=Salvage(damage="rot", use=Use.CATALOG, applied=(7, 1)))
+    return replace(survey, salvage=Salvage(damage="corrupt", use=Use.CATALOG, applied=(7, 1)))
 
 
-def test_the_survivors_go_on_in_a_new_epoch() -> None:
-    """3.7: nothing is lost with members - majority + 1 of them; fewer may lose something."""
+def test_survivors_continue_in_a_new_epoch() -> None:
+    """No entry is lost with at least members - majority + 1 survivors. With fewer, some may be."""
     made = plan(_survey(), ["a", "c", "e"])
     assert [m.node for m in made.survivors.members] == [A.node, C.node, E.node]
     assert made.lost == (B.node, D.node)
@@ -49,8 +49,10 @@ def test_the_survivors_go_on_in_a_new_epoch() -> None:
     assert plan(_survey(), ["a", "b"]).may_lose
 
 
-def test_a_member_that_stands_still_is_not_said_to_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The kernel takes connections for a paused process. That one may go on, so the command refuses all the same."""
+def test_paused_member_is_not_reported_as_responding(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The kernel accepts connections for a paused process. It may resume, so recovery is
+    refused.
+    """
     monkeypatch.setattr(recover, "PEER_DEAD_S", 0.01)
     with socket.create_server(("127.0.0.1", 0)) as still:
         paused = replace(B, address=f"127.0.0.1:{still.getsockname()[1]}")
@@ -60,10 +62,10 @@ def test_a_member_that_stands_still_is_not_said_to_answer(monkeypatch: pytest.Mo
             recover._refuse_living(survey, plan(survey, ["a"]))
 
 
-def test_a_member_that_not_even_refuses_is_named(
+def test_member_whose_connection_times_out_is_named(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The queue of a process that is paused for hours is full, and then it looks like a machine that is off."""
+    """The accept queue of a long-paused process is full, so it looks like a machine that is off."""
     monkeypatch.setattr(recover, "PEER_CONNECT_S_MAX", 0.05)
     with (
         socket.create_server(("127.0.0.1", 0), backlog=0) as still,
@@ -77,8 +79,8 @@ def test_a_member_that_not_even_refuses_is_named(
     assert f"no sign from b at {paused.address}" in capsys.readouterr().out
 
 
-def test_whoever_is_given_another_list_is_in_another_epoch() -> None:
-    """P10: two sets of survivors with a node in common never talk to each other."""
+def test_different_survivor_lists_get_different_epochs() -> None:
+    """P10: two different sets of survivors never connect, even if they share a node."""
     epochs = {next_epoch(0, [A.node, other.node]) for other in (B, C, D, E)}
     assert len(epochs) == 4
     assert min(next_epoch(max(epochs), [A.node]), next_epoch(min(epochs), [A.node])) > max(epochs)
@@ -86,7 +88,7 @@ def test_whoever_is_given_another_list_is_in_another_epoch() -> None:
 
 
 def test_a_second_recover_counts_from_what_was_acknowledged() -> None:
-    """P1: a list that no entry holds has acknowledged nothing: what may be lost is judged by the one before."""
+    """P1: a list that is not in the log has acknowledged nothing, so the previous list decides."""
     first = plan(_survey(), ["a", "b", "c"]).survivors
     again = plan(_survey(first, ALL), ["a", "b", "c"])
     assert again.is_done
@@ -110,14 +112,14 @@ def test_a_second_recover_counts_from_what_was_acknowledged() -> None:
         ([], "whose directory this is"),
     ],
 )
-def test_what_makes_no_sense_is_refused(only: list[str], words: str) -> None:
-    """Bad input: one line that says why, nothing changed."""
+def test_invalid_survivor_list_is_refused(only: list[str], words: str) -> None:
+    """The refusal is one line, and nothing changes."""
     with pytest.raises(StartRefused, match=words):
         plan(_survey(), only)
 
 
-def test_damaged_members_go_on_in_a_new_epoch_without_leaving_anybody_out() -> None:
-    """3.7: and so do the sound ones, by the command that the first one prints."""
+def test_damaged_members_can_recover_without_excluding_any_member() -> None:
+    """The intact members follow by running the command that the first member prints."""
     made = plan(_damaged(_survey()), "abcde")
     assert (made.lost, made.may_lose, made.is_done) == ((), False, False)
     followed = plan(_survey(), made.others.split(","), begun=1)
@@ -125,14 +127,14 @@ def test_damaged_members_go_on_in_a_new_epoch_without_leaving_anybody_out() -> N
 
 
 def test_an_epoch_begins_only_while_nobody_else_runs() -> None:
-    """3.7: a running member could heal this one, and would end; the others follow an epoch that has begun."""
+    """A running member could rebuild this one, and would be fenced. Later survivors only follow."""
     assert plan(_damaged(_survey()), "abcde").idle == (B, C, D, E)
     assert plan(_survey(), "abc").idle == (B, C, D, E)
     assert plan(_survey(), "abc", begun=1).idle == (D, E)
 
 
 def test_a_recover_that_is_repeated_changes_nothing() -> None:
-    """P16: before and after the survivors' list is in the log, and also when others have joined since."""
+    """P16: this holds before and after the survivors' list is in the log, and after others join."""
     first = plan(_survey(), "ab")
     grown = first.survivors.with_member(C)
     for survey, only, begun in (
@@ -147,8 +149,8 @@ def test_a_recover_that_is_repeated_changes_nothing() -> None:
     assert not plan(_survey(first.survivors), "ab", begun=2).is_done
 
 
-def test_an_old_command_tells_who_joined_since() -> None:
-    """Of four members the two survivors of long ago are no majority: that all is done would be no help."""
+def test_outdated_command_names_the_members_that_joined_since() -> None:
+    """Two earlier survivors are no majority of four members, so "already done" would mislead."""
     first = plan(_survey(), "ab")
     survey = _survey(first.survivors.with_member(C).with_member(D))
     (line,) = next_steps(survey, plan(survey, first.others.split(","), begun=1))
@@ -157,7 +159,7 @@ def test_an_old_command_tells_who_joined_since() -> None:
 
 
 def test_a_damaged_directory_never_goes_on_in_its_epoch() -> None:
-    """Decision 86: it may have voted there, and lacks entries that it acknowledged."""
+    """The node may have voted in that epoch, and lacks entries that it acknowledged."""
     first = plan(_survey(), "ab").survivors
     for begun in (0, 1):
         again = plan(_damaged(_survey(first, ALL)), "ab", begun=begun)
@@ -171,14 +173,16 @@ def test_a_survivor_that_is_named_twice_survives_once() -> None:
 
 @pytest.mark.parametrize("only", [["a", "b"], ["new=10.0.0.9:7000"]])
 def test_a_node_that_is_no_member_is_no_survivor(only: list[str]) -> None:
-    """P16: a wiped member has nothing that counts, nor has a new node that got no entry yet."""
+    """P16: neither a wiped member nor a new node without entries has anything to recover."""
     survey = replace(_survey(), node=NodeId(f"a@{9:016x}"))
     with pytest.raises(StartRefused, match="nothing that counts"):
         plan(survey, only)
 
 
-def test_the_survivors_list_stands_above_older_ones_until_it_is_in_the_log() -> None:
-    """3.7: also above lists of entries that come into the log later, and again after it was cut away."""
+def test_survivor_list_overrides_older_lists_until_it_is_in_the_log() -> None:
+    """The list also overrides lists that are appended later, and applies again after a
+    truncation.
+    """
     survivors = MemberList(members=(A, B), epoch=7)
     lists = ListHistory(base_index=5, base=ALL, recovered=survivors)
 
@@ -200,8 +204,10 @@ def test_the_survivors_list_stands_above_older_ones_until_it_is_in_the_log() -> 
     assert stand() == (survivors.with_member(C), None)
 
 
-def test_nothing_comes_before_the_survivors_list() -> None:
-    """3.7: exactly one step of several members, once; then one member at a time, within the epoch."""
+def test_survivor_list_is_the_first_change_of_an_epoch() -> None:
+    """Exactly one entry may change several members. Later changes in the epoch take one at a
+    time.
+    """
     survivors = MemberList(members=(A, B), epoch=7)
 
     def check(proposed: MemberList, *, must_record: bool) -> ChangeRefusal | None:
@@ -222,7 +228,9 @@ def test_nothing_comes_before_the_survivors_list() -> None:
 
 
 def test_a_list_with_an_epoch_is_the_same_for_raft_and_catalog() -> None:
-    """House style 7: without an epoch the bytes are those of the release before; with one they have a version."""
+    """Without an epoch, the bytes equal those of the previous release. With one, they are
+    versioned.
+    """
     survivors = MemberList(members=(A, B), epoch=next_epoch(0, [A.node, B.node]))
     payload = encode_members(survivors)
     assert decode_members(payload) == survivors

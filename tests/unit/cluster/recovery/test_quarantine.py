@@ -1,4 +1,4 @@
-"""A damaged directory comes back as an empty member: order, quarantine, the note, `sos rejoin` (protocols.md 1.2, 1.3)."""
+"""Renewal of a damaged directory: write order, quarantine, the damage note and `sos rejoin`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ WALL_MS = 1_790_000_000_000
 
 
 class _Other(ManualIds):
-    """Ids that differ from those of the first incarnation, and from one another."""
+    """An id source whose ids differ from the first incarnation's and from each other."""
 
     def __init__(self, first: int) -> None:
         super().__init__()
@@ -37,7 +37,7 @@ class _Other(ManualIds):
 
 
 def _member() -> tuple[SimDisk, DataDirectory]:
-    """A formed member with something in each part."""
+    """Create a formed member with data in each part of its directory."""
     disk = SimDisk()
     disk.mkdir("/n1")
     disk.fsync_directory("/")
@@ -61,8 +61,8 @@ def _load(disk: SimDisk) -> DataDirectory:
     return directory
 
 
-def test_a_renewed_member_is_empty_but_for_its_blobs() -> None:
-    """P16: another incarnation, which may join its cluster and not make one; what it had is put aside with the reason."""
+def test_renewed_member_keeps_only_its_blobs() -> None:
+    """P16: the new incarnation may rejoin but not form a cluster. The old files are quarantined."""
     disk, old = _member()
 
     new = _renew(disk)
@@ -83,8 +83,8 @@ def test_a_renewed_member_is_empty_but_for_its_blobs() -> None:
     assert _load(disk).identity == new.identity
 
 
-def test_no_crash_leaves_the_old_incarnation_without_what_it_promised() -> None:
-    """P16, protocols.md 1.2: at every point, and in every state a power cut may leave, it is whole, or it is new."""
+def test_crash_never_leaves_the_old_incarnation_without_its_data() -> None:
+    """P16: after a power cut at any point, the node is either intact or a new incarnation."""
     disk, old = _member()
     points: list[SimDisk] = []
     disk.on_change = lambda: points.append(disk.clone())
@@ -110,7 +110,7 @@ def test_no_crash_leaves_the_old_incarnation_without_what_it_promised() -> None:
 
 
 def test_only_blobs_of_this_incarnation_are_kept() -> None:
-    """P16: a part that is missing is made; blobs that belong to somebody else are put aside too."""
+    """P16: a missing part is created, and blobs of another incarnation are quarantined."""
     disk, _ = _member()
     disk.lose_file("/n1/blobs/incarnation")
     _renew(disk)
@@ -120,8 +120,8 @@ def test_only_blobs_of_this_incarnation_are_kept() -> None:
 
 
 @pytest.mark.parametrize("bit", [0, 7], ids=["another digit", "no digit"])
-def test_blobs_are_kept_whose_mark_has_rotted(bit: int) -> None:
-    """P7: they may be the last copies, and nothing reads a quarantine before it is deleted."""
+def test_blobs_with_a_corrupt_marker_are_kept(bit: int) -> None:
+    """P7: the blobs may be the last replicas, and quarantined data is never read again."""
     disk, _ = _member()
     disk.flip_bit("/n1/blobs/incarnation", bit)
 
@@ -130,8 +130,10 @@ def test_blobs_are_kept_whose_mark_has_rotted(bit: int) -> None:
     assert disk.exists("/n1/blobs/blob")
 
 
-def test_blobs_are_kept_whose_new_mark_rots_while_the_node_waits() -> None:
-    """P7: its start takes that for a renewal that was cut short, and the mark is far from the old one."""
+def test_blobs_are_kept_if_the_new_marker_is_corrupted_while_waiting() -> None:
+    """P7: the start treats this as an interrupted renewal, although the marker is unlike the old
+    one.
+    """
     disk, _ = _member()
     _renew(disk)
     disk.flip_bit("/n1/blobs/incarnation", 0)
@@ -143,7 +145,9 @@ def test_blobs_are_kept_whose_new_mark_rots_while_the_node_waits() -> None:
 
 @pytest.mark.parametrize("damage", ["flip", "lose"])
 def test_an_unreadable_identity_is_renewed_too(damage: str) -> None:
-    """Protocols.md 1.2: nobody can tell what it promised, so it is another one, which must not make a cluster."""
+    """The node's promises are unknown, so it becomes a new incarnation that must not form a
+    cluster.
+    """
     disk, old = _member()
     if damage == "flip":
         disk.flip_bit("/n1/identity", 80)
@@ -164,10 +168,11 @@ def test_an_unreadable_identity_is_renewed_too(damage: str) -> None:
 
 @pytest.mark.parametrize("renewals", [1, 2])
 @pytest.mark.parametrize("cluster", [CLUSTER, bytes(16)], ids=["its own", "another"])
-def test_another_cluster_does_not_sweep_the_blobs_that_were_kept(
-    cluster: bytes, renewals: int
-) -> None:
-    """P7: after a wrong `--join` no catalog names them, and they may be the last copies. So at every power cut."""
+def test_another_cluster_does_not_collect_the_kept_blobs(cluster: bytes, renewals: int) -> None:
+    """P7: after a wrong `--join`, no catalog references the blobs, which may be the last replicas.
+
+    The protection must survive a power cut at any point.
+    """
     disk, _ = _member()
     for at in range(renewals):
         _renew(disk, first=0xA0 + at)
@@ -181,8 +186,8 @@ def test_another_cluster_does_not_sweep_the_blobs_that_were_kept(
     assert kept == {cluster != CLUSTER}
 
 
-def test_a_successor_remembers_the_cluster_of_an_identity_that_was_made_again() -> None:
-    """A kill while it takes its place leaves it empty, and free to join anybody."""
+def test_successor_inherits_the_cluster_of_a_reconstructed_identity() -> None:
+    """A kill during the renewal leaves the node empty, and free to join any cluster."""
     disk, old = _member()
     disk.flip_bit("/n1/identity", 80)
     successor = DataDirectory.successor(disk, "/n1", name="n1", ids=_Other(0xA0), why="damage")
@@ -197,8 +202,10 @@ def test_a_successor_remembers_the_cluster_of_an_identity_that_was_made_again() 
     assert quarantine.has_only_copy(killed, "/n1")
 
 
-def test_two_are_kept_in_quarantine() -> None:
-    """It is bounded, once the node is a member again; what may be the only copy stays."""
+def test_quarantine_keeps_the_newest_two_directories() -> None:
+    """The quarantine is pruned once the node is a member again, but a possible only copy is
+    kept.
+    """
     disk, _ = _member()
     for at in range(4):
         _renew(disk, first=0xA0 + at, wall_ms=WALL_MS + 5000 * at)
@@ -213,7 +220,7 @@ def test_two_are_kept_in_quarantine() -> None:
 
 
 def test_the_newest_two_are_kept_though_the_clock_was_set_back() -> None:
-    """Their names say that they are the oldest."""
+    """By their names, the newest directories appear to be the oldest."""
     disk, _ = _member()
     incarnations = [
         _renew(disk, first=0xA0 + at, wall_ms=WALL_MS - 5000 * at).identity.incarnation
@@ -226,8 +233,10 @@ def test_the_newest_two_are_kept_though_the_clock_was_set_back() -> None:
     assert kept == set(incarnations[1:3])
 
 
-def test_a_quarantine_with_blobs_or_with_a_name_that_a_person_gave_stays() -> None:
-    """P7: the cluster admits a node whatever blobs are lost, and nothing brings those back from there."""
+def test_renamed_quarantine_or_one_with_blobs_is_kept() -> None:
+    """P7: a node is readmitted even if blobs are lost, and nothing restores them from a
+    quarantine.
+    """
     disk, _ = _member()
     disk.lose_file("/n1/blobs/incarnation")
     _renew(disk)
@@ -245,7 +254,9 @@ def test_a_quarantine_with_blobs_or_with_a_name_that_a_person_gave_stays() -> No
 
 @pytest.mark.parametrize("lost", ["a bit of why", "why", "only-copy"])
 def test_the_only_copy_is_known_by_either_of_two_files(lost: str) -> None:
-    """Else one flipped bit hands its catalog to ``drop_oldest``, and its blobs to the sweep."""
+    """Otherwise one flipped bit would expose the catalog to ``drop_oldest``, and the blobs to
+    GC.
+    """
     disk, _ = _member()
     why = f"{quarantine.ONLY_COPY} of k"
     DataDirectory.renew(disk, "/n1", name="n1", ids=_Other(0xA0), wall_ms=WALL_MS, why=why)
@@ -259,10 +270,10 @@ def test_the_only_copy_is_known_by_either_of_two_files(lost: str) -> None:
     assert quarantine.has_only_copy(disk, "/n1")
 
 
-def test_a_quarantine_with_a_rotten_inode_is_not_empty(
+def test_quarantine_with_a_corrupt_inode_is_not_empty(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Else the sweep unlinks the blobs that only its catalog names."""
+    """Otherwise GC would delete the blobs that only the quarantined catalog references."""
     (tmp_path / quarantine.QUARANTINE_NAME).mkdir()
 
     with monkeypatch.context() as patch:
@@ -272,8 +283,8 @@ def test_a_quarantine_with_a_rotten_inode_is_not_empty(
             quarantine.has_only_copy(SystemDisk(), str(tmp_path))
 
 
-def test_a_quarantine_behind_a_link_that_leads_nowhere_is_not_empty(tmp_path: Path) -> None:
-    """It was moved to another disk for room, and that is not mounted: the sweep has to wait."""
+def test_quarantine_behind_a_dangling_link_is_not_empty(tmp_path: Path) -> None:
+    """The quarantine was moved to another disk that is not mounted, so GC must wait."""
     assert not quarantine.has_only_copy(SystemDisk(), str(tmp_path))
     (tmp_path / quarantine.QUARANTINE_NAME).symlink_to(tmp_path / "not-mounted")
 
@@ -281,8 +292,8 @@ def test_a_quarantine_behind_a_link_that_leads_nowhere_is_not_empty(tmp_path: Pa
         quarantine.has_only_copy(SystemDisk(), str(tmp_path))
 
 
-def test_a_note_is_durable_and_speaks_of_one_incarnation() -> None:
-    """P11: differing catalogs both pass their checks; the note is what makes the next start come back wiped."""
+def test_damage_note_is_durable_and_applies_to_one_incarnation() -> None:
+    """P11: diverged catalogs each pass their checks, so only the note triggers the rebuild."""
     disk, directory = _member()
     note = Note(incarnation=directory.identity.incarnation, why="catalogs differ at 1024")
     quarantine.leave_note(disk, "/n1", note)
@@ -296,7 +307,7 @@ def test_a_note_is_durable_and_speaks_of_one_incarnation() -> None:
 
 
 def test_a_moved_directory_is_the_original_again(tmp_path: Path) -> None:
-    """Protocols.md 1.3: a person states that nothing newer ever ran; the incarnation and all it promised stay."""
+    """The operator confirms that no newer copy ever ran, so the node keeps its incarnation."""
     disk = SystemDisk()
     original, copy = str(tmp_path / "a"), str(tmp_path / "b")
     os.mkdir(original)
@@ -324,10 +335,12 @@ def test_a_moved_directory_is_the_original_again(tmp_path: Path) -> None:
     ],
     ids=["recover", "moved", "empty"],
 )
-def test_who_was_left_behind_starts_no_more_until_a_person_decides(
+def test_fenced_node_does_not_start_until_an_operator_intervenes(
     decide: Callable[[SimDisk, DataDirectory], object],
 ) -> None:
-    """Protocols.md 1.4: durable; undone by `recover` with the same survivors and by `rejoin`, empty or `--moved`."""
+    """The fence is durable. `recover` with the same survivors or either form of `rejoin` lifts
+    it.
+    """
     disk, directory = _member()
     directory.write_left_behind(5 << 32)
     for state in disk.power_loss_states():
@@ -341,7 +354,7 @@ def test_who_was_left_behind_starts_no_more_until_a_person_decides(
 
 
 def test_a_recovered_epoch_is_kept_with_its_list() -> None:
-    """Protocols.md 3.7: it survives restarts, and a release that does not know of it refuses the directory."""
+    """The epoch survives restarts, and a release without epochs refuses the directory."""
     disk, directory = _member()
     directory.write_recovered(epoch=5 << 32, members=b"\x02list")
 

@@ -1,4 +1,4 @@
-"""When a catalog that is mostly free pages is written anew (docs/decisions/0097)."""
+"""The conditions under which a catalog that is mostly free pages is compacted."""
 
 from __future__ import annotations
 
@@ -22,14 +22,16 @@ from tests.support.samples.catalog import Log, create_bucket, delete, formation,
     ("free_mib", "deleted", "is_written_anew"),
     [(0.9, 200, True), (1.3, 200, True), (1.3, 30, False), (2.5, 200, False)],
 )
-def test_free_pages_are_given_back_near_the_reserve(
+def test_catalog_is_compacted_near_the_reserve(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     free_mib: float,
     deleted: int,
     is_written_anew: bool,
 ) -> None:
-    """Scenario 38: just above the reserve (1 MiB here) large uploads are refused, and the disk is low only while they last."""
+    """Just above the reserve (1 MiB here), large uploads fail but the disk is low only during
+    them.
+    """
     monkeypatch.setattr("sos.cluster.health.disk_space.free_bytes", lambda _: int(free_mib * MIB))
     disk, log = DiskWatch(str(tmp_path), sizes=sizes_for(8 * MIB, Settings())), Log()
     disk.look()

@@ -1,4 +1,4 @@
-"""When the leader looks for what lifecycle rules let go, and by whose clock."""
+"""When the leader starts a lifecycle scan, and which time the scan uses."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from sos.cluster.schedulers.lifecycle import Expiry
     ("clocks", "majority", "now"),
     [([5], 1, 5), ([9, 5], 2, 5), ([5, 99, 6], 2, 6), ([5, 1, 6], 2, 5), ([99], 2, None)],
 )
-def test_one_wrong_clock_lets_nothing_go(clocks: list[int], majority: int, now: int | None) -> None:
-    """What expires is gone for good: a majority of the clocks must have passed the time."""
+def test_one_wrong_clock_expires_nothing(clocks: list[int], majority: int, now: int | None) -> None:
+    """Expiration is permanent, so a majority of the clocks must have passed the time."""
     assert time_of_majority(clocks, majority) == now
 
 
-def test_a_clock_counts_while_its_node_is_heard() -> None:
+def test_clock_counts_only_while_its_node_reports() -> None:
     clock = ManualClock()
     peers, node = Peers(clock=clock), NodeId("n1@0000000000000001")
     assert peers.clock_ms(node) is None
@@ -37,8 +37,8 @@ def test_a_clock_counts_while_its_node_is_heard() -> None:
     assert peers.clock_ms(node) is None
 
 
-def test_one_walk_at_a_time() -> None:
-    """Every period, sooner after one that failed, at once by a new leader."""
+def test_one_lifecycle_scan_runs_at_a_time() -> None:
+    """A scan starts once a period, sooner after a failure, and at once on a new leader."""
     clock = ManualClock()
     started: list[dict[str, Any]] = []
     ends: list[Callable[[bool, dict[str, Any]], None]] = []

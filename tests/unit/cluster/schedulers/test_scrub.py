@@ -1,4 +1,4 @@
-"""Scrubs of the whole cluster: who is asked, which pass belongs to which request, what is told."""
+"""The scrub scheduler: request distribution, the pass that serves each request, and status."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ class Ids:
         return self.count.to_bytes(count, "big")
 
 
-class Bed:
-    """One core without a gateway until ``has_gateway``."""
+class Harness:
+    """The scheduler of one core, which has no gateway until ``has_gateway`` is set."""
 
     def __init__(self) -> None:
         self.clock = ManualClock()
@@ -59,138 +59,140 @@ class Bed:
         return [kind for kind, _ in self.jobs]
 
 
-def test_the_paced_scrub_runs_whenever_there_is_a_gateway() -> None:
-    """It outlives every gateway."""
-    bed = Bed()
-    bed.has_gateway = False
-    bed.scrubs.update()
-    assert bed.kinds() == []
-    bed.has_gateway = True
-    bed.scrubs.update()
-    bed.scrubs.update()
-    assert bed.kinds() == ["scrub"]
+def test_background_scrub_runs_whenever_there_is_a_gateway() -> None:
+    """The background scrub is restarted after each gateway restart."""
+    harness = Harness()
+    harness.has_gateway = False
+    harness.scrubs.update()
+    assert harness.kinds() == []
+    harness.has_gateway = True
+    harness.scrubs.update()
+    harness.scrubs.update()
+    assert harness.kinds() == ["scrub"]
 
-    bed.jobs[0][1](False, {"error": "gateway lost"})
-    bed.scrubs.update()
+    harness.jobs[0][1](False, {"error": "gateway lost"})
+    harness.scrubs.update()
 
-    assert bed.kinds() == ["scrub", "scrub"]
+    assert harness.kinds() == ["scrub", "scrub"]
 
 
 def test_a_request_reaches_every_node_and_runs_once() -> None:
-    """Asking again while it runs is no second pass; a peer's word of the same request neither."""
-    bed = Bed()
-    request = bed.scrubs.start_now()
-    assert (AppKind.SCRUB_REQUEST, request) in bed.sent
-    assert bed.scrubs.start_now() == request
-    bed.scrubs.take_request(request)
-    bed.scrubs.update()
-    assert bed.kinds().count("scrub_now") == 1
-    assert bed.scrubs.own()["is_done"] is False
+    """Neither a repeated request nor the same request from a peer starts a second pass."""
+    harness = Harness()
+    request = harness.scrubs.start_now()
+    assert (AppKind.SCRUB_REQUEST, request) in harness.sent
+    assert harness.scrubs.start_now() == request
+    harness.scrubs.take_request(request)
+    harness.scrubs.update()
+    assert harness.kinds().count("scrub_now") == 1
+    assert harness.scrubs.own()["is_done"] is False
 
-    bed.jobs[-1][1](True, {"found": 2, "damaged_blobs": 1})
+    harness.jobs[-1][1](True, {"found": 2, "damaged_blobs": 1})
 
-    own = bed.scrubs.own()
+    own = harness.scrubs.own()
     assert (own["request"], own["is_done"], own["error"]) == (request, True, None)
     assert own["found"] == 2
-    assert bed.scrubs.damaged_blobs == 1
-    assert bed.scrubs.start_now() != request
+    assert harness.scrubs.damaged_blobs == 1
+    assert harness.scrubs.start_now() != request
 
 
 def test_another_request_waits_for_the_running_pass() -> None:
-    """Two people on two nodes: each sees the end of a whole pass that began after the request."""
-    bed = Bed()
-    first = bed.scrubs.start_now()
-    bed.scrubs.take_request("second")
-    assert bed.kinds().count("scrub_now") == 1
-    bed.jobs[-1][1](True, {})
-    assert bed.scrubs.own()["is_done"] is False
+    """Operators on two nodes each see the end of a whole pass that began after their request."""
+    harness = Harness()
+    first = harness.scrubs.start_now()
+    harness.scrubs.take_request("second")
+    assert harness.kinds().count("scrub_now") == 1
+    harness.jobs[-1][1](True, {})
+    assert harness.scrubs.own()["is_done"] is False
 
-    bed.scrubs.update()
+    harness.scrubs.update()
 
-    assert bed.kinds().count("scrub_now") == 2
-    assert first != bed.scrubs.own()["request"] == "second"
-    bed.scrubs.take_request(first)  # told again
-    bed.jobs[-1][1](True, {})
-    (row,) = bed.scrubs.states([N1])
+    assert harness.kinds().count("scrub_now") == 2
+    assert first != harness.scrubs.own()["request"] == "second"
+    harness.scrubs.take_request(first)  # The request is resent.
+    harness.jobs[-1][1](True, {})
+    (row,) = harness.scrubs.states([N1])
     assert _problems([row | {"name": "n1"}], first) == [], (
-        "the first was told that nothing was read"
+        "the first request was reported as unserved"
     )
 
 
-def test_a_request_is_told_again_for_a_while() -> None:
-    """A node that had just started did not reach all others yet."""
-    bed = Bed()
-    request = bed.scrubs.start_now()
+def test_scrub_request_is_resent_for_a_while() -> None:
+    """A node that has just started may not be connected to all its peers yet."""
+    harness = Harness()
+    request = harness.scrubs.start_now()
 
-    def is_told_after(seconds: float) -> bool:
-        bed.sent.clear()
-        bed.clock.advance(seconds)
-        bed.scrubs.update()
-        return (AppKind.SCRUB_REQUEST, request) in bed.sent
+    def is_resent_after(seconds: float) -> bool:
+        harness.sent.clear()
+        harness.clock.advance(seconds)
+        harness.scrubs.update()
+        return (AppKind.SCRUB_REQUEST, request) in harness.sent
 
-    assert is_told_after(3.0)
-    assert not is_told_after(60.0)
-
-
-def test_a_request_that_a_restart_forgot_is_taken_again() -> None:
-    """Under its own id, so that who knows it does not read again."""
-    bed = Bed()
-    assert bed.scrubs.start_now("forgotten") == "forgotten"
-    assert (AppKind.SCRUB_REQUEST, "forgotten") in bed.sent
-    bed.jobs[-1][1](True, {})
-
-    bed.scrubs.start_now("forgotten")
-
-    assert bed.kinds().count("scrub_now") == 1
+    assert is_resent_after(3.0)
+    assert not is_resent_after(60.0)
 
 
-def test_a_pass_that_died_with_its_gateway_is_told_as_such() -> None:
-    """It is not called done: what it had not read may be rotten."""
-    bed = Bed()
-    request = bed.scrubs.start_now()
-    bed.jobs[-1][1](False, {"error": "gateway lost"})
-    own = bed.scrubs.own()
+def test_scrub_request_lost_in_a_restart_is_accepted_again() -> None:
+    """The request keeps its id, so nodes that already know it do not scrub again."""
+    harness = Harness()
+    assert harness.scrubs.start_now("forgotten") == "forgotten"
+    assert (AppKind.SCRUB_REQUEST, "forgotten") in harness.sent
+    harness.jobs[-1][1](True, {})
+
+    harness.scrubs.start_now("forgotten")
+
+    assert harness.kinds().count("scrub_now") == 1
+
+
+def test_pass_that_died_with_its_gateway_reports_an_error() -> None:
+    """The pass is reported with an error, because the unread replicas may be corrupt."""
+    harness = Harness()
+    request = harness.scrubs.start_now()
+    harness.jobs[-1][1](False, {"error": "gateway lost"})
+    own = harness.scrubs.own()
     assert (own["request"], own["is_done"], own["error"]) == (request, True, "gateway lost")
 
 
-def test_a_row_for_every_member() -> None:
-    """``age_s`` tells a silent node from a fresh one, and null one that never spoke."""
-    bed = Bed()
-    bed.scrubs.take_state(N2, {"found": 7, "node": "another", "age_s": -1})
-    bed.clock.advance(3.0)
-    rows = bed.scrubs.states([N1, N2, N3])
+def test_scrub_status_has_a_row_for_every_member() -> None:
+    """``age_s`` shows how stale a row is, and is None for a member that never reported."""
+    harness = Harness()
+    harness.scrubs.take_state(N2, {"found": 7, "node": "another", "age_s": -1})
+    harness.clock.advance(3.0)
+    rows = harness.scrubs.states([N1, N2, N3])
     assert [row["node"] for row in rows] == [N1, N2, N3]
     assert [row["age_s"] for row in rows] == [0.0, 3.0, None]
     assert rows[1]["found"] == 7
 
 
-def test_the_state_is_told_when_it_changes_and_now_and_then() -> None:
-    """A peer that just connected hears of it within seconds; nothing is repeated at every turn."""
-    bed = Bed()
-    bed.scrubs.update()
-    told = len(bed.sent)
-    bed.scrubs.update()
-    assert len(bed.sent) == told
-    bed.scrubs.progress(1, {"found": 1})
-    bed.scrubs.update()
-    assert len(bed.sent) == told + 1
-    bed.clock.advance(2.5)
-    bed.scrubs.update()
-    assert len(bed.sent) == told + 2
+def test_scrub_state_is_broadcast_on_change_and_periodically() -> None:
+    """A newly connected peer learns the state within seconds, but it is not sent on every
+    update.
+    """
+    harness = Harness()
+    harness.scrubs.update()
+    sent_count = len(harness.sent)
+    harness.scrubs.update()
+    assert len(harness.sent) == sent_count
+    harness.scrubs.progress(1, {"found": 1})
+    harness.scrubs.update()
+    assert len(harness.sent) == sent_count + 1
+    harness.clock.advance(2.5)
+    harness.scrubs.update()
+    assert len(harness.sent) == sent_count + 2
 
 
-def test_the_last_look_tells_of_repairs_once_all_is_read() -> None:
-    """It said "MiB read 0" for as long as they took."""
-    bed = Bed()
-    catch_up = CatchUp(clock=bed.clock, start_job=bed.start, cancel_job=lambda _: None)
-    look, members = LastLook(catch_up, bed.scrubs), MemberList(members=())
+def test_removal_check_reports_repairs_after_the_scrub() -> None:
+    """During the repairs, the check reports their number instead of "MiB read 0"."""
+    harness = Harness()
+    catch_up = CatchUp(clock=harness.clock, start_job=harness.start, cancel_job=lambda _: None)
+    look, members = LastLook(catch_up, harness.scrubs), MemberList(members=())
     look.state("n2", members)
     look.begin({N1})
     reading = {"reads": "blobs", "bytes_done": 7 * MIB, "unrepaired": 3}
-    bed.scrubs.progress(len(bed.jobs), reading)
+    harness.scrubs.progress(len(harness.jobs), reading)
     assert look.state("n2", members) == Look(read_mib=7)
 
     read = {"reads": "nothing", "bytes_done": 0, "last_bytes": 9 * MIB, "unrepaired": 3}
-    bed.scrubs.progress(len(bed.jobs), read)
+    harness.scrubs.progress(len(harness.jobs), read)
 
     assert look.state("n2", members) == Look(read_mib=9, unrepaired=3)
