@@ -817,7 +817,7 @@ def test_one_change_at_a_time() -> None:
     clock.now = 14.0
     answer = changes.ask(_remove("n3"), situation)
     assert answer.state is ChangeState.REFUSED
-    assert "under way: add n4=10.0.0.4:7000; it lapses 15 s after" in answer.reason
+    assert "under way: add n4=10.0.0.4:7000; it expires 15 s after" in answer.reason
     clock.now = 16.0
     assert changes.ask(_remove("n3"), situation).state is ChangeState.WORKING
 
@@ -828,7 +828,7 @@ def test_mistyped_address_does_not_block_the_corrected_request() -> None:
     changes = Changes(clock=clock)
     situation = _situation("n1", "n2", "n3")
     assert changes.ask(replace(_add("n4"), address="10.0.0.44:7000"), situation).needs_person
-    assert "it lapses 2 s after" in changes.ask(_add("n4"), situation).reason
+    assert "it expires 2 s after" in changes.ask(_add("n4"), situation).reason
     clock.now = 3.0
     assert changes.ask(_add("n4"), situation).state is ChangeState.WORKING
 
