@@ -36,7 +36,8 @@ def plain_key(key: str) -> str:
     return plain if len(plain) >= CLUSTER_KEY_CHARS_MIN else key
 
 
-def _spellings(key: bytes) -> tuple[bytes, ...]:
+def key_spellings(key: bytes) -> tuple[bytes, ...]:
+    """Return the forms of ``key`` that a peer may use, starting with ``key`` itself."""
     try:
         plain = plain_key(key.decode())
     except UnicodeDecodeError:  # A node without a configured key uses random bytes.
@@ -55,7 +56,7 @@ class KeyRing:
     """Every spelling of the cluster key, and the spelling to present to each peer next."""
 
     def __init__(self, key: bytes) -> None:
-        self.spellings = _spellings(key)
+        self.spellings = key_spellings(key)
         self._choices: dict[str, _Choice] = {}
 
     def choose(self, peer: str) -> bytes:

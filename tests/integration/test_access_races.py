@@ -1,7 +1,7 @@
-"""A grant is taken back at each step of a request, one after the other: what is written afterwards is judged without it.
+"""A permission that is revoked during a request gives no access to data written afterwards.
 
-One endpoint in this process. The grant goes, and a secret is written, right before the n-th barrier or proposal of a
-request, for every n that it has.
+The tests use one in-process endpoint. For each n, they revoke the permission and write a secret
+just before the request's n-th read barrier or proposal.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def endpoint(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Endpoint]:
 
 
 def add_guest(endpoint: Endpoint) -> None:
-    """Another account, with a key."""
+    """Create a second account with an access key."""
     key = AccessKeyId(GUEST.access_key)
     for command in (
         CreateAccount(account=ACCOUNT, name="guests", created_ms=1),
@@ -53,8 +53,8 @@ def add_guest(endpoint: Endpoint) -> None:
         endpoint.start(endpoint.link.propose(command)).result(10)
 
 
-class Intruder:
-    """Takes the grant back and writes the secret right before the ``left``-th thing that is asked of the core."""
+class Revoker:
+    """Revokes the permission and writes the secret just before the ``left``-th call to the core."""
 
     def __init__(self, endpoint: Endpoint, monkeypatch: pytest.MonkeyPatch) -> None:
         self.left = 0
@@ -65,15 +65,15 @@ class Intruder:
             monkeypatch.setattr(endpoint.link, name, self._before(getattr(endpoint.link, name)))
 
     def _before(self, call: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
-        async def intruded(*arguments: Any, **named: Any) -> Any:
+        async def intercepted(*arguments: Any, **named: Any) -> Any:
             self.left -= 1
             if self.left == 0:
-                await self._close()
+                await self._revoke()
             return await call(*arguments, **named)
 
-        return intruded
+        return intercepted
 
-    async def _close(self) -> None:
+    async def _revoke(self) -> None:
         bucket = self.bucket
         policy = PutBucketSetting(
             access_key=OWNER, bucket=bucket, setting=BucketSetting.POLICY, document=None
@@ -91,8 +91,8 @@ class Intruder:
         return record.access_epoch
 
 
-def opened(owner: RawClient, bucket: str) -> None:
-    """A bucket that its policy opens, with an object that everybody may see."""
+def create_public_bucket(owner: RawClient, bucket: str) -> None:
+    """Create a bucket with a public policy and one publicly readable object."""
     statement = {
         "Effect": "Allow",
         "Principal": "*",
@@ -111,12 +111,12 @@ def opened(owner: RawClient, bucket: str) -> None:
 
 
 def _copy(client: RawClient, bucket: str) -> RawResponse:
-    """Into a place that the guest can read for ever."""
+    """Copy the object to the guest's own bucket, where the guest can always read it."""
     client.request("PUT", "/of-the-guest")
     headers = {"x-amz-copy-source": f"{bucket}/k"}
-    answer = client.request("PUT", f"/of-the-guest/{bucket}", headers=headers)
+    response = client.request("PUT", f"/of-the-guest/{bucket}", headers=headers)
     assert SECRET not in client.request("GET", f"/of-the-guest/{bucket}").body
-    return answer
+    return response
 
 
 def _delete_many(client: RawClient, bucket: str) -> RawResponse:
@@ -140,68 +140,75 @@ REQUESTS: dict[str, Callable[[RawClient, str], RawResponse]] = {
 def test_a_grant_is_taken_back_at_each_step(
     endpoint: Endpoint, monkeypatch: pytest.MonkeyPatch, name: str, clock: str
 ) -> None:
-    """The secret is neither shown, nor copied, nor overwritten, nor deleted (decision 47). A wrong clock adds a step."""
+    """The request cannot read, copy, overwrite or delete the secret. Clock skew adds one step."""
     state = replace(endpoint.link.state, is_clock_off=clock == "off")
     monkeypatch.setattr(endpoint.link, "state", state)
-    intruder = Intruder(endpoint, monkeypatch)
+    revoker = Revoker(endpoint, monkeypatch)
     statuses = []
     with endpoint.client() as owner:
         guest = RawClient(endpoint.host, endpoint.port, GUEST)
         for step in itertools.count(1):
             bucket = f"{name.replace(' ', '-')}-{clock}-{step}"
-            opened(owner, bucket)
-            intruder.bucket, intruder.left = bucket, step
-            answer = REQUESTS[name](guest, bucket)
-            if intruder.left > 0:
-                break  # the request is over before it has so many steps
-            assert SECRET not in answer.body
-            assert owner.request("GET", f"/{bucket}/k").body == SECRET, (step, answer)
-            statuses.append(answer.status)
+            create_public_bucket(owner, bucket)
+            revoker.bucket, revoker.left = bucket, step
+            response = REQUESTS[name](guest, bucket)
+            if revoker.left > 0:
+                break  # The request finished in fewer steps.
+            assert SECRET not in response.body
+            assert owner.request("GET", f"/{bucket}/k").body == SECRET, (step, response)
+            statuses.append(response.status)
         guest.close()
-    assert answer.status in (200, 204), "it is allowed as long as the grant stands"
+    assert response.status in (200, 204), "the request must succeed while the grant exists"
     assert step > 1
     assert statuses.count(403) + (name == "delete many") > 0, statuses
 
 
-def test_another_node_answers_only_for_owners(endpoint: Endpoint) -> None:
-    """A node with damaged rows asks another one by key alone, which judges nothing: it tells what needs no judge."""
+def test_peer_fallback_serves_only_owners_of_buckets_without_a_policy(endpoint: Endpoint) -> None:
+    """A peer serves a fallback read only if it needs no policy or ACL evaluation.
+
+    A node with corrupt catalog rows sends its peer only the access key and the object's name, so
+    the peer cannot evaluate a policy.
+    """
     with endpoint.client() as owner:
         assert owner.request("PUT", "/plain").status == 200
         assert owner.request("PUT", "/plain/k", body=OPEN).status == 200
-        opened(owner, "judged")
+        create_public_bucket(owner, "with-policy")
 
-    def ask(key: str, bucket: str) -> object:
+    def fallback_read(key: str, bucket: str) -> object:
         target = Target(access_key=AccessKeyId(key), bucket=bucket, key="k")
         reader, session = endpoint.services.reader, endpoint.services.sessions.internal()
         return endpoint.start(reader.find_local(session, target, with_body=True)).result(10)
 
-    assert isinstance(ask(ACCESS_KEY, "plain"), Found)
+    assert isinstance(fallback_read(ACCESS_KEY, "plain"), Found)
     for key, bucket in (
-        (ACCESS_KEY, "judged"),
+        (ACCESS_KEY, "with-policy"),
         (GUEST.access_key, "plain"),
-        (GUEST.access_key, "judged"),
+        (GUEST.access_key, "with-policy"),
         (ANONYMOUS, "plain"),
-        (ANONYMOUS, "judged"),
+        (ANONYMOUS, "with-policy"),
     ):
-        assert ask(key, bucket) is Rejection.ACCESS_CHANGED
+        assert fallback_read(key, bucket) is Rejection.ACCESS_CHANGED
 
 
 @pytest.mark.parametrize("way", ["overwritten", "untagged", "another ACL"])
-def test_what_let_a_copy_be_made_is_what_is_copied(
+def test_copy_fails_if_its_source_changes_after_authorization(
     endpoint: Endpoint, monkeypatch: pytest.MonkeyPatch, way: str
 ) -> None:
-    """The owner closes an object, by its tag or its ACL, right before the copy of it is proposed."""
+    """A copy fails if its source loses the granting tag or ACL just before the proposal."""
     bucket = f"source-{way.replace(' ', '-').lower()}"
     is_acl = way == "another ACL"
     guest = RawClient(endpoint.host, endpoint.port, GUEST)
     with endpoint.client() as owner, endpoint.client() as other, guest:
-        opened(owner, bucket)
+        create_public_bucket(owner, bucket)
         document = json.dumps({"Statement": _if_tagged(bucket)}).encode()
-        controls = b"<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule></OwnershipControls>"
+        controls = (
+            b"<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership>"
+            b"</Rule></OwnershipControls>"
+        )
         for selector, body in (("policy", document), ("ownershipControls", controls)):
             if is_acl is (selector == "ownershipControls"):
-                answer = owner.request("PUT", f"/{bucket}", query=[(selector, "")], body=body)
-                assert answer.status in (200, 204)
+                response = owner.request("PUT", f"/{bucket}", query=[(selector, "")], body=body)
+                assert response.status in (200, 204)
         if is_acl:
             assert owner.request("DELETE", f"/{bucket}", query=[("policy", "")]).status == 204
         headers = {"x-amz-acl": "public-read"} if is_acl else {"x-amz-tagging": "level=open"}
@@ -217,23 +224,27 @@ def test_what_let_a_copy_be_made_is_what_is_copied(
             else:
                 private = {"x-amz-acl": "private"}
                 query = [("acl", "")]
-                answer = other.request("PUT", f"/{bucket}/k", query=query, headers=private)
-                assert answer.status == 200
+                response = other.request("PUT", f"/{bucket}/k", query=query, headers=private)
+                assert response.status == 200
 
         propose = endpoint.link.propose
-        turns: list[CopyObject] = []
+        intercepted_copies: list[CopyObject] = []
 
-        async def late(command: Any, **named: Any) -> Any:
-            if isinstance(command, CopyObject) and command.source_access_epoch and not turns:
-                turns.append(command)
+        async def revoke_then_propose(command: Any, **named: Any) -> Any:
+            if (
+                isinstance(command, CopyObject)
+                and command.source_access_epoch
+                and not intercepted_copies
+            ):
+                intercepted_copies.append(command)
                 await asyncio.to_thread(close)
             return await propose(command, **named)
 
-        monkeypatch.setattr(endpoint.link, "propose", late)
+        monkeypatch.setattr(endpoint.link, "propose", revoke_then_propose)
         source = {"x-amz-copy-source": f"{bucket}/k"}
-        answer = guest.request("PUT", f"/of-the-guest/{bucket}", headers=source)
-        assert turns, "the copy was proposed once by what the object said"
-        assert answer.status == 403
+        response = guest.request("PUT", f"/of-the-guest/{bucket}", headers=source)
+        assert intercepted_copies, "no copy was proposed with a source access check"
+        assert response.status == 403
         assert guest.request("GET", f"/of-the-guest/{bucket}").status == 404
 
 

@@ -121,7 +121,7 @@ SAMPLES = {
     "ContentLength": [5 * 2**30 + 1],
     "Delimiter": ["/"],
 }
-# Arguments that a member needs beside it to have an effect.
+# Additional arguments without which a member has no effect.
 COMPANIONS = {
     "UploadIdMarker": {"KeyMarker": "a"},
     "BypassGovernanceRetention": retention(2097),
@@ -135,7 +135,7 @@ VOLATILE_HEADERS = {"x-amz-request-id", "x-amz-id-2", "x-sos-index", "x-amz-vers
 
 
 def samples(name, shape):
-    """Values to try for a member."""
+    """Return the values to try for a member."""
     if name in SAMPLES:
         return SAMPLES[name]
     match shape.type_name:
@@ -156,13 +156,13 @@ def samples(name, shape):
     return [{}]
 
 
-def visible(answer):
-    headers = [pair for pair in answer.headers if pair[0].lower() not in VOLATILE_HEADERS]
-    return answer.status, VOLATILE.sub("", f"{headers} {answer.body.decode()}")
+def visible(response):
+    headers = [pair for pair in response.headers if pair[0].lower() not in VOLATILE_HEADERS]
+    return response.status, VOLATILE.sub("", f"{headers} {response.body.decode()}")
 
 
 class Walker:
-    """Sends the operations of a model, each change to a bucket of its own."""
+    """Sends the operations of a model. Each write goes to a new bucket."""
 
     numbers = itertools.count(100_000)
 
@@ -186,12 +186,12 @@ class Walker:
         body = request["body"].encode() if isinstance(request["body"], str) else request["body"]
         digest = base64.b64encode(hashlib.md5(body).digest()).decode()
         headers = ({"Content-MD5": digest} if body else {}) | request["headers"]
-        answer = self.client.request(
+        response = self.client.request(
             request["method"], path, query=query, headers=headers, body=body
         )
-        if answer.closes or "ContentLength" in given:
+        if response.closes or "ContentLength" in given:
             self.client.close()
-        return answer
+        return response
 
     def start_upload(self, place, created):
         """Upload one part, and return the arguments that name it."""
@@ -226,11 +226,11 @@ class Walker:
         digest = {"ChecksumMD5": base64.b64encode(bytes.fromhex(PART_ETAG)).decode()}
         part = self.start_upload(place | digest, created)
         parts = {"Parts": [{"PartNumber": 1, "ETag": PART_ETAG, **digest}]}
-        answer = self.send("CompleteMultipartUpload", place | part | {"MultipartUpload": parts})
-        assert answer.status == 200
+        response = self.send("CompleteMultipartUpload", place | part | {"MultipartUpload": parts})
+        assert response.status == 200
 
     def state(self, place):
-        """What can be read back of the bucket and the object."""
+        """Return the readable state of the bucket and the object."""
         place = {"Bucket": place["Bucket"], "Key": place["Key"], "ChecksumMode": "ENABLED"}
         reads = (
             "GetObject",
@@ -249,15 +249,15 @@ class Walker:
         def outcome(extra):
             usual = (shared or self.prepare(name)) | IMPLEMENTED[name]
             arguments = usual | extra
-            answer = self.send(name, arguments)
-            if is_read or answer.status >= 400:
-                return [visible(answer)]
+            response = self.send(name, arguments)
+            if is_read or response.status >= 400:
+                return [visible(response)]
             if name == "CreateMultipartUpload":
                 place = {"Bucket": arguments["Bucket"], "Key": arguments["Key"]}
                 self.send(
-                    "CompleteMultipartUpload", place | self.start_upload(place, answer) | PARTS
+                    "CompleteMultipartUpload", place | self.start_upload(place, response) | PARTS
                 )
-            return [visible(answer), *self.state(usual)]
+            return [visible(response), *self.state(usual)]
 
         plain = outcome({})
         status = plain[0][0]

@@ -1,4 +1,7 @@
-"""A node that was killed, stopped or paused returns by itself: log or snapshot first, then every blob it misses."""
+"""A node that was killed, stopped or paused catches up automatically.
+
+The node first receives the log or a catalog snapshot, and then pulls every missing replica.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,7 @@ from tests.support.cluster.objects import (
 )
 from tests.support.s3.load_client import signed_head
 
-# Inline, one block, many blocks, the limit.
+# An inline body, one block, many blocks, and both sides of the inline limit.
 SIZES = (100, 20 * KIB, 3 * MIB, 16 * KIB, 16 * KIB + 1)
 SMALL_JOURNAL = {
     "SOS_TEST_JOURNAL_KEPT_BYTES": str(64 * KIB),
@@ -50,7 +53,7 @@ SMALL_JOURNAL = {
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """One running cluster; every test leaves it whole."""
+    """A shared running cluster. Every test must leave it healthy."""
     with Cluster(tmp_path_factory.mktemp("return")) as running:
         running.start()
         make_bucket(running.nodes[0])
@@ -58,7 +61,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 def _write(node: TestNode, name: str, count: int = 10) -> dict[str, bytes]:
-    """Acknowledged objects of all size classes."""
+    """Write objects of every size class, and return their bodies by key."""
     written = {}
     for number in range(count):
         key = f"{name}-{number}"
@@ -76,8 +79,11 @@ def _write_blobs(node: TestNode, name: str, count: int) -> dict[str, bytes]:
     return written
 
 
-def _check_returned(cluster: Cluster, node: TestNode, written: dict[str, bytes]) -> None:
-    """In sync, every blob here and sound, nothing half done left, every key through every node."""
+def _check_caught_up(cluster: Cluster, node: TestNode, written: dict[str, bytes]) -> None:
+    """Check that ``node`` is in sync, with intact replicas and no temporary files.
+
+    Also read every key through every node.
+    """
     wait_in_sync(cluster, node)
     check_disk(node)
     assert temporary_files(node) == []
@@ -85,7 +91,9 @@ def _check_returned(cluster: Cluster, node: TestNode, written: dict[str, bytes])
 
 
 def _wait_unreachable(cluster: Cluster, node: TestNode) -> None:
-    """Until its connections are given up: what they hold in their buffers would still reach it."""
+    """Wait until the leader drops its connections, whose buffered data would still reach
+    ``node``.
+    """
 
     def is_gone() -> bool:
         row = member_row(cluster, node.name)
@@ -98,16 +106,19 @@ def _gateway(node: TestNode) -> int | None:
     return node.children().get("gateway-0")
 
 
-# --- away, and back by the log --------------------------------------------------------------------
+# --- catching up from the log ---------------------------------------------------------------------
 def test_a_killed_node_gets_all_that_it_missed(cluster: Cluster) -> None:
-    """P17: log first, then every blob; `blobs_owed` is null, never 0, until compared."""
+    """P17: the node replays the log and then pulls every blob.
+
+    ``blobs_owed`` is null, never 0, until the inventory comparison has finished.
+    """
     away, other = cluster.nodes[2], cluster.nodes[0]
     before = _write(other, "before")
     away.kill()
     written = {**before, **_write(other, "away")}
     delete_ok(other, "before-2")
     del written["before-2"]
-    blob_of(other, "away-9")  # a follower's own catalog is a moment behind the answer
+    blob_of(other, "away-9")  # A follower may apply the write just after responding.
     missing = {record.blob for record in named_blobs(other)} - blobs_on_disk(away)
     assert len(missing) >= 6
 
@@ -125,11 +136,11 @@ def test_a_killed_node_gets_all_that_it_missed(cluster: Cluster) -> None:
 
     assert seen[0] == (False, None)
     assert all(owed is not None for in_sync, owed in seen if in_sync)
-    _check_returned(cluster, away, written)
+    _check_caught_up(cluster, away, written)
 
 
-def test_the_comparison_alone_finds_missing_blobs(cluster: Cluster) -> None:
-    """Nothing is owed by the catalog, and all that is missing comes back."""
+def test_inventory_comparison_finds_unrecorded_missing_replicas(cluster: Cluster) -> None:
+    """Replicas are restored even though the catalog does not record them as missing."""
     away, other = cluster.nodes[1], cluster.nodes[0]
     written = _write(other, "compare")
     wait_in_sync(cluster, away)
@@ -143,44 +154,44 @@ def test_the_comparison_alone_finds_missing_blobs(cluster: Cluster) -> None:
     with catalog_view(other) as view:
         copies = view.member_copies(node)
     assert copies is not None
-    assert copies.blobs_owed == 0  # the catalog knows nothing of it
+    assert copies.blobs_owed == 0  # The catalog is unaware of the deleted files.
     assert len(removed) >= 6
 
     cluster.start_node(away)
 
-    _check_returned(cluster, away, written)
+    _check_caught_up(cluster, away, written)
 
 
-def test_copies_that_nobody_reported_are_counted_and_not_copied(cluster: Cluster) -> None:
-    """Scenario 7; protocols.md 4.1: a copy that is here, and not in the catalog, is found and counted."""
+def test_unreported_replicas_are_recorded_without_copying(cluster: Cluster) -> None:
+    """A replica that is on disk but not in the catalog is recorded without being copied again."""
     away, other = cluster.nodes[2], cluster.nodes[0]
     away.kill()
     written = _write_blobs(other, "unreported", 3)
-    put_back: dict[BlobId, int] = {}
+    inodes: dict[BlobId, int] = {}
     for key in written:
         blob = blob_of(other, key)
         target = blob_file(away, blob)
         target.write_bytes(blob_file(other, blob).read_bytes())
-        put_back[blob] = target.stat().st_ino
+        inodes[blob] = target.stat().st_ino
 
     cluster.start_node(away)
 
-    _check_returned(cluster, away, written)
-    assert {blob: blob_file(away, blob).stat().st_ino for blob in put_back} == put_back
+    _check_caught_up(cluster, away, written)
+    assert {blob: blob_file(away, blob).stat().st_ino for blob in inodes} == inodes
 
 
 def test_a_paused_node_catches_up(cluster: Cluster) -> None:
-    """Scenario 31: SIGSTOP while others write; awake it is behind, and comes back in sync by itself."""
+    """A node that misses writes during a SIGSTOP gets back in sync after SIGCONT."""
     paused, other = cluster.nodes[2], cluster.nodes[0]
     with cluster.paused(paused):
         _wait_unreachable(cluster, paused)
         written = _write(other, "paused")
 
-    _check_returned(cluster, paused, written)
+    _check_caught_up(cluster, paused, written)
 
 
-def test_a_node_back_serves_while_it_lacks_blobs(cluster: Cluster) -> None:
-    """Design 10: it serves all the while, through other holders."""
+def test_restarted_node_serves_while_replicas_are_missing(cluster: Cluster) -> None:
+    """The node serves reads during its resync, using the replicas on other nodes."""
     away, other = cluster.nodes[2], cluster.nodes[0]
     away.kill()
     written = _write_blobs(other, "served", 6)
@@ -190,12 +201,12 @@ def test_a_node_back_serves_while_it_lacks_blobs(cluster: Cluster) -> None:
     for key, body in written.items():
         reply = get_settled(away, key)
         assert (reply.status, reply.body == body) == (200, True)
-    _check_returned(cluster, away, written)
+    _check_caught_up(cluster, away, written)
 
 
-# --- deaths during a resync -----------------------------------------------------------------------
-def test_a_resync_goes_on_after_the_target_died(cluster: Cluster, tmp_path: Path) -> None:
-    """Scenario 57: the target's gateway dies in the middle of a blob; what it had is not copied again."""
+# --- crashes during a resync ----------------------------------------------------------------------
+def test_resync_resumes_after_the_target_crashes(cluster: Cluster, tmp_path: Path) -> None:
+    """The target's gateway dies in the middle of a blob. Finished blobs are not copied again."""
     away, other = cluster.nodes[2], cluster.nodes[0]
     away.kill()
     written = _write_blobs(other, "target", 12)
@@ -210,11 +221,11 @@ def test_a_resync_goes_on_after_the_target_died(cluster: Cluster, tmp_path: Path
     gate.unlink()
     had = {b: blob_file(away, b).stat().st_ino for b in blobs_on_disk(away) - before}
 
-    _check_returned(cluster, away, written)
+    _check_caught_up(cluster, away, written)
     assert had
     assert {blob: blob_file(away, blob).stat().st_ino for blob in had} == had
     missed = len(blobs_on_disk(away) - before)
-    assert pulled_blobs(away) <= missed - len(had)  # since its start
+    assert pulled_blobs(away) <= missed - len(had)  # The metric counts from the gateway's restart.
     away.environment.pop("SOS_FAILPOINTS")
 
 
@@ -222,7 +233,7 @@ def test_a_resync_goes_on_after_the_target_died(cluster: Cluster, tmp_path: Path
 def test_a_resync_goes_on_after_another_died(
     cluster: Cluster, tmp_path: Path, victim_leads: bool
 ) -> None:
-    """Scenario 57: the leader, or another source, dies in the middle of a resync."""
+    """The leader, or the other source node, dies in the middle of a resync."""
     leader = cluster.leader()
     away = next(node for node in cluster.nodes if node is not leader)
     source = next(node for node in cluster.nodes if node not in (leader, away))
@@ -236,7 +247,7 @@ def test_a_resync_goes_on_after_another_died(
     away.environment["SOS_FAILPOINTS"] = f"resync.blob.partial=pause:{reached}:5@{gate}"
 
     cluster.start_node(away)
-    cluster.wait(reached.exists, "the resync is under way", deadline_s=40)
+    cluster.wait(reached.exists, "the resync is in progress", deadline_s=40)
     victim.kill()
     gate.unlink()
     reached.unlink()
@@ -246,16 +257,16 @@ def test_a_resync_goes_on_after_another_died(
     assert pulled_blobs(away) <= len(blobs_on_disk(away) - before) + 1
     cluster.start_node(victim)
 
-    _check_returned(cluster, victim, written)
-    _check_returned(cluster, away, written)
+    _check_caught_up(cluster, victim, written)
+    _check_caught_up(cluster, away, written)
     away.environment.pop("SOS_FAILPOINTS")
 
 
-# --- a blob that nobody has -----------------------------------------------------------------------
-def test_a_blob_that_is_gone_everywhere_does_not_keep_all_others_waiting(
+# --- a blob without any replica -------------------------------------------------------------------
+def test_lost_blob_does_not_block_resync_of_other_blobs(
     cluster: Cluster,
 ) -> None:
-    """Design 10: the comparison ends; what no holder can give stays owed and is told, the rest comes back."""
+    """Resync restores all other blobs, and status reports the lost blob as a missing replica."""
     away, others = cluster.nodes[2], cluster.nodes[:2]
     away.kill()
     written = _write_blobs(others[0], "gone", 4)
@@ -270,30 +281,30 @@ def test_a_blob_that_is_gone_everywhere_does_not_keep_all_others_waiting(
         row = member_row(cluster, away.name)
         return row is not None and row["blobs_owed"] == 1
 
-    cluster.wait(is_compared, "one blob is owed, and told", deadline_s=60)
+    cluster.wait(is_compared, "status reports one missing replica", deadline_s=60)
     for key in written.keys() - {"gone-1"}:
         assert blob_of(away, key) in blobs_on_disk(away)
     for node in others:
         blob_file(node, gone).write_bytes(kept[node.name])
     others[1].kill()
-    cluster.start_node(others[1])  # members that come back are asked again at once
+    cluster.start_node(others[1])  # Resync retries at once when a member reconnects.
 
-    _check_returned(cluster, away, written)
+    _check_caught_up(cluster, away, written)
 
 
-# --- longer away than the journal keeps -----------------------------------------------------------
+# --- catching up from a snapshot after log compaction ---------------------------------------------
 def _installs(node: TestNode) -> int:
     return node.log_path.read_text().count('"core.snapshot.installed"')
 
 
 def _fill_journal(node: TestNode, name: str) -> dict[str, bytes]:
-    """More than the journal keeps, of inline objects, and some blobs; back once what was there before is gone."""
+    """Write inline objects and some blobs, and wait until the old log segments are compacted."""
     before = _segments(node)
     written = {f"{name}-{n}": content(f"{name}-{n}", 15 * KIB) for n in range(40)}
     for key, body in written.items():
         put_ok(node, key, body)
     written |= _write(node, f"{name}-all")
-    until(lambda: not before & _segments(node), "the journal reaches back no more", 20.0)
+    until(lambda: not before & _segments(node), "the old log segments are compacted", 20.0)
     return written
 
 
@@ -303,41 +314,44 @@ def _segments(node: TestNode) -> set[str]:
 
 FETCHING: Final = ("resync.catalog.half", "install.before_swap", "install.after_swap")
 SERVING: Final = ("snapshot.before_rename", "snapshot.after_rename")
-DEATHS: Final = (*FETCHING, *SERVING)
+CRASH_POINTS: Final = (*FETCHING, *SERVING)
 
 
 @pytest.fixture(scope="module")
-def forgetful(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """A cluster whose journals keep next to nothing. A file named after a point of ``DEATHS`` makes it deadly."""
-    directory = tmp_path_factory.mktemp("forgetful")
-    points = ";".join(f"{point}=kill@{directory / point}" for point in DEATHS)
+def short_log(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """A cluster that retains very little of its log.
+
+    Creating a file named after one of the ``CRASH_POINTS`` makes that failpoint kill its process.
+    """
+    directory = tmp_path_factory.mktemp("short-log")
+    points = ";".join(f"{point}=kill@{directory / point}" for point in CRASH_POINTS)
     with Cluster(directory, environment={**SMALL_JOURNAL, "SOS_FAILPOINTS": points}) as running:
         running.start()
         make_bucket(running.nodes[0])
         yield running
 
 
-def test_a_node_that_was_away_too_long_gets_a_copy_of_the_catalog(forgetful: Cluster) -> None:
-    """The log no longer reaches back; a snapshot, then the blobs."""
-    leader = forgetful.leader()
-    away = next(node for node in forgetful.nodes if node is not leader)
+def test_node_behind_the_compacted_log_gets_a_snapshot(short_log: Cluster) -> None:
+    """The entries that the node needs are compacted, so it gets a snapshot and then the blobs."""
+    leader = short_log.leader()
+    away = next(node for node in short_log.nodes if node is not leader)
     away.kill()
     written = _fill_journal(leader, "long")
 
-    forgetful.start_node(away)
+    short_log.start_node(away)
 
-    _check_returned(forgetful, away, written)
+    _check_caught_up(short_log, away, written)
     assert _installs(away) == 1, away.log_tail()
 
 
-def test_gateways_serve_while_a_copy_is_installed(forgetful: Cluster) -> None:
-    """Scenario 97: a stream begun before goes on; answers meanwhile are right or 503; no process dies."""
-    leader = forgetful.leader()
-    paused = next(node for node in forgetful.nodes if node is not leader)
+def test_gateways_serve_while_a_copy_is_installed(short_log: Cluster) -> None:
+    """A running download continues, new reads are correct or get 503, and no process exits."""
+    leader = short_log.leader()
+    paused = next(node for node in short_log.nodes if node is not leader)
     written = _write_blobs(leader, "stream", 1)
     large = content("large", 24 * MIB)
     put_ok(leader, "large", large)
-    wait_in_sync(forgetful, paused)
+    wait_in_sync(short_log, paused)
     processes = paused.children()
     installs = _installs(paused)
     head = signed_head(
@@ -345,33 +359,33 @@ def test_gateways_serve_while_a_copy_is_installed(forgetful: Cluster) -> None:
     )
     with socket.create_connection(("127.0.0.1", paused.s3_port), timeout=60) as stream:
         stream.sendall(head)
-        received = stream.recv(64 * KIB)  # the rest waits in the node
+        received = stream.recv(64 * KIB)  # The rest of the body stays pending on the node.
         paused.signal_children(signal.SIGSTOP)
-        _wait_unreachable(forgetful, paused)
+        _wait_unreachable(short_log, paused)
         written |= _fill_journal(leader, "meanwhile")
         paused.signal_children(signal.SIGCONT)
         stop = threading.Event()
         wrong: list[object] = []
-        reader = threading.Thread(target=_read_all_the_time, args=(paused, written, stop, wrong))
+        reader = threading.Thread(target=_read_continuously, args=(paused, written, stop, wrong))
         reader.start()
         try:
-            wait_in_sync(forgetful, paused)
+            wait_in_sync(short_log, paused)
         finally:
             stop.set()
             reader.join()
         while len(received.partition(b"\r\n\r\n")[2]) < len(large):
             piece = stream.recv(MIB)
-            assert piece, "the stream broke off"
+            assert piece, "the download was truncated"
             received += piece
 
     assert received.partition(b"\r\n\r\n")[2] == large
     assert wrong == []
     assert _installs(paused) == installs + 1
     assert paused.children() == processes
-    _check_returned(forgetful, paused, written)
+    _check_caught_up(short_log, paused, written)
 
 
-def _read_all_the_time(
+def _read_continuously(
     node: TestNode, written: dict[str, bytes], stop: threading.Event, wrong: list[object]
 ) -> None:
     while not stop.is_set():
@@ -388,91 +402,100 @@ def _read_all_the_time(
 
 
 @pytest.mark.parametrize("point", FETCHING)
-def test_a_death_while_a_copy_is_fetched_or_installed(forgetful: Cluster, point: str) -> None:
-    """Scenario 11: catalog and journal are old or new after it, never short; the node returns."""
-    leader = forgetful.leader()
-    away = next(node for node in forgetful.nodes if node is not leader)
+def test_a_death_while_a_copy_is_fetched_or_installed(short_log: Cluster, point: str) -> None:
+    """After the crash, catalog and log are either old or new, never partial. The node catches
+    up.
+    """
+    leader = short_log.leader()
+    away = next(node for node in short_log.nodes if node is not leader)
     away.kill()
     written = _fill_journal(leader, point)
-    gate = forgetful.directory / point
+    gate = short_log.directory / point
     gate.touch()
 
-    forgetful.start_node(away)
+    short_log.start_node(away)
     process = away.process
     assert process is not None
-    if point == "resync.catalog.half":  # the gateway's; the supervisor starts another one
-        gateway = forgetful.wait(lambda: _gateway(away), "the gateway runs")
-        forgetful.wait(lambda: _gateway(away) != gateway, "it died", deadline_s=40)
+    # This failpoint kills only the gateway, which the supervisor restarts.
+    if point == "resync.catalog.half":
+        gateway = short_log.wait(lambda: _gateway(away), "the gateway runs")
+        short_log.wait(lambda: _gateway(away) != gateway, "the gateway died", deadline_s=40)
         gate.unlink()
     else:
         assert process.wait(timeout=60) != 0
         away.process = None
         gate.unlink()
-        forgetful.start_node(away)
+        short_log.start_node(away)
 
-    _check_returned(forgetful, away, written)
+    _check_caught_up(short_log, away, written)
     assert not list(Path(away.data / "catalog").glob("*.part"))
     assert os.listdir(away.data / "catalog" / "incoming") == []
 
 
 @pytest.mark.parametrize("point", SERVING)
-def test_a_death_of_the_serving_gateway(forgetful: Cluster, point: str) -> None:
-    """Scenario 57: the source of a copy dies while it makes it; the next one is made, nothing is left."""
-    gate = forgetful.directory / point
-    leader = forgetful.leader()
-    away = next(node for node in forgetful.nodes if node is not leader)
+def test_snapshot_is_retried_after_the_source_gateway_crashes(
+    short_log: Cluster, point: str
+) -> None:
+    """The source crashes while creating a snapshot. The retry succeeds and leaves no files."""
+    gate = short_log.directory / point
+    leader = short_log.leader()
+    away = next(node for node in short_log.nodes if node is not leader)
     away.kill()
     written = _fill_journal(leader, point)
     gateway = _gateway(leader)
     gate.touch()
 
-    forgetful.start_node(away)
-    forgetful.wait(lambda: _gateway(leader) != gateway, "the source died", deadline_s=40)
+    short_log.start_node(away)
+    short_log.wait(lambda: _gateway(leader) != gateway, "the source died", deadline_s=40)
     gate.unlink()
 
-    _check_returned(forgetful, away, written)
-    forgetful.wait(lambda: not os.listdir(leader.data / "catalog" / "outgoing"), "no copy is left")
+    _check_caught_up(short_log, away, written)
+    short_log.wait(
+        lambda: not os.listdir(leader.data / "catalog" / "outgoing"), "no snapshot file is left"
+    )
 
 
-def test_a_copy_comes_from_the_next_leader(forgetful: Cluster, tmp_path: Path) -> None:
-    """Scenario 57: the leader stands still in the middle of its copy; nobody waits for it."""
-    nodes = forgetful.nodes
+def test_snapshot_comes_from_the_new_leader_if_the_old_one_hangs(
+    short_log: Cluster, tmp_path: Path
+) -> None:
+    """The leader hangs while creating a snapshot, and the follower does not wait for it."""
+    nodes = short_log.nodes
     gate, reached = tmp_path / "gate", tmp_path / "reached"
     for node in nodes:
         assert node.process is not None
-        node.process.terminate()  # all at once: each drains for itself
+        node.process.terminate()  # Signal all nodes first, so that they drain in parallel.
     for node in nodes:
-        forgetful.stop_node(node)
+        short_log.stop_node(node)
         node.environment["SOS_FAILPOINTS"] = f"snapshot.before_rename=pause:{reached}@{gate}"
-        forgetful.start_node(node)
-    forgetful.wait_ready()
-    paused = forgetful.leader()
+        short_log.start_node(node)
+    short_log.wait_ready()
+    paused = short_log.leader()
     away, other = (node for node in nodes if node is not paused)
     away.kill()
     written = _fill_journal(paused, "next")
     gate.touch()
 
-    forgetful.start_node(away)
-    forgetful.wait(reached.exists, "the copy is under way", deadline_s=40)
+    short_log.start_node(away)
+    short_log.wait(reached.exists, "the snapshot is in progress", deadline_s=40)
     gate.unlink()
-    with forgetful.paused(paused):
-        forgetful.wait(lambda: member_row(forgetful, away.name), "another one leads")
-        wait_in_sync(forgetful, away)
+    with short_log.paused(paused):
+        short_log.wait(lambda: member_row(short_log, away.name), "another node is the leader")
+        wait_in_sync(short_log, away)
         check_disk(away)
         assert get_settled(other, "next-0").body == written["next-0"]
     reached.unlink()
-    wait_in_sync(forgetful, paused)
+    wait_in_sync(short_log, paused)
     for copy in (paused.data / "catalog" / "outgoing").iterdir():
-        copy.unlink()  # nobody fetches it any more: in ten minutes it would go by itself
+        copy.unlink()  # This abandoned snapshot would expire only after ten minutes.
 
-    _check_returned(forgetful, paused, written)
-    _check_returned(forgetful, away, written)
+    _check_caught_up(short_log, paused, written)
+    _check_caught_up(short_log, away, written)
     for node in nodes:
         node.environment.pop("SOS_FAILPOINTS")
 
 
 def test_several_gateways_of_a_node_share_the_work(tmp_path: Path) -> None:
-    """Design 3: whichever gateway takes a request of a resync or for a copy, it knows what it needs."""
+    """Any gateway of a node can serve a resync request or a snapshot request."""
     with Cluster(tmp_path, environment=SMALL_JOURNAL, flags=("--gateways", "2")) as cluster:
         cluster.start()
         leader = cluster.leader()
@@ -484,5 +507,5 @@ def test_several_gateways_of_a_node_share_the_work(tmp_path: Path) -> None:
 
         cluster.start_node(away)
 
-        _check_returned(cluster, away, written)
+        _check_caught_up(cluster, away, written)
         assert _installs(away) == 1

@@ -60,7 +60,7 @@ def _sos(arguments: Sequence[str], **environment: str) -> subprocess.CompletedPr
 
 
 def test_status_as_json_is_one_object(cluster: Cluster) -> None:
-    """Design 4: the JSON of `sos status --json` is that of /status."""
+    """`sos status --json` prints the JSON of /status."""
     admin = f"127.0.0.1:{cluster.nodes[2].admin_port}"
     done = _sos(["status", "--admin", admin, "--json"])
     assert done.returncode == 0
@@ -72,8 +72,8 @@ def test_status_as_json_is_one_object(cluster: Cluster) -> None:
     }
 
 
-def test_status_for_people_names_leader_and_members(cluster: Cluster) -> None:
-    """`sos status` without a terminal: every member on a line."""
+def test_status_text_names_leader_and_members(cluster: Cluster) -> None:
+    """Without a terminal, `sos status` prints one line for each member."""
     done = _sos(["status", "--admin", f"127.0.0.1:{cluster.nodes[0].admin_port}"])
     assert done.returncode == 0
     assert "leader n" in done.stdout
@@ -81,8 +81,8 @@ def test_status_for_people_names_leader_and_members(cluster: Cluster) -> None:
         assert f"127.0.0.1:{node.s3_port}" in done.stdout
 
 
-def test_access_keys_live_through_the_log(cluster: Cluster) -> None:
-    """Faults 82: created on one node, listed on another, revoked on a third; proved by the root secret."""
+def test_access_keys_are_replicated(cluster: Cluster) -> None:
+    """A key is created, listed and revoked on different nodes, using the root secret key."""
     admin = [["--admin", f"127.0.0.1:{node.admin_port}"] for node in cluster.nodes]
     root = {"SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY}
 
@@ -115,10 +115,10 @@ def test_access_keys_live_through_the_log(cluster: Cluster) -> None:
         (["key", "revoke", "NOSUCHKEY"], ROOT_SECRET_KEY, "no such access key"),
     ],
 )
-def test_key_refusals_are_one_line(
+def test_key_errors_are_one_line(
     cluster: Cluster, arguments: list[str], secret: str, expected: str
 ) -> None:
-    """Every error is one line; the admin listener trusts nobody without the root secret."""
+    """Every error is one line. The admin server rejects requests without the root secret key."""
     admin = ["--admin", f"127.0.0.1:{cluster.nodes[0].admin_port}"]
     done = _sos([*arguments[:2], *admin, *arguments[2:]], SOS_ROOT_SECRET_KEY=secret)
     assert done.returncode != 0
@@ -127,7 +127,7 @@ def test_key_refusals_are_one_line(
 
 
 class _Demo:
-    """A running `sos demo`; its output is read as it comes."""
+    """A running `sos demo` process whose output is read incrementally."""
 
     def __init__(self, *arguments: str) -> None:
         ports = free_demo_ports()
@@ -151,7 +151,7 @@ class _Demo:
             self.output += line
             if text in line:
                 return
-        raise AssertionError(f"ended without {text!r}:\n{self.output}")
+        raise AssertionError(f"the demo exited without printing {text!r}:\n{self.output}")
 
     def finish(self) -> int:
         assert self.process.stdout is not None
@@ -160,8 +160,11 @@ class _Demo:
         return self.process.wait(timeout=30)
 
 
-def test_demo_prints_what_works_and_cleans_up() -> None:
-    """Design 4: endpoints, keys, ready lines; a dead node is started again; Ctrl-C stops all, nothing is left."""
+def test_demo_prints_working_commands_and_cleans_up() -> None:
+    """The demo prints working endpoints, keys and commands, and restarts a crashed node.
+
+    Ctrl-C stops every process and removes the temporary directory.
+    """
     before = set(Path(tempfile.gettempdir()).glob("sos-demo-*"))
     demo = _Demo("--nodes", "3")
     try:
@@ -186,15 +189,19 @@ def test_demo_prints_what_works_and_cleans_up() -> None:
         children = child_pids(demo.process.pid)
         demo.process.send_signal(signal.SIGINT)
         assert demo.finish() == 0
-        until(lambda: not any(is_alive(pid) for pid in children), "all have ended", 15.0)
+        until(
+            lambda: not any(is_alive(pid) for pid in children),
+            "all child processes have exited",
+            15.0,
+        )
         assert set(Path(tempfile.gettempdir()).glob("sos-demo-*")) <= before
     finally:
         demo.process.kill()
         demo.process.wait()
 
 
-def test_a_demo_that_nobody_reads_ends() -> None:
-    """`sos demo | head`: no cluster stays behind a pipe that is closed."""
+def test_demo_exits_when_its_output_is_closed() -> None:
+    """With `sos demo | head`, the cluster stops when the pipe is closed."""
     demo = _Demo("--nodes", "1")
     try:
         demo.read_until("starting 1 node")
@@ -207,8 +214,11 @@ def test_a_demo_that_nobody_reads_ends() -> None:
 
 
 @needs("tmpfs")
-def test_a_demo_waits_for_room(tmp_path: Path) -> None:
-    """Scenario 38: it started its node five times, and ended. Here there is room for all but the journal."""
+def test_demo_waits_for_disk_space(tmp_path: Path) -> None:
+    """The demo waits for disk space instead of using up its restarts.
+
+    The disk has space for everything except the Raft log.
+    """
     with tmpfs.small_disk(tmp_path, 64 << 20):
         (tmp_path / "foreign").write_bytes(bytes((64 << 20) - 600_000))
         demo = _Demo("--nodes", "1", "--data", str(tmp_path / "demo"))
@@ -221,8 +231,12 @@ def test_a_demo_waits_for_room(tmp_path: Path) -> None:
             assert demo.finish() == 0
 
 
-def test_a_walk_that_kills_a_node_ends_its_wait_for_room(tmp_path: Path) -> None:
-    """Else `bring_back` found the admin port taken, or started a node that ran already; either ended the demo."""
+def test_killing_a_demo_node_cancels_its_wait_for_disk_space(tmp_path: Path) -> None:
+    """Killing a node cancels its wait for disk space.
+
+    Otherwise ``bring_back`` would find the admin port in use, or start a node that is already
+    running. Either error would end the demo.
+    """
     (node,) = nodes = demo_command._open(1, str(tmp_path), *free_demo_ports())
     supervision = Supervision(nodes)
     control = demo_command.DemoControl(nodes, supervision, Console(quiet=True))
@@ -243,7 +257,7 @@ def test_a_walk_that_kills_a_node_ends_its_wait_for_room(tmp_path: Path) -> None
 
 
 def test_a_node_without_standard_streams_serves(tmp_path: Path) -> None:
-    """Started with `<&- >&- 2>&-`: no socket or file of the node takes their numbers, where log lines would end up."""
+    """With `<&- >&- 2>&-`, no socket or file may reuse descriptors 0 to 2 and receive log lines."""
     with Cluster(tmp_path, count=1) as cluster:
         cluster.nodes[0].prefix = ("sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh")
         cluster.start()
@@ -257,8 +271,8 @@ def _curl(method: str, url: str, body: bytes | None) -> bytes:
         return data
 
 
-def test_demo_with_data_comes_back_with_it(tmp_path: Path) -> None:
-    """Design 4: with --data the cluster is the same one at the next start."""
+def test_demo_with_data_directory_persists_across_restarts(tmp_path: Path) -> None:
+    """With --data, a restarted demo is the same cluster."""
     data = str(tmp_path / "demo")
     keys = []
     for _ in range(2):

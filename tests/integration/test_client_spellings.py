@@ -1,4 +1,4 @@
-"""Copy sources and empty values as clients send them, and 404 against 403 for missing keys."""
+"""Copy sources and empty values as real clients send them, and 404 or 403 for missing keys."""
 
 import pytest
 
@@ -28,18 +28,18 @@ def bucket(endpoint):
 
 
 def store(bucket, path, body):
-    answer = bucket.owner.request("PUT", f"/{bucket.name}/{path}", body=body)
-    assert answer.status == 200
-    return answer.header("x-amz-version-id")
+    response = bucket.owner.request("PUT", f"/{bucket.name}/{path}", body=body)
+    assert response.status == 200
+    return response.header("x-amz-version-id")
 
 
-def find(answer, name):
-    return next(node.text for node in answer.xml().iter() if node.tag.endswith(name))
+def find(response, name):
+    return next(node.text for node in response.xml().iter() if node.tag.endswith(name))
 
 
 @pytest.fixture(params=["CopyObject", "UploadPartCopy"])
 def copy(request, bucket):
-    """Copies a source and returns the copied bytes, or the status of the refusal."""
+    """Return a function that copies a source and returns the copied bytes or the error status."""
 
     def run(source, client=bucket.owner, target="out"):
         path, query = f"/{bucket.name}/{target}", []
@@ -47,11 +47,11 @@ def copy(request, bucket):
             upload = find(client.request("POST", path, query=pairs("uploads")), "UploadId")
             query = [("uploadId", upload), ("partNumber", "1")]
         headers = {"x-amz-copy-source": source.format(bucket.name)}
-        answer = client.request("PUT", path, query=query, headers=headers)
-        if answer.status != 200:
-            return answer.status
+        response = client.request("PUT", path, query=query, headers=headers)
+        if response.status != 200:
+            return response.status
         if query:
-            part = f"<Part><PartNumber>1</PartNumber><ETag>{find(answer, 'ETag')}</ETag></Part>"
+            part = f"<Part><PartNumber>1</PartNumber><ETag>{find(response, 'ETag')}</ETag></Part>"
             body = f"<CompleteMultipartUpload>{part}</CompleteMultipartUpload>".encode()
             assert client.request("POST", path, query=query[:1], body=body).status == 200
         return bucket.owner.request("GET", path).body
@@ -108,14 +108,14 @@ def test_version_of_a_form_encoded_source(bucket, copy):
 
 @pytest.fixture(params=["limited key", "policy"])
 def confined(request, endpoint, bucket):
-    """Returns a client that may use only the keys with a given prefix."""
+    """Return a factory for clients that may access only the keys with a given prefix."""
 
     def make(prefix):
         if request.param == "policy":
             resource = f"arn:aws:s3:::{bucket.name}"
             on_objects = {"Action": ["s3:GetObject", "s3:PutObject"]}
             listed = {"Condition": {"StringLike": {"s3:prefix": f"{prefix}*"}}}
-            bucket.say(
+            bucket.set_policy(
                 {"Effect": "Allow", "Resource": f"{resource}/{prefix}*", **on_objects},
                 {"Effect": "Allow", "Resource": resource, "Action": "s3:ListBucket", **listed},
             )
@@ -131,7 +131,7 @@ def confined(request, endpoint, bucket):
     return make
 
 
-def test_space_reading_does_not_leave_the_prefix(bucket, copy, confined):
+def test_decoding_plus_as_space_does_not_escape_the_prefix(bucket, copy, confined):
     client = confined("a+b/")
     assert copy("{}/a+b/k", client, "a%2Bb/out") == 404
     store(bucket, "a%20b/k", b"secret")
@@ -150,9 +150,9 @@ def test_key_outside_the_prefix_is_neither_read_nor_revealed(bucket, copy, confi
 
 
 @pytest.mark.parametrize("denied", ["a+b", "a b"])
-def test_denied_reading_refuses_the_copy(bucket, copy, denied):
+def test_copy_is_refused_if_either_decoding_is_denied(bucket, copy, denied):
     resource = f"arn:aws:s3:::{bucket.name}/{denied}"
-    bucket.say(
+    bucket.set_policy(
         {"Effect": "Allow", "Action": "s3:*"},
         {"Effect": "Deny", "Action": "s3:GetObject", "Resource": resource},
     )
@@ -198,9 +198,9 @@ def test_empty_headers_mean_not_set(bucket):
 )
 def test_empty_parameters_of_reads_mean_not_set(bucket, key, query, expected):
     store(bucket, "k", b"body")
-    answer = bucket.owner.request("GET", f"/{bucket.name}{key}", query=pairs(query))
-    assert answer.status == 200
-    assert expected in answer.body
+    response = bucket.owner.request("GET", f"/{bucket.name}{key}", query=pairs(query))
+    assert response.status == 200
+    assert expected in response.body
 
 
 @pytest.mark.parametrize(
@@ -228,7 +228,7 @@ def test_empty_value_never_widens_a_write(bucket, method, query, header):
 
 def test_empty_header_does_not_satisfy_a_policy_that_requires_it(bucket):
     name = "x-amz-server-side-encryption"
-    bucket.say(
+    bucket.set_policy(
         {"Effect": "Allow", "Action": "s3:PutObject"},
         {"Effect": "Deny", "Action": "s3:PutObject", "Condition": {"Null": {f"s3:{name}": "true"}}},
     )
@@ -247,18 +247,18 @@ def test_empty_header_does_not_satisfy_a_policy_that_requires_it(bucket):
     ],
 )
 @pytest.mark.parametrize("may_read", [True, False])
-def test_missing_key_is_404_for_who_may_list_it(bucket, condition, listed, hidden, may_read):
-    bucket.say(
+def test_missing_key_is_404_only_with_list_permission(bucket, condition, listed, hidden, may_read):
+    bucket.set_policy(
         {"Effect": "Allow", "Action": "s3:ListBucket", "Condition": condition},
         {"Effect": "Allow", "Action": "s3:GetObject" if may_read else "s3:PutObject"},
     )
     for method in ("GET", "HEAD"):
-        assert bucket.ask(method, listed).status == 404
-        assert bucket.ask(method, hidden).status == 403
+        assert bucket.guest_request(method, listed).status == 404
+        assert bucket.guest_request(method, hidden).status == 403
     query = pairs("prefix=home/a/&delimiter=/")
     assert bucket.guest.request("GET", f"/{bucket.name}/{hidden}", query=query).status == 403
     store(bucket, listed, b"x")
-    assert bucket.ask("GET", listed).status == (200 if may_read else 403)
+    assert bucket.guest_request("GET", listed).status == (200 if may_read else 403)
 
 
 # --- the governance bypass ------------------------------------------------------------------------
@@ -287,5 +287,5 @@ def test_minio_mode_accepts_a_bypass_without_object_lock(tmp_path):
             version = client.request("PUT", "/locked/k", headers=lock).header("x-amz-version-id")
             query = [("versionId", version)]
             assert client.request("DELETE", "/locked/k", query=query).status == 403
-            answer = client.request("DELETE", "/locked/k", query=query, headers=BYPASS)
-            assert answer.status == status
+            response = client.request("DELETE", "/locked/k", query=query, headers=BYPASS)
+            assert response.status == status

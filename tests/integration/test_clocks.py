@@ -1,4 +1,4 @@
-"""One node's wall clock jumps: order, elections and barriers do not look at it (faults.md: clocks)."""
+"""Write order, elections and read barriers do not depend on a node's wall clock."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ BUCKET = "clocks"
 
 @dataclass(kw_only=True)
 class ClockedNode:
-    """A node whose wall clock this test sets."""
+    """A node whose wall clock the test controls."""
 
     node: TestNode
     file: Path
     offset_s: float = 0.0
 
     def shift(self, offset_s: float) -> None:
-        """At once, for every process of the node."""
+        """Set the clock offset. It takes effect at once in every process of the node."""
         temporary = self.file.with_suffix(".new")
         temporary.write_text(str(offset_s))
         os.rename(temporary, self.file)
@@ -41,7 +41,7 @@ class ClockedNode:
         at_own_time: bool = True,
         query: tuple[tuple[str, str], ...] = (),
     ) -> RawResponse:
-        """A request whose client has the clock of this node, or (not ``at_own_time``) the true one."""
+        """Send a request signed with this node's time, or the real time without ``at_own_time``."""
         credentials = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
         with RawClient(host="127.0.0.1", port=self.node.s3_port, credentials=credentials) as client:
             if at_own_time:
@@ -73,7 +73,10 @@ def _elections(cluster: Cluster) -> list[tuple[str, int]]:
 def test_a_jump_of_one_wall_clock_changes_nothing_but_its_window_of_signatures(
     tmp_path: Path,
 ) -> None:
-    """P2: +1 h, -1 h, +30 d, on the leader and on a follower: every write and read through every node is in order."""
+    """P2: reads and writes through every node stay ordered when one clock jumps.
+
+    The clock of the leader, and then that of a follower, jumps by +1 hour, -1 hour and +30 days.
+    """
     with Cluster(tmp_path) as cluster:
         clocked = _clocked(cluster, tmp_path)
         cluster.start()
@@ -89,12 +92,16 @@ def test_a_jump_of_one_wall_clock_changes_nothing_but_its_window_of_signatures(
                 jumped.shift(offset_s)
                 index = _write_and_read_everywhere(clocked, jumped, index)
 
-        assert _elections(cluster) == before, "a clock caused an election"
+        assert _elections(cluster) == before, "a clock jump caused an election"
 
 
-def test_one_wrong_clock_lets_nothing_expire(tmp_path: Path) -> None:
-    """Decision 46. In a cluster of its own: a clock that was put right counts as wrong until its node tells it again."""
-    # Lifecycle rules are looked after 60 times as seldom.
+def test_one_skewed_clock_expires_no_object(tmp_path: Path) -> None:
+    """Lifecycle expiry requires the clocks of a majority.
+
+    This test needs its own cluster, because a corrected clock counts as skewed until its node next
+    reports the time.
+    """
+    # The period of the lifecycle scan is 60 times the sweep period.
     with Cluster(tmp_path, environment={"SOS_TEST_SWEEP_PERIOD_S": "0.01"}) as cluster:
         clocked = _clocked(cluster, tmp_path)
         cluster.start()
@@ -109,7 +116,7 @@ def test_one_wrong_clock_lets_nothing_expire(tmp_path: Path) -> None:
 def _expire_by_a_majority(
     cluster: Cluster, clocked: list[ClockedNode], leading: ClockedNode
 ) -> None:
-    """Lifecycle rules let nothing go for good because one clock, be it the leader's, is a month ahead."""
+    """Check that nothing expires while only one clock, even the leader's, is a month ahead."""
     old, past = next(one for one in clocked if one is not leading), "1970-01-02T00:00:00Z"
     rules = "".join(
         f"<Rule><Filter><Prefix>{prefix}</Prefix></Filter><Status>Enabled</Status>"
@@ -122,57 +129,65 @@ def _expire_by_a_majority(
     def is_gone(reader: ClockedNode, key: str) -> bool:
         return reader.request("HEAD", key).status == 404
 
-    def walk() -> None:
-        """What is due at once goes with the next walk, which began after this."""
+    def wait_for_scan() -> None:
+        """Wait for a full lifecycle scan, using objects that are due at once as markers."""
         for _ in range(2):
             assert old.request("PUT", "at-once", b"x").status == 200
-            cluster.wait(lambda: is_gone(old, "at-once"), "a walk ended")
+            cluster.wait(lambda: is_gone(old, "at-once"), "a lifecycle scan has finished")
 
     leading.shift(30 * 24 * HOUR_S)
-    walk()
+    wait_for_scan()
     assert old.request("HEAD", "key").status == 200
     next(one for one in clocked if one is not leading).shift(30 * 24 * HOUR_S)
-    cluster.wait(lambda: all(is_gone(one, "key") for one in clocked), "it went")
+    cluster.wait(lambda: all(is_gone(one, "key") for one in clocked), "the object has expired")
 
 
-def test_a_node_with_a_wrong_clock_changes_nothing_where_time_counts(tmp_path: Path) -> None:
-    """P1, decision 107: what it dated a month back expired at once, with the version before it, and was locked for no time."""
+def test_node_with_skewed_clock_rejects_time_sensitive_writes(tmp_path: Path) -> None:
+    """P1: a node with a skewed clock rejects writes to buckets with lifecycle or Object Lock.
+
+    An object dated a month back would expire at once, together with its previous version, and its
+    retention period would already be over.
+    """
     settings = {
         "lifecycle": b"<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status>"
         b"<Expiration><Days>7</Days></Expiration></Rule></LifecycleConfiguration>",
         "versioning": VERSIONING_ENABLED,
-        "object-lock": b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>",
+        "object-lock": b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>"
+        b"</ObjectLockConfiguration>",
     }
     with Cluster(tmp_path) as cluster:
-        good, _, late = _clocked(cluster, tmp_path)
+        good, _, skewed = _clocked(cluster, tmp_path)
         cluster.start()
         cluster.wait_in_sync()
 
         def configure(name: str) -> None:
             assert good.request("PUT", body=settings[name], query=((name, ""),)).status == 200
 
-        def late_put() -> int:
-            return late.request("PUT", "key", b"late").status
+        def skewed_put() -> int:
+            return skewed.request("PUT", "key", b"late").status
 
         assert good.request("PUT").status == 200
         configure("lifecycle")
-        late.shift(-30 * 24 * HOUR_S)
+        skewed.shift(-30 * 24 * HOUR_S)
 
-        cluster.wait(lambda: late_put() == 503, "it has noticed")
-        assert b"clock" in late.request("DELETE", "key").body
+        cluster.wait(lambda: skewed_put() == 503, "the node has detected its clock skew")
+        assert b"clock" in skewed.request("DELETE", "key").body
         assert good.request("PUT", "key", b"good").status == 200
-        assert late.request("GET", "key").body == b"good"
+        assert skewed.request("GET", "key").body == b"good"
         assert good.request("DELETE", query=(("lifecycle", ""),)).status == 204
         configure("versioning")
-        assert late_put() == 200
+        assert skewed_put() == 200
         configure("object-lock")
-        assert late_put() == 503
-        late.shift(0.0)
-        cluster.wait(lambda: late_put() == 200, "it is over by itself")
+        assert skewed_put() == 503
+        skewed.shift(0.0)
+        cluster.wait(lambda: skewed_put() == 200, "the node accepts writes again")
 
 
 def _write_and_read_everywhere(clocked: list[ClockedNode], jumped: ClockedNode, index: int) -> int:
-    """Each node writes over one key in turn; each node then reads exactly that. The last log index."""
+    """Overwrite one key through each node, and read each value back through every node.
+
+    Returns the log index of the last write.
+    """
     for turn, writer in enumerate(clocked):
         body = f"{jumped.node.name} {jumped.offset_s} {turn}".encode()
         written = writer.request("PUT", "key", body)
@@ -188,33 +203,35 @@ def _write_and_read_everywhere(clocked: list[ClockedNode], jumped: ClockedNode, 
     return index
 
 
-def test_a_node_that_is_not_formed_ends_when_its_clock_is_off(tmp_path: Path) -> None:
-    """More than 15 minutes off: one line that says what to do, exit code not 0, nothing written."""
+def test_unformed_node_exits_on_clock_skew(tmp_path: Path) -> None:
+    """With a skew of over 15 minutes, the node prints one line of advice and writes nothing."""
     with Cluster(tmp_path) as cluster:
-        *others, late = _clocked(cluster, tmp_path)
-        late.shift(16 * 60.0)
+        *others, skewed = _clocked(cluster, tmp_path)
+        skewed.shift(16 * 60.0)
         for one in others:
             cluster.start_node(one.node)
-        cluster.start_node(late.node)
-        process = late.node.process
+        cluster.start_node(skewed.node)
+        process = skewed.node.process
         assert process is not None
         assert process.wait(timeout=40) == EXIT_USAGE
-        late.node.process = None
+        skewed.node.process = None
 
-        told = [line for line in late.node.log_path.read_text().splitlines() if "sos: " in line]
+        reported = [
+            line for line in skewed.node.log_path.read_text().splitlines() if "sos: " in line
+        ]
 
-        assert len(told) == 1
-        assert "the clock of this node is more than 15 minutes away" in told[0]
-        assert "set it" in told[0]
-        assert not late.node.data.exists()
-        late.shift(0.0)
-        cluster.start_node(late.node)
+        assert len(reported) == 1
+        assert "the clock of this node is more than 15 minutes away" in reported[0]
+        assert "set it" in reported[0]
+        assert not skewed.node.data.exists()
+        skewed.shift(0.0)
+        cluster.start_node(skewed.node)
         cluster.wait_ready()
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-def test_a_formed_node_warns_and_lives_on(tmp_path: Path, restarts: bool) -> None:
-    """A formed node whose clock is off says so in its status, at once and after a restart, and serves."""
+def test_formed_node_warns_of_clock_skew_and_keeps_serving(tmp_path: Path, restarts: bool) -> None:
+    """A member with a skewed clock keeps serving and warns in its status, also after a restart."""
     with Cluster(tmp_path) as cluster:
         *_, off = _clocked(cluster, tmp_path)
         cluster.start()
@@ -229,7 +246,7 @@ def test_a_formed_node_warns_and_lives_on(tmp_path: Path, restarts: bool) -> Non
             status = off.node.status()
             return status is not None and sum("clock" in w for w in status["warnings"]) == 2
 
-        cluster.wait(warns, "it warns of both others")
+        cluster.wait(warns, "the node warns of skew against both peers")
         if restarts:
             others = [node.status() for node in cluster.nodes if node is not off.node]
             assert all(
@@ -240,9 +257,9 @@ def test_a_formed_node_warns_and_lives_on(tmp_path: Path, restarts: bool) -> Non
         assert off.request("PUT").status in (200, 409)
         assert off.request("PUT", "key", b"body").status == 200
 
-        def is_forgotten() -> bool:
-            told = [node.status() for node in cluster.nodes]
-            return all(one is not None and "clock" not in str(one["warnings"]) for one in told)
+        def is_warning_cleared() -> bool:
+            reported = [node.status() for node in cluster.nodes]
+            return all(one is not None and "clock" not in str(one["warnings"]) for one in reported)
 
         off.shift(0)
-        cluster.wait(is_forgotten, "nobody warns of a clock that was set right")
+        cluster.wait(is_warning_cleared, "no node warns of the corrected clock")

@@ -11,7 +11,8 @@ from tests.support.cluster.node_ports import close_all, connected, make_node, un
 
 PLAIN = b"0123456789abcdef0123"
 MARKED = b"\xef\xbb\xbf" + PLAIN
-# Key and whether the node is of release 0.2.0, which knows one spelling: first caller, then callee.
+# Pairs of caller and callee. Each side is a key, and whether the node runs release 0.2.0, which
+# accepts only the exact key.
 PAIRS = [
     ((PLAIN, False), (MARKED, False)),
     ((MARKED, False), (PLAIN, False)),
@@ -27,7 +28,7 @@ PAIRS = [
 def build(make, key, is_released):
     with pytest.MonkeyPatch.context() as patch:
         if is_released:
-            patch.setattr("sos.config.cluster_key._spellings", lambda key: (key,))
+            patch.setattr("sos.config.cluster_key.key_spellings", lambda key: (key,))
         return make(key)
 
 
@@ -39,16 +40,17 @@ def test_node_port_connects_when_only_one_side_dials(caller, callee):
         one.transport.set_peers({"n2": two.address})
         await two.transport.start()
         await one.transport.start()
-        troubles = set()
+        errors = set()
         await until(
             lambda: (
-                troubles.update(link.trouble for link in one.transport.status())
+                errors.update(link.trouble for link in one.transport.status())
                 or one.transport.connected()
             ),
             "connected",
         )
         await connected(one, two)
-        assert not any("cluster key" in str(text) for text in troubles)  # that would end a start
+        # This error would abort a node's startup.
+        assert not any("cluster key" in str(text) for text in errors)
         await close_all(one, two)
 
     asyncio.run(scenario())
@@ -71,7 +73,7 @@ def test_blob_port_connects_by_the_second_attempt(caller, callee, tmp_path):
             await put()
         except PeerRefused:
             assert caller[0] != callee[0]
-            await asyncio.sleep(0.05)  # the callee sees the closed connection
+            await asyncio.sleep(0.05)  # Let the callee notice the closed connection.
             await put()
         assert two.stored() == [blob_nodes.blob(1).hex()]
         await one.close()

@@ -1,4 +1,4 @@
-"""Nodes from the real command line: start, stop, refusals, dead parents, dead children."""
+"""`sos serve` as a real process: startup, shutdown, startup errors and process crashes."""
 
 from __future__ import annotations
 
@@ -32,29 +32,29 @@ pytestmark = pytest.mark.new_interpreters
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """One running cluster for the tests that leave it whole."""
+    """A shared running cluster. Every test must leave it healthy."""
     with Cluster(tmp_path_factory.mktemp("cluster")) as running:
         running.start()
         yield running
 
 
-def _refusal(cluster: Cluster, node: TestNode, *, deadline_s: float = 30.0) -> str:
-    """Start a node that must refuse; its one line."""
-    told_before = node.log_path.stat().st_size if node.log_path.exists() else 0
+def _startup_error(cluster: Cluster, node: TestNode, *, deadline_s: float = 30.0) -> str:
+    """Start a node that must refuse to run, and return its one-line error."""
+    log_size = node.log_path.stat().st_size if node.log_path.exists() else 0
     cluster.start_node(node)
     assert node.process is not None
     code = node.process.wait(timeout=deadline_s)
     node.process = None
     assert code != 0
-    log = node.log_path.read_bytes()[told_before:].decode()
+    log = node.log_path.read_bytes()[log_size:].decode()
     assert "Traceback" not in log
-    told = [line for line in log.splitlines() if line.startswith("sos: ")]
-    assert len(told) == 1, log
-    return told[0]
+    output = [line for line in log.splitlines() if line.startswith("sos: ")]
+    assert len(output) == 1, log
+    return output[0]
 
 
 def test_every_node_is_ready_and_shows_the_same_cluster(cluster: Cluster) -> None:
-    """Design 4: /healthz, /readyz, /status; `sos status` on any node shows the same."""
+    """/healthz and /readyz succeed, and /status describes the same cluster on every node."""
     statuses = [node.status() for node in cluster.nodes]
 
     assert all(node.admin("/healthz") == (200, "ok\n") for node in cluster.nodes)
@@ -73,9 +73,10 @@ def test_every_node_is_ready_and_shows_the_same_cluster(cluster: Cluster) -> Non
 
 
 def test_metrics_show_every_process(cluster: Cluster) -> None:
-    """Design 4: /metrics in Prometheus' format, gateways included."""
+    """/metrics uses the Prometheus format and includes the gateways."""
     with pytest.raises(urllib.error.HTTPError) as refused:
-        urllib.request.urlopen(cluster.nodes[0].endpoint)  # unsigned: 403, and counted
+        # This unsigned request gets 403 and is counted.
+        urllib.request.urlopen(cluster.nodes[0].endpoint)
     refused.value.close()
     code, text = cluster.nodes[0].admin("/metrics")
     assert code == 200
@@ -84,14 +85,14 @@ def test_metrics_show_every_process(cluster: Cluster) -> None:
 
 
 def test_unknown_routes_and_methods_are_refused(cluster: Cluster) -> None:
-    """The admin listener takes nothing that it does not know."""
+    """The admin server rejects unknown routes and unsigned requests for protected routes."""
     node = cluster.nodes[0]
     assert node.admin("/nothing")[0] == 404
     assert node.admin("/keys")[0] == 403
 
 
 def test_no_secret_is_visible_from_outside(cluster: Cluster) -> None:
-    """Faults 89: files 0600/0700; no secret in arguments, in a child's environment, or in a log."""
+    """Files have mode 0600 or 0700. Logs and child arguments and environments hold no secret."""
     node = cluster.nodes[0]
     assert node.process is not None
     secrets = [ROOT_SECRET_KEY.encode(), b"test-cluster-key"]
@@ -107,8 +108,10 @@ def test_no_secret_is_visible_from_outside(cluster: Cluster) -> None:
             assert mode & 0o077 == 0, f"{path} has mode {mode:o}"
 
 
-def test_a_dead_gateway_is_replaced_while_its_port_stays(cluster: Cluster) -> None:
-    """Faults 90: it comes back by itself; the port is never given away; the core lives on."""
+def test_dead_gateway_is_replaced_while_its_port_stays_bound(cluster: Cluster) -> None:
+    """The supervisor restarts a killed gateway. The S3 port stays bound and the core keeps
+    running.
+    """
     node = cluster.nodes[1]
     before = node.children()
     os.kill(before["gateway-0"], signal.SIGKILL)
@@ -128,40 +131,40 @@ def _bind(port: int) -> None:
         probe.bind(("127.0.0.1", port))
 
 
-def test_a_second_process_over_one_directory_is_refused(cluster: Cluster, tmp_path: Path) -> None:
-    """Two nodes with one data directory: a one-line message; the first one lives on."""
+def test_second_node_on_one_data_directory_is_refused(cluster: Cluster, tmp_path: Path) -> None:
+    """A second node on the same data directory exits with an error, and the first keeps running."""
     first = cluster.nodes[0]
     with Cluster(tmp_path, count=1) as other:
-        twin = other.nodes[0]
-        twin.data = first.data
+        duplicate = other.nodes[0]
+        duplicate.data = first.data
         moved = TestNode(
             name="n1",
             data=first.data,
-            node_port=twin.node_port,
-            s3_port=twin.s3_port,
-            admin_port=twin.admin_port,
+            node_port=duplicate.node_port,
+            s3_port=duplicate.s3_port,
+            admin_port=duplicate.admin_port,
         )
         log_before = first.log_path.read_bytes()
         other.start_node(moved)
         assert moved.process is not None
         assert moved.process.wait(timeout=30) != 0
-        told = first.log_path.read_bytes()[len(log_before) :].decode()
-        assert "is in use by another process" in told
+        output = first.log_path.read_bytes()[len(log_before) :].decode()
+        assert "is in use by another process" in output
     assert first.is_ready()
 
 
-def test_a_node_that_is_to_join_at_another_port_ends(cluster: Cluster, tmp_path: Path) -> None:
-    """Bad input: `--join` names the S3, admin and blob ports. It waited for ever, and only its log said for whom."""
+def test_node_exits_if_join_names_the_wrong_ports(cluster: Cluster, tmp_path: Path) -> None:
+    """If `--join` names the S3, admin and blob ports, the node exits instead of waiting forever."""
     first = cluster.nodes[0]
     ports = (first.s3_port, first.admin_port, first.node_port + 1)
     with Cluster(tmp_path, count=1) as other:
         new = other.new_node("n4", join=[replace(first, node_port=port) for port in ports])
 
-        assert "--join takes the node ports" in _refusal(other, new)
+        assert "--join takes the node ports" in _startup_error(other, new)
 
 
 def test_no_process_outlives_its_parent(tmp_path: Path) -> None:
-    """Design 3: kill -9 of the supervisor ends core and gateways, also a stopped one."""
+    """A SIGKILL of the supervisor ends the core and the gateways, even a suspended gateway."""
     with Cluster(tmp_path, count=1) as cluster:
         cluster.start()
         node = cluster.nodes[0]
@@ -169,11 +172,11 @@ def test_no_process_outlives_its_parent(tmp_path: Path) -> None:
         children = node.children()
         assert set(children) == {"core", "gateway-0"}
         os.kill(children["gateway-0"], signal.SIGSTOP)
-        node.kill()  # asserts that they are gone
+        node.kill()  # This asserts that the children have exited.
 
 
-def test_a_dead_core_ends_its_node_with_its_code(tmp_path: Path) -> None:
-    """Design 3: the supervisor never restarts a core; a restart finds everything."""
+def test_node_exits_with_the_code_of_its_dead_core(tmp_path: Path) -> None:
+    """The supervisor exits instead of restarting a core. The node then starts normally."""
     with Cluster(tmp_path, count=1) as cluster:
         cluster.start()
         node = cluster.nodes[0]
@@ -187,8 +190,8 @@ def test_a_dead_core_ends_its_node_with_its_code(tmp_path: Path) -> None:
         cluster.start()
 
 
-def test_sigterm_ends_all_within_ten_seconds(tmp_path: Path) -> None:
-    """SIGTERM drains within 10 s, exit code 0; all nodes at once and again."""
+def test_sigterm_stops_all_nodes_within_ten_seconds(tmp_path: Path) -> None:
+    """After SIGTERM, all nodes drain and exit with code 0 within 10 s, and can start again."""
     with Cluster(tmp_path) as cluster:
         cluster.start()
         started = time.monotonic()
@@ -203,8 +206,8 @@ def test_sigterm_ends_all_within_ten_seconds(tmp_path: Path) -> None:
         cluster.start()
 
 
-def test_nothing_forms_until_all_agree(tmp_path: Path) -> None:
-    """Formation waits, tells for whom, and ends when the last node comes."""
+def test_formation_waits_for_every_seed(tmp_path: Path) -> None:
+    """Formation reports which node it is waiting for, and completes when that node starts."""
     with Cluster(tmp_path) as cluster:
         for node in cluster.nodes[:2]:
             cluster.start_node(node)
@@ -213,37 +216,43 @@ def test_nothing_forms_until_all_agree(tmp_path: Path) -> None:
             status = cluster.nodes[0].status()
             return bool(status and any("n3" in reason for reason in status.get("waiting", [])))
 
-        cluster.wait(waits, "n1 says that it waits for n3")
+        cluster.wait(waits, "n1 reports that it is waiting for n3")
         assert not cluster.nodes[0].is_ready()
         cluster.start_node(cluster.nodes[2])
         cluster.wait_ready()
 
 
 def test_a_wrong_cluster_key_is_refused_on_both_sides(tmp_path: Path) -> None:
-    """A node that is not formed, with a wrong cluster key: one line; the others say so too."""
+    """A new node with the wrong cluster key exits with a one-line error, and its peers report
+    it.
+    """
     with Cluster(tmp_path) as cluster:
-        stranger = cluster.nodes[2]
-        stranger.environment["SOS_CLUSTER_KEY"] = "another-cluster-key-0123456789"
-        # One other is not enough to end it, so it is still there when that one dials.
-        for node in (cluster.nodes[0], stranger):
+        misconfigured = cluster.nodes[2]
+        misconfigured.environment["SOS_CLUSTER_KEY"] = "another-cluster-key-0123456789"
+        # One rejecting peer does not make the node exit, so it is still running when n1 connects.
+        for node in (cluster.nodes[0], misconfigured):
             cluster.start_node(node)
 
-        def told() -> bool:
+        def reports_key_mismatch() -> bool:
             status = cluster.nodes[0].status()
             return bool(
                 status and any("n3" in line and "key" in line for line in status["waiting"])
             )
 
-        cluster.wait(told, "n1 says that n3 has another key")
-        cluster.stop_node(stranger)
-        shutil.rmtree(stranger.data)
+        cluster.wait(reports_key_mismatch, "n1 reports that n3 has a different key")
+        cluster.stop_node(misconfigured)
+        shutil.rmtree(misconfigured.data)
         cluster.start_node(cluster.nodes[1])
-        assert "key" in _refusal(cluster, stranger)
-        assert not stranger.data.exists(), "nothing written"
+        assert "key" in _startup_error(cluster, misconfigured)
+        assert not misconfigured.data.exists(), "the rejected node created its data directory"
 
 
 def test_damaged_and_foreign_directories_are_refused(tmp_path: Path) -> None:
-    """Protocols 1.2, 1.3: another name, a lost part, a copied directory: one line, nothing deleted."""
+    """A node refuses to start with a one-line error, and deletes nothing.
+
+    The cases are a copied directory, a missing catalog, a truncated catalog and a different root
+    access key.
+    """
     with Cluster(tmp_path, count=1) as cluster:
         cluster.start()
         node = cluster.nodes[0]
@@ -252,12 +261,12 @@ def test_damaged_and_foreign_directories_are_refused(tmp_path: Path) -> None:
         copy = tmp_path / "copy"
         shutil.copytree(node.data, copy, symlinks=True, ignore=shutil.ignore_patterns("*.sock"))
         original, node.data = node.data, copy
-        assert "rejoin" in _refusal(cluster, node)
+        assert "rejoin" in _startup_error(cluster, node)
         node.data = original
 
         catalog = node.data / "catalog"
         catalog.rename(tmp_path / "kept")
-        line = _refusal(cluster, node)
+        line = _startup_error(cluster, node)
         assert "catalog" in line
         assert "rejoin" in line
         (tmp_path / "kept").rename(catalog)
@@ -266,26 +275,27 @@ def test_damaged_and_foreign_directories_are_refused(tmp_path: Path) -> None:
         pointer = current.read_bytes()
         (database,) = catalog.glob("*/data.mdb")
         whole = database.read_bytes()
-        os.truncate(database, 8192)  # within its pages: behind them are blocks for later ones
-        assert "damaged" in _refusal(cluster, node)
+        # Truncate within the used pages, because the end of the file is only preallocated space.
+        os.truncate(database, 8192)
+        assert "damaged" in _startup_error(cluster, node)
         database.write_bytes(whole)
         assert current.read_bytes() == pointer
 
         node.environment["SOS_ROOT_ACCESS_KEY"] = "ANOTHERROOTKEY"
-        assert "differs from the cluster's" in _refusal(cluster, node)
+        assert "differs from the cluster's" in _startup_error(cluster, node)
         del node.environment["SOS_ROOT_ACCESS_KEY"]
         cluster.start()
 
 
-def test_the_process_table_tells_the_processes_of_a_node_apart(cluster: Cluster) -> None:
-    """They share a command line; `ps -o comm` shows what each is."""
+def test_process_names_show_their_roles(cluster: Cluster) -> None:
+    """The processes share one command line, but `ps -o comm` shows the role of each."""
     pids = cluster.nodes[0].children()
     names = {name: command_line(pid)[-1] for name, pid in pids.items()}
     assert names == {"core": "sos.core", "gateway-0": "sos.gateway"}
 
 
-def test_a_child_module_run_by_hand_says_so() -> None:
-    """`python -m sos.node.core_main` without a supervisor: one line."""
+def test_child_module_refuses_to_run_without_a_supervisor() -> None:
+    """Without a supervisor, `python -m sos.node.core_main` prints a one-line error."""
     done = subprocess.run(
         [sys.executable, "-m", "sos.node.core_main"], capture_output=True, text=True, check=False
     )
@@ -293,12 +303,16 @@ def test_a_child_module_run_by_hand_says_so() -> None:
     assert done.stderr == "this module is started by `sos serve`\n"
 
 
-def test_a_node_ends_when_another_directory_takes_the_place_of_its_own(tmp_path: Path) -> None:
-    """As by a disk that is mounted late: who began in the empty mount point would overwrite the identity on it, and sweep its blobs."""
+def test_node_exits_when_its_data_directory_is_replaced(tmp_path: Path) -> None:
+    """The data directory is replaced, as when a disk is mounted late.
+
+    A node that started in the empty mount point would overwrite the identity on that disk and
+    garbage-collect its blobs.
+    """
     with Cluster(tmp_path) as cluster:
         node = cluster.nodes[0]
         cluster.start_node(node)
-        cluster.wait(node.status, "it waits for the others")
+        cluster.wait(node.status, "the node is waiting for its peers")
         assert node.process is not None
         (tmp_path / "disk" / "blobs").mkdir(parents=True)
         (tmp_path / "disk" / "blobs" / "scrub").touch()
@@ -308,5 +322,6 @@ def test_a_node_ends_when_another_directory_takes_the_place_of_its_own(tmp_path:
 
         assert node.process.wait(timeout=10) == EXIT_DISK
         assert "is another directory than at the start" in node.log_tail()
-        # Nor is that end held against the disk: the second time it would be told to be replaced.
+        # The exit is not recorded as a disk error. After two of those, the node would advise
+        # replacing the disk.
         assert sorted(path.name for path in node.data.rglob("*")) == ["blobs", "scrub"]

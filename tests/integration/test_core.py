@@ -1,4 +1,4 @@
-"""Real cores driven through links: minority, pause, forwarding, resends across a leader's death."""
+"""Real cores, driven through gateway links: quorum loss, pauses, forwarding and leader crashes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def _run(directory: Path, test: Test) -> None:
                 async with asyncio.timeout(100):
                     for link in links:
                         await link.wait_formed()
-                    await _current(links[0])
+                    await _wait_for_barrier(links[0])
                     await links[0].propose(
                         CreateBucket(access_key=ROOT, bucket="bucket", created_ms=1)
                     )
@@ -41,7 +41,7 @@ def _run(directory: Path, test: Test) -> None:
     asyncio.run(body())
 
 
-async def _current(link: CoreLink) -> None:
+async def _wait_for_barrier(link: CoreLink) -> None:
     while True:
         try:
             await link.barrier()
@@ -67,7 +67,7 @@ def _pair(cores: Cores, links: list[CoreLink], number: int) -> tuple[CoreNode, C
 
 
 def test_every_node_takes_writes_and_conditions_hold(tmp_path: Path) -> None:
-    """P2: compare-and-swap through different nodes at once: exactly one wins."""
+    """P2: exactly one of several concurrent conditional writes through different nodes succeeds."""
 
     async def test(cores: Cores, links: list[CoreLink]) -> None:
         for number in range(10):
@@ -84,15 +84,15 @@ def test_every_node_takes_writes_and_conditions_hold(tmp_path: Path) -> None:
     _run(tmp_path, test)
 
 
-def test_without_a_majority_nothing_hangs(tmp_path: Path) -> None:
-    """No majority: refused within the deadline; back with the majority."""
+def test_requests_fail_within_their_deadline_without_a_quorum(tmp_path: Path) -> None:
+    """Without a quorum, requests fail within their deadlines. They succeed once it is restored."""
 
     async def test(cores: Cores, links: list[CoreLink]) -> None:
         leader, others = _split(cores, links)
         for number in others:
             cores.nodes[number].kill()
         started = time.monotonic()
-        # both wait for their deadlines
+        # Start the write first, so that its deadline and the barrier's run concurrently.
         write = asyncio.ensure_future(_put(links[leader], "minority"))
         with pytest.raises(Unavailable):
             await links[leader].barrier()
@@ -102,14 +102,17 @@ def test_without_a_majority_nothing_hangs(tmp_path: Path) -> None:
         assert time.monotonic() - started < 13
         for number in others:
             cores.nodes[number].start()
-        await _current(links[leader])
+        await _wait_for_barrier(links[leader])
         assert isinstance(await _put(links[leader], "majority"), Stored)
 
     _run(tmp_path, test)
 
 
-def test_a_paused_core_answers_nothing_and_a_woken_leader_nothing_stale(tmp_path: Path) -> None:
-    """Faults 91, 92; P8: no barrier from a paused core; a woken former leader waits for what happened meanwhile."""
+def test_paused_leader_passes_no_stale_barrier(tmp_path: Path) -> None:
+    """P8: a paused core passes no read barrier.
+
+    After it resumes, the former leader passes a barrier only once it has the writes that it missed.
+    """
 
     async def test(cores: Cores, links: list[CoreLink]) -> None:
         leader, others = _split(cores, links)
@@ -117,21 +120,21 @@ def test_a_paused_core_answers_nothing_and_a_woken_leader_nothing_stale(tmp_path
         with node.paused():
             with pytest.raises(Unavailable):
                 await link.barrier()
-            result = await _retried(links[others[0]], "while-paused")
+            result = await _put_with_retries(links[others[0]], "while-paused")
             index = (await links[others[0]].barrier()).index
             waiting = asyncio.create_task(link.barrier())
             await asyncio.sleep(0)
         try:
-            assert (await waiting).index >= index, "a stale barrier"
+            assert (await waiting).index >= index, "the barrier returned a stale index"
         except Unavailable:
-            await _current(link)
+            await _wait_for_barrier(link)
         assert (await link.barrier()).index >= index
         assert isinstance(result, Stored)
 
     _run(tmp_path, test)
 
 
-async def _retried(link: CoreLink, key: str) -> object:
+async def _put_with_retries(link: CoreLink, key: str) -> object:
     while True:
         try:
             return await _put(link, key)
@@ -140,7 +143,7 @@ async def _retried(link: CoreLink, key: str) -> object:
 
 
 def test_a_killed_leader_leaves_one_result_per_request(tmp_path: Path) -> None:
-    """P4, faults 99: operations in flight when the leader dies are resent under their ids: applied once."""
+    """P4: requests in flight when the leader dies are resent with the same id and applied once."""
 
     async def test(cores: Cores, links: list[CoreLink]) -> None:
         leader, others = _split(cores, links)
@@ -157,17 +160,18 @@ def test_a_killed_leader_leaves_one_result_per_request(tmp_path: Path) -> None:
                     some.set()
 
         writers = [asyncio.create_task(write(worker)) for worker in range(50)]
-        await some.wait()  # each writer has one under way: to the core, the leader, the log
+        # Each writer now has a request in flight, at some stage between the link and the log.
+        await some.wait()
         cores.nodes[leader].kill()
         killed = time.monotonic()
         await asyncio.gather(*writers)
-        # Each key was written by one request only: a resend that applied twice would answer 412.
+        # Only one request writes each key, so a request that was applied twice would get 412.
         assert all(isinstance(result, Stored | OutcomeUnknown) for result in results), results
         assert sum(isinstance(result, Stored) for result in results) > 0
-        assert isinstance(await _retried(through, "after"), Stored)
+        assert isinstance(await _put_with_retries(through, "after"), Stored)
         assert time.monotonic() - killed < 15
         cores.nodes[leader].start()
-        await _current(links[leader])
+        await _wait_for_barrier(links[leader])
 
     _run(tmp_path, test)
 
@@ -180,23 +184,23 @@ async def _caught(call: Awaitable[object]) -> object:
 
 
 def test_a_gateway_of_another_supervisor_is_not_served(tmp_path: Path) -> None:
-    """Two supervisors over one directory: the second one's gateways reach no core."""
+    """If two supervisors use one directory, the core rejects the second supervisor's gateways."""
 
     async def test(cores: Cores, links: list[CoreLink]) -> None:
         from sos.base.clock import SystemClock, SystemIds
 
-        stranger = CoreLink(
+        foreign_link = CoreLink(
             address=LinkAddress(str(cores.nodes[0].data)),
             gateway=0,
             token="other",
             clock=SystemClock(),
             ids=SystemIds(),
         )
-        stranger.start()
+        foreign_link.start()
         with pytest.raises(Unavailable):
-            await stranger.barrier()
-        assert not stranger.state.is_formed
-        await stranger.close()
+            await foreign_link.barrier()
+        assert not foreign_link.state.is_formed
+        await foreign_link.close()
         again = await links[0].propose(CreateBucket(access_key=ROOT, bucket="bucket", created_ms=2))
         assert again is Rejection.BUCKET_ALREADY_OWNED_BY_YOU
         created = await links[1].propose(

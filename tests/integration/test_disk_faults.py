@@ -1,4 +1,4 @@
-"""Disks that fail or stall under a running cluster: real processes, their system calls spoiled by strace."""
+"""Disks fail or stall in a running cluster. strace injects the faults into real processes."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ _DISK_EVENTS = ("core.fatal", "gateway.disk.failed")
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """One running cluster; every test leaves it whole."""
+    """A shared running cluster. Every test must leave it healthy."""
     with Cluster(tmp_path_factory.mktemp("disk-faults")) as running:
         running.start()
         make_bucket(running.nodes[0])
@@ -57,7 +57,7 @@ def _followers(cluster: Cluster) -> list[TestNode]:
 
 @contextmanager
 def _load(node: TestNode) -> Iterator[list[str]]:
-    """Small writes through ``node`` meanwhile, one after the other; the acknowledged keys."""
+    """Send sequential small writes through ``node``, and yield the list of acknowledged keys."""
     done = threading.Event()
     acknowledged: list[str] = []
 
@@ -77,8 +77,8 @@ def _load(node: TestNode) -> Iterator[list[str]]:
         thread.join()
 
 
-def _why(node: TestNode) -> str:
-    """The reason in the last line of a disk failure in the node's log."""
+def _failure_reason(node: TestNode) -> str:
+    """Return the reason of the last disk failure event in the node's log."""
     for text in reversed(node.log_path.read_text(errors="replace").splitlines()):
         line = json.loads(text) if text.startswith("{") else {}
         if line.get("event") in _DISK_EVENTS:
@@ -96,51 +96,56 @@ def _catalog_file(node: TestNode) -> Path:
 
 
 def _fail(node: TestNode, cluster: Cluster, place: str) -> None:
-    """Let the next sync of ``place`` fail at ``node``, and bring one about."""
+    """Make the next sync of ``place`` fail on ``node``, and trigger that sync."""
     processes = node.children()
     core, gateway = processes["core"], processes["gateway-0"]
     match place:
         case "journal":
             with injected(core, f"fdatasync:{_FAILED_ONCE}", path=_newest_segment(node)):
                 assert put(node, "failed", SMALL) != 200
-                _wait_ended(node)
+                _wait_for_exit(node)
         case "vote":
             vote = node.data / "journal" / "vote.spare"
             with (
                 injected(core, f"fsync:{_FAILED_ONCE}", path=vote),
                 cluster.paused(cluster.leader()),
             ):
-                _wait_ended(node)  # a follower campaigns, or votes for one that does
+                # The follower persists a vote for itself or for another candidate.
+                _wait_for_exit(node)
         case "catalog":
-            # what is acknowledged before, a majority holds in its journals
+            # The write may be acknowledged before the failure, because it is then in a majority of
+            # the logs.
             with injected(core, f"fdatasync:{_FAILED_ONCE}", path=_catalog_file(node)):
                 put(node, "unknown", SMALL)
-                _wait_ended(node)
+                _wait_for_exit(node)
         case "blob file":
             with injected(gateway, f"fsync:{_FAILED_ONCE}"):
-                _store_beside_a_bad_disk(node, cluster)
+                _put_with_a_failing_disk(node, cluster)
         case _:
             with injected(gateway, "fsync:error=EIO:when=2"):
-                _store_beside_a_bad_disk(node, cluster)
+                _put_with_a_failing_disk(node, cluster)
 
 
-def _store_beside_a_bad_disk(node: TestNode, cluster: Cluster) -> None:
-    """It may be acknowledged if the disks of two others were faster; then they have it."""
+def _put_with_a_failing_disk(node: TestNode, cluster: Cluster) -> None:
+    """The PUT may succeed if the other two disks were faster. Both nodes must then serve it."""
     status = put(node, "failed", LARGE)
-    _wait_ended(node)
+    _wait_for_exit(node)
     if status == 200:
         others = [other for other in cluster.nodes if other is not node]
         assert [get(other, "failed").body == LARGE for other in others] == [True, True]
 
 
-def _wait_ended(node: TestNode) -> None:
+def _wait_for_exit(node: TestNode) -> None:
     assert node.process is not None
     node.process.wait(timeout=15)
 
 
 @pytest.mark.parametrize("place", ["journal", "vote", "catalog", "blob file", "blob directory"])
 def test_a_failed_sync_ends_the_node_with_its_own_exit_code(cluster: Cluster, place: str) -> None:
-    """P19, scenario 40: it acknowledges nothing after it, the others go on, and its restart is a checked start."""
+    """P19: the node acknowledges nothing after the failure, and the other nodes keep serving.
+
+    The node checks its data when it restarts.
+    """
     node, other = _followers(cluster)
     put_ok(other, f"before {place}".replace(" ", "-"), LARGE)
 
@@ -156,7 +161,7 @@ def test_a_failed_sync_ends_the_node_with_its_own_exit_code(cluster: Cluster, pl
         "blob file": "/blobs/tmp/",
         "blob directory": "/blobs/",
     }
-    assert marks[place] in _why(node), _why(node)
+    assert marks[place] in _failure_reason(node), _failure_reason(node)
     put_ok(other, "meanwhile", LARGE)
     cluster.start_node(node)
     cluster.wait_ready()
@@ -165,19 +170,19 @@ def test_a_failed_sync_ends_the_node_with_its_own_exit_code(cluster: Cluster, pl
 
 
 def test_after_one_error_a_node_scrubs_and_after_the_next_it_stays_down(tmp_path: Path) -> None:
-    """P19, scenario 40: until a person says otherwise, or for ten minutes."""
+    """P19: after a second error, the node refuses to start for ten minutes unless overridden."""
     with Cluster(tmp_path, count=1, test_mode=False) as alone:
         (node,) = alone.nodes
 
         def last_pass() -> object:
-            def told() -> list[dict[str, object]]:
+            def running_rows() -> list[dict[str, object]]:
                 return [
                     row
                     for row in json.loads(node.admin("/scrub")[1])["nodes"]
                     if row.get("running")
                 ]
 
-            return alone.wait(told, "the scrub has told where it is")[0]["last_pass_ms"]
+            return alone.wait(running_rows, "the scrub reports its progress")[0]["last_pass_ms"]
 
         def fail() -> None:
             _fail(node, alone, "journal")
@@ -189,41 +194,42 @@ def test_after_one_error_a_node_scrubs_and_after_the_next_it_stays_down(tmp_path
         put_ok(node, "kept", LARGE)
         admin = Address(host=node.host, port=node.admin_port)
         ask(admin, "POST", "/scrub", body={}, root_secret_key=ROOT_SECRET_KEY)
-        alone.wait(last_pass, "a pass has ended")
+        alone.wait(last_pass, "a scrub pass has finished")
 
         fail()
         alone.wait_ready()
-        assert last_pass() is None, "the next one is due, and not in a day"
+        assert last_pass() is None, "a scrub must be due at once after a disk error"
 
         fail()
         assert node.process is not None
         assert node.process.wait(timeout=15) == EXIT_DISK
-        told = node.log_tail(1)
-        assert "failed twice in a row" in told
+        reported = node.log_tail(1)
+        assert "failed twice in a row" in reported
         node.process = None
-        Path(told.rpartition("remove ")[2]).unlink()
+        Path(reported.rpartition("remove ")[2]).unlink()
         alone.start()
         check_all(alone, {"kept": LARGE})
 
 
 def test_a_leader_does_not_count_a_copy_that_its_disk_refuses(cluster: Cluster) -> None:
-    """P12: one follower is away, so the entry is durable on the other one alone."""
+    """P12: one follower is paused, so the entry is durable only on the other follower."""
     leader, (away, _) = cluster.leader(), _followers(cluster)
 
     with cluster.paused(away):
         _fail(leader, cluster, "journal")
 
-    assert ".seg" in _why(leader)
+    assert ".seg" in _failure_reason(leader)
     leader.process = None
     cluster.start_node(leader)
     cluster.wait_ready()
     cluster.wait_in_sync()
 
 
-def test_a_leader_with_a_slow_disk_leads_no_longer(cluster: Cluster) -> None:
-    """Scenario 35: 200 ms a sync; within seconds another one leads, and writes go on.
+def test_leader_with_a_slow_disk_is_replaced(cluster: Cluster) -> None:
+    """When each sync takes 200 ms, another node becomes leader within seconds and writes continue.
 
-    Mostly it hands over (``sim/test_slow_and_full_disks.py`` demands that); on a busy machine two syncs in a row outlast an election timeout first.
+    The leader usually transfers leadership, which ``sim/test_slow_and_full_disks.py`` requires. On
+    a busy machine, two consecutive syncs can exceed an election timeout first.
     """
     leader = cluster.leader()
     other = _followers(cluster)[0]
@@ -231,14 +237,14 @@ def test_a_leader_with_a_slow_disk_leads_no_longer(cluster: Cluster) -> None:
         for pid in leader.children().values():
             stack.enter_context(injected(pid, "fdatasync,fsync:delay_enter=200000"))
         with _load(other) as acknowledged:
-            until(lambda: cluster.leader() is not leader, "another one leads", 15.0)
+            until(lambda: cluster.leader() is not leader, "another node is the leader", 15.0)
             before = len(acknowledged)
-            until(lambda: len(acknowledged) > before + 1, "writes go on under that one", 15.0)
+            until(lambda: len(acknowledged) > before + 1, "the new leader accepts writes", 15.0)
     check_all(cluster, dict.fromkeys(acknowledged[:3] + acknowledged[-3:], SMALL))
 
 
 def test_a_leader_without_cpu_time_costs_no_write(cluster: Cluster) -> None:
-    """Scenario 36: its core runs a tenth of the time; whether it goes on slowly or another one leads, writes succeed."""
+    """Writes succeed while the leader's core runs 10% of the time, with or without an election."""
     leader = cluster.leader()
     other = _followers(cluster)[0]
     core = leader.children()["core"]
@@ -264,21 +270,26 @@ def test_a_leader_without_cpu_time_costs_no_write(cluster: Cluster) -> None:
 
 
 def test_a_leader_whose_sync_hangs_is_replaced_and_steps_down(cluster: Cluster) -> None:
-    """Scenario 35, P8, P15: its heartbeats stop with it; the others elect, and when it wakes it follows."""
+    """P8, P15: the hung sync stops the heartbeats, so the other nodes elect a new leader.
+
+    The old leader becomes a follower when the sync returns.
+    """
     leader = cluster.leader()
     other = _followers(cluster)[0]
     with injected(leader.children()["core"], "fdatasync:delay_enter=4000000:when=1"):
         started = time.monotonic()
-        until(lambda: put(other, "hangs", SMALL) == 200, "a write", 20.0)
-        until(lambda: cluster.leader() is not leader, "another one leads", 20.0)
+        until(lambda: put(other, "hangs", SMALL) == 200, "a write succeeds", 20.0)
+        until(lambda: cluster.leader() is not leader, "another node is the leader", 20.0)
         assert time.monotonic() - started < 4.0 + 5.0
         new = cluster.leader()
         put_ok(other, "went-on", SMALL)
 
         def has_stepped_down() -> bool:
             status = leader.status()
-            told = new.status()
-            return status is not None and told is not None and status["leader"] == told["node"]
+            reported = new.status()
+            return (
+                status is not None and reported is not None and status["leader"] == reported["node"]
+            )
 
         until(has_stepped_down, "the old leader follows", 20.0)
     check_all(cluster, {"hangs": SMALL, "went-on": SMALL})
@@ -287,10 +298,10 @@ def test_a_leader_whose_sync_hangs_is_replaced_and_steps_down(cluster: Cluster) 
 @pytest.mark.parametrize(
     ("name", "error"), [("", "ENOSPC"), ("lock", "ENOSPC"), ("lock", "EIO"), ("journal", "EIO")]
 )
-def test_a_disk_that_fails_at_the_first_start_is_no_wrong_flag(
+def test_disk_error_at_first_start_is_not_a_usage_error(
     tmp_path: Path, name: str, error: str
 ) -> None:
-    """Scenarios 15, 39; P19, P21: one line and the exit code of a disk, whichever name could not be made."""
+    """P19, P21: the node exits with the disk error code, whichever path it could not create."""
     with Cluster(tmp_path, count=1) as alone:
         (node,) = alone.nodes
         calls = "?mkdir,mkdirat,openat"
@@ -306,8 +317,8 @@ def test_a_disk_that_fails_at_the_first_start_is_no_wrong_flag(
         assert "Traceback" not in node.log_path.read_text()
 
 
-def test_a_disk_that_fails_while_a_gateway_starts_ends_the_node(tmp_path: Path) -> None:
-    """P19, scenario 40: no gateway after gateway meets it, beside a core that goes on voting."""
+def test_disk_error_during_gateway_startup_stops_the_node(tmp_path: Path) -> None:
+    """P19: the node exits, instead of restarting gateways forever while its core keeps voting."""
     with Cluster(tmp_path, count=1) as alone:
         (node,) = alone.nodes
         node.prefix = (

@@ -1,4 +1,4 @@
-"""Disks that are put back to an older state, as by a snapshot of a volume (protocols.md 1.3; decision 88)."""
+"""Disks are rolled back to an older state, as when a volume snapshot is restored."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from tests.support.cluster.membership import address_of, member_done, run_sos
 from tests.support.cluster.nodes import Cluster, TestNode
 from tests.support.cluster.objects import get, make_bucket, put_ok, wait_in_sync
 
-_BRIEF = {"SOS_TEST_WIPED_AWAY_S": "1"}
+_SHORT_WAITS = {"SOS_TEST_WIPED_AWAY_S": "1"}
 
 
 class _Snapshots:
-    """The disks of some nodes at one moment, while they ran."""
+    """Point-in-time copies of the data directories of running nodes."""
 
     def __init__(self, cluster: Cluster, nodes: Sequence[TestNode], path: Path) -> None:
         self._path = path
@@ -29,8 +29,11 @@ class _Snapshots:
                 kept = shutil.ignore_patterns("*.sock")
                 shutil.copytree(node.data, path / node.name, ignore=kept)
 
-    def put_back(self, node: TestNode) -> None:
-        """As the volume would be: the identity stands where it was written, which a copy does not."""
+    def restore(self, node: TestNode) -> None:
+        """Restore the node's directory as a volume snapshot would.
+
+        The identity is rewritten, because the node would otherwise reject the directory as a copy.
+        """
         shutil.rmtree(node.data)
         shutil.copytree(self._path / node.name, node.data)
         disk, path = SystemDisk(), str(node.data)
@@ -39,11 +42,11 @@ class _Snapshots:
         DataDirectory(disk, path, found.identity)._write(found.identity)
 
     def start_from(self, cluster: Cluster, nodes: Sequence[TestNode]) -> None:
-        """All are killed, and serve again as they were then."""
+        """Kill ``nodes``, restore their snapshots, and wait until they serve again."""
         for node in nodes:
             node.kill()
         for node in nodes:
-            self.put_back(node)
+            self.restore(node)
             cluster.start_node(node)
         cluster.wait_ready(nodes)
 
@@ -56,7 +59,7 @@ def _start(cluster: Cluster) -> None:
 
 
 def _write(cluster: Cluster, count: int = 12) -> None:
-    """Acknowledged, and everywhere."""
+    """Write objects, and check that every node serves the last one."""
     for number in range(count):
         put_ok(cluster.nodes[0], f"new{number}", b"new")
     for node in cluster.nodes:
@@ -64,34 +67,38 @@ def _write(cluster: Cluster, count: int = 12) -> None:
 
 
 def test_a_running_member_tells_it(tmp_path: Path) -> None:
-    """P16: no start is missing, as after a snapshot of a running machine, but entries that it acknowledged."""
-    with Cluster(tmp_path / "nodes", environment=_BRIEF) as cluster:
+    """P16: a peer detects the rollback from acknowledged entries that the node has lost.
+
+    The boot number is unchanged, as after restoring a snapshot of a running machine.
+    """
+    with Cluster(tmp_path / "nodes", environment=_SHORT_WAITS) as cluster:
         _start(cluster)
         node = cluster.nodes[1]
         before = (node.status() or {})["node"]
         snapshots = _Snapshots(cluster, [node], tmp_path / "then")
         _write(cluster)
         node.kill()
-        snapshots.put_back(node)
+        snapshots.restore(node)
 
         cluster.start_node(node)
 
-        def is_somebody_else() -> bool:
+        def has_new_incarnation() -> bool:
             status = node.status()
             return status is not None and status["node"] != before
 
-        cluster.wait(is_somebody_else, "it is somebody else", deadline_s=60)
+        cluster.wait(has_new_incarnation, "the node has a new incarnation", deadline_s=60)
         wait_in_sync(cluster, node)
         assert get(node, "new0").body == b"new"
 
 
 @pytest.mark.parametrize("starts", [0, 2])
 def test_who_has_what_a_majority_forgot_ends_and_keeps_it(tmp_path: Path, starts: int) -> None:
-    """P1: it ends, not the majority, which serves; and no command empties it by the way.
+    """P1: the node with the lost writes exits, and the rolled-back majority keeps serving.
 
-    ``starts``: of the others between the snapshot and the end.
+    No command erases that node's data as a side effect. ``starts`` is the number of times that the
+    other nodes restart between the snapshot and the rollback.
     """
-    with Cluster(tmp_path / "nodes", environment=_BRIEF) as cluster:
+    with Cluster(tmp_path / "nodes", environment=_SHORT_WAITS) as cluster:
         _start(cluster)
         first, *others = cluster.nodes
         snapshots = _Snapshots(cluster, others, tmp_path / "then")
@@ -121,25 +128,25 @@ def test_who_has_what_a_majority_forgot_ends_and_keeps_it(tmp_path: Path, starts
             cluster.start_node(first)
             cluster.wait_ready([first])
             assert cluster.stop_node(first) == 0
-            asides = [path.read_text() for path in first.data.glob("quarantine/*/why")]
-            assert sum("the only copy" in why for why in asides) == 1, number
+            reasons = [path.read_text() for path in first.data.glob("quarantine/*/why")]
+            assert sum("the only copy" in why for why in reasons) == 1, number
 
 
 def test_disks_that_are_all_put_back_go_on_whoever_waits_outside(tmp_path: Path) -> None:
-    """Scenario 61: a node that waits to be admitted remembers another time, and has no say."""
-    with Cluster(tmp_path / "nodes", environment=_BRIEF) as cluster:
+    """A node that waits to join has seen a later state, but cannot stop the restored members."""
+    with Cluster(tmp_path / "nodes", environment=_SHORT_WAITS) as cluster:
         _start(cluster)
         members = list(cluster.nodes)
-        newcomer = cluster.new_node("n4", join=members[:1])
-        newcomer.origin += ("--membership-admit", "manual")
-        cluster.start_node(newcomer)
+        joining = cluster.new_node("n4", join=members[:1])
+        joining.origin += ("--membership-admit", "manual")
+        cluster.start_node(joining)
         cluster.wait(lambda: "n4" in str((members[0].status() or {})["waiting_nodes"]), "n4 waits")
         snapshots = _Snapshots(cluster, members, tmp_path / "then")
         for number in range(12):
             put_ok(members[0], f"new{number}", b"new")
         snapshots.start_from(cluster, members)
 
-        member_done(members[0], "add", f"n4={address_of(newcomer)}")
+        member_done(members[0], "add", f"n4={address_of(joining)}")
 
         for node in cluster.nodes:
             assert get(node, "old").body == b"x"
@@ -147,14 +154,14 @@ def test_disks_that_are_all_put_back_go_on_whoever_waits_outside(tmp_path: Path)
 
 
 def test_one_of_two_that_was_put_back_gets_all_again(tmp_path: Path) -> None:
-    """P1: the other one has the longer log and leads; to shut anybody out would end the cluster."""
-    with Cluster(tmp_path / "nodes", count=2, environment=_BRIEF) as cluster:
+    """P1: the other member has the longer log and leads. Excluding either would lose the quorum."""
+    with Cluster(tmp_path / "nodes", count=2, environment=_SHORT_WAITS) as cluster:
         _start(cluster)
         second = cluster.nodes[1]
         snapshots = _Snapshots(cluster, [second], tmp_path / "then")
         _write(cluster)
         second.kill()
-        snapshots.put_back(second)
+        snapshots.restore(second)
 
         cluster.start_node(second)
 
@@ -164,44 +171,50 @@ def test_one_of_two_that_was_put_back_gets_all_again(tmp_path: Path) -> None:
 
 
 def test_an_accused_member_goes_once_the_others_can_do_without_it(tmp_path: Path) -> None:
-    """P16: n1 does not talk to n2, whose disk was put back; n3 leads both. Else the next stop of n3 would end service."""
-    with Cluster(tmp_path / "nodes", environment=_BRIEF) as cluster:
+    """P16: n1 refuses connections from n2, whose disk was rolled back, while n3 leads both.
+
+    n2 must rejoin as a new incarnation. Otherwise the cluster would lose its quorum when n3 stops.
+    """
+    with Cluster(tmp_path / "nodes", environment=_SHORT_WAITS) as cluster:
         _start(cluster)
-        accuser, node, leader = cluster.nodes
+        detector, node, leader = cluster.nodes
         before = (node.status() or {})["node"]
         snapshots = _Snapshots(cluster, [node], tmp_path / "then")
-        for number in range(1000):  # it takes a while to get them again
-            put_ok(accuser, f"new{number}", bytes(15_000))
+        for number in range(1000):  # Enough entries that catching up takes a while.
+            put_ok(detector, f"new{number}", bytes(15_000))
         cluster.wait_in_sync()
         node.kill()
-        snapshots.put_back(node)
-        leader.kill()  # it forgets what the other one had
+        snapshots.restore(node)
+        leader.kill()  # The restart makes n3 forget which entries n2 had acknowledged.
         cluster.start_node(leader)
-        cluster.wait_ready([accuser, leader])
+        cluster.wait_ready([detector, leader])
         while cluster.leader() is not leader:
-            with cluster.paused(accuser):
+            with cluster.paused(detector):
                 time.sleep(3.0)
-            cluster.wait_ready([accuser, leader])
+            cluster.wait_ready([detector, leader])
 
         cluster.start_node(node)
 
-        def is_somebody_else() -> bool:
+        def has_new_incarnation() -> bool:
             rows = (leader.status() or {"members": ()})["members"]
             return any(
                 row["name"] == node.name and row["node"] != before and row["voter"] for row in rows
             )
 
-        cluster.wait(is_somebody_else, "it is a member again", deadline_s=60)
+        cluster.wait(has_new_incarnation, "the node is a voter again", deadline_s=60)
         wait_in_sync(cluster, node)
         assert cluster.stop_node(leader) == 0
-        put_ok(accuser, "later", b"x")
+        put_ok(detector, "later", b"x")
         assert get(node, "later").body == b"x"
 
 
 @pytest.mark.parametrize("was_removed", [False, True])
-def test_one_that_was_put_back_to_when_it_was_alone_ends(tmp_path: Path, was_removed: bool) -> None:
-    """P1: it knows none of those who accuse it, and is its own majority: it would be a second cluster."""
-    with Cluster(tmp_path / "nodes", count=1, environment=_BRIEF) as cluster:
+def test_node_rolled_back_to_a_single_node_cluster_exits(tmp_path: Path, was_removed: bool) -> None:
+    """P1: the node exits, although it knows none of the peers that report its rollback.
+
+    The node is a majority of its old membership, so it would otherwise run as a second cluster.
+    """
+    with Cluster(tmp_path / "nodes", count=1, environment=_SHORT_WAITS) as cluster:
         _start(cluster)
         (first,) = cluster.nodes
         snapshots = _Snapshots(cluster, [first], tmp_path / "then")
@@ -211,11 +224,11 @@ def test_one_that_was_put_back_to_when_it_was_alone_ends(tmp_path: Path, was_rem
             member_done(first, "add", f"{node.name}={address_of(node)}")
         _write(cluster)
         cluster.wait_in_sync()
-        if was_removed:  # then nobody dials it
+        if was_removed:  # No peer connects to a removed node.
             member_done(others[0], "remove", first.name)
             first.origin = ("--join", address_of(others[0]), "--listen", address_of(first))
         first.kill()
-        snapshots.put_back(first)
+        snapshots.restore(first)
 
         cluster.start_node(first)
 

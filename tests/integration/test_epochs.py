@@ -1,4 +1,4 @@
-"""Who goes on after a `sos recover`, and whom that leaves alone (protocols.md 1.4, 3.7; decision 82)."""
+"""Which nodes continue after `sos recover`, and which nodes the recovery must not affect."""
 
 from __future__ import annotations
 
@@ -15,14 +15,19 @@ from tests.support.cluster.objects import content, get, make_bucket, put_ok
 
 
 def _flip(path: Path) -> None:
-    """One bit, in the middle."""
-    rotten = bytearray(path.read_bytes())
-    rotten[min(600, len(rotten) // 2)] ^= 1
-    path.write_bytes(rotten)
+    """Flip one bit inside the file."""
+    data = bytearray(path.read_bytes())
+    data[min(600, len(data) // 2)] ^= 1
+    path.write_bytes(data)
 
 
-def _left_out(cluster: Cluster, damage: Callable[[Path], None]) -> tuple[TestNode, TestNode]:
-    """One of two members, damaged and stopped, and the other one, which went on and serves without it."""
+def _recover_without_damaged_node(
+    cluster: Cluster, damage: Callable[[Path], None]
+) -> tuple[TestNode, TestNode]:
+    """Stop a two-node cluster, damage one node, and recover the other without it.
+
+    Returns the damaged node, which is stopped, and the survivor, which is serving.
+    """
     cluster.start()
     damaged, survivor = cluster.nodes
     make_bucket(survivor)
@@ -37,24 +42,27 @@ def _left_out(cluster: Cluster, damage: Callable[[Path], None]) -> tuple[TestNod
 
 
 def _sos(*arguments: str) -> str:
-    """Run a command, which must succeed; all that it said."""
+    """Run a `sos` command, assert that it succeeds, and return its standard output."""
     done = run_sos(*arguments)
     assert done.returncode == 0, done
     return done.stdout
 
 
 def _recover_alone(cluster: Cluster, node: TestNode) -> None:
-    """A stopped node goes on alone. Nothing is missing then, also for who looks."""
+    """Recover a stopped node as a single-node cluster, and check that it reports no problems."""
     _sos("recover", str(node.data), "--only", node.name, "--yes")
     cluster.start_node(node)
     cluster.wait_in_sync()
-    # Status tells of a recovery until the log has the survivors' list: a round or two after the election.
-    cluster.wait(lambda: (node.status() or {}).get("warnings") == [], "nothing is warned of")
+    # Status warns of the recovery until the log holds the new member list, shortly after the
+    # election.
+    cluster.wait(lambda: (node.status() or {}).get("warnings") == [], "status has no warnings")
     assert "nothing is wrong" in _sos("doctor", "--admin", f"127.0.0.1:{node.admin_port}")
 
 
-def test_who_was_removed_disturbs_nobody_after_a_recover_on_it(tmp_path: Path) -> None:
-    """Scenario 60; P1, P10: it is a cluster of its own, also for a member that was away while it was removed."""
+def test_recovering_a_removed_node_does_not_affect_its_old_cluster(tmp_path: Path) -> None:
+    """P1, P10: the recovered node is a separate cluster, even to a member that missed its
+    removal.
+    """
     with Cluster(tmp_path, count=5) as cluster:
         cluster.start()
         removed, *others = cluster.nodes
@@ -81,8 +89,8 @@ def test_who_was_removed_disturbs_nobody_after_a_recover_on_it(tmp_path: Path) -
         assert get(removed, "after").status == 404
 
 
-def test_empty_nodes_follow_whoever_goes_on(tmp_path: Path) -> None:
-    """protocols.md 3.7: two lost their disks and wait for a majority; the third goes on, and lets them in as they are."""
+def test_wiped_nodes_join_the_recovered_survivor(tmp_path: Path) -> None:
+    """Two wiped nodes wait for a quorum. After the third is recovered, they join it unchanged."""
     with Cluster(tmp_path) as cluster:
         cluster.start()
         survivor, *empty = cluster.nodes
@@ -93,13 +101,16 @@ def test_empty_nodes_follow_whoever_goes_on(tmp_path: Path) -> None:
         for node in empty:
             node.kill()
             shutil.rmtree(node.data)
-        # A leader that has not noticed yet would give them its log; who has entries follows nobody by itself.
-        cluster.wait(lambda: (survivor.status() or {}).get("leader", "") is None, "nobody leads")
+        # A leader that has not yet noticed the loss would replicate its log to the wiped nodes. A
+        # node with log entries never joins a recovered cluster automatically.
+        cluster.wait(
+            lambda: (survivor.status() or {}).get("leader", "") is None, "there is no leader"
+        )
         for node in empty:
             cluster.start_node(node)
         cluster.wait(
             lambda: all((node.status() or {}).get("cluster_id") for node in empty),
-            "they know their cluster",
+            "the wiped nodes know the cluster id",
         )
         for node in cluster.nodes:
             assert cluster.stop_node(node) == 0
@@ -117,12 +128,14 @@ def test_empty_nodes_follow_whoever_goes_on(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("part", ["journal/*.seg", "identity"])
 def test_a_damaged_node_that_was_left_out_has_one_way_back(tmp_path: Path, part: str) -> None:
-    """P1, decision 86: it waited, was told to recover alone, and was a second cluster then; or it emptied itself.
+    """P1: the node exits and must rejoin. It cannot form a second cluster or wipe itself.
 
-    Its catalog tells of which epoch it is where its identity does not.
+    If its identity file is corrupt, the node reads its recovery epoch from the catalog.
     """
     with Cluster(tmp_path, count=2) as cluster:
-        damaged, survivor = _left_out(cluster, lambda data: _flip(next(data.glob(part))))
+        damaged, survivor = _recover_without_damaged_node(
+            cluster, lambda data: _flip(next(data.glob(part)))
+        )
         body = content("k", 100)
         put_ok(survivor, "k", body)
 
@@ -145,28 +158,31 @@ def test_a_damaged_node_that_was_left_out_has_one_way_back(tmp_path: Path, part:
 
 
 def test_who_has_forgotten_its_epoch_follows_no_recovered_cluster(tmp_path: Path) -> None:
-    """P1: nothing tells whether that went on without it, and what it has may be nowhere else; a person decides."""
+    """P1: the node waits for an operator, because it may hold the only copy of some writes.
 
-    def forget(data: Path) -> None:
+    Without its epoch, the node cannot determine whether the recovery excluded it.
+    """
+
+    def erase_epoch(data: Path) -> None:
         _flip(data / "identity")
         shutil.rmtree(data / "catalog")
 
     with Cluster(tmp_path, count=2) as cluster:
-        damaged, _ = _left_out(cluster, forget)
+        damaged, _ = _recover_without_damaged_node(cluster, erase_epoch)
 
         cluster.start_node(damaged)
 
-        def is_told() -> bool:
+        def shows_advice() -> bool:
             status = damaged.status() or {}
             return any("`sos rejoin DIR --force`" in line for line in status.get("waiting", []))
 
-        cluster.wait(is_told, "it says what a person can do")
+        cluster.wait(shows_advice, "status advises a rejoin")
         assert list((damaged.data / "journal").glob("*.seg"))
         assert not (damaged.data / "quarantine").exists()
 
 
 def test_who_missed_the_newest_member_begins_no_epoch(tmp_path: Path) -> None:
-    """P1, protocols.md 3.7: its directory is older than the one of a member that it never heard of, and says so."""
+    """P1: `sos recover` refuses a directory that is older than that of a member unknown to it."""
     with Cluster(tmp_path) as cluster:
         cluster.start()
         first, second, third = cluster.nodes
@@ -182,15 +198,15 @@ def test_who_missed_the_newest_member_begins_no_epoch(tmp_path: Path) -> None:
             shutil.rmtree(node.data)
 
         cluster.start_node(second)
-        cluster.wait(lambda: _tells(second, "n4 runs, and is no member"), "it names n4")
+        cluster.wait(lambda: _has_warning(second, "n4 runs, and is no member"), "n2 warns about n4")
         assert cluster.stop_node(second) == 0
         refused = run_sos("recover", str(second.data), "--only", "n2", "--yes")
         assert refused.returncode == EXIT_USAGE
         assert "n4@" in refused.stderr
         assert "begin there" in refused.stderr
         assert cluster.stop_node(newest) == 0
-        said = _sos("recover", str(newest.data), "--only", "n2,n4", "--yes")
-        (command,) = (line.split() for line in said.splitlines() if "sos recover DIR" in line)
+        output = _sos("recover", str(newest.data), "--only", "n2,n4", "--yes")
+        (command,) = (line.split() for line in output.splitlines() if "sos recover DIR" in line)
         _sos("recover", str(second.data), "--yes", *command[3:])
         for node in (newest, second):
             cluster.start_node(node)
@@ -199,5 +215,5 @@ def test_who_missed_the_newest_member_begins_no_epoch(tmp_path: Path) -> None:
         assert get(second, "k").body == b"not on n2"
 
 
-def _tells(node: TestNode, words: str) -> bool:
-    return any(words in line for line in (node.status() or {"warnings": []})["warnings"])
+def _has_warning(node: TestNode, text: str) -> bool:
+    return any(text in line for line in (node.status() or {"warnings": []})["warnings"])

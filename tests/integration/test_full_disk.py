@@ -1,4 +1,4 @@
-"""Small real disks that run full: by S3 writes down to the reserve, by a foreign file down to nothing."""
+"""Small real disks fill up: to the reserve by S3 writes, or completely by an unrelated file."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ from tests.support.faults.capabilities import needs
 
 pytestmark = needs("tmpfs")
 _DISK_BYTES = 96 * MIB
-_BACK_S = 5.0  # docs/operations.md, "Disks"
-_SLACK_S = 5.0  # eight test runs may share two cores
+_RESUME_S = 5.0  # Writes resume within this time (docs/operations.md, "Disks").
+_SLACK_S = 5.0  # Up to eight test runs may share two cores.
 _ENVIRONMENT = {
     "SOS_TEST_UNLINK_DELAY_S": "0.2",
     "SOS_TEST_SWEEP_PERIOD_S": "0.5",
@@ -51,7 +51,7 @@ MEDIUM = content("medium", 64 * KIB)
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes, each on a disk of its own."""
+    """Three nodes, each on its own small disk."""
     directory = tmp_path_factory.mktemp("full-disk")
     with ExitStack() as stack:
         running = Cluster(directory, environment=_ENVIRONMENT)
@@ -69,30 +69,34 @@ def _pids(cluster: Cluster) -> list[dict[str, int]]:
 
 
 def _low(cluster: Cluster) -> list[str]:
-    """The nodes whose disks `status` calls low."""
+    """Return the names of the nodes that status reports as low on disk space."""
     rows = {node.name: member_row(cluster, node.name) for node in cluster.nodes}
     return [name for name, row in rows.items() if row is not None and row["disk_low"]]
 
 
-def _back_within(nodes: list[TestNode], name: str) -> dict[str, bytes]:
-    """Space was freed a moment ago: what was then written through each of ``nodes``."""
+def _check_writes_resume(nodes: list[TestNode], name: str) -> dict[str, bytes]:
+    """Check that each of ``nodes`` soon accepts a write after space was freed. Returns the
+    objects.
+    """
     freed = time.monotonic()
     for node in nodes:
         put_ok(node, f"{name}-{node.name}", LARGE)
-    assert time.monotonic() - freed < _BACK_S + _SLACK_S
+    assert time.monotonic() - freed < _RESUME_S + _SLACK_S
     return {f"{name}-{node.name}": LARGE for node in nodes}
 
 
-def _make_room(cluster: Cluster, keys: list[str]) -> None:
-    """The tests that follow begin well above the reserve, with no space still to come back."""
+def _free_space(cluster: Cluster, keys: list[str]) -> None:
+    """Delete ``keys`` and wait for their space, so that later tests start well above the
+    reserve.
+    """
     for key in keys:
         delete_ok(cluster.nodes[0], key)
     for node in cluster.nodes:
-        until(lambda n=node: len(blobs_on_disk(n)) == 1, f"{node.name} has its space", 20.0)  # type: ignore[misc]
+        until(lambda n=node: len(blobs_on_disk(n)) == 1, f"{node.name} has freed the space", 20.0)
 
 
 def _fill(node: TestNode, body: bytes, stored: dict[str, bytes]) -> Reply:
-    """Store ``body`` again and again until that is refused; the refusal."""
+    """Store ``body`` under new keys until a PUT fails, and return that response."""
     while True:
         key = f"fill-{len(stored)}"
         reply = request(node, "PUT", f"/{BUCKET}/{key}", body=body)
@@ -102,37 +106,38 @@ def _fill(node: TestNode, body: bytes, stored: dict[str, bytes]) -> Reply:
         assert len(stored) < 1000, "the disk never fills"
 
 
-def test_writes_end_at_the_reserve_and_come_back_with_the_space(cluster: Cluster) -> None:
-    """The S3 error on every node; reads and DELETE go on; space brings writes back, no restart."""
+def test_writes_stop_at_the_reserve_and_resume_when_space_is_freed(cluster: Cluster) -> None:
+    """Every node rejects PUT but serves GET and DELETE. Writes resume without a restart."""
     processes = _pids(cluster)
     stored: dict[str, bytes] = {}
-    for body in (LARGE, MEDIUM, SMALL):  # where a large one no longer fits, a small one may
+    for body in (LARGE, MEDIUM, SMALL):  # A small object may fit where a large one does not.
         reply = _fill(cluster.nodes[0], body, stored)
         assert reply.status == 503
         assert b"<Code>SlowDown</Code>" in reply.body
         assert b"disks" in reply.body
     assert len(stored) > 20
     for node in cluster.nodes:
-        # The first may be the only one that is low yet, and a key that is written again takes no room.
+        # Only the first node may be low so far. Use new keys, because an overwrite needs no extra
+        # space.
         assert _fill(node, SMALL, stored).status == 503
         assert put(node, "refused", LARGE) == 503
         assert get(node, "fill-0").body == LARGE
-    # Writes end when two of three have no room; the third may be a few blocks above its reserve.
+    # Writes stop when two of three disks are low. The third may be a few blocks above its reserve.
     until(lambda: len(_low(cluster)) >= 2, "status names the disks that are low", 10.0)
 
     for number in range(20):
         delete_ok(cluster.nodes[number % 3], f"fill-{number}")
         del stored[f"fill-{number}"]
-    stored |= _back_within(cluster.nodes, "back")
-    assert _pids(cluster) == processes, "nothing was restarted"
+    stored |= _check_writes_resume(cluster.nodes, "back")
+    assert _pids(cluster) == processes, "a process was restarted"
     check_all(cluster, stored)
-    _make_room(cluster, [key for key in stored if key != "back-n1"])
+    _free_space(cluster, [key for key in stored if key != "back-n1"])
 
 
-def test_a_disk_that_small_objects_filled_takes_large_ones_after_their_deletion(
+def test_deleting_inline_objects_frees_space_for_blobs(
     tmp_path: Path,
 ) -> None:
-    """Scenario 38: their bodies lie in the catalog's file, which never shrinks by itself."""
+    """Inline bodies are stored in the catalog file, which LMDB never shrinks by itself."""
     alone = Cluster(tmp_path, count=1, environment=_ENVIRONMENT)
     (node,) = alone.nodes
     node.data.mkdir()
@@ -143,48 +148,54 @@ def test_a_disk_that_small_objects_filled_takes_large_ones_after_their_deletion(
         stored: dict[str, bytes] = {}
 
         def is_filled() -> bool:
-            """The first refusals come for a journal that is not cut back to its eighth of the disk yet."""
+            """Writes first fail because the log is not yet compacted to an eighth of the disk."""
             assert _fill(node, content("inline", 16 * KIB), stored).status == 503
             (catalog,) = node.data.glob("catalog/*/data.mdb")
-            # Up to 3.125 MiB each stay free on a low disk, and with the journal: it may end at 13.7 MiB.
+            # The free space on a low disk and the log take up to 3.125 MiB each, so the catalog may
+            # stop growing at 13.7 MiB.
             return catalog.stat().st_size > 13.5 * MIB
 
-        until(is_filled, "the catalog has the disk", 60.0)
+        until(is_filled, "the catalog fills the disk", 60.0)
         for key in list(stored)[1:]:
             delete_ok(node, key)
             del stored[key]
 
-        stored |= _back_within([node], "back")
-        for number in range(5):  # more than the journal could give back
-            stored |= _back_within([node], f"more-{number}")
+        stored |= _check_writes_resume([node], "back")
+        for number in range(5):  # This needs more space than log compaction could free.
+            stored |= _check_writes_resume([node], f"more-{number}")
         check_all(alone, stored)
-        assert _pids(alone) == processes, "nothing was restarted"
+        assert _pids(alone) == processes, "a process was restarted"
 
 
 @pytest.mark.parametrize("who", ["follower", "leader", "all"])
-def test_a_disk_without_a_free_byte_stops_nobody(cluster: Cluster, who: str) -> None:
-    """Scenarios 37, 38: no SIGBUS, nothing acknowledged is lost, the others go on; with space all is well again."""
+def test_completely_full_disk_crashes_no_process(cluster: Cluster, who: str) -> None:
+    """No process gets SIGBUS, no acknowledged write is lost, and the other nodes keep serving.
+
+    The full nodes recover when space is freed.
+    """
     processes = _pids(cluster)
     leader = cluster.leader()
     followers = [node for node in cluster.nodes if node is not leader]
     full = {"follower": followers[:1], "leader": [leader], "all": cluster.nodes}[who]
     put_ok(followers[1], f"before-{who}", SMALL)
-    check_all(cluster, {f"before-{who}": SMALL})  # what is not applied yet would wait for space
+    # An entry that is not yet applied would have to wait for space.
+    check_all(cluster, {f"before-{who}": SMALL})
     for node in full:
         tmpfs.fill(node.data)
 
     expected = {f"before-{who}": SMALL}
     for node in full:
-        until(lambda n=node: put(n, "refused", SMALL) == 503, f"{node.name} refuses", 15.0)  # type: ignore[misc]
+        until(lambda n=node: put(n, "refused", SMALL) == 503, f"{node.name} refuses", 15.0)
     if who == "all":
         for node in full:
-            # What was committed while the disks filled up cannot be applied: then a read has to wait for space.
+            # An entry that was committed while the disks filled up cannot be applied, so a read may
+            # have to wait for space.
             reply = get(node, "back-n1")
             assert reply.status == 503 or reply.body == LARGE
         assert request(leader, "DELETE", f"/{BUCKET}/none").status in (204, 503)
     else:
         if who == "leader":
-            until(lambda: cluster.leader() is not leader, "another one leads", 20.0)
+            until(lambda: cluster.leader() is not leader, "another node is the leader", 20.0)
         for number in range(30):
             put_ok(followers[1], f"{who}-{number}", SMALL)
             expected[f"{who}-{number}"] = SMALL
@@ -198,24 +209,24 @@ def test_a_disk_without_a_free_byte_stops_nobody(cluster: Cluster, who: str) -> 
 
     for node in full:
         tmpfs.free(node.data)
-    expected |= _back_within(full, f"after-{who}")
-    assert _pids(cluster) == processes, "nothing was restarted"
+    expected |= _check_writes_resume(full, f"after-{who}")
+    assert _pids(cluster) == processes, "a process was restarted"
     for node in cluster.nodes:
         wait_in_sync(cluster, node)
     check_all(cluster, expected)
 
 
 def test_a_disk_without_a_free_inode_is_full(cluster: Cluster) -> None:
-    """Scenario 38: `df` shows room, but the journal could not begin its next segment."""
+    """`df` shows free space, but the log could not create its next segment."""
     node, other = cluster.nodes[:2]
     before = _pids(cluster)
     tmpfs.leave_inodes(node.data, 0)
     try:
-        until(lambda: _low(cluster) == [node.name], "status tells of it", 20.0)
+        until(lambda: _low(cluster) == [node.name], "status reports the low disk", 20.0)
         put_ok(other, "inodes", SMALL)
     finally:
         tmpfs.leave_inodes(node.data, 100_000)
-    until(lambda: _low(cluster) == [], "it is over", 20.0)
+    until(lambda: _low(cluster) == [], "no disk is low", 20.0)
     wait_in_sync(cluster, node)
 
     assert get(node, "inodes").body == SMALL
@@ -223,7 +234,10 @@ def test_a_disk_without_a_free_inode_is_full(cluster: Cluster) -> None:
 
 
 def test_a_full_disk_at_start_is_a_message_and_an_exit_code(cluster: Cluster) -> None:
-    """Scenario 39: no traceback, no signal, nothing taken for damage; with space it starts and has everything."""
+    """The node exits without a traceback or signal, and does not mistake the error for corruption.
+
+    Once space is freed, the node starts with all its data.
+    """
     node, other = cluster.nodes[0], cluster.nodes[1]
     put_ok(other, "kept", LARGE)
     assert cluster.stop_node(node) == 0
@@ -234,10 +248,10 @@ def test_a_full_disk_at_start_is_a_message_and_an_exit_code(cluster: Cluster) ->
     assert node.process is not None
     assert node.process.wait(timeout=20) == EXIT_DISK, node.log_tail()
     node.process = None
-    told = node.log_path.read_text()[length:]
-    assert "sos: " in told
-    assert "space" in told
-    assert "Traceback" not in told
+    output_text = node.log_path.read_text()[length:]
+    assert "sos: " in output_text
+    assert "space" in output_text
+    assert "Traceback" not in output_text
 
     tmpfs.free(node.data)
     cluster.start_node(node)
@@ -246,10 +260,10 @@ def test_a_full_disk_at_start_is_a_message_and_an_exit_code(cluster: Cluster) ->
     check_all(cluster, {"kept": LARGE})
 
 
-def test_a_node_whose_last_room_goes_during_a_write_comes_back_with_the_space(
+def test_node_whose_disk_fills_during_a_write_restarts_when_space_is_freed(
     tmp_path: Path,
 ) -> None:
-    """Scenario 38: it ended with the code of a broken disk, and stayed down."""
+    """The node waits for space and restarts, instead of exiting as it does for a failed disk."""
     alone, paused = Cluster(tmp_path, count=1), tmp_path / "paused"
     (node,) = alone.nodes
     node.data.mkdir()
@@ -261,15 +275,17 @@ def test_a_node_whose_last_room_goes_during_a_write_comes_back_with_the_space(
         gate.touch()
         stored: dict[str, bytes] = {}
         writing = pool.submit(_fill, node, SMALL, stored)
-        alone.wait(paused.exists, "the journal begins a segment")
+        alone.wait(paused.exists, "the log starts a new segment")
 
         tmpfs.fill(node.data)
         gate.unlink()
         paused.unlink()
-        alone.wait(lambda: "starts again by itself" in node.log_tail(), "it waits for room")
+        alone.wait(lambda: "starts again by itself" in node.log_tail(), "the node waits for space")
         writing.exception()
-        told = CliRunner().invoke(doctor, ["--admin", f"{node.host}:{node.admin_port}"]).output
-        assert "n1 has stopped and waits for room" in told
+        output_text = (
+            CliRunner().invoke(doctor, ["--admin", f"{node.host}:{node.admin_port}"]).output
+        )
+        assert "n1 has stopped and waits for room" in output_text
         tmpfs.free(node.data)
 
         alone.wait_ready()
@@ -279,7 +295,7 @@ def test_a_node_whose_last_room_goes_during_a_write_comes_back_with_the_space(
 
 
 def test_nobody_is_replaced_by_a_member_without_room(tmp_path: Path) -> None:
-    """P12: what the new one could not get lies on the old one alone, who stays until it need not."""
+    """P12: the old member stays while it has the only replicas of blobs that the new one lacks."""
     large = content("large", 12 * MIB)
     with ExitStack() as stack:
         running = stack.enter_context(Cluster(tmp_path, count=1, environment=_ENVIRONMENT))
@@ -296,12 +312,12 @@ def test_nobody_is_replaced_by_a_member_without_room(tmp_path: Path) -> None:
         process = stack.enter_context(start_member(old, *command))
         assert process.stderr is not None
 
-        told = next(line for line in process.stderr if "blobs owed" in line)
+        output_text = next(line for line in process.stderr if "blobs owed" in line)
         row = member_row(running, "n2")
         process.send_signal(signal.SIGINT)
         output, _ = process.communicate(timeout=20)
 
-        assert "n2 is a member and gets the blobs" in told
+        assert "n2 is a member and gets the blobs" in output_text
         assert row is not None
         assert not row["in_sync"]
         assert output == ""

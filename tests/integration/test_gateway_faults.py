@@ -1,4 +1,4 @@
-"""What goes wrong between a real node's gateway, its core and the catalog that they share."""
+"""Faults between the gateway of a real node, its core and the catalog that they share."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _INLINE: Final = content("inline", 16 * KIB)
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    """One node, whose reads can be held inside their view."""
+    """One node whose reads can be paused inside their catalog view."""
     with Cluster(tmp_path, count=1, environment={"SOS_TEST_STOPPED_READER_S": "2"}) as running:
         arm(running.nodes[0], [_POINT], f"pause:{tmp_path / 'reading'}")
         running.start()
@@ -57,13 +57,15 @@ def _growth_by_overwrites(node: TestNode) -> int:
     before = _catalog_bytes(node)
     for _ in range(10):
         assert put(node, "key", _INLINE) == 200
-        assert get(node, "key").body == _INLINE  # each in a transaction of its own
+        assert get(node, "key").body == _INLINE  # The read puts each write in its own transaction.
     return _catalog_bytes(node) - before
 
 
 @pytest.mark.parametrize("how", [signal.SIGSTOP, signal.SIGKILL], ids=["stopped", "killed"])
 def test_a_gateway_that_never_ends_its_read_pins_no_pages(cluster: Cluster, how: int) -> None:
-    """Scenarios 90, 93; P18: it is replaced, and the catalog uses its pages again instead of growing with each write."""
+    """P18: the gateway is replaced, and the catalog reuses pages instead of growing with each
+    write.
+    """
     (node,) = cluster.nodes
     pid = node.children()["gateway-0"]
     gate_of(node, _POINT).touch()
@@ -76,14 +78,16 @@ def test_a_gateway_that_never_ends_its_read_pins_no_pages(cluster: Cluster, how:
 
         restart(cluster, node, "gateway-0", pid)
         assert isinstance(reading.exception(), OSError)
-    # The core looks for dead readers once a second.
+    # The core checks for dead readers once a second.
     end = time.monotonic() + 15.0
     while _growth_by_overwrites(node) >= len(_INLINE):
         assert time.monotonic() < end, "the catalog grows with every write"
 
 
 def test_a_gateway_that_stays_stopped_is_replaced(cluster: Cluster) -> None:
-    """Scenario 93, outside a read: every resync, copy of the catalog and unlinking of this node would wait for it."""
+    """A gateway stopped outside a read would block the node's resync, snapshots and blob
+    deletion.
+    """
     (node,) = cluster.nodes
     pid = node.children()["gateway-0"]
 
@@ -94,7 +98,7 @@ def test_a_gateway_that_stays_stopped_is_replaced(cluster: Cluster) -> None:
 
 
 def test_a_gateway_that_hangs_is_replaced(cluster: Cluster) -> None:
-    """One waited for ever for a thread that had died for lack of memory, with its node ready."""
+    """A gateway can hang while its node is ready, such as on a thread that ran out of memory."""
     (node,) = cluster.nodes
     pid = node.children()["gateway-0"]
     gate_of(node, _POINT).touch()
@@ -110,7 +114,7 @@ def test_a_gateway_that_hangs_is_replaced(cluster: Cluster) -> None:
 
 
 def test_reads_go_on_while_the_catalog_grows(cluster: Cluster) -> None:
-    """Scenario 95: a gateway finds rows on pages far beyond the end that the file had when it opened it."""
+    """A gateway reads rows from pages far beyond the size that the file had when it was opened."""
     (node,) = cluster.nodes
     pid, before = node.children()["gateway-0"], _catalog_bytes(node)
 
@@ -126,13 +130,14 @@ def test_reads_go_on_while_the_catalog_grows(cluster: Cluster) -> None:
 
 
 def test_a_link_that_breaks_at_any_message_swaps_once(cluster: Cluster) -> None:
-    """Scenario 94; P4, P8: a swap that was judged a second time would meet its own ETag, and be refused."""
+    """P4, P8: a conditional PUT that was evaluated twice would see its own ETag and fail."""
     (node,) = cluster.nodes
     kinds = (Kind.PROPOSE, Kind.RESULTS, Kind.BARRIER, Kind.BARRIER_PASSED)
-    greetings = (Kind.HELLO, Kind.STATE, Kind.SERVING)  # of the connection that follows a break
+    # These messages are sent on the reconnection after a break.
+    handshake = (Kind.HELLO, Kind.STATE, Kind.SERVING)
     shares = (0.0, 0.5, 1.0)
     plans = [[(kind, share)] for kind in kinds for share in shares]
-    plans += [[(Kind.RESULTS, 0.0), (kind, share)] for kind in greetings for share in shares]
+    plans += [[(Kind.RESULTS, 0.0), (kind, share)] for kind in handshake for share in shares]
     with closing(LinkRelay(node.data, cluster.directory)) as relay:
         pid = node.children()["gateway-0"]
         os.kill(pid, signal.SIGKILL)

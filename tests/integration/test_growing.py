@@ -1,4 +1,4 @@
-"""A cluster of one that becomes a group: addresses that were good for one node alone are not for others."""
+"""A single-node cluster grows, and needs addresses that other nodes can reach."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from tests.support.cluster.objects import KIB, catalog_view, check_all, content,
 
 
 def test_a_cluster_of_one_grows_at_another_address(tmp_path: Path) -> None:
-    """Begun without a key at the default address, started again for others: they get its blobs, and it theirs."""
+    """A node starts without a cluster key, and restarts with a key and a new address.
+
+    It then exchanges blobs in both directions with a node that joins.
+    """
     with Cluster(tmp_path, count=1) as cluster:
         (first,) = cluster.nodes
         _start_without_key(cluster, first)
@@ -34,15 +37,17 @@ def test_a_cluster_of_one_grows_at_another_address(tmp_path: Path) -> None:
 
 
 def _start_without_key(cluster: Cluster, node: TestNode) -> None:
-    """The one command of a first node on a fresh machine."""
+    """Start a first node with the minimal command for a fresh machine."""
     del cluster.variables["SOS_CLUSTER_KEY"]
     node.origin = ("--listen", address_of(node))
     cluster.start()
     cluster.variables["SOS_CLUSTER_KEY"] = CLUSTER_KEY
 
 
-def test_the_first_node_begins_no_second_cluster_without_its_disk(tmp_path: Path) -> None:
-    """Its command line names nobody; started a little before the others it hears of them, and gets its data back."""
+def test_wiped_first_node_does_not_form_a_second_cluster(tmp_path: Path) -> None:
+    """The wiped node has no seeds and starts first, yet discovers its peers and regains its
+    data.
+    """
     with Cluster(tmp_path, count=1, environment={"SOS_TEST_ALONE_S": "60"}) as cluster:
         (first,) = cluster.nodes
         _start_without_key(cluster, first)
@@ -67,7 +72,10 @@ def test_the_first_node_begins_no_second_cluster_without_its_disk(tmp_path: Path
 
 
 def test_a_node_with_a_cluster_of_its_own_is_told_how_to_join(tmp_path: Path) -> None:
-    """Begun alone by mistake and started again with `--join`, it still serves its own store: both sides say what to do."""
+    """A node that was first started alone by mistake keeps serving its own data despite `--join`.
+
+    Both its status and `sos member add` explain how to join.
+    """
     with Cluster(tmp_path, count=1) as cluster:
         cluster.start()
         new = cluster.new_node("n2", join=cluster.nodes)
@@ -79,22 +87,22 @@ def test_a_node_with_a_cluster_of_its_own_is_told_how_to_join(tmp_path: Path) ->
         cluster.start_node(new)
 
         first = cluster.nodes[0]
-        told = (
+        expected = (
             f"{address_of(first)}: it belongs to another cluster: a node joins only with an empty"
         )
         cluster.wait(
             lambda: any(
-                warning.startswith(told) for warning in (new.status() or {}).get("warnings", [])
+                warning.startswith(expected) for warning in (new.status() or {}).get("warnings", [])
             ),
-            "n2 says so",
+            "n2 warns about the other cluster",
         )
-        said = member(first, "add", f"n2={address_of(new)}")
-        assert said.code == 1
-        assert "joins only with an empty data directory" in said.err
+        result = member(first, "add", f"n2={address_of(new)}")
+        assert result.code == 1
+        assert "joins only with an empty data directory" in result.err
 
 
-def test_a_node_that_waits_to_be_admitted_may_be_asked_itself(tmp_path: Path) -> None:
-    """The operator stands at the new machine: nobody sends it the log, so it knows no leader by that."""
+def test_member_add_works_through_the_joining_node(tmp_path: Path) -> None:
+    """`sos member add` works on the new node, which receives no log to learn the leader from."""
     with Cluster(tmp_path, count=1) as cluster:
         cluster.start()
         new = cluster.new_node("n2", join=cluster.nodes)
@@ -104,15 +112,15 @@ def test_a_node_that_waits_to_be_admitted_may_be_asked_itself(tmp_path: Path) ->
         (first, _) = cluster.nodes
         cluster.wait(
             lambda: "waits to be admitted" in member_done(first, "list"),
-            "it is in the list of members",
+            "the member list shows n2 as waiting",
         )
 
         assert member_done(new, "add", f"n2={address_of(new)}").startswith("done: n2")
 
 
 @pytest.mark.parametrize("count", [1, 2])
-def test_who_listens_everywhere_is_reached_at_its_seed_entry(tmp_path: Path, count: int) -> None:
-    """0.0.0.0 is no address that another machine could dial."""
+def test_wildcard_listener_advertises_its_seed_address(tmp_path: Path, count: int) -> None:
+    """Another machine cannot connect to 0.0.0.0."""
     with Cluster(tmp_path, count=count) as cluster:
         for node in cluster.nodes:
             node.origin = ("--seeds", cluster.seeds, "--listen", f"0.0.0.0:{node.node_port}")
@@ -125,7 +133,10 @@ def test_who_listens_everywhere_is_reached_at_its_seed_entry(tmp_path: Path, cou
 
 
 def test_a_member_started_elsewhere_is_warned_of(tmp_path: Path) -> None:
-    """It finds the others, so all looks well; they would not find it, and two such members have no leader."""
+    """The moved member reaches its peers, so the cluster looks healthy.
+
+    The peers cannot connect to the member, however, and two such members could not elect a leader.
+    """
     with Cluster(tmp_path) as cluster:
         cluster.start()
         asked, node = cluster.nodes[0], cluster.nodes[1]
@@ -138,6 +149,6 @@ def test_a_member_started_elsewhere_is_warned_of(tmp_path: Path) -> None:
         def is_warned() -> bool:
             return any(advice in warning for warning in (asked.status() or {})["warnings"])
 
-        cluster.wait(is_warned, "the member's address is warned of")
+        cluster.wait(is_warned, "status warns about the member's address")
         member_done(asked, "move", node.name, address_of(node))
-        cluster.wait(lambda: not is_warned(), "nothing is warned of")
+        cluster.wait(lambda: not is_warned(), "the warning is cleared")

@@ -1,4 +1,4 @@
-"""Builds of Python other than the one that runs the tests."""
+"""Nodes run on Python builds other than the one that runs the tests."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from sos.base.limits import MIB
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import content, get_settled, make_bucket, put_ok
 
-# What the builds of conda-forge lack: they are compiled against the headers of an old Linux.
+# The conda-forge builds lack these names, because they are compiled against old Linux headers.
 _SITE = """\
 import os, socket
 for module, name in ((os, "memfd_create"), (os, "pidfd_open"), (socket, "TCP_NOTSENT_LOWAT")):
@@ -17,7 +17,7 @@ for module, name in ((os, "memfd_create"), (os, "pidfd_open"), (socket, "TCP_NOT
 
 
 def test_a_node_serves_on_a_python_that_was_built_for_an_old_linux(tmp_path: Path) -> None:
-    """Its start ended with a traceback, and no long body could have been sent."""
+    """The node starts and sends a large body without the missing system calls and socket option."""
     (tmp_path / "sitecustomize.py").write_text(_SITE)
     body = content("long", 20 * MIB)
     with Cluster(tmp_path, count=1, flags=("--gateways", "2")) as cluster:

@@ -1,4 +1,4 @@
-"""Promise P1 on real processes: kill -9 of the leader, of any, of all, and no acknowledged write is lost."""
+"""P1 on real processes: SIGKILL of the leader, any node or all loses no acknowledged write."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ BUCKET: Final = "kill-loop"
 
 @dataclass
 class History:
-    """What the writers know. A key is written once, so that its presence is its proof."""
+    """The outcomes that the writers saw. Each key is written once, so it identifies its write."""
 
     acknowledged: dict[str, bytes] = field(default_factory=dict)
     unknown: int = 0
@@ -38,23 +38,23 @@ class History:
     last_ack: float = 0.0
     wrote: asyncio.Event = field(default_factory=asyncio.Event)
 
-    async def another(self) -> None:
-        """Until the next acknowledgement."""
+    async def wait_for_ack(self) -> None:
+        """Wait for the next acknowledgement."""
         self.wrote.clear()
         await self.wrote.wait()
 
-    async def more(self, count: int) -> None:
-        """Until ``count`` more writes are acknowledged."""
+    async def wait_for_acks(self, count: int) -> None:
+        """Wait until ``count`` more writes are acknowledged."""
         wanted = len(self.acknowledged) + count
         async with asyncio.timeout(30):
             while len(self.acknowledged) < wanted:
-                await self.another()
+                await self.wait_for_ack()
 
 
 async def _write(links: list[CoreLink], number: int, history: History, stop: asyncio.Event) -> None:
     count = 0
     while not stop.is_set():
-        # A client of a killed node waits for it, the others go on.
+        # Each writer uses one node. Writers of a killed node wait while the others continue.
         link = links[number % len(links)]
         key, data = f"{number:03d}/{count:08d}", os.urandom(200)
         count += 1
@@ -72,19 +72,19 @@ async def _write(links: list[CoreLink], number: int, history: History, stop: asy
 
 
 async def _kill(
-    cores: Cores, leader: CoreNode, turn: int, history: History, rng: random.Random
+    cores: Cores, leader: CoreNode, iteration: int, history: History, rng: random.Random
 ) -> None:
-    """In turn: the leader, one node, all; back after a moment."""
-    victims = [[leader], [rng.choice(cores.nodes)], cores.nodes][turn % 3]
+    """Kill and restart the leader, a random node or all nodes, depending on the iteration."""
+    victims = [[leader], [rng.choice(cores.nodes)], cores.nodes][iteration % 3]
     for victim in victims:
         victim.kill()
     history.kills += len(victims)
     killed_at = time.monotonic()
     if len(victims) < len(cores.nodes):
         async with asyncio.timeout(15):
-            # Answers that were on their way do not count.
+            # Ignore responses that were already in flight.
             while history.last_ack <= killed_at + 0.05:
-                await history.another()
+                await history.wait_for_ack()
         history.gaps_s.append(history.last_ack - killed_at)
     for victim in victims:
         victim.start()
@@ -119,7 +119,7 @@ def _view(node: CoreNode, index: int) -> Iterator[View]:
 
 
 async def _check(cores: Cores, links: list[CoreLink], history: History) -> None:
-    """Every acknowledged key with its bytes on every node, and equal catalogs."""
+    """Check that every node has every acknowledged key and body, and that the catalogs match."""
     barriers = [await link.barrier() for link in links]
     index = max(barrier.index for barrier in barriers)
     digests: dict[int, set[bytes]] = {}
@@ -167,13 +167,14 @@ async def _run(directory: Path) -> History:
                 for number in range(WRITERS)
             ]
             end = time.monotonic() + SECONDS
-            turn = 0
-            while time.monotonic() < end or turn < 3:
-                await history.more(rng.randrange(50, 500))  # a kill meets another state each time
+            iteration = 0
+            while time.monotonic() < end or iteration < 3:
+                # Vary the state that each kill interrupts.
+                await history.wait_for_acks(rng.randrange(50, 500))
                 cores.assert_alive()
-                await _kill(cores, _leader(cores, links), turn, history, rng)
+                await _kill(cores, _leader(cores, links), iteration, history, rng)
                 await _settled(links)
-                turn += 1
+                iteration += 1
             stop.set()
             await asyncio.gather(*writers)
             await _settled(links)
@@ -186,12 +187,13 @@ async def _run(directory: Path) -> History:
 
 
 def test_no_acknowledged_write_is_lost(tmp_path: Path) -> None:
-    """P1, P10: after every kill each node has every acknowledged key, and the catalogs are equal."""
+    """P1, P10: after the kills, each node has every acknowledged key and the catalogs are equal."""
     history = asyncio.run(_run(tmp_path))
 
-    print(  # noqa: T201 - the figures of the run
-        f"kills {history.kills}, acknowledged {len(history.acknowledged)}, unknown {history.unknown}, "
-        f"unavailable {history.unavailable}, write gaps {sorted(round(g, 2) for g in history.gaps_s)}"
+    print(  # noqa: T201 - reports the statistics of the run
+        f"kills {history.kills}, acknowledged {len(history.acknowledged)}, "
+        f"unknown {history.unknown}, unavailable {history.unavailable}, "
+        f"write gaps {sorted(round(g, 2) for g in history.gaps_s)}"
     )
     assert history.kills >= 5
     assert len(history.acknowledged) > 100

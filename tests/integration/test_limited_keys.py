@@ -1,4 +1,4 @@
-"""Access keys with limits, accounts and public buckets, made online and used through every node (s3.md 1.3)."""
+"""Limited access keys, accounts and public buckets, created online and used on every node."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def key_command(cluster: Cluster, node: int, *arguments: str) -> Any:
     return json.loads(done.stdout)
 
 
-def made(cluster: Cluster, *arguments: str) -> tuple[str, str]:
+def create_key(cluster: Cluster, *arguments: str) -> tuple[str, str]:
     document = key_command(cluster, 0, "create", *arguments)
     return document["access_key"], document["secret_key"]
 
@@ -64,9 +64,9 @@ def denied(call: Any, **arguments: Any) -> str:
     return f"{caught.value.response['Error']['Code']}"
 
 
-def test_a_key_of_one_bucket_and_prefix(cluster: Cluster) -> None:
-    """Works at once on the other nodes, there and nowhere else."""
-    keys = made(cluster, "--bucket", "one", "--prefix", "in/")
+def test_key_is_limited_to_its_bucket_and_prefix(cluster: Cluster) -> None:
+    """The key works on other nodes at once, and only for its bucket and prefix."""
+    keys = create_key(cluster, "--bucket", "one", "--prefix", "in/")
     s3 = client(cluster, 1, *keys)
 
     assert s3.get_object(Bucket="one", Key="in/a")["Body"].read() == b"in/a"
@@ -87,20 +87,20 @@ def test_a_key_of_one_bucket_and_prefix(cluster: Cluster) -> None:
         (s3.create_bucket, {"Bucket": "three"}),
     ):
         assert denied(call, **arguments) == "AccessDenied"
-    answer = s3.delete_objects(
+    response = s3.delete_objects(
         Bucket="one", Delete={"Objects": [{"Key": "in/new"}, {"Key": "out/a"}]}
     )
-    assert [one["Key"] for one in answer["Deleted"]] == ["in/new"]
-    assert [(one["Key"], one["Code"]) for one in answer["Errors"]] == [("out/a", "AccessDenied")]
+    assert [one["Key"] for one in response["Deleted"]] == ["in/new"]
+    assert [(one["Key"], one["Code"]) for one in response["Errors"]] == [("out/a", "AccessDenied")]
     root = client(cluster, 2, ROOT_ACCESS_KEY, ROOT_SECRET_KEY)
     assert root.get_object(Bucket="one", Key="out/a")["Body"].read() == b"out/a"
     url = s3.generate_presigned_url("get_object", Params={"Bucket": "one", "Key": "out/a"})
     assert "X-Amz-Credential" in url
 
 
-def test_a_read_only_key(cluster: Cluster) -> None:
-    """Reads and lists everything, changes nothing."""
-    s3 = client(cluster, 2, *made(cluster, "--read-only", "--name", "reports"))
+def test_read_only_key_cannot_write(cluster: Cluster) -> None:
+    """The key can read and list everything, and can change nothing."""
+    s3 = client(cluster, 2, *create_key(cluster, "--read-only", "--name", "reports"))
 
     assert s3.get_object(Bucket="two", Key="out/a")["Body"].read() == b"out/a"
     assert s3.list_objects_v2(Bucket="two")["KeyCount"] == 3
@@ -121,8 +121,8 @@ def test_a_read_only_key(cluster: Cluster) -> None:
 
 
 def test_rotation_keeps_the_limits(cluster: Cluster) -> None:
-    """A new key beside the old one, or in its place at once, on every node."""
-    old = made(cluster, "--read-only", "--bucket", "one")
+    """Rotation adds a key with the same limits. --revoke disables the old key on every node."""
+    old = create_key(cluster, "--read-only", "--bucket", "one")
     first = key_command(cluster, 1, "rotate", old[0])
     second = key_command(cluster, 2, "rotate", "--revoke", old[0])
 
@@ -142,12 +142,12 @@ def test_rotation_keeps_the_limits(cluster: Cluster) -> None:
 
 # --- accounts and public buckets ------------------------------------------------------------------
 def account_key(cluster: Cluster, name: str, node: int = 0) -> tuple[dict[str, str], Any]:
-    """An account and a client with a key of its own, through another node than it was made at."""
+    """Create an account through ``node``. Returns it and a client that uses the next node."""
     admin = f"127.0.0.1:{cluster.nodes[node].admin_port}"
     done = sos(["account", "create", name, "--admin", admin, "--json"], **ROOT)
     assert done.returncode == 0, done.stderr
     account: dict[str, str] = json.loads(done.stdout)
-    return account, client(cluster, (node + 1) % 3, *made(cluster, "--account", name))
+    return account, client(cluster, (node + 1) % 3, *create_key(cluster, "--account", name))
 
 
 def allow(bucket: str, **more: Any) -> str:
@@ -161,23 +161,23 @@ def allow(bucket: str, **more: Any) -> str:
 
 
 def fetch(cluster: Cluster, node: int, path: str, data: bytes | None = None) -> tuple[int, bytes]:
-    """Without a signature: what a browser gets; ``data``: what it puts."""
+    """Send an anonymous GET, or an anonymous PUT if ``data`` is given."""
     port = cluster.nodes[node].s3_port
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
     try:
         connection.request("GET" if data is None else "PUT", path, body=data)
-        answer = connection.getresponse()
-        return answer.status, answer.read()
+        response = connection.getresponse()
+        return response.status, response.read()
     finally:
         connection.close()
 
 
 def test_accounts_own_buckets(cluster: Cluster) -> None:
-    """Between accounts nothing, not even for the root account's keys, unless a policy says so (s3.md 1.3)."""
+    """No other account, not even root, can access a bucket unless a policy allows it."""
     root = client(cluster, 0, ROOT_ACCESS_KEY, ROOT_SECRET_KEY)
     team, s3 = account_key(cluster, "team")
     _, other = account_key(cluster, "other", node=1)
-    assert account_key(cluster, "team", node=2)[0] == team, "made once"
+    assert account_key(cluster, "team", node=2)[0] == team, "creating an account must be idempotent"
 
     s3.create_bucket(Bucket="teams")
     s3.put_object(Bucket="teams", Key="k", Body=b"x")
@@ -185,15 +185,15 @@ def test_accounts_own_buckets(cluster: Cluster) -> None:
     assert s3.list_buckets()["Owner"]["ID"] == team["canonical_id"]
     assert "teams" not in [one["Name"] for one in root.list_buckets()["Buckets"]]
     assert denied(other.create_bucket, Bucket="teams") == "BucketAlreadyExists"
-    for stranger in (root, other):
+    for outsider in (root, other):
         for call, arguments in (
-            (stranger.get_object, {"Bucket": "teams", "Key": "k"}),
-            (stranger.list_objects_v2, {"Bucket": "teams"}),
-            (stranger.put_object, {"Bucket": "teams", "Key": "k", "Body": b""}),
-            (stranger.delete_object, {"Bucket": "teams", "Key": "k"}),
-            (stranger.delete_bucket, {"Bucket": "teams"}),
-            (stranger.copy_object, {"Bucket": "one", "Key": "c", "CopySource": "teams/k"}),
-            (stranger.put_bucket_policy, {"Bucket": "teams", "Policy": allow("teams")}),
+            (outsider.get_object, {"Bucket": "teams", "Key": "k"}),
+            (outsider.list_objects_v2, {"Bucket": "teams"}),
+            (outsider.put_object, {"Bucket": "teams", "Key": "k", "Body": b""}),
+            (outsider.delete_object, {"Bucket": "teams", "Key": "k"}),
+            (outsider.delete_bucket, {"Bucket": "teams"}),
+            (outsider.copy_object, {"Bucket": "one", "Key": "c", "CopySource": "teams/k"}),
+            (outsider.put_bucket_policy, {"Bucket": "teams", "Policy": allow("teams")}),
         ):
             assert denied(call, **arguments) == "AccessDenied", call
     number = {"AWS": team["number"]}
@@ -206,7 +206,7 @@ def test_accounts_own_buckets(cluster: Cluster) -> None:
 
 
 def test_grants_between_accounts(cluster: Cluster) -> None:
-    """An ACL opens to an account what it says, through every node; who writes an object owns it (s3.md 1.3)."""
+    """An ACL grants exactly its permissions on every node, and the writer of an object owns it."""
     root = client(cluster, 0, ROOT_ACCESS_KEY, ROOT_SECRET_KEY)
     me = root.list_buckets()["Owner"]["ID"]
     friend, s3 = account_key(cluster, "friend")
@@ -245,9 +245,11 @@ def test_grants_between_accounts(cluster: Cluster) -> None:
     assert denied(other.put_object, Bucket="shared", Key="new", Body=b"") == "AccessDenied"
 
 
-def test_a_removed_grant_is_gone_on_every_node_at_once(cluster: Cluster) -> None:
-    """P2 of permissions: what was written after a grant was taken back is never shown by it, and nothing is written
-    by it, through whichever node (s3.md 1.3, scenario 82)."""
+def test_revocation_takes_effect_on_every_node_at_once(cluster: Cluster) -> None:
+    """P2 for permissions: a revoked grant stops working on every node at once.
+
+    The grant allows no further write, and no read of data that was written after the revocation.
+    """
     root = client(cluster, 0, ROOT_ACCESS_KEY, ROOT_SECRET_KEY)
     root.create_bucket(Bucket="window")
     root.delete_public_access_block(Bucket="window")
@@ -255,23 +257,23 @@ def test_a_removed_grant_is_gone_on_every_node_at_once(cluster: Cluster) -> None
     seen: dict[int, set[tuple[int, bytes]]] = {node: set() for node in range(3)}
     errors: list[str] = []
 
-    def look(node: int) -> None:
+    def read_loop(node: int) -> None:
         while not stop.is_set():
             seen[node].add(fetch(cluster, node, "/window/k"))
 
-    def push(node: int) -> None:
+    def write_loop(node: int) -> None:
         while not stop.is_set():
             status, _ = fetch(cluster, node, "/window/k", b"by nobody")
             if status not in (200, 403):
                 errors.append(f"PUT {status}")
 
-    threads = [threading.Thread(target=look, args=(node,)) for node in range(3)]
-    threads.append(threading.Thread(target=push, args=(1,)))
+    threads = [threading.Thread(target=read_loop, args=(node,)) for node in range(3)]
+    threads.append(threading.Thread(target=write_loop, args=(1,)))
     for thread in threads:
         thread.start()
     try:
-        for turn in range(5):
-            s3 = client(cluster, turn % 3, ROOT_ACCESS_KEY, ROOT_SECRET_KEY)
+        for iteration in range(5):
+            s3 = client(cluster, iteration % 3, ROOT_ACCESS_KEY, ROOT_SECRET_KEY)
             s3.put_object(Bucket="window", Key="k", Body=b"for all")
             s3.put_bucket_policy(Bucket="window", Policy=allow("window"))
             for node in range(3):
@@ -286,14 +288,14 @@ def test_a_removed_grant_is_gone_on_every_node_at_once(cluster: Cluster) -> None
         stop.set()
         for thread in threads:
             thread.join()
-    for answers in seen.values():
-        assert b"secret" not in {body for _, body in answers}
-        assert {status for status, _ in answers} == {200, 403}
+    for responses in seen.values():
+        assert b"secret" not in {body for _, body in responses}
+        assert {status for status, _ in responses} == {200, 403}
     assert errors == []
 
 
 @pytest.mark.parametrize(
-    ("arguments", "told"),
+    ("arguments", "expected"),
     [
         (["rotate", "NOSUCHKEY"], "no such access key"),
         (["rotate", ROOT_ACCESS_KEY], "no such access key that can be rotated"),
@@ -301,10 +303,10 @@ def test_a_removed_grant_is_gone_on_every_node_at_once(cluster: Cluster) -> None
         (["create", "--account", "nobody"], "there is no account nobody"),
     ],
 )
-def test_refusals_are_one_line(cluster: Cluster, arguments: list[str], told: str) -> None:
-    """Every error is one line that says what is wrong."""
+def test_refusals_are_one_line(cluster: Cluster, arguments: list[str], expected: str) -> None:
+    """Every error is one line that states the cause."""
     admin = f"127.0.0.1:{cluster.nodes[0].admin_port}"
     done = sos(["key", *arguments, "--admin", admin], **ROOT)
     assert done.returncode != 0
-    assert told in done.stderr
+    assert expected in done.stderr
     assert done.stderr.count("\n") == 1

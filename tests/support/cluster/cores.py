@@ -1,4 +1,7 @@
-"""Real core processes without gateways: the test holds the listening sockets and plays the gateway itself."""
+"""Runs real core processes without gateways.
+
+The test owns the listening sockets and acts as the gateway.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +46,7 @@ ROOT = AccessKeyId(ROOT_ACCESS_KEY)
 
 
 class CoreNode:
-    """One core process. Its ports stay open over restarts, as a supervisor's do."""
+    """One core process. Its ports stay open across restarts, as they do under a supervisor."""
 
     def __init__(self, config: Config) -> None:
         self.config = config
@@ -78,13 +81,13 @@ class CoreNode:
         self.process = None
 
     def assert_alive(self) -> None:
-        """A core that ended by itself is a finding."""
+        """Raise ``Unreached`` if the core has exited unexpectedly."""
         if self.process is not None and self.process.poll() is not None:
             tail = "\n".join(self.log_path.read_text(errors="replace").splitlines()[-20:])
             raise Unreached(f"{self.config.node.name} ended with {self.process.returncode}\n{tail}")
 
     def link(self) -> CoreLink:
-        """A gateway's link to this core; call inside a loop."""
+        """Open a gateway link to this core. Requires a running event loop."""
         link = CoreLink(
             address=LinkAddress(str(self.data)),
             gateway=0,
@@ -107,7 +110,7 @@ class CoreNode:
 
 
 class Cores:
-    """``count`` cores of one cluster; ends them all."""
+    """A cluster of ``count`` cores. The context manager starts them and kills them on exit."""
 
     def __init__(self, directory: Path, *, count: int = 3, **test_settings: str) -> None:
         ports = free_ports(count, in_a_row=2)
@@ -172,7 +175,7 @@ def _listen(port: int) -> socket.socket:
 def put_command(
     bucket: str, key: str, data: bytes, *, index: int, condition: WriteCondition = ALWAYS
 ) -> PutObject:
-    """A PutObject with an inline body, as a gateway would propose it."""
+    """Build a PutObject command with an inline body, as a gateway would propose it."""
     blob = BlobId(index.to_bytes(8, "big") + os.urandom(8))
     return PutObject(
         access_key=ROOT,

@@ -1,4 +1,4 @@
-"""Changes of members on real nodes: the commands, new nodes, and clients that go on meanwhile."""
+"""Membership changes on real nodes: `sos member` commands, new nodes and background load."""
 
 from __future__ import annotations
 
@@ -28,19 +28,22 @@ from tests.support.cluster.nodes import (
 from tests.support.cluster.objects import BUCKET, KIB, ROOT, content
 from tests.support.s3.load_client import Connection, ConnectionLost
 
-# After each attempt: about what clients do by themselves.
+# The delay after each attempt. It approximates the default back-off of S3 clients.
 RETRY_PAUSES_S = (0.1, 0.2, 0.4, 0.8, 1.6, 0.0)
 _SIZES = (100, 70 * KIB)
 
 
-class Said(NamedTuple):
+class CommandResult(NamedTuple):
     code: int
     out: str
     err: str
 
 
 def run_sos(*arguments: str, prefix: tuple[str, ...] = ()) -> subprocess.CompletedProcess[str]:
-    """A command on a stopped node's directory, as a person runs it; ``prefix``: what its line begins with."""
+    """Run an offline `sos` command on the data directory of a stopped node.
+
+    ``prefix`` is a wrapper command that is prepended to the command line.
+    """
     if FORK_SERVERS.are_used and not prefix and (directory := Path(arguments[1])).is_dir():
         return FORK_SERVERS.of(directory.name).run(*arguments, timeout_s=120)
     return subprocess.run(
@@ -53,8 +56,10 @@ def run_sos(*arguments: str, prefix: tuple[str, ...] = ()) -> subprocess.Complet
     )
 
 
-def member(node: TestNode, *arguments: str) -> Said:
-    """What `sos member` says, run in this process: an interpreter's start takes a second here."""
+def member(node: TestNode, *arguments: str) -> CommandResult:
+    """Run `sos member` in this process, which saves the second that an interpreter needs to
+    start.
+    """
     out, err = io.StringIO(), io.StringIO()
     code: object = None
     with (
@@ -65,21 +70,24 @@ def member(node: TestNode, *arguments: str) -> Said:
     ):
         try:
             main()
-        except SystemExit as ended:
-            code = ended.code
+        except SystemExit as exit_request:
+            code = exit_request.code
     assert isinstance(code, int)
-    return Said(code=code, out=out.getvalue(), err=err.getvalue())
+    return CommandResult(code=code, out=out.getvalue(), err=err.getvalue())
 
 
 def member_arguments(node: TestNode, *arguments: str) -> list[str]:
-    """A new node has as long to start as everywhere in these tests, unless ``arguments`` say otherwise."""
+    """Build the arguments of `sos member`.
+
+    A new node gets ``READY_S`` to start, unless ``arguments`` contain their own ``--wait``.
+    """
     command, *rest = arguments
     wait = ("--wait", f"{READY_S:.0f}") if command in ("add", "replace") else ()
     return ["member", command, *wait, *rest, "--admin", f"127.0.0.1:{node.admin_port}"]
 
 
 def start_member(node: TestNode, *arguments: str) -> subprocess.Popen[str]:
-    """`sos member` in a process of its own, for who wants to see its progress."""
+    """Start `sos member` as a subprocess, so that the caller can watch its progress."""
     return subprocess.Popen(
         [sys.executable, "-m", "sos", *member_arguments(node, *arguments)],
         env={**os.environ, "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY},
@@ -91,18 +99,18 @@ def start_member(node: TestNode, *arguments: str) -> subprocess.Popen[str]:
 
 
 def member_done(node: TestNode, *arguments: str) -> str:
-    """Its one line on standard output; it must succeed."""
-    said = member(node, *arguments)
-    assert said.code == 0, said
-    return said.out.strip()
+    """Run `sos member`, assert that it succeeds, and return its standard output."""
+    result = member(node, *arguments)
+    assert result.code == 0, result
+    return result.out.strip()
 
 
 def refused(node: TestNode, *arguments: str) -> str:
-    """The one line that says why; nothing else is printed."""
-    said = member(node, *arguments)
-    assert said.code in (1, 2), said
-    assert said.err.count("sos: ") == said.err.count("\n") == 1, said
-    return said.err
+    """Run `sos member`, assert that it fails with a one-line error, and return that line."""
+    result = member(node, *arguments)
+    assert result.code in (1, 2), result
+    assert result.err.count("sos: ") == result.err.count("\n") == 1, result
+    return result.err
 
 
 def address_of(node: TestNode) -> str:
@@ -110,10 +118,13 @@ def address_of(node: TestNode) -> str:
 
 
 class Load:
-    """Puts and gets on whatever nodes are named now; 503 and a lost connection are asked again, as a client does."""
+    """Background PUT and GET load on a set of nodes that may change.
+
+    Like an S3 client, the load retries after a 503 response or a lost connection.
+    """
 
     def __init__(self, nodes: Sequence[TestNode], *, is_patient: bool = False) -> None:
-        """``is_patient``: beside faults, which may take a majority away for longer than a client tries."""
+        """``is_patient`` allows more retries, for faults that cause a long loss of quorum."""
         self._pauses_s = (0.05,) * 200 if is_patient else RETRY_PAUSES_S
         self.stored: dict[str, bytes] = {}
         self.failures: list[str] = []
@@ -123,7 +134,7 @@ class Load:
         self._thread = threading.Thread(target=lambda: asyncio.run(self._run()))
 
     def use(self, nodes: Sequence[TestNode]) -> None:
-        """From the next request on."""
+        """Send subsequent requests to ``nodes``."""
         self._ports = [node.s3_port for node in nodes]
 
     def __enter__(self) -> Load:
@@ -145,34 +156,34 @@ class Load:
             if await self._until_done("PUT", key, body) == b"":
                 self.stored[key] = body
                 if await self._until_done("GET", key, b"") != body:
-                    self.failures.append(f"GET {key}: other bytes")
+                    self.failures.append(f"GET {key}: wrong body")
             count += 1
-            await asyncio.sleep(0.02)  # a small load: the machine is shared
+            await asyncio.sleep(0.02)  # Keep the load light, because the machine is shared.
 
     async def _until_done(self, method: str, key: str, body: bytes) -> bytes | None:
         for attempt, pause_s in enumerate(self._pauses_s):
             ports = self._ports
             connection = Connection("127.0.0.1", ports[attempt % len(ports)], ROOT)
             try:
-                answer = await connection.request(method, f"/{BUCKET}/{key}", body=body)
+                response = await connection.request(method, f"/{BUCKET}/{key}", body=body)
             except (ConnectionLost, TimeoutError):
-                answer = None
+                response = None
             finally:
                 connection.close()
-            if answer is not None and answer.status == 200:
-                return answer.body
-            if answer is not None and answer.status != 503:
-                self.failures.append(f"{method} {key}: {answer.status} {answer.body[:300]!r}")
+            if response is not None and response.status == 200:
+                return response.body
+            if response is not None and response.status != 503:
+                self.failures.append(f"{method} {key}: {response.status} {response.body[:300]!r}")
                 return None
             self.retries += 1
             await asyncio.sleep(pause_s)
-        self.failures.append(f"{method} {key}: no answer in {len(self._pauses_s)} attempts")
+        self.failures.append(f"{method} {key}: no success in {len(self._pauses_s)} attempts")
         return None
 
 
-# --- one change, with what an operator does around it ---------------------------------------------------------
+# --- complete operator procedures for one membership change ---------------------------------------
 def join(cluster: Cluster, name: str) -> TestNode:
-    """Start a new node beside those that run, and wait with `sos member add` until it is a member in sync."""
+    """Start a new node, and wait with `sos member add` until it is a member and in sync."""
     asked = cluster.nodes[0]
     new = cluster.new_node(name, join=cluster.nodes)
     cluster.start_node(new)
@@ -182,13 +193,13 @@ def join(cluster: Cluster, name: str) -> TestNode:
 
 
 def remove(cluster: Cluster, node: TestNode, *, asked: TestNode) -> None:
-    """It is told that it is out, and ends with a code of its own."""
+    """Remove ``node`` through the node ``asked``, and wait until it exits with ``EXIT_REMOVED``."""
     assert "no member" in member_done(asked, "remove", node.name)
     wait_removed(cluster, node)
 
 
 def wait_removed(cluster: Cluster, node: TestNode) -> None:
-    """Until it has ended by itself; it leaves ``cluster.nodes``."""
+    """Wait until the removed ``node`` exits, and drop it from ``cluster.nodes``."""
     assert node.process is not None
     assert node.process.wait(timeout=20) == EXIT_REMOVED
     node.process = None
@@ -197,20 +208,20 @@ def wait_removed(cluster: Cluster, node: TestNode) -> None:
 
 
 def replace(cluster: Cluster, old: TestNode, name: str) -> TestNode:
-    """Put a new node in the place of ``old`` by one command."""
+    """Replace ``old`` with a new node by one `sos member replace` command."""
     asked = next(node for node in cluster.nodes if node is not old)
     new = cluster.new_node(name, join=[node for node in cluster.nodes if node is not old])
     new.origin += ("--membership-admit", "manual")
     cluster.start_node(new)
-    said = member_done(asked, "replace", old.name, f"{name}={address_of(new)}")
-    assert said.startswith("done: "), said
+    result = member_done(asked, "replace", old.name, f"{name}={address_of(new)}")
+    assert result.startswith("done: "), result
     wait_removed(cluster, old)
     cluster.wait_ready([new])
     return new
 
 
 def move(cluster: Cluster, node: TestNode) -> None:
-    """Stop a node, tell the others its new address, start it there."""
+    """Stop ``node``, register a new address with `sos member move`, and restart it there."""
     asked = next(other for other in cluster.nodes if other is not node)
     old = address_of(node)
     assert cluster.stop_node(node) == 0

@@ -1,6 +1,6 @@
-"""Three real nodes from the real command line: started, watched, killed, paused and restarted by pid.
+"""Starts real nodes with `sos serve`, and monitors, kills, pauses and restarts them by pid.
 
-Every wait is for a condition, with a deadline; a wait that fails shows the ends of the nodes' logs.
+Every wait polls a condition until a deadline. A failed wait shows the tail of each node's log.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ REPOSITORY: Final = Path(__file__).parents[3]
 CLUSTER_KEY: Final = "test-cluster-key-0123456789"
 ROOT_ACCESS_KEY: Final = "SOSTESTROOTKEY"
 ROOT_SECRET_KEY: Final = "test-root-secret-key-0123456789"
-READY_S: Final = 40.0  # eight test runs may share two cores
-# Tests spoil the disk of one node many times a minute.
+READY_S: Final = 40.0  # Up to eight test runs may share two cores.
+# Tests inject disk faults into the same node many times a minute, so these delays are short.
 _TEST_MODE: Final = {
     "SOS_TEST_MODE": "1",
     "SOS_TEST_ALONE_S": "0.1",
@@ -42,34 +42,40 @@ _TEST_MODE: Final = {
 
 
 def own_ports() -> tuple[int, int]:
-    """First and last. ``SOS_TEST_PORTS=FIRST-LAST`` narrows them: test runs side by side must not draw the same port."""
+    """Return the first and last port that this test run may use.
+
+    ``SOS_TEST_PORTS=FIRST-LAST`` narrows the range, so that parallel runs never pick the same port.
+    """
     first, _, last = os.environ.get("SOS_TEST_PORTS", "10000-32760").partition("-")
     return int(first), int(last)
 
 
 def free_ports(count: int, *, in_a_row: int = 1, beside: Sequence[int] = ()) -> list[int]:
-    """As ``processes.free_ports``, among the own ones."""
+    """Like ``processes.free_ports``, but limited to the port range of this test run."""
     first, last = own_ports()
     return processes.free_ports(count, in_a_row=in_a_row, beside=beside, first=first, last=last)
 
 
 def free_demo_ports() -> tuple[int, int]:
-    """The first S3 port and the first admin port of a `sos demo`, which counts up from each for its three nodes."""
+    """Return the first S3 port and the first admin port for `sos demo`.
+
+    The three nodes of the demo use consecutive ports from each of them.
+    """
     (first,) = free_ports(1, in_a_row=6)
     return first, first + 3
 
 
 def rests_s() -> Iterator[float]:
-    """Between two looks at a condition: fifty questions a second take a third of a core from the nodes."""
-    rest_s = 0.02
+    """Yield growing intervals between polls. Fifty polls a second would use a third of a core."""
+    interval_s = 0.02
     while True:
-        yield rest_s
-        rest_s = min(rest_s * 1.2, 0.1)
+        yield interval_s
+        interval_s = min(interval_s * 1.2, 0.1)
 
 
 @dataclass(kw_only=True)
 class TestNode:
-    """One node's ports, files and supervisor process."""
+    """The ports, files and supervisor process of one node."""
 
     __test__ = False
 
@@ -80,10 +86,11 @@ class TestNode:
     admin_port: int
     environment: dict[str, str] = field(default_factory=dict)
     flags: list[str] = field(default_factory=list)
-    origin: tuple[str, ...] = ()  # the flags that say whom it belongs to; default: the seed list
-    program: Path = REPOSITORY  # whose `sos` it runs
+    # The flags that select the node's cluster. The default is the seed list.
+    origin: tuple[str, ...] = ()
+    program: Path = REPOSITORY  # The source tree that the node runs.
     host: str = "127.0.0.1"
-    prefix: tuple[str, ...] = ()  # what its command begins with; becomes the node itself
+    prefix: tuple[str, ...] = ()  # A wrapper command, which must exec the node.
     process: subprocess.Popen[bytes] | Copy | None = None
 
     @property
@@ -100,13 +107,13 @@ class TestNode:
         return "\n".join(self.log_path.read_text(errors="replace").splitlines()[-count:])
 
     def log_alarms(self, count: int = 5) -> str:
-        """The last lines that are no routine."""
+        """Return the last log lines whose level is not "info"."""
         lines = self.log_path.read_text(errors="replace").splitlines()
         return "\n".join([line for line in lines if '"level": "info"' not in line][-count:])
 
     # --- admin ------------------------------------------------------------------------------------
     def admin(self, path: str, *, timeout_s: float = 10.0) -> tuple[int, str]:
-        """Status code and body of a GET; (0, reason) when nobody answers."""
+        """GET an admin path. Returns the status and body, or (0, reason) without a response."""
         connection = http.client.HTTPConnection(self.host, self.admin_port, timeout=timeout_s)
         try:
             connection.request("GET", path)
@@ -118,14 +125,14 @@ class TestNode:
             connection.close()
 
     def answers_admin(self, *, timeout_s: float) -> bool:
-        """Whether anybody answers on the admin port in time."""
+        """Return whether the admin port responds within the timeout."""
         return self.admin("/healthz", timeout_s=timeout_s)[0] != 0
 
     def is_ready(self) -> bool:
         return self.admin("/readyz", timeout_s=5.0)[0] == 200
 
     def status(self) -> dict[str, Any] | None:
-        """The JSON of /status; None when nobody answers."""
+        """Return the JSON of /status, or None if the request fails."""
         code, body = self.admin("/status")
         if code != 200:
             return None
@@ -134,7 +141,9 @@ class TestNode:
 
     # --- processes --------------------------------------------------------------------------------
     def children(self) -> dict[str, int]:
-        """Pids of the node's processes by module and number: "core", "gateway-0" ... (from /proc)."""
+        """Return the pids of the node's children from /proc, keyed "core", "gateway-0" and so
+        on.
+        """
         if self.process is None:
             return {}
         found: dict[str, int] = {}
@@ -149,14 +158,14 @@ class TestNode:
         return found
 
     def signal_children(self, number: int) -> None:
-        """Send a signal to every process of the node, the supervisor included (SIGSTOP, SIGCONT)."""
+        """Send a signal, such as SIGSTOP or SIGCONT, to the supervisor and all its children."""
         assert self.process is not None
         for pid in [self.process.pid, *self.children().values()]:
             with suppress(ProcessLookupError):
                 os.kill(pid, number)
 
     def kill(self) -> None:
-        """kill -9 of the supervisor; its children must not outlive it."""
+        """SIGKILL the supervisor, and assert that its children exit with it."""
         assert self.process is not None
         children = child_pids(self.process.pid)
         self.process.kill()
@@ -164,21 +173,27 @@ class TestNode:
         self.process = None
         end = time.monotonic() + 5
         while any(is_alive(pid) for pid in children):
-            assert time.monotonic() < end, f"children outlived their parent: {children}"
+            assert time.monotonic() < end, f"child processes outlived the supervisor: {children}"
             time.sleep(0.005)
 
 
 def command_line(pid: int) -> list[str]:
-    """Its words, and its name in the process table: a copy of another process has that one's words."""
+    """Return the arguments of a process, followed by its name in the process table.
+
+    The name is needed because a forked process keeps the arguments of its parent.
+    """
     try:
-        words = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
-        return [*words, Path(f"/proc/{pid}/comm").read_text().strip()]
+        arguments = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
+        return [*arguments, Path(f"/proc/{pid}/comm").read_text().strip()]
     except OSError:
         return []
 
 
 class Cluster:
-    """``count`` nodes; nothing runs until ``start``. A context manager that ends every process."""
+    """A cluster of ``count`` nodes. Nothing runs until ``start`` is called.
+
+    On exit, the context manager kills every process.
+    """
 
     def __init__(
         self,
@@ -228,14 +243,14 @@ class Cluster:
                 node.signal_children(signal.SIGCONT)
                 node.kill()
 
-    # --- life -------------------------------------------------------------------------------------
+    # --- starting, stopping and waiting -----------------------------------------------------------
     @property
     def seeds(self) -> str:
-        """The seed list: the first members with their addresses."""
+        """The seed list: the names and addresses of the founding members."""
         return ",".join(f"{n.name}={n.host}:{n.node_port}" for n in self._founders)
 
     def arguments(self, node: TestNode) -> list[str]:
-        """Of the `sos` that starts ``node``."""
+        """Return the arguments of the `sos serve` command for ``node``."""
         return [
             *("serve", "--data", str(node.data), "--name", node.name),
             *(node.origin or ("--seeds", self.seeds)),
@@ -244,7 +259,7 @@ class Cluster:
         ]
 
     def new_node(self, name: str, *, join: Sequence[TestNode]) -> TestNode:
-        """One more node, which asks ``join`` to be admitted; not started."""
+        """Add a node that will join through the nodes in ``join``. The node is not started."""
         (port,) = free_ports(1, in_a_row=2)
         s3_port, admin_port = free_ports(2, beside=[port])
         addresses = ",".join(f"{node.host}:{node.node_port}" for node in join)
@@ -261,13 +276,13 @@ class Cluster:
 
     def environment(self, node: TestNode) -> dict[str, str]:
         inherited = {k: v for k, v in os.environ.items() if not k.startswith("SOS_")}
-        made = {**inherited, **self.variables, **node.environment}
-        if "SOS_FAILPOINTS" in made:
-            made["SOS_FAILPOINTS"] = armed(made["SOS_FAILPOINTS"])
-        return made
+        variables = {**inherited, **self.variables, **node.environment}
+        if "SOS_FAILPOINTS" in variables:
+            variables["SOS_FAILPOINTS"] = armed(variables["SOS_FAILPOINTS"])
+        return variables
 
     def start_node(self, node: TestNode) -> None:
-        """Start one node and do not wait."""
+        """Start one node without waiting for it to become ready."""
         assert node.process is None
         node.data.parent.mkdir(parents=True, exist_ok=True)
         arguments, variables = self.arguments(node), self.environment(node)
@@ -292,7 +307,7 @@ class Cluster:
         self.wait_ready(deadline_s=ready_s)
 
     def stop_node(self, node: TestNode, *, deadline_s: float = 15.0) -> int:
-        """SIGTERM; the exit code."""
+        """Stop ``node`` with SIGTERM and return its exit code."""
         assert node.process is not None
         node.process.terminate()
         code = node.process.wait(timeout=deadline_s)
@@ -302,12 +317,12 @@ class Cluster:
     def wait_ready(
         self, nodes: Sequence[TestNode] | None = None, *, deadline_s: float = READY_S
     ) -> None:
-        """Wait until every one of ``nodes`` (all) answers /readyz with 200."""
+        """Wait until /readyz returns 200 on each of ``nodes``, by default on all nodes."""
         for node in nodes or self.nodes:
             self.wait(node.is_ready, f"{node.name} is ready", deadline_s=deadline_s)
 
     def leader(self, *, deadline_s: float = 20.0) -> TestNode:
-        """The node that a majority's status calls leader."""
+        """Wait for a node that is ready and reports itself as the leader, and return it."""
 
         def find() -> TestNode | None:
             for node in self.nodes:
@@ -323,9 +338,12 @@ class Cluster:
     def wait(
         self, condition: Callable[[], Found | None], what: str, *, deadline_s: float = 20.0
     ) -> Found:
-        """The first true value of ``condition``. Raises: Unreached with logs at the deadline."""
+        """Poll ``condition`` and return its first true value.
+
+        Raises ``Unreached`` with the log tails if a node exits or the deadline passes.
+        """
         end = time.monotonic() + deadline_s
-        rests = rests_s()
+        intervals = rests_s()
         while True:
             value = condition()
             if value:
@@ -336,10 +354,10 @@ class Cluster:
                     raise Unreached(f"{node.name} ended with {code}\n{node.log_tail()}")
             if time.monotonic() >= end:
                 raise Unreached(f"not within {deadline_s} s: {what}\n{self.describe()}")
-            time.sleep(next(rests))
+            time.sleep(next(intervals))
 
     def wait_in_sync(self, *, deadline_s: float = 60.0) -> None:
-        """Wait until the leader calls every member in sync."""
+        """Wait until the leader reports every member as in sync."""
 
         def all_in_sync() -> bool:
             status = self.leader().status()
@@ -349,7 +367,7 @@ class Cluster:
 
     @contextmanager
     def paused(self, node: TestNode) -> Iterator[None]:
-        """SIGSTOP of every process of ``node`` meanwhile."""
+        """Suspend every process of ``node`` with SIGSTOP for the duration of the block."""
         node.signal_children(signal.SIGSTOP)
         try:
             yield
@@ -357,5 +375,5 @@ class Cluster:
             node.signal_children(signal.SIGCONT)
 
     def describe(self) -> str:
-        """The ends of all logs."""
+        """Return the tail of each node's log."""
         return "".join(f"--- {node.name}\n{node.log_tail()}\n" for node in self.nodes)

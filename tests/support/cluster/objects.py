@@ -1,7 +1,7 @@
-"""Requests, disks and catalogs of a test cluster: what tests of a returning node look at.
+"""Sends S3 requests to a test cluster, and inspects the disks and catalogs of its nodes.
 
-Blocking; one connection per request. Reads of another process's catalog go through ``CatalogReader``, as a
-gateway's do.
+All calls block, and each request uses a new connection. Catalogs are read through
+``CatalogReader``, as a gateway reads them.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ MIB: Final = 1024 * KIB
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reply:
-    """A whole answer; ``cut``: the connection ended before the body did."""
+    """An HTTP response. ``cut`` is true if the connection closed before the end of the body."""
 
     status: int
     headers: Mapping[str, str]
@@ -59,7 +59,7 @@ def request(
     timeout_s: float = 30.0,
     on_sent: Callable[[], object] = lambda: None,
 ) -> Reply:
-    """One signed request. Raises: OSError when no answer came (then the outcome is unknown)."""
+    """Send one signed request. Raises OSError without a response, so the outcome is unknown."""
     host = f"{node.host}:{node.s3_port}"
     head = signed_head(
         ROOT,
@@ -91,7 +91,7 @@ def request(
 
 
 def put(node: TestNode, key: str, body: bytes, *, timeout_s: float = 30.0) -> int | None:
-    """The status of a PUT; None: unknown."""
+    """Send one PUT and return its status, or None if the outcome is unknown."""
     try:
         return request(node, "PUT", f"/{BUCKET}/{key}", body=body, timeout_s=timeout_s).status
     except OSError:
@@ -99,10 +99,10 @@ def put(node: TestNode, key: str, body: bytes, *, timeout_s: float = 30.0) -> in
 
 
 def put_ok(node: TestNode, key: str, body: bytes, *, deadline_s: float = 20.0) -> None:
-    """PUT until it is acknowledged; what it was answered last is in the failure."""
+    """Retry a PUT until it is acknowledged. A failure reports the last response."""
     last: OSError | Reply | None = None
 
-    def ask() -> bool:
+    def attempt() -> bool:
         nonlocal last
         try:
             last = request(node, "PUT", f"/{BUCKET}/{key}", body=body)
@@ -112,39 +112,41 @@ def put_ok(node: TestNode, key: str, body: bytes, *, deadline_s: float = 20.0) -
         return last.status == 200
 
     try:
-        until(ask, f"{key} is stored", deadline_s)
+        until(attempt, f"{key} is stored", deadline_s)
     except Unreached as error:
-        raise Unreached(f"{error}; {node.name} said {last!r}\n{node.log_tail()}") from None
+        raise Unreached(f"{error}; {node.name} last returned {last!r}\n{node.log_tail()}") from None
 
 
 def get(
     node: TestNode, key: str, *, byte_range: str | None = None, timeout_s: float = 30.0
 ) -> Reply:
-    """One GET. Raises: OSError."""
+    """Send one GET. Raises OSError if no response arrives."""
     headers = () if byte_range is None else (("range", f"bytes={byte_range}"),)
     return request(node, "GET", f"/{BUCKET}/{key}", headers=headers, timeout_s=timeout_s)
 
 
 def get_settled(node: TestNode, key: str, *, deadline_s: float = 20.0) -> Reply:
-    """A GET once the node serves: 503 is asked again."""
+    """Retry a GET until the node sends a response other than 503."""
 
-    def ask() -> Reply | None:
+    def attempt() -> Reply | None:
         try:
             reply = get(node, key)
         except OSError:
             return None
         return None if reply.status == 503 else reply
 
-    return until(ask, f"{node.name} answers for {key}", deadline_s)
+    return until(attempt, f"{node.name} serves {key}", deadline_s)
 
 
 def delete_ok(node: TestNode, key: str) -> None:
-    until(lambda: request(node, "DELETE", f"/{BUCKET}/{key}").status == 204, f"{key} is gone", 20.0)
+    until(
+        lambda: request(node, "DELETE", f"/{BUCKET}/{key}").status == 204, f"{key} is deleted", 20.0
+    )
 
 
 def make_bucket(node: TestNode) -> None:
     until(
-        lambda: request(node, "PUT", f"/{BUCKET}").status in (200, 409), "there is a bucket", 20.0
+        lambda: request(node, "PUT", f"/{BUCKET}").status in (200, 409), "the bucket exists", 20.0
     )
 
 
@@ -154,12 +156,12 @@ def enable_versioning(node: TestNode) -> None:
 
 
 def content(seed: str, size: int) -> bytes:
-    """Bytes that only ``seed`` and ``size`` decide."""
+    """Return pseudo-random bytes that depend only on ``seed`` and ``size``."""
     return random.Random(f"{seed}/{size}").randbytes(size)
 
 
 def check_all(cluster: Cluster, expected: Mapping[str, bytes]) -> None:
-    """P1: every acknowledged key, byte for byte, through every node that runs."""
+    """P1: assert that every running node returns the exact bytes of every acknowledged key."""
     for node in cluster.nodes:
         if node.process is None:
             continue
@@ -172,12 +174,12 @@ def check_all(cluster: Cluster, expected: Mapping[str, bytes]) -> None:
 
 # --- disks ----------------------------------------------------------------------------------------
 def blobs_on_disk(node: TestNode) -> set[BlobId]:
-    """Ids of the blob files of a node."""
+    """Return the ids of the blob files on a node's disk."""
     found: set[BlobId] = set()
     for name in FAN_OUT:
         for file in os.listdir(node.data / "blobs" / name):
             blob = blob_id_of_name(file)
-            assert blob is not None, f"{name}/{file} is no blob"
+            assert blob is not None, f"{name}/{file} is not a blob file"
             found.add(blob)
     return found
 
@@ -187,7 +189,7 @@ def blob_file(node: TestNode, blob: BlobId) -> Path:
 
 
 def check_sound(node: TestNode, blob: BlobId) -> None:
-    """Read a replica in full. Raises: Corruption, FileNotFoundError."""
+    """Verify a whole replica. Raises Corruption or FileNotFoundError."""
     opened = OpenedFile(SystemDisk(), str(blob_file(node, blob)), blob)
     try:
         opened.verify_all()
@@ -196,7 +198,7 @@ def check_sound(node: TestNode, blob: BlobId) -> None:
 
 
 def is_sound(node: TestNode, key: str) -> bool:
-    """Whether the node has a replica of ``key`` that passes its checks."""
+    """Return whether the node has a replica of ``key`` that passes verification."""
     blob = blob_of(node, key)
     try:
         check_sound(node, blob)
@@ -206,13 +208,17 @@ def is_sound(node: TestNode, key: str) -> bool:
 
 
 def times_quarantined(node: TestNode, path: Path) -> int:
-    """By the log: the file may leave the quarantine at once where a write quorum has good copies."""
+    """Count how often the node logged that it quarantined ``path``.
+
+    The quarantine directory is no evidence: the node may delete the file at once if a write quorum
+    has intact replicas.
+    """
     lines = node.log_path.read_text().splitlines()
     return sum('"blob.quarantined"' in line and path.name in line for line in lines)
 
 
 def metric(node: TestNode, name: str) -> float:
-    """The sum of the node's series of that name."""
+    """Return the sum of the node's metric series whose names start with ``name``."""
     _, text = node.admin("/metrics")
     return sum(
         float(line.rpartition(" ")[2]) for line in text.splitlines() if line.startswith(name)
@@ -220,12 +226,12 @@ def metric(node: TestNode, name: str) -> float:
 
 
 def pulled_blobs(node: TestNode) -> int:
-    """Blobs that were copied whole since the node's gateway started."""
+    """Return how many whole blobs resync has pulled since the node's gateway started."""
     return round(metric(node, "sos_resync_pulled_blobs_total"))
 
 
 def temporary_files(node: TestNode) -> list[str]:
-    """What is half written, half fetched or half removed in a node's directory."""
+    """List the files of unfinished writes, downloads and deletions in a node's data directory."""
     blobs, catalog = node.data / "blobs", node.data / "catalog"
     found = [str(path) for path in (blobs / "tmp").glob("*/*")]
     for name in ("incoming", "outgoing"):
@@ -236,7 +242,7 @@ def temporary_files(node: TestNode) -> list[str]:
 # --- catalogs -------------------------------------------------------------------------------------
 @contextmanager
 def catalog_view(node: TestNode) -> Iterator[View]:
-    """The node's applied catalog, as it is now."""
+    """Open a view of the node's catalog at its current applied index."""
     reader = CatalogReader(node.data / "catalog")
     try:
         with reader.view() as view:
@@ -246,27 +252,28 @@ def catalog_view(node: TestNode) -> Iterator[View]:
 
 
 def named_blobs(node: TestNode) -> list[BlobRecord]:
-    """Every blob in files that the node's catalog names."""
+    """Return the record of every blob file that the node's catalog references."""
     with catalog_view(node) as view:
         return view.blobs(limit=1_000_000)
 
 
 def blob_of(node: TestNode, key: str) -> BlobId:
-    """The blob that a key names, once this node applied that."""
+    """Wait until the node has applied the write of ``key``, and return the object's blob id."""
 
-    def look() -> BlobId | None:
+    def find() -> BlobId | None:
         with catalog_view(node) as view:
             bucket = view.bucket(BUCKET)
             record = None if bucket is None else view.object(bucket.bucket_id, key)
             return None if record is None else record.blob
 
-    return until(look, f"{node.name} knows {key}", 10.0)
+    return until(find, f"{node.name} has applied {key}", 10.0)
 
 
 def check_disk(node: TestNode) -> int:
-    """P12, P14: the node holds every named blob, soundly, and is a listed holder; how many.
+    """P12, P14: check that the node has an intact, recorded replica of every referenced blob.
 
-    The leader's word that a node is in sync is up to a second ahead of what the node itself has applied.
+    Returns the number of blobs. The check waits, because the leader may report a node as in sync up
+    to a second before that node has applied the corresponding entries.
     """
     node_id = _node_id(node)
 
@@ -274,7 +281,7 @@ def check_disk(node: TestNode) -> int:
         present = blobs_on_disk(node)
         return all(r.blob in present and node_id in r.holders for r in named_blobs(node))
 
-    until(holds_all, f"{node.name} holds every blob and is counted for it", 10.0)
+    until(holds_all, f"{node.name} has a recorded replica of every blob", 10.0)
     records = named_blobs(node)
     for record in records:
         check_sound(node, record.blob)
@@ -288,11 +295,11 @@ def _node_id(node: TestNode) -> str:
 
 
 def member_row(cluster: Cluster, name: str) -> dict[str, object] | None:
-    """What the leader says of a member; None while there is no leader."""
+    """Return the leader's status row for a member, or None while there is no leader."""
     for node in cluster.nodes:
         if node.process is None:
             continue
-        code, text = node.admin("/status", timeout_s=2.0)  # a paused one does not answer
+        code, text = node.admin("/status", timeout_s=2.0)  # A paused node does not respond.
         status = json.loads(text) if code == 200 else None
         if status is not None and status["leader"] == status["node"] and status["ready"]:
             return next((row for row in status["members"] if row["name"] == name), None)
@@ -300,7 +307,7 @@ def member_row(cluster: Cluster, name: str) -> dict[str, object] | None:
 
 
 def wait_in_sync(cluster: Cluster, node: TestNode, *, deadline_s: float = 60.0) -> None:
-    """Until the leader calls ``node`` in sync and owes it nothing."""
+    """Wait until the leader reports ``node`` as in sync, with no missing replicas."""
 
     def is_in_sync() -> bool:
         row = member_row(cluster, node.name)
@@ -310,8 +317,8 @@ def wait_in_sync(cluster: Cluster, node: TestNode, *, deadline_s: float = 60.0) 
 
 
 def until(condition: Callable[[], Found | None], what: str, deadline_s: float) -> Found:
-    """The first true value; lost connections count as not yet."""
-    end, rests = time.monotonic() + deadline_s, rests_s()
+    """Poll ``condition`` and return its first true value. An OSError counts as false."""
+    end, intervals = time.monotonic() + deadline_s, rests_s()
     while True:
         try:
             value = condition()
@@ -321,4 +328,4 @@ def until(condition: Callable[[], Found | None], what: str, deadline_s: float) -
             return value
         if time.monotonic() >= end:
             raise Unreached(f"not within {deadline_s} s: {what}")
-        time.sleep(next(rests))
+        time.sleep(next(intervals))

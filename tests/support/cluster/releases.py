@@ -1,4 +1,4 @@
-"""The source of released commits, for nodes that run beside those of this tree."""
+"""Checks out released commits, for tests of clusters with mixed versions."""
 
 import os
 import subprocess
@@ -11,13 +11,15 @@ RELEASE_0_2_0 = "2832716"
 
 
 def checkout(commit, tree):
-    """Unpack the package of ``commit`` into ``tree``. Skips the test in a clone that lacks it."""
+    """Unpack the package of ``commit`` into ``tree``. Skips the test if the clone lacks the
+    commit.
+    """
     archive = ["git", "-C", str(REPOSITORY), "archive", commit, "sos"]
     try:
         packed = subprocess.run(archive, capture_output=True, check=True)
         subprocess.run(["tar", "-x", "-C", str(tree)], input=packed.stdout, check=True)
     except (OSError, subprocess.CalledProcessError) as error:
         if (REPOSITORY / ".git").exists() and os.environ.get("SOS_FAULTS_REQUIRE"):
-            pytest.fail(f"commit {commit} is not here: `git fetch --unshallow`")
-        pytest.skip(f"commit {commit} is not here: {error}")
+            pytest.fail(f"commit {commit} is missing: run `git fetch --unshallow`")
+        pytest.skip(f"commit {commit} is missing: {error}")
     return tree
