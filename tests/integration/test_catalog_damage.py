@@ -1,4 +1,4 @@
-"""Damage of a catalog that no checksum of a request's rows shows, and damage that nobody else can heal (scenarios 49 to 51)."""
+"""Catalog corruption that row checksums do not reveal, and corruption that no peer can repair."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _SHORT_JOURNAL = {
     "SOS_TEST_JOURNAL_SEGMENT_BYTES": str(128 * KIB),
 }
 
-pytestmark = pytest.mark.new_interpreters  # one `sos recover` loads its own modules
+pytestmark = pytest.mark.new_interpreters  # `sos recover` must also be tested with its own imports.
 
 
 @pytest.fixture
@@ -50,7 +50,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 def _lose_row(node: TestNode) -> None:
-    """As a page of an earlier time does: every row that is there is sound."""
+    """Delete one row, as a stale page would. Every remaining row has a valid checksum."""
     with catalog_view(node) as view:
         bucket = view.bucket(BUCKET)
         assert bucket is not None
@@ -61,41 +61,45 @@ def _lose_row(node: TestNode) -> None:
         assert transaction.delete(keys.object_key(bucket.bucket_id, b"key"))
 
 
-def _ends_damaged(node: TestNode) -> None:
+def _assert_exits_as_corrupt(node: TestNode) -> None:
     assert node.process is not None
     assert node.process.wait(timeout=30) == EXIT_DAMAGE
     node.process = None
     assert "records are missing or stale" in node.log_path.read_text()
 
 
-def test_after_a_crash_of_a_gateway_all_of_the_catalog_is_read(cluster: Cluster) -> None:
-    """LMDB ends a reader of a damaged page by a signal; the next gateway met the same page, for ever."""
+def test_gateway_crash_triggers_a_full_catalog_check(cluster: Cluster) -> None:
+    """A corrupt LMDB page kills its reader with a signal, and would kill every new gateway too."""
     (node,) = cluster.nodes
     os.kill(node.children()["gateway-0"], signal.SIGBUS)
-    cluster.wait(lambda: "core.catalog.sound" in node.log_path.read_text(), "it is found sound")
+    cluster.wait(
+        lambda: "core.catalog.sound" in node.log_path.read_text(), "the catalog passes its check"
+    )
     check_all(cluster, {"key": b"small"})
     _lose_row(node)
 
     os.kill(node.children()["gateway-0"], signal.SIGSEGV)
 
-    _ends_damaged(node)
+    _assert_exits_as_corrupt(node)
 
 
-def test_a_scrub_that_is_asked_for_adds_up_the_records(cluster: Cluster) -> None:
-    """A start does so only for a small catalog."""
+def test_requested_scrub_detects_a_missing_row(cluster: Cluster) -> None:
+    """A requested scrub verifies the catalog checksum. Startup does so only for a small catalog."""
     (node,) = cluster.nodes
     _lose_row(node)
 
     address = Address(host=node.host, port=node.admin_port)
     assert ask(address, "POST", "/scrub", body={}, root_secret_key=ROOT_SECRET_KEY).status < 300
 
-    _ends_damaged(node)
+    _assert_exits_as_corrupt(node)
 
 
-def test_a_small_body_that_nobody_has_any_more_costs_only_its_objects(
+def test_lost_inline_body_affects_only_its_objects(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An integrity error, listed, never bytes; one flipped bit made all of the store unreadable."""
+    """Reads of the affected objects fail and a scrub lists them. All other objects stay
+    readable.
+    """
     (node,) = cluster.nodes
     first = min((node.data / "journal").glob("*.seg"))
     bodies = {f"k{number}": content(f"k{number}", 12 * KIB) for number in range(40)}
@@ -105,7 +109,7 @@ def test_a_small_body_that_nobody_has_any_more_costs_only_its_objects(
         node, "PUT", f"/{BUCKET}/copy", headers=(("x-amz-copy-source", f"/{BUCKET}/k7"),)
     )
     assert copied.status == 200
-    cluster.wait(lambda: not first.exists(), "the log is cut")
+    cluster.wait(lambda: not first.exists(), "the log is compacted")
     assert cluster.stop_node(node) == 0
     file, piece = node.data / "catalog" / "1" / "data.mdb", bodies.pop("k7")[5000:5032]
     file.write_bytes(file.read_bytes().replace(piece, piece[::-1]))

@@ -1,6 +1,8 @@
-"""`sos` as a copy of an interpreter that has loaded its modules: loading was a sixth of all checks (decision 100).
+"""Starts `sos` by forking an interpreter that has already imported its modules.
 
-The copy runs the real entry with its own arguments, variables and output, and ends as any interpreter does.
+This avoids the import time, which would be a sixth of the test suite's run time. The forked process
+runs the real entry point with its own arguments, environment and output, and exits like any
+interpreter.
 """
 
 from __future__ import annotations
@@ -36,16 +38,16 @@ _LOADED: Final = (
 )
 _MESSAGE_BYTES_MAX: Final = 1 << 18
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
-_SYS_PIDFD_OPEN: Final = 434  # the `os` of conda's Python lacks that call
+_SYS_PIDFD_OPEN: Final = 434  # Conda's Python lacks os.pidfd_open.
 
 
 class ForkServer:
-    """One such interpreter; it is the parent of its copies, and ends with the process that made it."""
+    """A preloaded interpreter. It is the parent of its forks, and exits with its own parent."""
 
     def __init__(self) -> None:
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
         self._numbers = count()
-        self._line, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        self._socket, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs:
             self._process = subprocess.Popen(
                 [sys.executable, "-m", __name__],
@@ -54,45 +56,48 @@ class ForkServer:
             )
 
     def start(self, arguments: Sequence[str], variables: Mapping[str, str], log: Path) -> Copy:
-        """As ``sos ARGUMENTS </dev/null >>LOG 2>&1``."""
-        return Copy(self._ask("start", arguments, variables, [str(log)] * 2), self)
+        """Start the equivalent of ``sos ARGUMENTS </dev/null >>LOG 2>&1``."""
+        return Copy(self._request("start", arguments, variables, [str(log)] * 2), self)
 
     def run(
         self, *arguments: str, timeout_s: float, variables: Mapping[str, str] = os.environ
     ) -> subprocess.CompletedProcess[str]:
-        """As ``subprocess.run`` of ``sos ARGUMENTS``, with its output captured. Raises: TimeoutExpired."""
+        """Run ``sos ARGUMENTS`` and capture its output. Raises TimeoutExpired."""
         with tempfile.NamedTemporaryFile("r") as out, tempfile.NamedTemporaryFile("r") as err:
-            copy = Copy(self._ask("start", arguments, dict(variables), [out.name, err.name]), self)
+            process = Copy(
+                self._request("start", arguments, dict(variables), [out.name, err.name]), self
+            )
             try:
-                code = copy.wait(timeout_s)
+                code = process.wait(timeout_s)
             finally:
-                copy.kill()
-                copy.wait()
+                process.kill()
+                process.wait()
             return subprocess.CompletedProcess(["sos", *arguments], code, out.read(), err.read())
 
     def reap(self, pid: int) -> int:
-        """The exit code of a copy that has ended. Until then nobody else gets its id."""
-        return self._ask("reap", pid)
+        """Reap an exited fork and return its exit code. Its pid cannot be reused before then."""
+        return self._request("reap", pid)
 
     def close(self) -> None:
-        self._line.close()
+        self._socket.close()
         self._process.kill()
         self._process.wait()
 
-    def _ask(self, *words: object) -> int:
-        with self._turn:
-            asked = next(self._numbers)
-            self._line.send(json.dumps([asked, *words]).encode())
-            # A time-out or Ctrl-C leaves an answer unread: an exit code must never pass for an id to kill.
-            while message := self._line.recv(_MESSAGE_BYTES_MAX):
-                number, answer = map(int, message.split())
-                if number == asked:
-                    return answer
-        raise ConnectionError("the fork server has ended")
+    def _request(self, *fields: object) -> int:
+        with self._lock:
+            request_number = next(self._numbers)
+            self._socket.send(json.dumps([request_number, *fields]).encode())
+            # A timeout or Ctrl-C can leave a reply unread. Match replies by number, so that a stale
+            # exit code is never mistaken for a pid to kill.
+            while message := self._socket.recv(_MESSAGE_BYTES_MAX):
+                number, reply = map(int, message.split())
+                if number == request_number:
+                    return reply
+        raise ConnectionError("the fork server has exited")
 
 
 class Copy:
-    """What tests use of ``subprocess.Popen``."""
+    """A forked process, with the subset of the ``subprocess.Popen`` interface that tests use."""
 
     def __init__(self, pid: int, server: ForkServer) -> None:
         self.pid = pid
@@ -129,7 +134,7 @@ def _ends_within(pid: int, seconds: float | None) -> bool:
     descriptor = _LIBC.syscall(_SYS_PIDFD_OPEN, pid, 0)
     if descriptor < 0:
         number = ctypes.get_errno()
-        if number == errno.ESRCH:  # another thread has reaped it
+        if number == errno.ESRCH:  # Another thread has reaped the process.
             return True
         raise OSError(number, os.strerror(number))
     try:
@@ -141,8 +146,11 @@ def _ends_within(pid: int, seconds: float | None) -> bool:
 
 
 class ForkServers:
-    """Two, for names that end odd and even. Copies share the seed of ``hash``, and not all members may: it would hide a
-    catalog that depends on the order of a set."""
+    """Two fork servers, selected by the parity of the last character of a node's name.
+
+    Forks of one server share the seed of ``hash``. If all members shared it, the tests would miss a
+    catalog that depends on the iteration order of a set.
+    """
 
     def __init__(self) -> None:
         self.are_used = False
@@ -156,7 +164,9 @@ class ForkServers:
 
     @contextmanager
     def used(self) -> Iterator[None]:
-        """Else each node is a new interpreter, as in benchmarks and chaos."""
+        """Fork nodes inside this block. Benchmarks and chaos runs start new interpreters
+        instead.
+        """
         self.are_used = True
         try:
             yield
@@ -172,25 +182,26 @@ FORK_SERVERS: Final = ForkServers()
 
 
 def _serve() -> tuple[list[str], dict[str, str], list[str]]:
-    """Returns in each copy, with what was asked for."""
+    """Serve requests. Returns only in a fork, with its arguments, environment and output paths."""
     for module in _LOADED:
         import_module(module)
     gc.collect()
     gc.freeze()
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # after Ctrl-C the tests still end their nodes
+    # After Ctrl-C, the tests still need the server to stop their nodes.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
     while message := os.read(0, _MESSAGE_BYTES_MAX):
-        number, *words = json.loads(message)
-        match words:
+        number, *fields = json.loads(message)
+        match fields:
             case "start", arguments, variables, outputs:
-                if (answer := os.fork()) == 0:
+                if (reply := os.fork()) == 0:
                     return arguments, variables, outputs
             case "reap", pid:
-                answer = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
-        os.write(0, b"%d %d" % (number, answer))
+                reply = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+        os.write(0, b"%d %d" % (number, reply))
     raise SystemExit
 
 
-def _become(arguments: list[str], variables: dict[str, str], outputs: list[str]) -> None:
+def _set_up_fork(arguments: list[str], variables: dict[str, str], outputs: list[str]) -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     for number, path in enumerate((os.devnull, *outputs)):
         with open(path, "ab" if number else "rb") as file:
@@ -201,5 +212,5 @@ def _become(arguments: list[str], variables: dict[str, str], outputs: list[str])
 
 
 if __name__ == "__main__":
-    _become(*_serve())
+    _set_up_fork(*_serve())
     main()
