@@ -21,7 +21,7 @@ from sos.raft.membership import Membership
 
 # A member with a full disk that is further behind than this does not try to catch up, which would
 # only use up its remaining space.
-_NEAR_ENTRIES: Final = 1024
+NEAR_ENTRIES: Final = 1024
 
 
 @value(kw_only=False)
@@ -193,7 +193,7 @@ class Follower:
         entry.
         """
         log, committed = self._log, message.commit_index
-        if message.term <= self._dropped_entries_term or committed - log.last_index > _NEAR_ENTRIES:
+        if message.term <= self._dropped_entries_term or committed - log.last_index > NEAR_ENTRIES:
             return False
         known = max(min(committed, log.last_index), log.first_index)
         return log.term_at(known) < message.term

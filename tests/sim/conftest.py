@@ -1,4 +1,4 @@
-"""What tests of chosen schedules on whole nodes begin with."""
+"""Fixtures for tests that play a fixed schedule on simulated nodes."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from tests.support.node_sim.schedule import listening
 
 @pytest.fixture
 def cluster_type() -> type[Cluster]:
-    """A module may have another."""
+    """The cluster class that ``run`` uses. A test module may override this fixture."""
     return Cluster
 
 
 @pytest.fixture
 def run(cluster_type: type[Cluster]) -> Iterator[Run]:
-    """Three nodes; ``run.machine`` is the one that ``run.ask`` asks."""
+    """A running three-node cluster. ``run.ask`` sends its requests to ``run.machine``."""
     run = Run(PATHS["put_elsewhere"], cluster_type=cluster_type)
     with listening(run.cluster), closing(run.cluster):
         run.begin()
@@ -31,15 +31,18 @@ def run(cluster_type: type[Cluster]) -> Iterator[Run]:
 
 @pytest.fixture
 def free_bytes(run: Run, monkeypatch: pytest.MonkeyPatch) -> dict[str, int]:
-    """By name of a machine: what its file system says is free, whatever is written. The reserve is 1 MiB."""
+    """The free space that ``statvfs`` reports, by machine name. Writes do not change it.
+
+    The disk reserve of a simulated node is 1 MiB.
+    """
     statvfs, home, free = os.statvfs, f"{run.cluster.home}/", dict[str, int]()
 
-    def told(path: str | os.PathLike[str]) -> os.statvfs_result:
+    def reported(path: str | os.PathLike[str]) -> os.statvfs_result:
         real, name = statvfs(path), str(path).removeprefix(home).partition("/")[0]
         if name not in free:
             return real
         blocks = free[name] // real.f_frsize
         return os.statvfs_result((*real[:3], blocks, blocks, *real[5:]))
 
-    monkeypatch.setattr(os, "statvfs", told)
+    monkeypatch.setattr(os, "statvfs", reported)
     return free

@@ -94,7 +94,7 @@ class Workload:
 
         return authorized
 
-    # --- the owner ---
+    # --- the owner --------------------------------------------------------------------------------
     def until_success(self, method: str, target: str, ask: Ask) -> Any:
         """Retry the request through random gateways until it succeeds."""
         world = self.cluster.world
@@ -102,7 +102,7 @@ class Workload:
             assert world.wait_for(lambda: bool(self.cluster.serving()), ANSWER_S)
             gateway = world.load.choice(self.cluster.serving())
             answers = self.cluster.call(self.as_key(OWNER, method, target, ask), gateway)
-            world.wait_for(lambda a=answers, g=gateway: bool(a) or g.loop.is_dead, ANSWER_S)  # type: ignore[misc]
+            world.wait_for(lambda a=answers, g=gateway: bool(a) or g.loop.is_dead, ANSWER_S)
             if answers and isinstance(answers[0], Done | Stored | Found):
                 return answers[0]
 
@@ -200,7 +200,7 @@ def _run(cluster: Cluster, seed: int) -> None:
     begin = world.now
     for fault in draw_faults(seed, 3, SECONDS):
         if fault.kind in FAULTS:
-            world.at(fault.at, lambda fault=fault: injector.inject(fault))  # type: ignore[misc]
+            world.at(fault.at, lambda fault=fault: injector.inject(fault))
     cluster.keep_up(lambda: world.process.uniform(0.1, 2.5))
     workload.send_anonymous_requests()
     while world.now < begin + SECONDS or workload.rounds < ROUNDS_MIN:
@@ -208,5 +208,5 @@ def _run(cluster: Cluster, seed: int) -> None:
     workload.is_running = False
     cluster.watch.check()
     assert not [data for data in workload.seen if data.startswith(b"secret")]
-    assert {b"for all", b"anonymous"} <= set(workload.seen), "the bucket was open now and then"
-    assert workload.denied, "and closed"
+    assert {b"for all", b"anonymous"} <= set(workload.seen), "the bucket was never public"
+    assert workload.denied, "the bucket was never private"

@@ -1,4 +1,4 @@
-"""Whole nodes whose disk cannot read, writes a part, or gives back something else than it was given."""
+"""Simulated nodes whose disks fail reads, write short, or return corrupt data."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _BLOB_BYTES: Final = 20_000
 
 
 def _store(run: Run, key: str, size: int = _BLOB_BYTES) -> str:
-    """Every node has it; the file of ``run.machine``."""
+    """Store a blob on every node, and return the path of its replica on ``run.machine``."""
     before = _files(run)
     run.put(key, size)
     assert key in run.stored
@@ -50,26 +50,27 @@ def _files(run: Run) -> set[str]:
         return {blob_path(run.machine.blobs, record.blob) for record in view.blobs()}
 
 
-def _is_made_again(run: Run, path: str, sound: bytes) -> bool:
+def _is_repaired(run: Run, path: str, intact: bytes) -> bool:
     disk = run.machine.disk
-    is_put_away = run.cluster.world.counts["blob.quarantined"] == 1
-    return is_put_away and path in disk.durable_names and disk.content(path) == sound
+    is_quarantined = run.cluster.world.counts["blob.quarantined"] == 1
+    return is_quarantined and path in disk.durable_names and disk.content(path) == intact
 
 
-# --- blobs --------------------------------------------------------------------------------------------
+# --- blobs ----------------------------------------------------------------------------------------
 @pytest.mark.parametrize(
-    ("size", "sound_reads"), [(_BLOB_BYTES, 0), (MIB + 1000, 2)], ids=["at once", "second block"]
+    ("size", "good_reads"), [(_BLOB_BYTES, 0), (MIB + 1000, 2)], ids=["at once", "second block"]
 )
-def test_a_copy_that_cannot_be_read_is_made_again(run: Run, size: int, sound_reads: int) -> None:
-    """Scenario 41; P7: the client has the bytes of another replica, also in the middle of its answer."""
+def test_unreadable_replica_is_repaired(run: Run, size: int, good_reads: int) -> None:
+    """P7: the client gets the bytes from another replica, even in the middle of a response."""
     path, disk = _store(run, "key", size), run.machine.disk
-    sound = disk.content(path)
-    read = disk.fail("pread", 1 + sound_reads, "eio", part=path)
-    read_again = disk.fail("pread", 1 + sound_reads, "eio", part=path)  # before it is put away
+    intact = disk.content(path)
+    read = disk.fail("pread", 1 + good_reads, "eio", part=path)
+    # The node reads the replica once more before it quarantines the file.
+    read_again = disk.fail("pread", 1 + good_reads, "eio", part=path)
 
     assert run.ask(partial(_read, "key")) == run.stored["key"]
 
-    run.until(lambda: _is_made_again(run, path, sound))
+    run.until(lambda: _is_repaired(run, path, intact))
     assert read.hits
     assert read_again.hits
 
@@ -90,26 +91,29 @@ _DAMAGES: Final[dict[str, Callable[[SimDisk, str, str], None]]] = {
 
 
 @pytest.mark.parametrize("damage", _DAMAGES)
-def test_a_copy_that_is_cut_or_swapped_is_made_again(run: Run, damage: str) -> None:
-    """Scenario 48; P7: the other blob is sound in itself, and as long."""
+def test_truncated_or_swapped_replica_is_repaired(run: Run, damage: str) -> None:
+    """P7: a swap is detected although the other blob is intact and has the same length."""
     path, other, disk = _store(run, "key"), _store(run, "other"), run.machine.disk
-    sound = disk.content(path)
+    intact = disk.content(path)
     _DAMAGES[damage](disk, path, other)
 
     assert run.ask(partial(_read, "key")) == run.stored["key"]
 
-    run.until(lambda: _is_made_again(run, path, sound))
+    run.until(lambda: _is_repaired(run, path, intact))
     run.check_everywhere()
 
 
-def _rot_everywhere(run: Run, path: str, blocks: Sequence[int]) -> None:
-    """``path``: at ``run.machine``. ``blocks``: which one is bad, for each member."""
+def _corrupt_everywhere(run: Run, path: str, blocks: Sequence[int]) -> None:
+    """Corrupt one block of every replica of the blob that ``run.machine`` stores at ``path``.
+
+    ``blocks`` has the number of the block to corrupt for each member.
+    """
     for block, machine in zip(blocks, run.cluster.machines.values(), strict=True):
         machine.disk.flip_bit(machine.blobs + path.removeprefix(run.machine.blobs), 8 * MIB * block)
 
 
 def _scrub(run: Run) -> list[int]:
-    """As `sos scrub --now`; how many blobs each member calls damaged at its end."""
+    """Scrub as `sos scrub --now` does, and return each member's count of damaged blobs."""
     members = [machine.member for machine in run.cluster.machines.values()]
     scrubs = [member.scrubs for member in members if member is not None]
     before = scrubs[-1].own()["request"]
@@ -118,12 +122,12 @@ def _scrub(run: Run) -> list[int]:
     return [one.own()["damaged_blobs"] for one in scrubs]
 
 
-def test_a_blob_that_is_rotten_everywhere_is_an_error(run: Run) -> None:
-    """Scenario 49; P7: never bytes, and never "no such key"; the scrub lists it."""
-    _rot_everywhere(run, _store(run, "key"), (0, 0, 0))
+def test_blob_with_only_corrupt_replicas_reads_as_an_error(run: Run) -> None:
+    """P7: a read returns neither bytes nor "no such key", and the scrub lists the object."""
+    _corrupt_everywhere(run, _store(run, "key"), (0, 0, 0))
 
     assert isinstance(run.ask(partial(_read, "key")), Corruption)
-    run.cluster.world.run_for(3.0)  # whatever is done about it
+    run.cluster.world.run_for(3.0)  # time for repair attempts
     assert isinstance(run.ask(partial(_read, "key")), Corruption)
     assert run.machine.member is not None
     scrubs = run.machine.member.scrubs
@@ -132,9 +136,9 @@ def test_a_blob_that_is_rotten_everywhere_is_an_error(run: Run) -> None:
     assert f"{BUCKET}/key" in str(scrubs.own()["damaged_objects"])
 
 
-def test_a_scrub_does_not_call_damaged_what_bad_copies_make_whole(run: Run) -> None:
-    """P7: each member has another bad block. `sos scrub --now` ended with the advice to delete the object."""
-    _rot_everywhere(run, _store(run, "key", 3 * MIB), (0, 1, 2))
+def test_scrub_rebuilds_a_blob_from_corrupt_replicas(run: Run) -> None:
+    """P7: each replica has a different corrupt block, so the scrub must not report a loss."""
+    _corrupt_everywhere(run, _store(run, "key", 3 * MIB), (0, 1, 2))
 
     assert _scrub(run) == [0, 0, 0]
 
@@ -142,8 +146,10 @@ def test_a_scrub_does_not_call_damaged_what_bad_copies_make_whole(run: Run) -> N
 
 
 @pytest.mark.parametrize(("away_s", "passes"), [(5.0, True), (60.0, False)])
-def test_a_scrub_waits_a_while_for_its_barrier(run: Run, away_s: float, passes: bool) -> None:
-    """A member that was asked again after its restart, or during an election, gave up after 3 s."""
+def test_scrub_retries_its_barrier_for_a_bounded_time(
+    run: Run, away_s: float, passes: bool
+) -> None:
+    """A restart or an election may delay the barrier beyond the 3 s of a single attempt."""
     machine, streams = run.machine, run.cluster.streams
     assert machine.member is not None
     scrubs = machine.member.scrubs
@@ -157,9 +163,9 @@ def test_a_scrub_waits_a_while_for_its_barrier(run: Run, away_s: float, passes: 
     assert (scrubs.own()["error"] is None) == passes
 
 
-def test_a_scrub_does_not_wait_for_what_was_damaged_before(run: Run) -> None:
-    """Nobody is at work on it; the last look before a removal waited as well, up to 90 s."""
-    _rot_everywhere(run, _store(run, "key"), (0, 0, 0))
+def test_scrub_does_not_wait_for_a_known_damaged_blob(run: Run) -> None:
+    """No repair is running for that blob. A wait would also delay member removal by up to 90 s."""
+    _corrupt_everywhere(run, _store(run, "key"), (0, 0, 0))
     assert _scrub(run) == [1, 1, 1]
     loop = run.machine.loops()[0]
     began = loop.time()
@@ -169,11 +175,11 @@ def test_a_scrub_does_not_wait_for_what_was_damaged_before(run: Run) -> None:
     assert loop.time() - began < 3.0
 
 
-def test_bad_copies_are_put_together_once_there_is_room(
+def test_rebuild_from_corrupt_replicas_resumes_when_space_returns(
     run: Run, free_bytes: dict[str, int]
 ) -> None:
-    """P7: the only attempt found none, and the next one came after an hour."""
-    _rot_everywhere(run, _store(run, "key", MIB + 1000), (0, 1, 1))
+    """P7: a rebuild that failed for lack of space is retried within seconds, not in an hour."""
+    _corrupt_everywhere(run, _store(run, "key", MIB + 1000), (0, 1, 1))
     free_bytes.update(dict.fromkeys(run.cluster.machines, 900_000))
     run.cluster.world.run_for(2.0)
     assert _scrub(run) == [1, 1, 1]
@@ -184,46 +190,49 @@ def test_bad_copies_are_put_together_once_there_is_room(
     assert run.cluster.world.wait_for(run.cluster.is_whole, 10.0)
 
 
-def test_a_loss_is_tried_though_an_earlier_one_is_deleted_in_that_moment(run: Run) -> None:
-    """P7: as many blobs are lost as before."""
-    hopeless, path = _store(run, "hopeless"), _store(run, "key", MIB + 1000)
-    _rot_everywhere(run, hopeless, (0, 0, 0))
+def test_new_loss_is_repaired_while_an_earlier_one_is_deleted(run: Run) -> None:
+    """P7: the new loss starts a repair although the count of lost blobs stays the same."""
+    unrepairable, path = _store(run, "unrepairable"), _store(run, "key", MIB + 1000)
+    _corrupt_everywhere(run, unrepairable, (0, 0, 0))
     assert _scrub(run) == [1, 1, 1]
-    _rot_everywhere(run, path, (0, 1, 1))
+    _corrupt_everywhere(run, path, (0, 1, 1))
     assert run.machine.member is not None
 
     run.machine.loops()[0].call_soon(run.machine.member.scrubs.start_now)
-    run.cluster.world.run_for(0.27)  # the finds are reported now
-    run.delete("hopeless")
+    run.cluster.world.run_for(0.27)  # the scrub's findings are being reported now
+    run.delete("unrepairable")
 
     assert run.cluster.world.wait_for(run.cluster.is_whole, 10.0)
     assert run.cluster.world.counts["scrub.replica.lost"] == 6
 
 
-def test_many_blobs_of_which_no_file_is_left_are_not_asked_for_one_by_one(run: Run) -> None:
-    """With thousands, each comparison took a minute, and a change of members several of those."""
-    mendable = _store(run, "key", MIB + 1000)
+def test_blobs_without_any_file_are_not_requested_one_by_one(run: Run) -> None:
+    """With thousands of lost blobs, such requests add a minute to each inventory comparison.
+
+    A membership change needs several comparisons.
+    """
+    repairable = _store(run, "key", MIB + 1000)
     for number in range(20):
         run.put(f"gone-{number}", _BLOB_BYTES)
     run.until(run.cluster.is_whole)
     for machine in run.cluster.machines.values():
-        for path in _files(run) - {mendable}:
+        for path in _files(run) - {repairable}:
             machine.disk.lose_file(machine.blobs + path.removeprefix(run.machine.blobs))
-    _rot_everywhere(run, mendable, (0, 1, 1))
+    _corrupt_everywhere(run, repairable, (0, 1, 1))
 
     assert _scrub(run) == [20, 20, 20]
 
     assert not run.cluster.world.counts["resync.blob.failed"]
 
 
-def test_a_scrub_finds_a_lost_blob_that_was_put_back(run: Run) -> None:
-    """P7: from a backup, by hand. `sos scrub --now` went on advising to delete the object."""
+def test_scrub_finds_a_lost_blob_that_was_restored(run: Run) -> None:
+    """P7: after an operator restores the file from a backup, the scrub stops reporting a loss."""
     path, disk = _store(run, "key"), run.machine.disk
-    sound = disk.content(path)
-    _rot_everywhere(run, path, (0, 0, 0))
+    intact = disk.content(path)
+    _corrupt_everywhere(run, path, (0, 0, 0))
     assert _scrub(run) == [1, 1, 1]
     with closing(disk.create(path)) as file:
-        file.pwrite(sound, 0)
+        file.pwrite(intact, 0)
     disk.write_back()
 
     assert _scrub(run) == [0, 0, 0]
@@ -231,8 +240,8 @@ def test_a_scrub_finds_a_lost_blob_that_was_put_back(run: Run) -> None:
     run.check_everywhere()
 
 
-def test_a_rotten_part_names_its_unfinished_upload(run: Run) -> None:
-    """Scenario 49: no object has it yet, and it stays listed until somebody aborts that upload."""
+def test_corrupt_part_is_reported_with_its_unfinished_upload(run: Run) -> None:
+    """The part belongs to no object yet, and stays listed until that upload is aborted."""
     target, body = _target("parts"), Body(body_of(1, _BLOB_BYTES), 0.0, tells_length=True)
     request = CreateUploadRequest(target, StoredHeaders(), None, composite=False)
     upload = run.ask(lambda cases: cases.uploads.create(cases.sessions.internal(), request)).upload
@@ -257,14 +266,14 @@ def test_a_rotten_part_names_its_unfinished_upload(run: Run) -> None:
     assert scrubs.own()["damaged_objects"] == [f"{BUCKET}/parts (unfinished upload {upload.hex()})"]
 
 
-# --- short writes -------------------------------------------------------------------------------------
+# --- short writes ---------------------------------------------------------------------------------
 @pytest.mark.parametrize("part", ["/blobs/", ".seg"])
 @pytest.mark.parametrize("node", ["n1", "n2", "n3"])
-def test_half_a_write_is_never_taken_for_the_whole(run: Run, node: str, part: str) -> None:
-    """Scenario 43; P1, P12: the rest finds no room, in a blob or in the log, whichever node it is."""
+def test_partial_write_is_never_taken_as_complete(run: Run, node: str, part: str) -> None:
+    """P1, P12: the disk fills up in the middle of a write to a blob or the log, on any node."""
     machine = run.cluster.machines[node]
     fault = machine.disk.fail("pwrite", 1, "short", part=part)
-    machine.io_errors.append(fault)  # a core may end for it
+    machine.io_errors.append(fault)  # the core may exit because of this fault
 
     run.put("struck", _BLOB_BYTES)
     run.put("later", _BLOB_BYTES)
@@ -274,13 +283,13 @@ def test_half_a_write_is_never_taken_for_the_whole(run: Run, node: str, part: st
     run.until(run.cluster.is_whole)
     machine.kill(power=True)
     run.check_everywhere()
-    assert not run.cluster.world.counts["blob.quarantined"], "a part of a blob got its name"
+    assert not run.cluster.world.counts["blob.quarantined"], "a partial blob was renamed into place"
 
 
-def test_all_is_whole_when_no_write_is_taken_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Scenario 43; P1, P11: every write of every node is interrupted, before its first byte or after some.
+def test_short_writes_everywhere_corrupt_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P1, P11: every write of every node is interrupted, before its first byte or after some.
 
-    From the first start to a copy of the catalog, whose files are real ones, and a resync.
+    The run covers the first start, a catalog snapshot (which uses real files) and a resync.
     """
     run = Run(PATHS["install"])
     world, write, pwrite = run.cluster.world, os.write, os.pwrite
@@ -315,9 +324,9 @@ def test_all_is_whole_when_no_write_is_taken_at_once(monkeypatch: pytest.MonkeyP
     assert not world.counts["blob.quarantined"]
 
 
-# --- catalog and vote ---------------------------------------------------------------------------------
-def _check_comes_back_empty(run: Run) -> None:
-    """``run.machine`` is down, and damaged: it finds out, and the others make a new member of it."""
+# --- catalog and vote -----------------------------------------------------------------------------
+def _check_is_rebuilt(run: Run) -> None:
+    """Check that the stopped ``run.machine`` detects its damage and is rebuilt as a new member."""
     machine, before = run.machine, run.machine.node_id
     machine.may_be_damaged, run.cluster.watch.is_static = True, False
 
@@ -328,16 +337,16 @@ def _check_comes_back_empty(run: Run) -> None:
 
 
 def _zero_pages(file: Path) -> None:
-    """Both meta pages: others may be free ones."""
+    """Zero both meta pages. Any other page might be unused."""
     with file.open("r+b") as opened:
         opened.write(bytes(2 * 4096))
 
 
 def _flip_row(file: Path) -> None:
-    """One bit of an ETag, in every page that has it."""
-    sound, etag = file.read_bytes(), etag_of(body_of(1, _BLOB_BYTES)).encode()
-    assert etag in sound
-    file.write_bytes(sound.replace(etag, bytes([etag[0] ^ 1]) + etag[1:]))
+    """Flip one bit of an ETag in every page that contains the ETag."""
+    intact, etag = file.read_bytes(), etag_of(body_of(1, _BLOB_BYTES)).encode()
+    assert etag in intact
+    file.write_bytes(intact.replace(etag, bytes([etag[0] ^ 1]) + etag[1:]))
 
 
 _CATALOG_DAMAGES: Final[dict[str, Callable[[Path], None]]] = {
@@ -349,10 +358,13 @@ _CATALOG_DAMAGES: Final[dict[str, Callable[[Path], None]]] = {
 
 
 @pytest.mark.parametrize("damage", _CATALOG_DAMAGES)
-def test_a_damaged_catalog_makes_a_new_member(
+def test_node_with_a_corrupt_catalog_is_rebuilt(
     run: Run, damage: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenarios 50, 51; P7, P16. A real core probes in a child, which a simulated one has not: here it is the same process."""
+    """P7, P16: the node detects the damage at start-up and rejoins as a new member.
+
+    A real core probes its catalog in a child process. This test probes in the same process.
+    """
     open_catalog = startup.open_catalog
 
     def open_probed(directory: DataDirectory, *more: Any) -> CatalogStore:
@@ -371,11 +383,11 @@ def test_a_damaged_catalog_makes_a_new_member(
 
     _CATALOG_DAMAGES[damage](file)
 
-    _check_comes_back_empty(run)
+    _check_is_rebuilt(run)
 
 
-def test_a_member_gets_a_catalog_although_a_small_body_has_rotted_on_each_other() -> None:
-    """It refused copy after copy, until somebody read those objects, or asked for a scrub."""
+def test_snapshot_installs_although_every_source_has_a_corrupt_inline_body() -> None:
+    """The transfer must not depend on a client read or a scrub to repair those bodies first."""
     run = Run(PATHS["install"])
     counts = run.cluster.world.counts
     with listening(run.cluster), closing(run.cluster):
@@ -396,11 +408,11 @@ def test_a_member_gets_a_catalog_although_a_small_body_has_rotted_on_each_other(
         run.check_everywhere()
 
 
-@pytest.mark.parametrize(("rotten_bytes", "is_put_back"), [(1, True), (600, False)])
-def test_who_started_with_a_rotten_small_body_is_in_sync_only_once_it_is_whole(
-    run: Run, monkeypatch: pytest.MonkeyPatch, rotten_bytes: int, *, is_put_back: bool
+@pytest.mark.parametrize(("corrupt_bytes", "is_repaired"), [(1, True), (600, False)])
+def test_node_with_a_corrupt_inline_body_is_in_sync_only_after_repair(
+    run: Run, monkeypatch: pytest.MonkeyPatch, corrupt_bytes: int, *, is_repaired: bool
 ) -> None:
-    """Else the next member is restarted, and half a minute later two are empty at once."""
+    """Otherwise a rolling restart would go on, and two members could be empty at once."""
     monkeypatch.setattr("sos.workers.inline_repair._PASSES_MAX", 8)
     machine, body = run.machine, body_of(1, 3_000)
     run.put("key", len(body))
@@ -409,21 +421,21 @@ def test_who_started_with_a_rotten_small_body_is_in_sync_only_once_it_is_whole(
     file, node = machine.store.file, machine.node_id
     machine.kill()
     machine.catalog.close()
-    write_over(file, body, bytes(byte ^ 1 for byte in body[:rotten_bytes]))
+    write_over(file, body, bytes(byte ^ 1 for byte in body[:corrupt_bytes]))
     probe(machine.catalog.directory, will_serve=True)
     machine.may_be_damaged, run.cluster.watch.is_static = True, False
 
     run.cluster.keep_up(lambda: 0.2)
     run.until(run.cluster.is_whole)
 
-    assert (machine.node_id == node) == is_put_back
+    assert (machine.node_id == node) == is_repaired
     run.check_everywhere()
 
 
-def test_rotten_small_bodies_are_put_back_although_the_look_at_their_mark_fails(
+def test_inline_repair_survives_a_failed_stat_of_its_marker(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 45: the node was never in sync again, and its status said to wait."""
+    """The repair is retried. Otherwise the node would never be in sync again."""
     catalog, stat = run.machine.catalog.directory, os.stat
     errors = [OSError(errno.ENOMEM, "Cannot allocate memory")]
 
@@ -441,10 +453,10 @@ def test_rotten_small_bodies_are_put_back_although_the_look_at_their_mark_fails(
     assert run.cluster.world.wait_for(lambda: not check_markers.has_rotten_bodies(catalog), 5.0)
 
 
-def test_a_background_task_of_a_gateway_begins_again_after_an_error(
+def test_gateway_background_task_restarts_after_an_error(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 45: it ended with one line in the log; here the node was never in sync again."""
+    """If the inline repair task ended at its first error, the node would stay out of sync."""
     catalog, clear = run.machine.catalog.directory, check_markers.clear_rotten_bodies
     errors = [MemoryError()]
 
@@ -455,7 +467,7 @@ def test_a_background_task_of_a_gateway_begins_again_after_an_error(
 
     check_markers.note_rotten_bodies(catalog)
     monkeypatch.setattr(check_markers, "clear_rotten_bodies", fail_once)
-    monkeypatch.setattr("tests.support.node_sim.schedule._BUGS", frozenset())
+    monkeypatch.setattr("tests.support.node_sim.schedule.BUG_EVENTS", frozenset())
 
     run.machine.kill_gateway(0)
 
@@ -463,8 +475,8 @@ def test_a_background_task_of_a_gateway_begins_again_after_an_error(
     assert run.cluster.world.wait_for(lambda: not check_markers.has_rotten_bodies(catalog), 10.0)
 
 
-def _put_back_catalog(run: Run, writes: int) -> None:
-    """``run.machine`` is down, and its catalog alone is as it was so many writes ago."""
+def _roll_back_catalog(run: Run, writes: int) -> None:
+    """Stop ``run.machine``, and roll back only its catalog by ``writes`` writes."""
     directory = run.machine.catalog.directory
     _store(run, "key")
     old = shutil.copytree(directory, run.cluster.home / "old")
@@ -481,26 +493,26 @@ def _put_back_catalog(run: Run, writes: int) -> None:
         assert store.applied() < applied
 
 
-def test_a_catalog_from_before_the_log_makes_a_new_member(run: Run) -> None:
-    """Scenario 51; P8, P16: nothing in it is damaged, but the entries that follow it are gone."""
-    _put_back_catalog(run, writes=150)
+def test_node_whose_catalog_predates_its_log_is_rebuilt(run: Run) -> None:
+    """P8, P16: the catalog is intact, but the entries that follow it were compacted away."""
+    _roll_back_catalog(run, writes=150)
 
-    _check_comes_back_empty(run)
+    _check_is_rebuilt(run)
 
 
-def test_an_old_catalog_that_the_log_reaches_catches_up(run: Run) -> None:
-    """Scenario 51; P8, P22: the member has lost nothing, and stays who it is."""
+def test_old_catalog_within_the_log_catches_up(run: Run) -> None:
+    """P8, P22: the member has lost nothing, so it keeps its identity."""
     before = run.machine.node_id
-    _put_back_catalog(run, writes=1)
+    _roll_back_catalog(run, writes=1)
 
     run.check_everywhere()
 
     assert run.machine.node_id == before
 
 
-@pytest.mark.parametrize("is_gone", [False, True], ids=["rotten", "gone"])
-def test_a_lost_vote_makes_a_new_member(run: Run, is_gone: bool) -> None:
-    """Scenario 53; P9, P16: under its old name it might vote twice in one term."""
+@pytest.mark.parametrize("is_gone", [False, True], ids=["corrupt", "missing"])
+def test_node_that_lost_its_vote_is_rebuilt(run: Run, is_gone: bool) -> None:
+    """P9, P16: under its old identity the node could vote twice in one term."""
     _store(run, "key")
     run.machine.kill()
     disk, path = run.machine.disk, f"{run.machine.config.node.data}/journal/{VOTE_NAME}"
@@ -510,11 +522,11 @@ def test_a_lost_vote_makes_a_new_member(run: Run, is_gone: bool) -> None:
     else:
         disk.flip_bit(path, 8 * (disk.size(path) // 2))
 
-    _check_comes_back_empty(run)
+    _check_is_rebuilt(run)
 
 
-def test_an_io_error_that_no_part_of_the_core_expects_ends_it(run: Run) -> None:
-    """P19: it was taken for the error of a socket, and the core went on with what was half done."""
+def test_unexpected_disk_error_stops_the_core(run: Run) -> None:
+    """P19: the core must not mistake it for a socket error and continue with partial work."""
     _, failing, _ = run.roles()
     assert failing.core is not None
     failing.io_errors.append(failing.disk.fail("pread", 1, "eio", part=VOTE_NAME))

@@ -33,7 +33,7 @@ class RetryingClient:
         self.lost_answers = 0
 
     def call(self, ask):
-        """Retry as an SDK does: after a timeout, after 500 or 503, and when the answer is lost."""
+        """Retry as an SDK does: after a timeout, a 500 or 503, or a lost response."""
         world = self.cluster.world
         for attempt in range(1, 1000):
             assert world.wait_for(lambda: bool(self.cluster.serving()), ANSWER_S)
@@ -73,7 +73,7 @@ class RetryingClient:
 
 
 def count_up(seed, *, sends_invocation_id):
-    """The results of all increments, until the first one that fails."""
+    """Return the results of all increments, up to and including the first that fails."""
     cluster = Cluster(seed, gateways=1)
     try:
         with listening(cluster):

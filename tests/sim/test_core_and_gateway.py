@@ -1,4 +1,4 @@
-"""Whole nodes: what a gateway gets from its core, and what it does without one. Times are virtual."""
+"""The link between a gateway and its core, and a gateway that has lost its core."""
 
 from __future__ import annotations
 
@@ -17,41 +17,44 @@ from tests.support.node_sim.streams import End
 _INLINE_BYTES: Final = 300
 
 
-def _check_answers_nothing_stale(run: Run, lonely: Machine, other: Machine) -> None:
-    """The catalog of ``lonely`` shows the key as it was; its gateway lives."""
+def _check_refuses_stale_read(run: Run, stale: Machine, other: Machine) -> None:
+    """Overwrite a key through ``other``, and check that ``stale`` refuses to read it.
+
+    The gateway of ``stale`` is running, and its catalog still has the old version.
+    """
     run.asked = other
-    run.until(lambda: run.cluster.leader() not in (lonely, None))
+    run.until(lambda: run.cluster.leader() not in (stale, None))
     run.put("before", _INLINE_BYTES)
     assert "before" in run.stored
-    run.asked = lonely
+    run.asked = stale
     assert isinstance(run.ask(partial(_read, "before")), Unavailable)
 
 
 @pytest.mark.parametrize("role", [0, 1], ids=["leader", "follower"])
-def test_without_its_core_a_gateway_answers_no_read(run: Run, role: int) -> None:
-    """Scenario 91; P8: its supervisor takes as long as it likes to notice."""
+def test_gateway_without_its_core_serves_no_read(run: Run, role: int) -> None:
+    """P8: this holds however long the supervisor takes to notice the dead core."""
     machines = run.roles()
-    lonely = machines[role]
+    stale = machines[role]
 
-    lonely._end_core()
+    stale._end_core()
 
-    _check_answers_nothing_stale(run, lonely, machines[2])
-    lonely.kill()
+    _check_refuses_stale_read(run, stale, machines[2])
+    stale.kill()
     run.check_everywhere()
 
 
 @pytest.mark.parametrize("role", [0, 1], ids=["leader", "follower"])
-def test_a_core_that_wakes_after_30_s_lets_no_stale_read_pass(run: Run, role: int) -> None:
-    """Scenario 92; P8: not the one either that waits in its socket, while it still takes itself for what it was."""
+def test_core_resumed_after_30_s_allows_no_stale_read(run: Run, role: int) -> None:
+    """P8: this includes a read queued in the socket while the core believes in its old role."""
     world, machines = run.cluster.world, run.roles()
-    lonely, began = machines[role], world.now
-    core = lonely.loops()[0]
+    stale, began = machines[role], world.now
+    core = stale.loops()[0]
 
     core.pause()
 
-    _check_answers_nothing_stale(run, lonely, machines[2])
+    _check_refuses_stale_read(run, stale, machines[2])
     world.run_until(began + 30.0)
-    waiting = run.cluster.call(partial(_read, "before"), lonely.gateways[0])
+    waiting = run.cluster.call(partial(_read, "before"), stale.gateways[0])
     world.run_for(0.01)
     core.resume()
     run.until(partial(bool, waiting))
@@ -63,7 +66,7 @@ def test_a_core_that_wakes_after_30_s_lets_no_stale_read_pass(run: Run, role: in
 def test_a_link_that_breaks_at_any_message_swaps_once(
     run: Run, share: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 94; P4, P8: a swap that was judged a second time would meet its own ETag, and be refused."""
+    """P4, P8: a swap that was evaluated twice would find its own ETag and be rejected."""
     streams, (_, asked, _) = run.cluster.streams, run.roles()
     run.asked, send, left = asked, streams.send, 0
 
@@ -88,14 +91,14 @@ def test_a_link_that_breaks_at_any_message_swaps_once(
             break
         assert message < 100
 
-    assert message > 4, "a command, a barrier, and their answers"
+    assert message > 4, "expected a command, a barrier and their replies"
 
 
 @pytest.mark.parametrize("role", [0, 1], ids=["leader", "follower"])
-def test_a_write_is_answered_before_a_commit_that_is_due_at_once(
+def test_write_is_answered_before_an_immediate_catalog_commit(
     run: Run, monkeypatch: pytest.MonkeyPatch, role: int
 ) -> None:
-    """Decision 16: its answer lay in the core until the end of the turn, behind the catalog's sync."""
+    """The response must not wait in the core for the catalog's sync at the end of the tick."""
     machines = run.roles()
     leader, run.asked = machines[0], machines[role]
     assert leader.member is not None

@@ -1,4 +1,4 @@
-"""Whole nodes of which one is to leave while it alone has copies, and is away."""
+"""Removal of a member that holds the only replica of a blob and is unreachable."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ _SIZE: Final = 100_000
 _PATIENCE_S: Final = 60.0
 
 
-class _Bed:
-    """A cluster in which ``away`` is down, and alone has the object's copy."""
+class _Scenario:
+    """A cluster in which ``away`` is down and holds the object's only replica."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.away, *self.staying = cluster.machines.values()
 
     def fill(self) -> None:
-        """The object lies on all nodes."""
+        """Start the cluster, and store the object on all nodes."""
         cluster = self.cluster
         cluster.start()
         self.wait(cluster.is_whole)
@@ -41,7 +41,7 @@ class _Bed:
             )
         )
         assert isinstance(self.put(_TARGET.key), Stored)
-        self.wait(lambda: all(map(_copies, cluster.machines.values())) and cluster.is_whole())
+        self.wait(lambda: all(map(_replicas, cluster.machines.values())) and cluster.is_whole())
 
     def put(self, key: str, *, size: int = _SIZE) -> Any:
         headers = StoredHeaders(content_type="a/b")
@@ -54,9 +54,9 @@ class _Bed:
         self.away.kill()
         self.away.is_leaving = True
         for machine in self.staying:
-            for path in _copies(machine):
+            for path in _replicas(machine):
                 machine.disk.lose_file(path)
-            machine.kill_gateway(0)  # whoever serves next is compared
+            machine.kill_gateway(0)  # a new gateway triggers an inventory comparison
         self.wait(lambda: self.unreachable() == 1)
 
     def unreachable(self) -> int | None:
@@ -70,13 +70,13 @@ class _Bed:
         return answers[0]
 
     def until(self, state: str, action: str, *, name: str = "", **more: Any) -> dict[str, Any]:
-        """Repeat a command as `sos member` does, until it ends with ``state``."""
+        """Repeat a command as `sos member` does, and check that it ends in ``state``."""
         said = self.cluster.change({"action": action, "name": name or self.away.name, **more})
         assert said["state"] == state, said
         return said
 
     def mark(self) -> None:
-        """It leaves, as the list says; the leader that began that was gone a moment later."""
+        """Mark ``away`` as leaving, as a leader would that began the removal and then died."""
         leader = self.cluster.leader()
         assert leader is not None
         assert leader.core is not None
@@ -88,20 +88,20 @@ class _Bed:
         self.wait(lambda: raft.members == marked)
 
     def check_read(self) -> None:
-        """The object is read where it was copied to; who left has ended."""
+        """Wait until the removed node has exited, and check the object on the remaining nodes."""
         self.wait(lambda: not self.away.gateways)
         found = self.call(
             lambda cases: cases.reader.find(cases.sessions.internal(), _TARGET, with_body=True)
         )
         assert found.record.size_bytes == _SIZE
         for machine in self.staying:
-            assert all(path in machine.disk.durable_names for path in _copies(machine))
+            assert all(path in machine.disk.durable_names for path in _replicas(machine))
 
     def wait(self, condition: Callable[[], bool]) -> None:
         assert self.cluster.world.wait_for(condition, _PATIENCE_S), self.cluster.standing()
 
 
-def _copies(machine: Machine) -> list[str]:
+def _replicas(machine: Machine) -> list[str]:
     assert machine.store is not None
     with machine.store.view() as view:
         names = [record.blob.hex() for record in view.blobs()]
@@ -109,153 +109,155 @@ def _copies(machine: Machine) -> list[str]:
 
 
 @contextmanager
-def _bed(
-    seed: int, *, nodes: int = 3, prepare: Callable[[_Bed], None] = _Bed.prepare
-) -> Iterator[_Bed]:
+def _scenario(
+    seed: int, *, nodes: int = 3, prepare: Callable[[_Scenario], None] = _Scenario.prepare
+) -> Iterator[_Scenario]:
     cluster = Cluster(seed, nodes=nodes)
     try:
         with listening(cluster):
-            bed = _Bed(cluster)
-            prepare(bed)
-            yield bed
+            scenario = _Scenario(cluster)
+            prepare(scenario)
+            yield scenario
             cluster.watch.check()
     finally:
         cluster.close()
 
 
-def test_a_restart_is_no_removal() -> None:
-    """protocols.md 3.6: the member that alone has a blob is only rebooting: it is asked for, and leaves after that."""
-    with _bed(1) as bed:
-        said = bed.until("refused", "remove")
+def test_removal_waits_for_a_rebooting_only_holder() -> None:
+    """The removal is refused until the member is back and its blob has been replicated."""
+    with _scenario(1) as scenario:
+        said = scenario.until("refused", "remove")
         assert "1 blobs are only on n1, which cannot be reached: start it;" in said["reason"]
-        assert bed.cluster.listed() == {"n1", "n2", "n3"}
+        assert scenario.cluster.listed() == {"n1", "n2", "n3"}
 
-        bed.away.start()
-        bed.wait(bed.cluster.is_serving)
-        bed.until("done", "remove")
+        scenario.away.start()
+        scenario.wait(scenario.cluster.is_serving)
+        scenario.until("done", "remove")
 
-        assert bed.cluster.listed() == {"n2", "n3"}
-        bed.check_read()
+        assert scenario.cluster.listed() == {"n2", "n3"}
+        scenario.check_read()
 
 
-def test_who_dies_while_it_leaves_is_waited_for() -> None:
-    """protocols.md 3.6: its removal goes on when it is back, whoever leads; nothing is given up meanwhile."""
-    with _bed(2) as bed:
-        bed.mark()
-        said = bed.until("refused", "remove")
+def test_decommission_waits_for_a_member_that_died() -> None:
+    """The removal resumes when the member is back, under any leader. No blob is given up."""
+    with _scenario(2) as scenario:
+        scenario.mark()
+        said = scenario.until("refused", "remove")
         assert "start it, and its removal goes on" in said["reason"]
-        leader = bed.cluster.leader()
+        leader = scenario.cluster.leader()
         assert leader is not None
         assert leader.member is not None
         leader.member.raft.transfer_leadership()
-        bed.wait(lambda: bed.cluster.leader() not in (None, leader))
-        bed.cluster.world.run_for(_PATIENCE_S)
-        assert bed.cluster.listed() == {"n1", "n2", "n3"}
+        scenario.wait(lambda: scenario.cluster.leader() not in (None, leader))
+        scenario.cluster.world.run_for(_PATIENCE_S)
+        assert scenario.cluster.listed() == {"n1", "n2", "n3"}
 
-        bed.away.start()
-        bed.wait(lambda: bed.cluster.listed() == {"n2", "n3"})
+        scenario.away.start()
+        scenario.wait(lambda: scenario.cluster.listed() == {"n2", "n3"})
 
-        bed.check_read()
-
-
-def test_a_person_gives_up_what_is_lost() -> None:
-    """protocols.md 3.6: a disk that is gone for good keeps nobody, once somebody named how much goes with it."""
-    with _bed(3) as bed:
-        assert "`--lost 1`" in bed.until("refused", "remove")["reason"]
-        bed.until("done", "remove", lost=1)
-        assert bed.cluster.listed() == {"n2", "n3"}
-
-        bed.away.wipe()
-        bed.away.is_leaving = False
-        bed.away.start()
-        address = str(bed.away.config.node.address)
-        bed.until("done", "add", address=address)
-        bed.until("done", "remove")
-        assert bed.cluster.listed() == {"n2", "n3"}, "what nobody has is in nobody's way"
+        scenario.check_read()
 
 
-def test_others_leave_while_the_only_holder_is_away() -> None:
-    """What only it has stays with it, whoever else goes."""
-    with _bed(4, nodes=5) as bed:
-        other = bed.staying.pop()
+def test_operator_can_accept_the_loss_of_blobs() -> None:
+    """A member with a lost disk is removed once the operator states how many blobs are lost."""
+    with _scenario(3) as scenario:
+        assert "`--lost 1`" in scenario.until("refused", "remove")["reason"]
+        scenario.until("done", "remove", lost=1)
+        assert scenario.cluster.listed() == {"n2", "n3"}
+
+        scenario.away.wipe()
+        scenario.away.is_leaving = False
+        scenario.away.start()
+        address = str(scenario.away.config.node.address)
+        scenario.until("done", "add", address=address)
+        scenario.until("done", "remove")
+        assert scenario.cluster.listed() == {"n2", "n3"}, "a lost blob blocked a removal"
+
+
+def test_others_can_leave_while_the_only_holder_is_down() -> None:
+    """Removing another member does not affect a blob that only the unreachable member holds."""
+    with _scenario(4, nodes=5) as scenario:
+        other = scenario.staying.pop()
         other.is_leaving = True
-        bed.until("done", "remove", name=other.name)
-        assert bed.cluster.listed() == {"n1", "n2", "n3", "n4"}
+        scenario.until("done", "remove", name=other.name)
+        assert scenario.cluster.listed() == {"n1", "n2", "n3", "n4"}
 
-        bed.away.is_leaving = False
-        bed.away.start()
-        bed.wait(lambda: bed.unreachable() == 0)
-        found = bed.call(
+        scenario.away.is_leaving = False
+        scenario.away.start()
+        scenario.wait(lambda: scenario.unreachable() == 0)
+        found = scenario.call(
             lambda cases: cases.reader.find(cases.sessions.internal(), _TARGET, with_body=True)
         )
         assert found.record.size_bytes == _SIZE
 
 
-def test_nobody_leaves_before_what_a_comparison_found_is_seen() -> None:
-    """protocols.md 3.6: a leader that looks the moment a comparison ends sees what it found missing."""
-    with _bed(5, nodes=2, prepare=_Bed.fill) as bed:
-        (heir,), leaving = bed.staying, bed.away
-        if bed.cluster.leader() is leaving:
+def test_removal_sees_the_findings_of_a_comparison_that_just_ended() -> None:
+    """A leader that decides right when an inventory comparison ends sees the missing replicas."""
+    with _scenario(5, nodes=2, prepare=_Scenario.fill) as scenario:
+        (remaining,), leaving = scenario.staying, scenario.away
+        if scenario.cluster.leader() is leaving:
             assert leaving.member is not None
             leaving.member.raft.transfer_leadership()
-            bed.wait(lambda: bed.cluster.leader() is heir and bed.cluster.is_whole())
-        member = heir.member
+            scenario.wait(
+                lambda: scenario.cluster.leader() is remaining and scenario.cluster.is_whole()
+            )
+        member = remaining.member
         assert member is not None
-        for path in _copies(heir):
-            heir.disk.lose_file(path)
-        heir.kill_gateway(0)  # so it is compared
+        for path in _replicas(remaining):
+            remaining.disk.lose_file(path)
+        remaining.kill_gateway(0)  # triggers an inventory comparison
         leaving.is_leaving = True
-        bed.cluster.watch.is_static = False  # one of them is enough in the end
-        bed.mark()
+        scenario.cluster.watch.is_static = False  # a single member remains in the end
+        scenario.mark()
 
         def is_compared() -> bool:
-            leaving.kill_gateway(0)  # nobody gives the blob for now
+            leaving.kill_gateway(0)  # no node can serve the blob for now
             views = {view.node: view for view in member_views(member)}
-            return member.catch_up.is_compared(views[NodeId(heir.node_id)])
+            return member.catch_up.is_compared(views[NodeId(remaining.node_id)])
 
-        bed.wait(lambda: not is_compared())
-        assert bed.cluster.world.wait_for(is_compared, _PATIENCE_S, step_s=0.001)
+        scenario.wait(lambda: not is_compared())
+        assert scenario.cluster.world.wait_for(is_compared, _PATIENCE_S, step_s=0.001)
         member.driver.update(member_views(member))
 
-        bed.wait(lambda: bed.cluster.listed() == {heir.name})
-        bed.check_read()
+        scenario.wait(lambda: scenario.cluster.listed() == {remaining.name})
+        scenario.check_read()
 
 
-def test_a_slow_leader_hands_nothing_to_who_is_to_leave() -> None:
-    """That one would hand back at once, and the last look at the slow disk would begin again."""
-    with _bed(6, nodes=2, prepare=_Bed.fill) as bed:
-        heir = bed.cluster.leader()
-        assert heir is not None
-        (leaving,) = (one for one in bed.cluster.machines.values() if one is not heir)
+def test_slow_leader_does_not_hand_over_to_a_leaving_member() -> None:
+    """That member would hand back at once, which restarts the slow disk's pre-removal check."""
+    with _scenario(6, nodes=2, prepare=_Scenario.fill) as scenario:
+        remaining = scenario.cluster.leader()
+        assert remaining is not None
+        (leaving,) = (one for one in scenario.cluster.machines.values() if one is not remaining)
         leaving.is_leaving = True
-        bed.cluster.watch.is_static = False
-        heir.sync_range_s = (0.2, 0.2)
-        for _ in range(8):  # a little less than it takes to hand over
-            bed.put("small", size=8)
+        scenario.cluster.watch.is_static = False
+        remaining.sync_range_s = (0.2, 0.2)
+        for _ in range(8):  # slightly too few slow writes to trigger a transfer
+            scenario.put("small", size=8)
 
-        bed.until("done", "remove", name=leaving.name)
+        scenario.until("done", "remove", name=leaving.name)
 
-        assert bed.cluster.listed() == {heir.name}
-        assert not bed.cluster.world.counts["core.leader.hands_over"]
+        assert scenario.cluster.listed() == {remaining.name}
+        assert not scenario.cluster.world.counts["core.leader.hands_over"]
 
 
-def test_a_leaving_member_that_was_renewed_gives_back_what_it_kept() -> None:
-    """Its journal was damaged, its blobs are there: a person lets it in again, and then it may leave."""
-    with _bed(5) as bed:
-        bed.mark()
-        disk, journal = bed.away.disk, f"{bed.away.config.node.data}/journal"
+def test_rebuilt_leaving_member_hands_over_the_blobs_it_kept() -> None:
+    """The member lost its journal but kept its blobs. It can leave after it is added again."""
+    with _scenario(5) as scenario:
+        scenario.mark()
+        disk, journal = scenario.away.disk, f"{scenario.away.config.node.data}/journal"
         first = next(name for name in disk.listing(journal) if name.endswith(".seg"))
         disk.flip_bit(f"{journal}/{first}", 8 * HEADER_BYTES + 77)
-        bed.away.may_be_damaged = True
-        bed.cluster.keep_up(lambda: 0.5)
+        scenario.away.may_be_damaged = True
+        scenario.cluster.keep_up(lambda: 0.5)
 
-        said = bed.until("refused", "remove")
-        address = str(bed.away.config.node.address)
+        said = scenario.until("refused", "remove")
+        address = str(scenario.away.config.node.address)
         assert f"`sos member add n1={address}`" in said["reason"]
-        bed.until("done", "add", address=address)
-        bed.wait(bed.cluster.is_whole)
-        bed.until("done", "remove")
+        scenario.until("done", "add", address=address)
+        scenario.wait(scenario.cluster.is_whole)
+        scenario.until("done", "remove")
 
-        assert bed.cluster.listed() == {"n2", "n3"}
-        for machine in bed.staying:
-            assert all(path in machine.disk.durable_names for path in _copies(machine))
+        assert scenario.cluster.listed() == {"n2", "n3"}
+        for machine in scenario.staying:
+            assert all(path in machine.disk.durable_names for path in _replicas(machine))

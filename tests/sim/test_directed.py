@@ -1,4 +1,8 @@
-"""Whole nodes in what drawn seeds seldom or never bring about: rot in a chosen byte, folders, parts, a copy that is overtaken."""
+"""Fixed schedules for cases that random seeds rarely or never produce.
+
+Examples are corruption of a chosen byte, delimited listings, multipart objects, and a copy that
+races with a PUT.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +60,7 @@ def _store(run: Run, data: bytes) -> Found:
 
 
 def test_a_range_over_a_rotten_second_block_has_the_right_bytes(run: Run) -> None:
-    """Scenario 47; P7."""
+    """P7: the range starts in an intact block and ends in the corrupt one."""
     data = body_of(1, MIB + 1000)
     found = _store(run, data)
     assert found.record.blob is not None
@@ -72,52 +76,52 @@ def test_a_range_over_a_rotten_second_block_has_the_right_bytes(run: Run) -> Non
 
 
 def test_a_rotten_row_that_still_parses_is_not_believed(run: Run) -> None:
-    """Scenario 50; P7: another member answers."""
+    """P7: another member supplies the row."""
     _store(run, b"small")
     run.machine.may_be_damaged = True
     (path,) = run.machine.catalog.directory.glob("[0-9]*/data.mdb")
-    sound = path.read_bytes()
-    assert _TYPE.encode() in sound
+    intact = path.read_bytes()
+    assert _TYPE.encode() in intact
     with path.open("r+b") as file:
-        file.write(sound.replace(_TYPE.encode(), _TYPE.capitalize().encode()))
+        file.write(intact.replace(_TYPE.encode(), _TYPE.capitalize().encode()))
 
     assert run.ask(_find).record.headers.content_type == _TYPE
 
 
-def test_two_catalogs_that_differ_are_told_of_until_a_third_decides(
+def test_two_diverged_catalogs_are_reported_until_a_third_decides(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 50: one against one, neither may end the other; but a person must know."""
-    cluster, (leader, odd, away) = run.cluster, run.roles()
+    """With one digest against one, neither member may be stopped, but the operator must know."""
+    cluster, (leader, diverged, away) = run.cluster, run.roles()
     cluster.retire(away)
-    digests, node = View.digests, odd.node_id
+    digests, node = View.digests, diverged.node_id
 
     def others(view: View) -> Digests:
         found = digests(view)
-        is_odd = odd.node_id == node and asyncio._get_running_loop() in odd.loops()
-        return replace(found, chain=found.chain[::-1]) if is_odd else found
+        is_diverged = diverged.node_id == node and asyncio._get_running_loop() in diverged.loops()
+        return replace(found, chain=found.chain[::-1]) if is_diverged else found
 
-    def is_told(machine: Machine) -> bool:
+    def is_reported(machine: Machine) -> bool:
         assert machine.member is not None
         status = formed_status(machine.member, is_ready=True, warnings=[])
         return any("differ at log index" in found.what for found in diagnose(status))
 
     monkeypatch.setattr(View, "digests", others)
-    monkeypatch.setattr(schedule, "_BUGS", frozenset())
+    monkeypatch.setattr(schedule, "BUG_EVENTS", frozenset())
 
-    run.until(lambda: is_told(leader) and is_told(odd))
+    run.until(lambda: is_reported(leader) and is_reported(diverged))
 
-    odd.may_be_damaged = True
+    diverged.may_be_damaged = True
     cluster.machines[away.name] = away
-    run.until(lambda: odd.node_id != node and cluster.is_whole())
-    run.until(lambda: not is_told(leader))
+    run.until(lambda: diverged.node_id != node and cluster.is_whole())
+    run.until(lambda: not is_reported(leader))
 
 
 def test_a_rotten_entry_that_still_parses_makes_a_new_member(run: Run) -> None:
-    """Scenario 52; P10, P16: as a leader it would hand that entry to others."""
+    """P10, P16: as a leader the node would replicate that entry to the others."""
     machine, disk = run.machine, run.machine.disk
     _store(run, b"small")
-    run.put("later", 100)  # damage at the very end looks like a write that never ended
+    run.put("later", 100)  # damage at the very end would look like a torn write
     run.until(run.cluster.is_whole)
     before = machine.node_id
     machine.kill()
@@ -134,7 +138,7 @@ def test_a_rotten_entry_that_still_parses_makes_a_new_member(run: Run) -> None:
 
 @pytest.mark.parametrize("limit", [1, 3])
 def test_folders_are_listed_once_while_leaders_die(run: Run, limit: int) -> None:
-    """P6: each page comes under another leader."""
+    """P6: each page is served under a new leader."""
     for key in ("a", "b/1", "b/2", "b0", "c/d/1", "c/e"):
         run.put(key, 100)
     names: list[str] = []
@@ -162,7 +166,7 @@ def test_folders_are_listed_once_while_leaders_die(run: Run, limit: int) -> None
 
 
 def test_no_part_outlives_its_object(run: Run) -> None:
-    """P14: neither one that the object used, nor one that it did not."""
+    """P14: both the parts that the object used and those that it left out are deleted."""
     assert isinstance(upload(run.ask, _TARGET), Stored)
     run.delete(_TARGET.key)
 
@@ -172,9 +176,10 @@ def test_no_part_outlives_its_object(run: Run) -> None:
 
 
 def test_a_copy_that_a_put_overtakes_has_the_new_bytes(run: Run) -> None:
-    """P2: the bytes of an object in parts are read before the copy has its place in the log."""
+    """P2: a copy reads a multipart source before the copy has its position in the log."""
     assert isinstance(upload(run.ask, _TARGET), Stored)
-    new = body_of(1, run.ask(_find).record.size_bytes)  # no length gives it away
+    # The length is the same, so it cannot reveal the change.
+    new = body_of(1, run.ask(_find).record.size_bytes)
     request = CopyRequest(target=_TARGET._replace(key="copy"), source=_TARGET, headers=None)
     world, disk = run.cluster.world, run.machine.disk
     copied = run.cluster.call(
@@ -184,7 +189,7 @@ def test_a_copy_that_a_put_overtakes_has_the_new_bytes(run: Run) -> None:
     assert world.wait_for(
         lambda: any("/blobs/tmp/" in path for _, path in changed), 5.0, step_s=0.0001
     )
-    run.machine.gateways[0].loop.pause()  # it writes the old bytes anew
+    run.machine.gateways[0].loop.pause()  # the gateway is copying the old bytes
     stored = run.cluster.call(partial(_put, new), run.cluster.serving()[0])
     run.until(lambda: bool(stored))
 
@@ -196,11 +201,12 @@ def test_a_copy_that_a_put_overtakes_has_the_new_bytes(run: Run) -> None:
 
 
 def test_power_goes_right_after_the_log_was_compacted(run: Run) -> None:
-    """Scenario 11; P1, P22: the catalog's last commit may be taken back, and the log still reaches what is left."""
+    """P1, P22: the catalog's last commit may be undone, and the log still covers the gap."""
     machine, world = run.machine, run.cluster.world
     run.cluster.streams.delay_s = (0.0001, 0.0002)
     for _ in range(2):
-        for number in range(8):  # so quickly that one commit takes more entries than the log keeps
+        # Write so quickly that one catalog commit covers more entries than the log retains.
+        for number in range(8):
             run.cluster.call(partial(_put, body_of(number, 9_000)), run.cluster.serving()[0])
             world.run_for(0.003)
         world.run_for(4.0)
@@ -210,12 +216,12 @@ def test_power_goes_right_after_the_log_was_compacted(run: Run) -> None:
 
         world.run_for(1.0)
         is_refused = world.counts[f"exit_{EXIT_DAMAGE}"]
-        assert not is_refused, "its log and its catalog do not fit together"
+        assert not is_refused, "the node's log and catalog do not match"
         run.until(run.cluster.is_whole)
 
 
 def test_the_later_put_wins_after_the_clocks_went_back(run: Run) -> None:
-    """P2, P8."""
+    """P2, P8: the log orders writes, whatever the wall clocks say."""
     _store(run, b"first")
     for machine in run.cluster.machines.values():
         machine.clock.wall_offset_ms = -600_000
@@ -224,7 +230,7 @@ def test_the_later_put_wins_after_the_clocks_went_back(run: Run) -> None:
 
 
 def test_a_write_whose_answer_is_lost_is_not_called_refused(run: Run) -> None:
-    """P3: the follower that took it hears nothing more from the moment that the leader has it."""
+    """P3: the forwarding follower receives nothing once the leader has appended the write."""
     cluster, leader = run.cluster, run.cluster.leader()
     assert leader is not None
     assert leader.member is not None
@@ -246,7 +252,7 @@ def test_a_write_whose_answer_is_lost_is_not_called_refused(run: Run) -> None:
 def test_power_goes_right_after_a_copy_of_the_catalog_was_installed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """P1, P22: the log before it is gone, and so are the bytes of each of its files that nobody synced."""
+    """P1, P22: the log before the snapshot is gone, and every unsynced file loses its bytes."""
     synced: set[int] = set()
     monkeypatch.setattr(os, "fsync", lambda descriptor: synced.add(os.fstat(descriptor).st_ino))
     run = Run(PATHS["install"])
@@ -266,7 +272,7 @@ def test_power_goes_right_after_a_copy_of_the_catalog_was_installed(
 
         world.run_for(1.0)
         is_refused = world.counts[f"exit_{EXIT_DAMAGE}"]
-        assert not is_refused, "its catalog is gone"
+        assert not is_refused, "the node lost its catalog"
         run.until(run.cluster.is_whole)
         run.check()
 
@@ -274,7 +280,7 @@ def test_power_goes_right_after_a_copy_of_the_catalog_was_installed(
 def test_frames_that_the_network_repeats_end_their_connection(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P10, scenario 28: whoever is on the way needs no key to send again what passed by."""
+    """P10: anything on the network path can repeat frames without knowing the cluster key."""
     streams, core = run.cluster.streams, run.machine.core
     assert core is not None
     send, repeated = streams.send, set[End]()
@@ -296,7 +302,7 @@ def test_frames_that_the_network_repeats_end_their_connection(
 
 
 def test_a_request_that_comes_again_after_a_copy_of_the_catalog_changes_nothing() -> None:
-    """P4: the member that got the copy has never seen the first one."""
+    """P4: the member that installed the snapshot never applied the original request."""
     run = Run(PATHS["install"])
     cluster = run.cluster
     with listening(cluster), closing(cluster):
@@ -326,8 +332,8 @@ def test_a_request_that_comes_again_after_a_copy_of_the_catalog_changes_nothing(
         cluster.watch.check()
 
 
-def test_a_minority_of_two_tells_of_no_leader() -> None:
-    """Scenario 20: the follower stayed connected to who had led, and the alert for no leader never fired."""
+def test_minority_of_two_reports_no_leader() -> None:
+    """The no-leader alert must fire although the follower still reaches the former leader."""
     cluster = Cluster(1, nodes=5)
     with listening(cluster), closing(cluster):
         cluster.start()

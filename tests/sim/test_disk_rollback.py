@@ -1,4 +1,7 @@
-"""Members whose disks were put back, as others say: whole nodes, one schedule each (decision 88)."""
+"""Members that their peers refuse because their disks were rolled back.
+
+In these tests the "accuser" is the peer that reports the rollback.
+"""
 
 from __future__ import annotations
 
@@ -23,30 +26,30 @@ _PATIENCE_S = 60.0
 
 
 def _begin(cluster: Cluster) -> tuple[Machine, list[Machine]]:
-    """The leader, and the others."""
+    """Start the cluster, and return the leader and the followers."""
     cluster.start()
     assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S)
-    cluster.world.run_for(2.0)  # all have heard of that
+    cluster.world.run_for(2.0)  # until every member knows that the cluster is in sync
     leader = cluster.leader()
     assert leader is not None
     return leader, [one for one in cluster.machines.values() if one is not leader]
 
 
 def _accuse(accuser: Machine, *others: Machine) -> None:
-    """``accuser`` refuses them as put back, for ever."""
+    """Make ``accuser`` permanently refuse ``others`` as rolled back."""
     assert accuser.core is not None
     for one in others:
-        one.may_be_damaged = True  # it may end as such
+        one.may_be_damaged = True  # the node may exit as damaged
         accuser.core.loop.call_soon(accuser.core._transport.refuse_older, one.node_id)
 
 
-def _are_others(machines: list[Machine], before: list[str]) -> bool:
+def _are_rebuilt(machines: list[Machine], before: list[str]) -> bool:
     return all(one.is_up and one.node_id != was for one, was in zip(machines, before, strict=True))
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_two_of_five_begin_anew_one_after_the_other(seed: int) -> None:
-    """Any third one may stop meanwhile."""
+def test_two_rolled_back_members_of_five_are_rebuilt_in_turn(seed: int) -> None:
+    """Only one is down at a time, so any third member may fail meanwhile."""
     cluster = Cluster(seed, nodes=5)
     try:
         with listening(cluster):
@@ -58,9 +61,9 @@ def test_two_of_five_begin_anew_one_after_the_other(seed: int) -> None:
             for _ in range(120):
                 cluster.world.run_for(0.5)
                 assert sum(one.is_up for one in cluster.machines.values()) >= 4
-                if _are_others(old, before) and cluster.is_whole():
+                if _are_rebuilt(old, before) and cluster.is_whole():
                     break
-            assert _are_others(old, before)
+            assert _are_rebuilt(old, before)
             other.kill()
             assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.standing()
             cluster.watch.check()
@@ -69,8 +72,8 @@ def test_two_of_five_begin_anew_one_after_the_other(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_who_is_needed_stays_while_its_leader_is_away(seed: int) -> None:
-    """The accuser, which lacks blobs, stops as well; the two that served go on."""
+def test_needed_rolled_back_member_stays_up_while_the_leader_is_down(seed: int) -> None:
+    """The accuser, which lacks blobs, stops too. The two members that were serving continue."""
     cluster = Cluster(seed)
     try:
         with listening(cluster):
@@ -91,8 +94,8 @@ def test_who_is_needed_stays_while_its_leader_is_away(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-def test_a_leader_hands_over_and_begins_anew(seed: int) -> None:
-    """Else whoever refuses it would stay outside for ever."""
+def test_rolled_back_leader_hands_over_and_is_rebuilt(seed: int) -> None:
+    """Otherwise the member that refuses the leader could never rejoin."""
     cluster = Cluster(seed)
     try:
         with listening(cluster):
@@ -100,7 +103,7 @@ def test_a_leader_hands_over_and_begins_anew(seed: int) -> None:
             before = [leader.node_id]
             _accuse(accuser, leader)
             cluster.keep_up(lambda: 0.3)
-            assert cluster.world.wait_for(lambda: _are_others([leader], before), _PATIENCE_S)
+            assert cluster.world.wait_for(lambda: _are_rebuilt([leader], before), _PATIENCE_S)
             assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.standing()
             cluster.watch.check()
     finally:
@@ -111,15 +114,15 @@ def _create(name: str, cases: UseCases) -> Any:
     return cases.buckets.create(cases.sessions.internal(), AccessKeyId(ACCESS_KEY), name)
 
 
-def _propose_in_vain(cluster: Cluster, leader: Machine, count: int) -> None:
-    """``leader`` ends with entries that nobody else has."""
+def _append_uncommitted(cluster: Cluster, leader: Machine, count: int) -> None:
+    """Leave ``leader`` with ``count`` entries that no other member has, and stop all nodes."""
     cluster.world.run_for(1.0)
     cluster.streams.cut |= {(leader.name, name) for name in cluster.machines if name != leader.name}
     for number in range(count):
         cluster.call(partial(_create, f"tail-{number}"), leader.gateways[0])
         cluster.world.run_for(0.01)
     for machine in cluster.machines.values():
-        machine.kill()  # or what is on its way would still arrive
+        machine.kill()  # otherwise the frames in flight would still arrive
     cluster.streams.cut.clear()
 
 
@@ -128,10 +131,13 @@ def _propose_in_vain(cluster: Cluster, leader: Machine, count: int) -> None:
 def test_who_forgot_a_write_elects_nobody_while_it_hears_of_it(
     seed: int, starts: int, tail: int
 ) -> None:
-    """P1, P16; scenario 61: one member never had it, one was put back, and the one that has it reaches only that one.
+    """P1, P16: a rolled-back member does not elect a member that never had the write.
 
-    ``starts``: of the one that is put back, since its snapshot; with some it is refused by their number.
-    ``tail``: writes that were never committed make the log of the one that never had it the longest.
+    The only member that still has the write can reach only the rolled-back one.
+
+    - ``starts``: restarts of the rolled-back member since its disk snapshot. With any, it is
+      refused by its boot number.
+    - ``tail``: uncommitted writes that give the longest log to the member without the write.
     """
     run = Run(PATHS["put"], seed)
     cluster, world = run.cluster, run.cluster.world
@@ -142,7 +148,7 @@ def test_who_forgot_a_write_elects_nobody_while_it_hears_of_it(
         assert behind is not None
         knowing, old = (one for one in cluster.machines.values() if one is not behind)
         data = old.config.node.data
-        _propose_in_vain(cluster, behind, tail)
+        _append_uncommitted(cluster, behind, tail)
         knowing.start()
         snapshot = old.disk.clone()
         shutil.copytree(data, f"{data}.snapshot")
@@ -163,9 +169,9 @@ def test_who_forgot_a_write_elects_nobody_while_it_hears_of_it(
         behind.start()
         world.run_for(2.0)
         old.start()
-        world.run_for(0.3)  # they have met, and no election is due yet
+        world.run_for(0.3)  # the nodes have connected, and no election is due yet
         assert knowing.core is not None
-        knowing.core.loop.pause()  # the others are first to ask for votes
+        knowing.core.loop.pause()  # so that the others request votes first
         world.run_for(1.5)
 
         cluster.heal()
@@ -175,7 +181,7 @@ def test_who_forgot_a_write_elects_nobody_while_it_hears_of_it(
 
 
 def test_an_accuser_that_moved_is_heard_without_a_break() -> None:
-    """The seed list of the accused has its old address, where nobody refuses it."""
+    """The accused node's seed list has the accuser's old address, where no node refuses it."""
     cluster = Cluster(1)
     with listening(cluster), closing(cluster):
         _, (accuser, old) = _begin(cluster)
@@ -196,8 +202,11 @@ def test_an_accuser_that_moved_is_heard_without_a_break() -> None:
 
 
 @pytest.mark.parametrize(("seed", "runs"), [(1, False), (11, True), (23, True), (24, True)])
-def test_an_accuser_that_is_removed_is_no_later_member(seed: int, runs: bool) -> None:
-    """Its word would end one of the two that are left: the list in force drops it before the catalog does."""
+def test_removed_accuser_cannot_stop_a_remaining_member(seed: int, runs: bool) -> None:
+    """The effective member list drops the accuser before the catalog does.
+
+    In that interval its report must not stop one of the two remaining members.
+    """
     run = Run(PATHS["put"], seed)
     cluster = run.cluster
     with listening(cluster), closing(cluster):
@@ -206,7 +215,7 @@ def test_an_accuser_that_is_removed_is_no_later_member(seed: int, runs: bool) ->
         _, accuser, old = run.roles()
         before = old.node_id
         cluster.watch.is_static = False
-        accuser.kill_gateway(0)  # so the accused one is needed
+        accuser.kill_gateway(0)  # so that the accused member is needed
         _accuse(accuser, old)
         cluster.world.run_for(0.3 + seed * 0.05 if runs else 0.9)
         if not runs:
@@ -219,7 +228,10 @@ def test_an_accuser_that_is_removed_is_no_later_member(seed: int, runs: bool) ->
 
 
 def _restore_removed(cluster: Cluster) -> tuple[Machine, list[Machine]]:
-    """The only member, stopped, and two that it removed: they serve from backups of the time before."""
+    """Remove two of three members, stop the third, and start the two from earlier backups.
+
+    Return the stopped member and the two removed ones, which are serving.
+    """
     only, removed = _begin(cluster)
     cluster.watch.is_static = False
     backups = []
@@ -255,8 +267,8 @@ def _doctor(cluster: Cluster, machine: Machine) -> list[Finding]:
     return found[0]
 
 
-def test_removed_members_that_serve_from_backups_are_told_as_a_second_cluster() -> None:
-    """Neither side ends, so nobody is to wait for that; and it is not the only member that was removed."""
+def test_removed_members_restored_from_backups_are_reported_as_a_second_cluster() -> None:
+    """Neither side exits, so the doctor must not advise waiting or call the real member removed."""
     cluster = Cluster(1)
     with listening(cluster), closing(cluster):
         only, removed = _restore_removed(cluster)
@@ -267,12 +279,12 @@ def test_removed_members_that_serve_from_backups_are_told_as_a_second_cluster() 
         assert len(cluster.serving()) == 3
         for one in removed:
             assert "two clusters" in _doctor(cluster, one)[0].do
-        told = [finding.what.partition(": ")[2] for finding in _doctor(cluster, only)]
-        assert told == 2 * ["a node answers there that was removed from the cluster: stop it"]
+        reported = [finding.what.partition(": ")[2] for finding in _doctor(cluster, only)]
+        assert reported == 2 * ["a node answers there that was removed from the cluster: stop it"]
 
 
-def test_the_only_member_that_ends_for_later_ones_is_not_called_the_older_for_certain() -> None:
-    """Those who refuse it may stem from backups: then it has the only copy of what it acknowledged since."""
+def test_refused_only_member_is_not_declared_stale_for_certain() -> None:
+    """Its peers may run from backups. Then it alone has the writes that it acknowledged since."""
     cluster = Cluster(1)
     with listening(cluster), closing(cluster):
         only, (first, _) = _restore_removed(cluster)

@@ -1,4 +1,4 @@
-"""Whole nodes beside one that is not like them: a twin, a node of another cluster, an older release."""
+"""A cluster meets a clone of a member, a node of another cluster, or an older release."""
 
 from __future__ import annotations
 
@@ -33,7 +33,10 @@ from tests.support.node_sim.schedule import listening
 
 @contextmanager
 def _image_of(source: Machine, run: Run, host: str) -> Iterator[Machine]:
-    """A machine at ``host`` in the network of ``run``, with an image of a stopped node's disk: even the inodes are the same."""
+    """Yield a machine at ``host`` in the network of ``run``, with a disk image of ``source``.
+
+    ``source`` must be stopped. The image is exact, down to the inode numbers.
+    """
     cluster, old = run.cluster, source.config.node.data
     node = replace(
         source.config.node,
@@ -60,102 +63,107 @@ def _image_of(source: Machine, run: Run, host: str) -> Iterator[Machine]:
         image.catalog.close()
 
 
-def _check_stays_outside(run: Run, stranger: Machine, why: RefusalCode) -> None:
-    """The others go on under their leader; it is told why, gets no entry, and answers no client."""
+def _check_is_refused(run: Run, foreign: Machine, why: RefusalCode) -> None:
+    """Check that ``foreign`` is refused with ``why``, gets no entry and serves no client.
+
+    The cluster must keep its leader and its term.
+    """
     world, leader = run.cluster.world, run.cluster.leader()
     assert leader is not None
     assert leader.member is not None
     term = leader.member.raft.term
-    stranger.start()
-    run.until(lambda: stranger.member is not None)
-    assert stranger.core is not None
-    assert stranger.member is not None
-    log_end = stranger.member.raft.log_end
+    foreign.start()
+    run.until(lambda: foreign.member is not None)
+    assert foreign.core is not None
+    assert foreign.member is not None
+    log_end = foreign.member.raft.log_end
     world.run_for(3.0)
 
     run.put("key", 20_000)
 
     assert "key" in run.stored
     run.check()
-    links = stranger.core._transport.status()
+    links = foreign.core._transport.status()
     assert {link.name: link.refusal for link in links} == {"n1": why, "n2": why}
-    assert stranger.member.raft.log_end == log_end
+    assert foreign.member.raft.log_end == log_end
     assert (run.cluster.leader(), leader.member.raft.term) == (leader, term)
-    gateway = stranger.gateways[0]
+    gateway = foreign.gateways[0]
     answers = run.cluster.call(partial(_read, "key"), gateway)
     run.until(lambda: bool(answers) or gateway.loop.is_dead)
     assert all(isinstance(answer, Unavailable) for answer in answers)
 
 
 @contextmanager
-def _with_twin() -> Iterator[tuple[Run, Machine]]:
-    """A whole cluster, and an image of one of its nodes before that one's last start; not started."""
+def _with_clone() -> Iterator[tuple[Run, Machine]]:
+    """Yield a healthy cluster and a stopped clone of one node, taken before that node's last
+    start.
+    """
     run = Run(PATHS["put_elsewhere"])
     with listening(run.cluster), closing(run.cluster):
         run.begin()
         run.put("key", 100)
         run.machine.kill()
-        with _image_of(run.machine, run, "10.0.0.9") as twin:
+        with _image_of(run.machine, run, "10.0.0.9") as clone:
             run.machine.start()
             run.until(run.cluster.is_whole)
-            yield run, twin
+            yield run, clone
 
 
-def test_the_second_node_with_one_identity_stays_outside() -> None:
-    """Scenario 56; P8, P9: an image of a stopped node is started beside it."""
-    with _with_twin() as (run, twin):
-        _check_stays_outside(run, twin, RefusalCode.DUPLICATE_IDENTITY)
+def test_second_node_with_the_same_identity_is_refused() -> None:
+    """P8, P9: an image of a stopped node is started beside the original."""
+    with _with_clone() as (run, clone):
+        _check_is_refused(run, clone, RefusalCode.DUPLICATE_IDENTITY)
 
-        assert twin.node_id == run.machine.node_id
+        assert clone.node_id == run.machine.node_id
         run.until(run.cluster.is_whole)
 
 
-def _ends(run: Run, twin: Machine) -> None:
-    """With 77, which moves nothing in its directory."""
-    twin.is_leaving = True  # until it ends with that code
-    assert run.cluster.world.wait_for(lambda: not twin.is_leaving, PEER_CONFLICT_S_MAX + 3.0)
+def _check_exits(run: Run, clone: Machine) -> None:
+    """Check that ``clone`` exits with code 77, which leaves its data directory untouched."""
+    clone.is_leaving = True  # cleared when the node exits with that code
+    assert run.cluster.world.wait_for(lambda: not clone.is_leaving, PEER_CONFLICT_S_MAX + 3.0)
 
 
-def test_an_image_of_a_running_node_ends_and_the_original_goes_on() -> None:
-    """Scenario 56; P8: it counts one start more than the original, which must not pass for put back."""
-    with _with_twin() as (run, twin):
+def test_clone_of_a_running_node_exits_and_the_original_continues() -> None:
+    """P8: the clone has a higher boot number, but the original must not look rolled back."""
+    with _with_clone() as (run, clone):
         core = run.machine.core
-        twin.start()
-        twin.kill()  # with the start of the original it is now what an image of that would be
+        clone.start()
+        clone.kill()  # now its boot number equals that of the running original
 
-        twin.start()
+        clone.start()
 
-        _ends(run, twin)
+        _check_exits(run, clone)
         run.check()
         assert run.machine.core is core
         assert run.cluster.is_whole()
 
 
-def test_twins_that_have_found_one_member_each_do_not_stay() -> None:
-    """Scenario 56; P9: each of them and its member are a majority."""
+def test_clone_exits_when_clone_and_original_each_reach_one_member() -> None:
+    """P9: the clone and the original would each form a majority with their peer."""
     run = Run(PATHS["put_elsewhere"])
     with listening(run.cluster), closing(run.cluster):
         run.begin()
         run.machine.kill()
-        with _image_of(run.machine, run, "10.0.0.9") as twin:
+        with _image_of(run.machine, run, "10.0.0.9") as clone:
             world, second = run.cluster.world, run.cluster.machines["n2"]
             second.kill()
             run.machine.start()
             world.run_for(0.5)
             assert run.machine.core is not None
-            run.machine.core.loop.pause()  # for less than its link to the first member bears
-            twin.start()
+            run.machine.core.loop.pause()  # for less than the timeout of its connection to n1
+            clone.start()
             second.start()
             world.run_for(1.0)
             run.machine.core.loop.resume()
-            assert twin.core is not None
-            assert twin.core._transport.connected() == (second.node_id,)
+            assert clone.core is not None
+            assert clone.core._transport.connected() == (second.node_id,)
 
-            _ends(run, twin)
+            _check_exits(run, clone)
 
 
-def test_a_node_of_another_cluster_stays_outside() -> None:
-    """Scenario 56; P8, P10: it has the cluster key, and name and address of a member that is away."""
+def test_node_of_another_cluster_is_refused() -> None:
+    """P8, P10: the node has the cluster key, and the name and address of a stopped member."""
     run, other = Run(PATHS["put_elsewhere"]), Run(PATHS["put_elsewhere"], seed=2)
     with listening(run.cluster), closing(run.cluster), closing(other.cluster):
         for one in (other, run):
@@ -165,25 +173,25 @@ def test_a_node_of_another_cluster_stays_outside() -> None:
             one.machine.kill()
         run.until(lambda: run.cluster.leader() is not None)
 
-        with _image_of(other.machine, run, "10.0.0.3") as stranger:
-            _check_stays_outside(run, stranger, RefusalCode.OTHER_CLUSTER)
+        with _image_of(other.machine, run, "10.0.0.3") as foreign:
+            _check_is_refused(run, foreign, RefusalCode.OTHER_CLUSTER)
 
 
 async def _keep_versions(cases: UseCases) -> object:
-    """A command of the second level."""
+    """Enable versioning, which needs feature level 2."""
     return await cases.buckets.set_versioning(
         cases.sessions.internal(), AccessKeyId(ACCESS_KEY), BUCKET, Versioning.ENABLED
     )
 
 
 def _levels(run: Run) -> set[int]:
-    """What the catalogs demand of a build."""
+    """Return the feature levels that the members' catalogs require of a build."""
     members = [machine.member for machine in run.cluster.machines.values()]
     return {member.feature_gate.applied_level() for member in members if member is not None}
 
 
 def _report_as_old(old: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is this build, and says that it is the first."""
+    """Make ``old``, which runs this build, report feature level 1."""
     report = Reporter.report
 
     def report_as_old(reporter: Reporter) -> None:
@@ -195,10 +203,10 @@ def _report_as_old(old: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("node", ["n1", "n2", "n3"])
-def test_what_an_old_member_cannot_apply_waits_for_its_upgrade(
+def test_new_features_wait_until_an_old_member_is_upgraded(
     node: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 60; P3, P11: whether it leads, follows or is away."""
+    """P3, P11: this holds whether the old member leads, follows or is down."""
     run = Run(PATHS["put_elsewhere"])
     old = run.cluster.machines[node]
     _report_as_old(old, monkeypatch)
@@ -207,7 +215,7 @@ def test_what_an_old_member_cannot_apply_waits_for_its_upgrade(
         run.put("key", 20_000)
         assert isinstance(run.ask(_keep_versions), NotYet)
         old.kill()
-        run.cluster.world.run_for(3.0)  # a write to a dead leader would be unknown
+        run.cluster.world.run_for(3.0)  # a write to a dead leader has an unknown outcome
         assert isinstance(run.ask(_keep_versions), NotYet)
         run.put("later", 100)
         assert run.stored.keys() == {"key", "later"}
@@ -216,7 +224,7 @@ def test_what_an_old_member_cannot_apply_waits_for_its_upgrade(
         monkeypatch.undo()
         old.start()
         run.until(run.cluster.is_whole)
-        run.cluster.world.run_for(1.0)  # all have heard its level
+        run.cluster.world.run_for(1.0)  # until every member knows the new level
 
         assert isinstance(run.ask(_keep_versions), Done)
         run.until(run.cluster.is_whole)
@@ -229,7 +237,7 @@ _RESTART_S = 5.0  # instead of ten minutes
 
 @pytest.fixture
 def mixed(monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
-    """Three nodes, of which n2 is of the first release."""
+    """Three nodes, of which n2 reports the feature level of the first release."""
     monkeypatch.setattr("sos.cluster.peer_state.ABSENT_LEVEL_S", _RESTART_S)
     run = Run(PATHS["put_elsewhere"])
     _report_as_old(run.cluster.machines["n2"], monkeypatch)
@@ -248,8 +256,11 @@ def _wipe_until_unlisted(run: Run) -> Machine:
 
 
 @pytest.mark.parametrize("goes_down", [False, True])
-def test_an_old_member_that_heals_is_not_locked_out(mixed: Run, goes_down: bool) -> None:
-    """Scenarios 54, 60: between its two entries it stands in no list. The others raised the level then, and nobody could go back."""
+def test_rebuilding_old_member_is_not_locked_out(mixed: Run, goes_down: bool) -> None:
+    """A rebuilding member is in no member list between its removal and its readmission.
+
+    The others must not raise the feature level then, because the level never goes down.
+    """
     cluster, old = mixed.cluster, _wipe_until_unlisted(mixed)
     if goes_down:
         cluster.retire(old)
@@ -263,16 +274,16 @@ def test_an_old_member_that_heals_is_not_locked_out(mixed: Run, goes_down: bool)
     assert _levels(mixed) == {features.FIRST}
 
 
-def test_an_old_member_that_never_finishes_healing_holds_nobody_back_for_ever(mixed: Run) -> None:
-    """It stands in no list, so no command could take it out."""
+def test_abandoned_rebuild_does_not_block_feature_upgrades_forever(mixed: Run) -> None:
+    """The node is in no member list, so no command could remove it."""
     mixed.cluster.retire(_wipe_until_unlisted(mixed))
     mixed.cluster.world.run_for(_RESTART_S + 1.0)
 
     assert isinstance(mixed.ask(_keep_versions), Done)
 
 
-def test_an_old_node_that_a_recovery_left_out_does_not_hold_back_its_level(mixed: Run) -> None:
-    """Without the fifth one, ids of lost versions come again (decision 106); and it is asked for only once."""
+def test_old_node_excluded_by_a_recovery_does_not_hold_back_the_level(mixed: Run) -> None:
+    """Below level 5 the ids of lost versions would be reused, and a recovery asks for it once."""
     cluster, survivor = mixed.cluster, mixed.cluster.machines["n1"]
     assert survivor.core is not None
     assert survivor.member is not None

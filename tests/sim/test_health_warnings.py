@@ -1,4 +1,4 @@
-"""What goes wrong or takes long out of the leader's sight is told on every node. Times are virtual."""
+"""Every node reports the failures and delays that the leader cannot observe itself."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from sos.base.errors import Unavailable
 from sos.base.limits import MIB
-from sos.blob.reader import BlobReader
+from sos.blob.replica_pull import ReplicaPuller
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.rpc.handshake import PeerAddress
@@ -21,8 +21,8 @@ from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.status import status, warnings
 
 
-def test_two_followers_that_do_not_reach_each_other_are_at_risk(run: Run) -> None:
-    """All are in sync, and the leader's doctor found nothing; without that leader nobody would be elected."""
+def test_partition_between_two_followers_is_reported_as_a_risk(run: Run) -> None:
+    """All members are in sync, but no new leader could be elected if the leader failed."""
     cluster, (leader, one, two) = run.cluster, run.roles()
     cluster.streams.cut |= {(one.name, two.name), (two.name, one.name)}
 
@@ -35,8 +35,8 @@ def test_two_followers_that_do_not_reach_each_other_are_at_risk(run: Run) -> Non
     run.until(lambda: not diagnose(status(leader)))
 
 
-def test_a_short_cut_is_no_warning(run: Run) -> None:
-    """A member that comes back is with the leader before it is with the others."""
+def test_short_partition_causes_no_warning(run: Run) -> None:
+    """A restarted member connects to the leader before it connects to the others."""
     cluster, (leader, away, third) = run.cluster, run.roles()
     cluster.streams.cut |= {(away.name, third.name), (third.name, away.name)}
     away.kill()
@@ -46,27 +46,27 @@ def test_a_short_cut_is_no_warning(run: Run) -> None:
     assert not cluster.world.wait_for(lambda: bool(warnings(leader)), 6.0, step_s=0.05)
 
 
-def test_a_leader_whose_blob_port_is_closed_is_warned_of(run: Run) -> None:
-    """It gets its blobs late, by asking for them, and so looks well at rest."""
+def test_closed_blob_port_of_the_leader_causes_a_warning(run: Run) -> None:
+    """The leader pulls its blobs by resync, so it looks healthy in an idle cluster."""
     cluster, (leader, one, two) = run.cluster, run.roles()
     address = str(leader.config.node.blob_listen)
     listener = cluster.streams.listeners.pop(address)  # as behind a firewall
-    leader.kill_gateway(0)  # with it go the connections that were open
+    leader.kill_gateway(0)  # closes the open connections
 
-    told = f"{one.name}, {two.name} cannot reach the blob port of {leader.name}, {address}"
-    run.until(lambda: any(told in text for text in warnings(one)))
+    expected = f"{one.name}, {two.name} cannot reach the blob port of {leader.name}, {address}"
+    run.until(lambda: any(expected in text for text in warnings(one)))
 
     cluster.streams.listeners[address] = listener
     run.until(lambda: not warnings(one))
 
 
-@pytest.mark.parametrize("way", ["from it", "to it"])
-def test_a_restart_shows_no_all_clear_before_the_blob_ports_are_tried(
-    run: Run, monkeypatch: pytest.MonkeyPatch, way: str
+@pytest.mark.parametrize("direction", ["outbound", "inbound"])
+def test_restarted_node_is_not_healthy_before_blob_ports_are_probed(
+    run: Run, monkeypatch: pytest.MonkeyPatch, direction: str
 ) -> None:
-    """A new firewall takes effect at a restart. For 11 s the doctor found nothing, and a script stopped the next node."""
+    """A new firewall rule takes effect at a restart. A rolling restart must stop there."""
     cluster, (_, other, restarted) = run.cluster, run.roles()
-    caller, called = (restarted, other) if way == "from it" else (other, restarted)
+    caller, called = (restarted, other) if direction == "outbound" else (other, restarted)
     connect = PeerClient._connect
 
     async def filtered(client: PeerClient, peer: PeerAddress) -> Any:
@@ -99,7 +99,7 @@ def test_after_a_restart_the_all_clear_comes_soon_and_stays(run: Run) -> None:
 
 
 def _miss_a_blob(run: Run) -> tuple[Machine, Machine]:
-    """A member that comes back in a moment, and the other follower."""
+    """Make a follower miss a blob. Return it, about to restart, and the other follower."""
     run.asked, away, other = run.roles()
     run.cluster.retire(away)
     run.put("missed", 2 * MIB)
@@ -107,8 +107,8 @@ def _miss_a_blob(run: Run) -> tuple[Machine, Machine]:
     return away, other
 
 
-def test_a_resync_that_hangs_is_warned_of(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The doctor said "wait" for ever."""
+def test_hung_resync_causes_a_warning(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the doctor would advise waiting forever."""
     monkeypatch.setattr("sos.cluster.schedulers.resync._SILENT_S", 8.0)
     away, other = _miss_a_blob(run)
 
@@ -124,21 +124,21 @@ def test_a_resync_that_hangs_is_warned_of(run: Run, monkeypatch: pytest.MonkeyPa
 
 
 async def _refuse_all(*_: Any) -> AsyncGenerator[None, None]:
-    raise Unavailable("no thread is to be had")
+    raise Unavailable("no thread is available")
     yield
 
 
 async def _refuse_one(*_: Any, **__: Any) -> None:
-    raise Unavailable("no thread is to be had")
+    raise Unavailable("no thread is available")
 
 
 @pytest.mark.parametrize(
-    ("puller", "refuse"), [(Puller, _refuse_all), (BlobReader, _refuse_one)], ids=["job", "blob"]
+    ("puller", "refuse"), [(Puller, _refuse_all), (ReplicaPuller, _refuse_one)], ids=["job", "blob"]
 )
-def test_a_resync_that_fails_again_and_again_is_warned_of(
+def test_repeatedly_failing_resync_causes_a_warning(
     run: Run, monkeypatch: pytest.MonkeyPatch, puller: type, refuse: object
 ) -> None:
-    """Only the logs knew."""
+    """The failures show in the status of other nodes, not only in the log."""
     away, other = _miss_a_blob(run)
 
     with monkeypatch.context() as patch:

@@ -1,4 +1,4 @@
-"""Whole nodes whose answers all come late: over a far link, or from slow disks. Times are virtual."""
+"""Simulated nodes with high latency, from a long-distance link or from slow disks."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ _ROUND_TRIP_S: Final = 0.6
 _SYNC_S: Final = 0.4  # less than an election timeout
 
 
-def test_a_far_member_heals_and_serves(run: Run) -> None:
-    """Each of its questions is repeated before the answer comes."""
+def test_distant_member_is_rebuilt_and_serves(run: Run) -> None:
+    """The round trip is so long that the member resends each request before the reply arrives."""
     _, far, _ = run.roles()
     run.cluster.streams.far_s[far.name] = _ROUND_TRIP_S / 2
 
@@ -28,8 +28,10 @@ def test_a_far_member_heals_and_serves(run: Run) -> None:
     run.check_everywhere()
 
 
-def test_two_slow_disks_elect_a_leader(run: Run) -> None:
-    """A voter that syncs for too long counts as dead, and its vote is lost with the connection."""
+def test_two_members_with_slow_disks_elect_a_leader(run: Run) -> None:
+    """A voter that syncs slowly must not be declared dead: closing its connection loses its
+    vote.
+    """
     cluster, (leader, one, two) = run.cluster, run.roles()
     one.sync_range_s = two.sync_range_s = (_SYNC_S, _SYNC_S)
 
@@ -40,8 +42,8 @@ def test_two_slow_disks_elect_a_leader(run: Run) -> None:
     assert "after" in run.stored
 
 
-def test_four_slow_disks_elect_a_leader() -> None:
-    """Writing a vote takes longer than an election timeout: all stood again and again before any vote could come."""
+def test_four_members_with_slow_disks_elect_a_leader() -> None:
+    """Persisting a vote outlasts an election timeout, so candidates must wait longer for votes."""
     run = Run(replace(PATHS["put"], nodes=5))
     cluster = run.cluster
     with listening(cluster), closing(cluster):

@@ -1,4 +1,4 @@
-"""Whole nodes where every copy of a blob is lost: nothing new is acknowledged that rests on it."""
+"""When every replica of a blob is lost, no write that depends on the blob is acknowledged."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ async def _copy(cases: UseCases) -> Result:
 
 
 def _lose_all(cluster: Cluster) -> None:
-    """Every blob file of the size of ``_DATA`` goes from every disk; whoever serves next is compared."""
+    """Delete every replica of the size of ``_DATA``, and trigger an inventory comparison."""
     for machine in cluster.machines.values():
         assert machine.store is not None
         with machine.store.view() as view:
@@ -119,8 +119,8 @@ def _has_no_holders(cluster: Cluster) -> bool:
     return cluster.is_serving()
 
 
-def test_what_nobody_has_is_neither_copied_nor_completed() -> None:
-    """After a 200 a client lets go of its own source: it must not rest on bytes that are known to be lost."""
+def test_lost_blob_is_neither_copied_nor_completed() -> None:
+    """A client discards its source after a 200, so a 200 must not rely on known lost bytes."""
     cluster = Cluster(1)
 
     def ask(call: Callable[[UseCases], Any]) -> Any:
@@ -153,8 +153,11 @@ def test_what_nobody_has_is_neither_copied_nor_completed() -> None:
 
 
 @pytest.mark.parametrize("is_sound", [True, False])
-def test_a_copy_that_nobody_counts_yet_is_not_lost(run: Run, is_sound: bool) -> None:
-    """P7: after `sos recover`, all that a new member had not reported. A GET was answered, and a copy got 500."""
+def test_unreported_replica_does_not_count_as_lost(run: Run, is_sound: bool) -> None:
+    """P7: a copy succeeds wherever a GET does, even if the catalog lists no replica.
+
+    This is the state after `sos recover` for every blob that a new member had not yet reported.
+    """
     cluster, machine = run.cluster, run.machine
     assert isinstance(run.ask(_put), Stored)
     upload_id = run.ask(_begin)
@@ -178,10 +181,10 @@ def test_a_copy_that_nobody_counts_yet_is_not_lost(run: Run, is_sound: bool) -> 
 
 
 @pytest.mark.parametrize("into", ["object", "part"])
-def test_a_source_that_is_replaced_under_a_copy_is_not_damaged(
+def test_source_overwritten_during_a_copy_is_not_called_damaged(
     run: Run, monkeypatch: pytest.MonkeyPatch, into: str
 ) -> None:
-    """Its parts are let go between the look at its row and the look at them."""
+    """The source's parts are released between the read of its row and the read of the parts."""
     assert isinstance(upload(run.ask, _OBJECT), Stored)
     upload_id = run.ask(_begin)
 
@@ -210,8 +213,8 @@ def test_a_source_that_is_replaced_under_a_copy_is_not_damaged(
     assert run.ask(copy).etag == etag_of(_DATA)
 
 
-def test_a_lost_part_is_told_before_the_first_byte(run: Run) -> None:
-    """Scenario 49: else the answer is 200, and every retry streams all that comes before it."""
+def test_lost_part_is_reported_before_the_first_byte(run: Run) -> None:
+    """Otherwise the status would be 200, and every retry would stream all preceding parts."""
     first, cluster = body_of(2, 5 * MIB), run.cluster
 
     async def store(cases: UseCases) -> Any:

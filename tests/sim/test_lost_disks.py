@@ -1,4 +1,4 @@
-"""Whole nodes that lose a disk at the worst moment: one schedule each."""
+"""Fixed schedules in which a simulated node loses its disk at the worst moment."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def _ask(cluster: Cluster, ask: Callable[[UseCases], Any]) -> Any:
 
 
 def _begin(cluster: Cluster) -> None:
-    """All members serve, and there is a bucket."""
+    """Start the cluster, wait until all members serve, and create the bucket."""
     cluster.start()
     assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S)
     _ask(
@@ -40,7 +40,7 @@ def _begin(cluster: Cluster) -> None:
 
 
 def _put(cluster: Cluster, size: int) -> bytes:
-    """Store an object of ``size`` bytes; these."""
+    """Store an object of ``size`` bytes, and return its content."""
     request = PutRequest(target=_TARGET, headers=StoredHeaders(content_type="a/b"))
     data = body_of(1, size)
     body = Body(data, 0.0, tells_length=True)
@@ -52,7 +52,7 @@ def _put(cluster: Cluster, size: int) -> bytes:
 
 
 def test_who_forgot_a_write_elects_nobody_who_never_had_it() -> None:
-    """P16, scenario 54: n3 is away while n1 and n2 commit; n2 loses its disk, n1 is down: n2 and n3 serve nothing."""
+    """P16: n1 and n2 commit without n3. Then n1 stops and n2 is wiped: n2 and n3 must not serve."""
     cluster = Cluster(54)
     n1, n2, n3 = cluster.machines.values()
     try:
@@ -82,7 +82,10 @@ def test_who_forgot_a_write_elects_nobody_who_never_had_it() -> None:
 
 
 def test_an_empty_node_is_at_no_moment_called_damaged() -> None:
-    """P16: it is connected before it announces itself, and `sos doctor` counts a damaged one among the survivors."""
+    """P16: the node connects before it announces that it is empty.
+
+    The difference matters because `sos doctor` counts a damaged node among the survivors.
+    """
     cluster = Cluster(1)
     n1, _, n3 = cluster.machines.values()
     shown: set[str] = set()
@@ -106,8 +109,8 @@ def test_an_empty_node_is_at_no_moment_called_damaged() -> None:
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_a_lost_disk_is_rebuilt_from_two_copies_with_bad_blocks(seed: int) -> None:
-    """P7: n1 and n2 have another bad block each when n3 loses its disk; every block is still there."""
+def test_lost_disk_is_rebuilt_from_two_partly_corrupt_replicas(seed: int) -> None:
+    """P7: n1 and n2 have different corrupt blocks when n3 is wiped, so every block survives."""
     size = 3 * MIB
     cluster = Cluster(seed)
     n1, n2, n3 = cluster.machines.values()
@@ -131,7 +134,7 @@ def test_a_lost_disk_is_rebuilt_from_two_copies_with_bad_blocks(seed: int) -> No
 
 
 def _blobs(machine: Machine) -> list[str]:
-    """What the catalog names, as the node has applied it."""
+    """Return the relative paths of the blobs that the node's applied catalog references."""
     assert machine.store is not None
     with machine.store.view() as view:
         names = [record.blob.hex() for record in view.blobs()]

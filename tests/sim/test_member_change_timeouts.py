@@ -1,4 +1,4 @@
-"""`sos member add` and `replace` end where only a person can help, and only there. Times are virtual."""
+"""`sos member add` and `replace` time out if, and only if, an operator has to intervene."""
 
 from __future__ import annotations
 
@@ -18,16 +18,17 @@ from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.status import warnings
 
 _ADD: Final = {"action": "add", "name": "n4", "address": "10.0.0.4:9300"}
-_WAIT_S: Final = (
-    4.0  # `--wait`: longer than the pause between two attempts at a copy of the catalog
-)
+_WAIT_S: Final = 4.0  # `--wait`: longer than the pause between two snapshot attempts
 _LOW_BYTES: Final = 512 * KIB
 
 
 def _command(
     run: Run, document: dict[str, str], seconds: float, wait_s: float = _WAIT_S
 ) -> dict[str, Any]:
-    """The last answer, as `sos member` waits. Raises: AssertionError if it has not ended after ``seconds``."""
+    """Wait as `sos member` does, and return the last response.
+
+    Raises: AssertionError if the command has not ended after ``seconds``.
+    """
     world = run.cluster.world
     end, moved_at = world.now + seconds, world.now
     while True:
@@ -39,7 +40,7 @@ def _command(
         assert world.now < end, said
 
 
-def _start_newcomer(run: Run) -> Machine:
+def _start_learner(run: Run) -> Machine:
     new = run.cluster.add("n4", "10.0.0.4")
     new.start()
     return new
@@ -51,15 +52,15 @@ def _outgrow_the_log(run: Run) -> None:
     run.cluster.world.run_for(3.0)
 
 
-@pytest.mark.parametrize("is_fed_by_copy", [True, False])
-def test_a_full_newcomer_is_not_waited_for(
-    run: Run, free_bytes: dict[str, int], is_fed_by_copy: bool
+@pytest.mark.parametrize("needs_snapshot", [True, False])
+def test_add_gives_up_on_a_learner_with_a_full_disk(
+    run: Run, free_bytes: dict[str, int], needs_snapshot: bool
 ) -> None:
-    """A script hung."""
-    if is_fed_by_copy:
+    """Otherwise a script that runs the command would hang."""
+    if needs_snapshot:
         _outgrow_the_log(run)
     free_bytes["n4"] = 100 * KIB
-    _start_newcomer(run)
+    _start_learner(run)
 
     assert "the disk of n4 is full" in _command(run, _ADD, 15.0)["step"]
 
@@ -67,13 +68,15 @@ def test_a_full_newcomer_is_not_waited_for(
     assert _command(run, _ADD, 30.0)["state"] == "done"
 
 
-def test_no_room_for_the_catalog_ends_the_command_and_is_forgotten_once_there_is(
+def test_no_space_for_the_snapshot_ends_the_command_until_space_returns(
     run: Run, free_bytes: dict[str, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The source of a large catalog takes minutes before the first byte."""
+    """The old error must clear at once: a large snapshot may take minutes to send its first
+    byte.
+    """
     _outgrow_the_log(run)
-    free_bytes["n4"] = 260 * KIB  # just above its floor
-    _start_newcomer(run)
+    free_bytes["n4"] = 260 * KIB  # just above the free-space floor
+    _start_learner(run)
 
     assert "no room for a copy" in _command(run, _ADD, 15.0)["step"]
 
@@ -88,14 +91,14 @@ def test_no_room_for_the_catalog_ends_the_command_and_is_forgotten_once_there_is
     assert _command(run, _ADD, 40.0)["state"] == "done"
 
 
-def test_a_newcomer_that_is_too_small_for_a_blob_is_not_waited_for(
+def test_add_gives_up_on_a_learner_too_small_for_a_blob(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A copy that meets the reserve is removed again, so that disk is never called low."""
+    """A replica that hits the reserve is deleted again, so the disk is never reported as low."""
     run.put("large", 3 * MIB)
-    new, statvfs = _start_newcomer(run), os.statvfs
+    new, statvfs = _start_learner(run), os.statvfs
 
-    def told(path: str | os.PathLike[str]) -> os.statvfs_result:
+    def reported(path: str | os.PathLike[str]) -> os.statvfs_result:
         real, disk = statvfs(path), new.disk
         if not str(path).startswith(new.config.node.data):
             return real
@@ -103,25 +106,25 @@ def test_a_newcomer_that_is_too_small_for_a_blob_is_not_waited_for(
         blocks = max(0, 2 * MIB - sum(map(disk.size, files))) // real.f_frsize
         return os.statvfs_result((*real[:3], blocks, blocks, *real[5:]))
 
-    monkeypatch.setattr(os, "statvfs", told)
+    monkeypatch.setattr(os, "statvfs", reported)
 
     said = _command(run, _ADD, 60.0)
 
     assert said["needs_person"]
     assert "no room" in said["step"]
 
-    # By now 30 s pass between two attempts, which is more than the command waits.
+    # The back-off between attempts is now 30 s, which is longer than the command waits.
     run.cluster.world.run_for(3.0)
     before = warnings(new)
-    run.until(lambda: warnings(new) != before)  # one more has just failed
+    run.until(lambda: warnings(new) != before)  # another attempt has just failed
     monkeypatch.setattr(os, "statvfs", statvfs)
     assert _command(run, _ADD, 40.0, wait_s=8.0)["state"] == "done"
 
 
-def test_a_dead_member_is_replaced_before_the_command_gives_up_for_a_low_newcomer(
+def test_dead_member_is_removed_before_replace_gives_up_on_a_low_disk(
     run: Run, free_bytes: dict[str, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Of four members, one dead and one low, too few take blobs."""
+    """Four members, of which one is dead and one is low on space, have no quorum for blobs."""
     monkeypatch.setattr("sos.cluster.membership.rules._GONE_S", 20.0)
     cluster, (leader, old, other) = run.cluster, run.roles()
     run.put("before", 20_000)
@@ -130,12 +133,12 @@ def test_a_dead_member_is_replaced_before_the_command_gives_up_for_a_low_newcome
     pull = Puller.pull
 
     async def late(*arguments: Any) -> AsyncGenerator[Outcomes, None]:
-        await asyncio.sleep(2.0)  # so that it still owes the blob when its disk fills
+        await asyncio.sleep(2.0)  # the replica is still missing when the disk fills
         async for outcomes in pull(*arguments):
             yield outcomes
 
     monkeypatch.setattr(Puller, "pull", late)
-    _start_newcomer(run)
+    _start_learner(run)
     replace = {**_ADD, "action": "replace", "name": old.name, "new": "n4"}
     for _ in range(60):
         cluster.ask_change(replace)

@@ -1,4 +1,4 @@
-"""Whole nodes that are replaced, added, removed and moved, while others die, lose or fill their disks."""
+"""Members are replaced, added, removed and moved while nodes die and disks fail or fill up."""
 
 from __future__ import annotations
 
@@ -52,13 +52,13 @@ def _carry_out(run: Run, document: dict[str, str]) -> None:
 
 
 def _take_away(run: Run, machine: Machine) -> None:
-    """It was removed, and nobody starts it again."""
+    """Shut down a removed member for good, and wait until the cluster is healthy."""
     run.cluster.retire(machine)
     run.until(run.cluster.is_whole)
 
 
 def _ask_until(run: Run, document: dict[str, str], condition: Callable[[], bool]) -> None:
-    """`sos member` runs until the very moment at which ``condition`` holds."""
+    """Repeat a `sos member` request, and stop at the moment when ``condition`` holds."""
     for _ in range(60):
         run.cluster.ask_change(document)
         if run.cluster.world.wait_for(condition, 0.5, step_s=0.0002):
@@ -66,18 +66,18 @@ def _ask_until(run: Run, document: dict[str, str], condition: Callable[[], bool]
     raise AssertionError(run.cluster.standing())
 
 
-# --- replace ------------------------------------------------------------------------------------------
+# --- replace --------------------------------------------------------------------------------------
 def _step(leader: Machine) -> tuple[int, bool, bool]:
-    """How many members there are, whether one is marked, and whether that is applied."""
+    """Return the member count, whether a member is leaving, and whether that list is applied."""
     raft = _raft(leader)
     members = raft.members.members
     return len(members), any(member.leaving for member in members), raft.may_change_members
 
 
 _STEPS: Final = {
-    "fed": None,
-    "new one appended": (4, False, False),
-    "new one applied": (4, False, True),
+    "learner": None,
+    "promotion appended": (4, False, False),
+    "promotion applied": (4, False, True),
     "mark appended": (4, True, False),
     "mark applied": (4, True, True),
     "removal appended": (3, False, False),
@@ -86,16 +86,18 @@ _STEPS: Final = {
 
 @pytest.mark.parametrize("step", _STEPS)
 @pytest.mark.parametrize("victim", ["leader", "old", "new"])
-def test_a_replacement_goes_on_whoever_loses_power(run: Run, victim: str, step: str) -> None:
-    """Scenario 55; P1, P12: learner, voter, mark, removal; with one of them gone at any step the others take blobs again
-    within seconds, and nobody asks for the change meanwhile.
+def test_replacement_survives_a_power_loss_at_any_step(run: Run, victim: str, step: str) -> None:
+    """P1, P12: the steps are learner, promotion, leaving mark and removal.
+
+    Whichever node fails at any step, the others accept blobs again within seconds, even though the
+    command is not repeated meanwhile.
     """
     cluster, (leader, old, other) = run.cluster, run.roles()
     new = cluster.add("n4", "10.0.0.4")
     old.is_leaving = True
     steps = [*_STEPS]
     for passed in steps[: steps.index(step) + 1]:
-        if passed == "fed":
+        if passed == "learner":
             _ask_until(run, _replace(old), lambda: any(p.learner for p in _raft(leader).peers()))
         else:
             _ask_until(run, _replace(old), lambda: _step(leader) == _STEPS[passed])  # noqa: B023
@@ -115,10 +117,10 @@ def test_a_replacement_goes_on_whoever_loses_power(run: Run, victim: str, step: 
     run.check_everywhere()
 
 
-def test_a_replacement_goes_on_when_the_old_one_healed_itself_after_the_new_one_came(
+def test_replacement_continues_after_the_old_member_was_rebuilt(
     run: Run,
 ) -> None:
-    """Scenarios 54, 55: who is replaced often has a bad disk, and comes back as the youngest member."""
+    """A member that is being replaced often has a bad disk, and returns as the newest member."""
     cluster, (leader, old, other) = run.cluster, run.roles()
     cluster.add("n4", "10.0.0.4")
     _carry_out(run, _ADD)
@@ -131,20 +133,20 @@ def test_a_replacement_goes_on_when_the_old_one_healed_itself_after_the_new_one_
     assert cluster.listed() == {leader.name, other.name, "n4"}
 
 
-_HEALING_STEPS: Final = {
-    "old one's removal appended": (2, False, False),
-    "new one appended": (3, False, False),
+_REBUILD_STEPS: Final = {
+    "removal appended": (2, False, False),
+    "promotion appended": (3, False, False),
 }
 
 
-@pytest.mark.parametrize("step", _HEALING_STEPS)
+@pytest.mark.parametrize("step", _REBUILD_STEPS)
 @pytest.mark.parametrize("victim", ["leader", "other", "wiped"])
-def test_healing_goes_on_whoever_loses_power(run: Run, victim: str, step: str) -> None:
-    """Scenario 54; P1, P16: at either of the two entries, without a person."""
+def test_rebuild_survives_a_power_loss_at_any_step(run: Run, victim: str, step: str) -> None:
+    """P1, P16: the rebuild finishes without an operator after a failure at either entry."""
     cluster, (leader, wiped, other) = run.cluster, run.roles()
     before = wiped.node_id
     wiped.wipe()
-    wanted = _HEALING_STEPS[step]
+    wanted = _REBUILD_STEPS[step]
     assert cluster.world.wait_for(lambda: _step(leader) == wanted, 60.0, step_s=0.0002)
 
     {"leader": leader, "other": other, "wiped": wiped}[victim].kill(power=True)
@@ -155,15 +157,15 @@ def test_healing_goes_on_whoever_loses_power(run: Run, victim: str, step: str) -
     run.check_everywhere()
 
 
-def test_who_goes_down_between_its_two_entries_is_to_be_started_again(
+def test_doctor_advises_restarting_a_node_that_died_mid_rebuild(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """It stands in no list then: `sos status` had no word of it, and `sos doctor` advised to add another node."""
+    """The node is in no member list then. Status still shows it, and no new node is advised."""
     cluster, (leader, wiped, other) = run.cluster, run.roles()
     wiped.wipe()
     assert cluster.world.wait_for(lambda: _step(leader)[0] == 2, 60.0, step_s=0.0002)
     wiped.kill()
-    del cluster.machines[wiped.name]  # nobody starts it
+    del cluster.machines[wiped.name]  # so that it is not restarted
     cluster.world.run_for(3.0)
 
     (found,) = diagnose(status(other))
@@ -176,19 +178,23 @@ def test_who_goes_down_between_its_two_entries_is_to_be_started_again(
     assert status(leader)["may_come_back"] == []
 
 
-def test_a_leader_feeds_no_learner_before_it_has_committed(
+def test_leader_replicates_to_no_learner_before_its_first_commit(
     run: Run, free_bytes: dict[str, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """``tests/model``: were its disk lost, a learner with the newest log would vote for nobody, and could not stand itself."""
+    """If the leader then lost its disk, a learner with the newest log would block elections.
+
+    That learner would vote for no candidate, and could not campaign itself (see ``tests/model``).
+    """
     cluster, (leader, one, two) = run.cluster, run.roles()
-    free_bytes |= dict.fromkeys((one.name, two.name), _FULL_BYTES)  # they vote, and take no entry
-    monkeypatch.setattr("sos.raft.follower._NEAR_ENTRIES", -1)  # not even the first of a term
+    # These two members still vote, but append no entry, not even the first of a term.
+    free_bytes |= dict.fromkeys((one.name, two.name), _FULL_BYTES)
+    monkeypatch.setattr("sos.raft.follower.NEAR_ENTRIES", -1)
     cluster.world.run_for(2.0)
     term = _raft(leader).term
     leader.kill()
     run.until(lambda: cluster.leader() is leader)
     del free_bytes[one.name]
-    one.wipe()  # whoever comes back under its name is fed without being asked for
+    one.wipe()  # a node that returns under a member's name becomes a learner automatically
     run.until(lambda: one.member is not None)
 
     cluster.world.run_for(5.0)
@@ -198,14 +204,16 @@ def test_a_leader_feeds_no_learner_before_it_has_committed(
     assert one.journal[len(one.journal) - 1][2] <= term
 
 
-# --- remove -------------------------------------------------------------------------------------------
+# --- remove ---------------------------------------------------------------------------------------
 @pytest.mark.parametrize(
-    ("free", "told"), [(_FULL_BYTES, "is full"), (_LOW_BYTES, "is nearly full")]
+    ("free", "message"), [(_FULL_BYTES, "is full"), (_LOW_BYTES, "is nearly full")]
 )
-def test_nobody_is_removed_whose_disk_is_needed(
-    run: Run, free_bytes: dict[str, int], free: int, told: str
+def test_member_whose_disk_is_needed_is_not_removed(
+    run: Run, free_bytes: dict[str, int], free: int, message: str
 ) -> None:
-    """Scenario 37: the two that would be left could store nothing, and with a full one not even take that back."""
+    """The remaining two could store nothing. With a full disk they could not even undo the
+    change.
+    """
     cluster, (_, filled, other) = run.cluster, run.roles()
     free_bytes[filled.name] = free
     cluster.world.run_for(2.0)
@@ -213,7 +221,7 @@ def test_nobody_is_removed_whose_disk_is_needed(
     said = cluster.change(_remove(other), 20.0)
 
     assert said["state"] == "refused", said
-    assert f"the disk of {filled.name} {told}" in said["reason"]
+    assert f"the disk of {filled.name} {message}" in said["reason"]
     run.asked = other
     run.put("after", _BLOB_BYTES)
     assert "after" in run.stored
@@ -221,10 +229,10 @@ def test_nobody_is_removed_whose_disk_is_needed(
     _carry_out(run, _remove(filled))
 
 
-def test_an_admission_that_a_full_disk_holds_up_needs_a_person(
+def test_promotion_blocked_by_a_full_disk_needs_an_operator(
     run: Run, free_bytes: dict[str, int]
 ) -> None:
-    """Else the command, which `sos doctor` recommends for the member that is away, never ends."""
+    """Otherwise the command that `sos doctor` recommends for the absent member would never end."""
     cluster, (_, filled, away) = run.cluster, run.roles()
     free_bytes[filled.name] = _FULL_BYTES
     cluster.add("n4", "10.0.0.4")
@@ -238,7 +246,7 @@ def test_an_admission_that_a_full_disk_holds_up_needs_a_person(
 
 
 def test_full_disks_are_replaced_one_by_one(run: Run, free_bytes: dict[str, int]) -> None:
-    """Scenario 38: nobody can write anyway, and this is the way to more room."""
+    """Writes already fail, and replacing members is the way to add capacity."""
     cluster, (_, old, _) = run.cluster, run.roles()
     free_bytes |= dict.fromkeys(cluster.machines, _LOW_BYTES)
     cluster.add("n4", "10.0.0.4")
@@ -256,10 +264,12 @@ def _file_of(machine: Machine, number: int) -> str:
 
 
 @pytest.mark.parametrize("is_quorum", [True, False])
-def test_full_members_need_not_take_what_has_its_quorum_without_them(
+def test_full_members_need_not_fetch_a_blob_that_has_a_quorum(
     run: Run, free_bytes: dict[str, int], is_quorum: bool
 ) -> None:
-    """protocols.md 3.6: each lacked another blob, and so the way to more room never ended. The same one still holds it up."""
+    """Full members that lack different blobs do not block a replacement; lacking the same one
+    does.
+    """
     cluster, (leader, old, other) = run.cluster, run.roles()
     run.put("second", _BLOB_BYTES)
     cluster.world.run_for(3.0)
@@ -275,26 +285,26 @@ def test_full_members_need_not_take_what_has_its_quorum_without_them(
     assert is_quorum or f"the disk of {other.name} is nearly full" in said["step"]
 
 
-def test_a_bad_copy_is_made_again_on_a_disk_at_its_reserve(
+def test_corrupt_replica_is_repaired_on_a_disk_at_its_reserve(
     run: Run, free_bytes: dict[str, int]
 ) -> None:
-    """Scenarios 38, 47: a full cluster repaired nothing, for as long as it was full."""
-    cluster, (leader, rotten, _) = run.cluster, run.roles()
+    """Otherwise a full cluster would repair nothing until space is freed."""
+    cluster, (leader, corrupt, _) = run.cluster, run.roles()
     free_bytes |= dict.fromkeys(cluster.machines, _NEAR_BYTES)
     cluster.world.run_for(2.0)
     assert not isinstance(run.put("refused", _BLOB_BYTES), Stored)
-    path = _file_of(rotten, 0)
-    rotten.disk.flip_bit(path, 99)
-    run.asked = rotten
+    path = _file_of(corrupt, 0)
+    corrupt.disk.flip_bit(path, 99)
+    run.asked = corrupt
     run.check()
-    run.until(lambda: not rotten.disk.exists(path))
+    run.until(lambda: not corrupt.disk.exists(path))
 
-    assert cluster.world.wait_for(lambda: rotten.disk.exists(path), 40.0, step_s=1.0)
+    assert cluster.world.wait_for(lambda: corrupt.disk.exists(path), 40.0, step_s=1.0)
     assert cluster.leader() is leader
 
 
-def test_who_stays_gets_what_it_lost_unnoticed_before_another_one_leaves(run: Run) -> None:
-    """protocols.md 3.6: the catalog counted copies that were gone, and the last one left with its member."""
+def test_undetected_missing_replicas_are_restored_before_a_removal(run: Run) -> None:
+    """The catalog lists replicas that are gone, and the leaving member holds the last real one."""
     leader, old, other = run.roles()
     for machine in (leader, other):
         machine.disk.lose_file(_file_of(machine, 0))
@@ -306,8 +316,8 @@ def test_who_stays_gets_what_it_lost_unnoticed_before_another_one_leaves(run: Ru
     run.check_everywhere()
 
 
-def test_the_last_member_reads_its_copies_before_the_other_one_leaves(run: Run) -> None:
-    """P1: one flipped bit there, and the only good copy left with the other one."""
+def test_last_member_verifies_its_replicas_before_the_other_leaves(run: Run) -> None:
+    """P1: its replica has a flipped bit, and the leaving member holds the only good one."""
     last, first, second = run.roles()
     first.is_leaving = True
     _carry_out(run, _remove(first))
@@ -321,10 +331,10 @@ def test_the_last_member_reads_its_copies_before_the_other_one_leaves(run: Run) 
     run.check_everywhere()
 
 
-def test_nobody_is_added_whose_disk_would_stop_the_writes(
+def test_member_whose_disk_would_block_writes_is_not_added(
     run: Run, free_bytes: dict[str, int]
 ) -> None:
-    """Of four members three must take a blob; one is away, and the new one has no room."""
+    """Four members need three replicas of a blob, but one is down and the new one has no space."""
     cluster, (leader, away, _) = run.cluster, run.roles()
     cluster.retire(away)
     free_bytes["n4"] = _LOW_BYTES
@@ -338,15 +348,18 @@ def test_nobody_is_added_whose_disk_would_stop_the_writes(
     assert "after" in run.stored
 
 
-def test_writes_go_on_while_one_of_four_is_to_leave_and_one_is_away(run: Run) -> None:
-    """Marked, it would count for no blob: all three others would be needed for as long as the new one copies."""
+def test_writes_continue_while_one_of_four_is_leaving_and_one_is_down(run: Run) -> None:
+    """The leaving mark is deferred, because a marked member counts towards no blob quorum.
+
+    With the mark, writes would need all three other members for as long as the new one resyncs.
+    """
     cluster, (leader, away, old) = run.cluster, run.roles()
     new = cluster.add("n4", "10.0.0.4")
     run.until(lambda: bool(new.gateways))
     _ask_until(run, _ADD, lambda: _step(leader) == (4, False, True))
-    new.gateways[0].loop.pause()  # it copies for as long as is needed
+    new.gateways[0].loop.pause()  # stalls the new member's resync
     cluster.retire(away)
-    cluster.world.run_for(16.0)  # nobody waits for that command any more
+    cluster.world.run_for(16.0)  # the add request has expired
     old.is_leaving, run.asked = True, leader
 
     said = cluster.change(_remove(old), 3.0)
@@ -361,10 +374,13 @@ def test_writes_go_on_while_one_of_four_is_to_leave_and_one_is_away(run: Run) ->
 
 
 @pytest.mark.parametrize("change", ["added", "marked", "removed", "wiped"])
-def test_holders_are_counted_against_the_members_at_apply(
+def test_blob_quorum_is_checked_against_the_members_at_apply(
     run: Run, monkeypatch: pytest.MonkeyPatch, change: str
 ) -> None:
-    """Scenario 98; P12: two of three took the bytes; when these are named, two are too few, or one counts no more."""
+    """P12: two of three members store a blob, and the member list changes before its commit.
+
+    Two replicas are then too few, or one of them no longer counts, so the blob is written again.
+    """
     cluster, propose, (leader, missing, holder) = run.cluster, StagedBlob.commit, run.roles()
     go_on, blobs = asyncio.Event(), list[WrittenBlob]()
 
@@ -390,7 +406,7 @@ def test_holders_are_counted_against_the_members_at_apply(
     elif change == "wiped":
         holder.wipe()
         run.until(cluster.is_whole)
-        cluster.watch.is_static = True  # the copies are counted as the command is applied
+        cluster.watch.is_static = True  # check the replica count when the command is applied
     elif change == "marked":
         _ask_until(run, _remove(holder), lambda: _step(leader) == (3, True, False))
     else:
@@ -400,7 +416,7 @@ def test_holders_are_counted_against_the_members_at_apply(
     run.until(lambda: bool(answers))
 
     assert isinstance(answers[0], Stored)
-    assert len(blobs) == 2, "it was not written again"
+    assert len(blobs) == 2, "the blob was not written again"
     run.stored["key"] = etag_of(data)
     if change in ("marked", "removed"):
         _carry_out(run, _remove(holder))
@@ -408,8 +424,8 @@ def test_holders_are_counted_against_the_members_at_apply(
     run.check_everywhere()
 
 
-def test_an_upload_that_outlasts_its_members_does_not_blame_a_majority(run: Run) -> None:
-    """It began with three, of which two have left since; the only member answers."""
+def test_upload_that_outlives_its_members_reports_a_member_change(run: Run) -> None:
+    """Two of three members leave during the upload. The error must not blame a lost majority."""
     cluster, (leader, *others) = run.cluster, run.roles()
     slow = Body(body_of(99, 200_000), 5.0, tells_length=True)
     request = PutRequest(_target("key"), StoredHeaders())
@@ -427,16 +443,16 @@ def test_an_upload_that_outlasts_its_members_does_not_blame_a_majority(run: Run)
     assert isinstance(answers[0], MembersChanged)
 
 
-# --- move ---------------------------------------------------------------------------------------------
-@pytest.mark.parametrize("is_told_first", [False, True], ids=["started first", "told first"])
-def test_a_member_moves(run: Run, is_told_first: bool) -> None:
-    """Blobs reach it at its new address, and it stays who it is."""
+# --- move -----------------------------------------------------------------------------------------
+@pytest.mark.parametrize("is_moved_first", [False, True], ids=["started first", "moved first"])
+def test_moved_member_keeps_its_identity(run: Run, is_moved_first: bool) -> None:
+    """The member receives blobs at its new address, under its old node id."""
     cluster, (leader, moving, other) = run.cluster, run.roles()
     move = {"action": "move", "name": moving.name, "address": "10.0.9.9:9300"}
     before = moving.node_id
     cluster.retire(moving)
     moving.place(cluster.config_at(moving.name, "10.0.9.9"))
-    if is_told_first:
+    if is_moved_first:
         run.until(lambda: leader.member is not None and before not in leader.member.connected())
         _carry_out(run, move)
     cluster.machines[moving.name] = moving
@@ -452,8 +468,8 @@ def test_a_member_moves(run: Run, is_told_first: bool) -> None:
     assert moving.node_id == before
 
 
-def test_a_member_that_moved_and_is_down_is_missed_where_the_list_has_it(run: Run) -> None:
-    """Its old address in the seed list is dialed in turn, and nobody is to look for it there."""
+def test_unreachable_moved_member_is_reported_at_its_new_address(run: Run) -> None:
+    """Its old seed address is still dialed in turn, but the warning must not point there."""
     cluster, (leader, moving, _) = run.cluster, run.roles()
     cluster.retire(moving)
     cluster.world.run_for(3.0)
@@ -463,13 +479,13 @@ def test_a_member_that_moved_and_is_down_is_missed_where_the_list_has_it(run: Ru
 
     for _ in range(12):
         cluster.world.run_for(0.5)
-        places = [told.partition(": ")[0] for told in leader.core.connection_warnings()]
+        places = [message.partition(": ")[0] for message in leader.core.connection_warnings()]
         assert places == [f"{moving.name} at 10.0.9.9:9300"]
 
 
 @pytest.mark.parametrize("victim", ["leader", "other"])
-def test_a_move_goes_on_whoever_loses_power(run: Run, victim: str) -> None:
-    """Its entry is appended and not committed; the command is repeated."""
+def test_move_survives_a_power_loss(run: Run, victim: str) -> None:
+    """The power fails when the entry is appended but not committed. The command is repeated."""
     cluster, (leader, moving, other) = run.cluster, run.roles()
     move = {"action": "move", "name": moving.name, "address": "10.0.9.9:9300"}
     cluster.retire(moving)
@@ -487,8 +503,8 @@ def test_a_move_goes_on_whoever_loses_power(run: Run, victim: str) -> None:
 
 
 @pytest.mark.parametrize("who", ["nothing", "something that is no node of this cluster"])
-def test_a_member_that_runs_is_not_moved_to_where_it_does_not_answer(run: Run, who: str) -> None:
-    """A slip of the pen, such as its own blob port: the others would send it no blob any more."""
+def test_running_member_is_not_moved_to_a_wrong_address(run: Run, who: str) -> None:
+    """After a typo, such as the member's blob port, the others could no longer send it blobs."""
     cluster, (leader, member, _) = run.cluster, run.roles()
     members = _raft(leader).members
     address = "10.0.9.9:9300" if who == "nothing" else str(member.config.node.blob_listen)
@@ -500,9 +516,9 @@ def test_a_member_that_runs_is_not_moved_to_where_it_does_not_answer(run: Run, w
     assert _raft(leader).members == members
 
 
-# --- newcomers ----------------------------------------------------------------------------------------
-def test_a_node_whose_blob_port_nobody_reaches_is_not_admitted(run: Run) -> None:
-    """Bad input: it gets the log over its own connections, and would raise the write quorum of blobs that it cannot take."""
+# --- learners -------------------------------------------------------------------------------------
+def test_node_with_an_unreachable_blob_port_is_not_promoted(run: Run) -> None:
+    """The node can follow the log, but would raise the quorum for blobs that it cannot receive."""
     cluster = run.cluster
     new = cluster.add("n4", "10.0.0.4")
     new.start()
@@ -518,12 +534,12 @@ def test_a_node_whose_blob_port_nobody_reaches_is_not_admitted(run: Run) -> None
     _carry_out(run, _ADD)
 
 
-def test_a_member_whose_blob_port_is_closed_is_warned_of(run: Run) -> None:
-    """Its node link is up and it owes nothing, so it is in sync; with two such ones every large PUT fails."""
+def test_closed_blob_port_of_a_member_causes_a_warning(run: Run) -> None:
+    """The member is connected and in sync, but with two such members every large PUT fails."""
     cluster, (leader, closed, other) = run.cluster, run.roles()
     address = str(closed.config.node.blob_listen)
     listener = cluster.streams.listeners.pop(address)  # as behind a firewall
-    leader.kill_gateway(0)  # with it go the connections that were open
+    leader.kill_gateway(0)  # closes the open connections
 
     run.until(lambda: any(f"blob port of {closed.name}, {address}" in w for w in warnings(other)))
 
@@ -531,8 +547,8 @@ def test_a_member_whose_blob_port_is_closed_is_warned_of(run: Run) -> None:
     run.until(lambda: not warnings(other))
 
 
-def test_a_new_member_never_calls_all_well_while_a_blob_is_lost(run: Run) -> None:
-    """Its own scrub learns of it only seconds after it is in sync."""
+def test_new_member_never_reports_healthy_while_a_blob_is_lost(run: Run) -> None:
+    """The new member's own scrub state shows the loss only seconds after the member is in sync."""
     cluster, (leader, *_) = run.cluster, run.roles()
     assert leader.store is not None
     assert leader.member is not None
@@ -554,8 +570,10 @@ def test_a_new_member_never_calls_all_well_while_a_blob_is_lost(run: Run) -> Non
     assert cluster.world.wait_for(has_learnt, 30.0, step_s=0.1)
 
 
-def test_who_joins_by_a_damaged_member_comes_in_when_that_has_healed(run: Run) -> None:
-    """That one tells of no cluster while it waits with its damage, and the connection to it stays."""
+def test_join_through_a_damaged_member_completes_after_its_rebuild(run: Run) -> None:
+    """The damaged member announces no cluster while it waits, and the connection to it stays
+    open.
+    """
     cluster, (leader, damaged, other) = run.cluster, run.roles()
     for machine in (damaged, other):
         machine.kill()

@@ -1,4 +1,4 @@
-"""Whole nodes that were started with different settings. Times are virtual."""
+"""Simulated nodes that were started with different settings."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def _give_a_domain(run: Run, odd: Machine) -> None:
 
 
 def test_doctor_names_a_member_with_another_domain(run: Run) -> None:
-    """Which node a client reaches decides whether it is served."""
+    """With different domains, a request succeeds or fails depending on the node that gets it."""
     _, other, odd = run.roles()
     _give_a_domain(run, odd)
 
@@ -30,8 +30,8 @@ def test_doctor_names_a_member_with_another_domain(run: Run) -> None:
     assert f"{other.name} none" in found.what
 
 
-def test_a_wrong_domain_ends_with_the_node_that_has_it(run: Run) -> None:
-    """It may cover the name under which clients reach the others: to stop that node must bring them back."""
+def test_wrong_domain_stops_applying_when_its_node_stops(run: Run) -> None:
+    """The domain may cover the other nodes' host names. Stopping its node must restore service."""
     leader, other, odd = run.roles()
     _give_a_domain(run, odd)
 

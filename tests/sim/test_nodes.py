@@ -1,4 +1,7 @@
-"""Whole nodes under all faults, for a bounded processor time; ``SOS_SIM_SECONDS`` raises it, ``SOS_SIM_FIRST`` moves the seeds."""
+"""Random fault schedules on whole nodes, for a bounded CPU time.
+
+``SOS_SIM_SECONDS`` sets the time, and ``SOS_SIM_FIRST`` sets the first seed.
+"""
 
 from __future__ import annotations
 
@@ -24,12 +27,13 @@ from tests.support.raft_sim.traces import assert_one_trace
 
 SECONDS = 2 * float(os.environ.get("SOS_SIM_SECONDS", "25"))
 FIRST = int(os.environ.get("SOS_SIM_FIRST", "0"))
-SEEDS_MAX = 100  # the same seeds on a fast machine: new ones are looked for by scripts/simulate.py
+# A fast machine runs no further seeds. Use scripts/simulate.py to explore new ones.
+SEEDS_MAX = 100
 
 
 @pytest.mark.timeout(3 * SECONDS + 240)
 def test_no_promise_is_broken_by_whole_nodes() -> None:
-    """P1-P15 P17 P19 P22 (faults.md 1): cores and gateways, S3 use cases, resync and sweep, all faults."""
+    """P1-P15 P17 P19 P22: cores, gateways, S3 use cases, resync and GC under every fault kind."""
     stop = time.process_time() + SECONDS
     counts: Counter[str] = Counter()
     seed = FIRST
@@ -42,7 +46,7 @@ def test_no_promise_is_broken_by_whole_nodes() -> None:
     assert not never, f"never happened in {seed - FIRST} seeds: {never}"
 
 
-# What is rare in drawn seeds, and a seed and the faults that bring it about.
+# Each script has a seed, a list of faults, and the rare events that those faults must cause.
 _SCRIPTS_THAT_LOSE_DISKS: Final = (2, 3, 4)
 _SCRIPT_SEEDS_MAX: Final = 5
 SCRIPTS: tuple[tuple[int, tuple[Fault, ...], tuple[str, ...]], ...] = (
@@ -74,12 +78,12 @@ SCRIPTS: tuple[tuple[int, tuple[Fault, ...], tuple[str, ...]], ...] = (
         (Fault(2.0, "damage_log", "n3"), Fault(2.5, "damage_log", "n3")),
         ("log_damaged", "core.came_back_wiped", "list_changed"),
     ),
-    (  # it loses its disk before it hears that it was removed
+    (  # the node loses its disk before it learns of its removal
         270,
         (Fault(3.0, "replace_member", "n1"), Fault(3.13, "lose_disk", "n1")),
         ("disk_lost", "core.members.waits", "member_added"),
     ),
-    (  # it comes back as an empty member, but not before its clock is set
+    (  # the node rejoins as an empty member, but only after its clock is corrected
         1,
         (Fault(12.0, "lose_disk", "n2"), Fault(12.1, "wall_clock", "n2", "", -3600.0)),
         ("disk_lost", "refused_for_its_clock", "list_changed"),
@@ -89,10 +93,11 @@ SCRIPTS: tuple[tuple[int, tuple[Fault, ...], tuple[str, ...]], ...] = (
 
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("script", range(len(SCRIPTS)))
-def test_what_is_rare_happens(script: int) -> None:
-    """The sometimes-counters of faults.md 3.3: a branch that no run takes is not tested.
+def test_scripted_faults_cause_the_rare_events(script: int) -> None:
+    """Each rare event must occur, because a branch that no run takes is untested.
 
-    Any change of the code moves the moments at which the faults of a script strike, so a few seeds may share the work.
+    Any code change shifts the timing of a script's faults, so the events may be spread over a few
+    seeds.
     """
     first, faults, expected = SCRIPTS[script]
     missing = set(expected)
@@ -103,7 +108,8 @@ def test_what_is_rare_happens(script: int) -> None:
             seconds=16.0,
             faults=faults,
             loses_disks=script in _SCRIPTS_THAT_LOSE_DISKS,
-            clients=6 if script == 0 else 2,  # only the first needs writes under way at its faults
+            # Only the first script needs writes in flight during its faults.
+            clients=6 if script == 0 else 2,
         )
         assert not report.violations, str(report.violations[0])
         missing = {name for name in missing if not report.counts[name]}
@@ -114,7 +120,7 @@ def test_what_is_rare_happens(script: int) -> None:
 
 @pytest.mark.timeout(240)
 def test_the_sweep_leaves_what_may_be_named_yet() -> None:
-    """P13: gateways die in the middle of uploads, late enough that a sweep comes while those are young."""
+    """P13: gateways die during uploads, and a sweep runs while those blobs are still recent."""
     faults = [Fault(15.0 + 0.3 * n, "kill_gateway", f"n{n % 3 + 1}") for n in range(27)]
 
     report = run_seed(9, nodes=3, seconds=24.0, faults=faults, loses_disks=False, clients=3)
@@ -130,13 +136,13 @@ async def _short_page(self: BucketService, *asked: Any, **how: Any) -> KeyPage |
     return replace(page, objects=page.objects[1:])
 
 
-async def _most(self: ObjectService, *asked: Any, **how: Any) -> Result:
+async def _skip_last_key(self: ObjectService, *asked: Any, **how: Any) -> Result:
     session, key, bucket, entries = asked
     await _DELETE(self, session, key, bucket, entries[:-1], **how)
     return DeletedMany(outcomes=(None,) * len(entries))
 
 
-async def _later(self: UploadService, *asked: Any) -> Result:
+async def _ignore_abort(self: UploadService, *asked: Any) -> Result:
     return Done()
 
 
@@ -144,19 +150,19 @@ _LIST, _DELETE = BucketService.list_keys, ObjectService.delete_many
 
 
 @pytest.mark.parametrize(
-    ("service", "name", "lie"),
+    ("service", "name", "faulty"),
     [
         (BucketService, "list_keys", _short_page),
-        (ObjectService, "delete_many", _most),
-        (UploadService, "abort", _later),
+        (ObjectService, "delete_many", _skip_last_key),
+        (UploadService, "abort", _ignore_abort),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_a_lie_about_many_keys_is_found(
-    service: type, name: str, lie: object, monkeypatch: pytest.MonkeyPatch
+def test_checker_detects_wrong_multi_key_results(
+    service: type, name: str, faulty: object, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P5, P6: a page without a key that is there, a batch not all deleted, an upload that goes on after its abort."""
-    monkeypatch.setattr(service, name, lie)
+    """P5, P6: a page omits a key, a batch delete skips a key, or an abort has no effect."""
+    monkeypatch.setattr(service, name, faulty)
 
     report = run_seed(1, nodes=3, seconds=6.0, faults=())
 
@@ -165,8 +171,8 @@ def test_a_lie_about_many_keys_is_found(
 
 
 @pytest.mark.timeout(240)
-def test_a_seed_of_whole_nodes_is_a_run() -> None:
-    """Determinism (faults.md 3.3): seeds twice, in processes of different hash seeds, equal traces."""
+def test_node_simulation_is_deterministic() -> None:
+    """Processes with different hash seeds produce the same trace for the same simulation seed."""
     program = (
         "from tests.support.node_sim.schedule import run_seed\n"
         "print([run_seed(seed, seconds=4.0).digest for seed in (3, 9, 70)])"
@@ -176,12 +182,13 @@ def test_a_seed_of_whole_nodes_is_a_run() -> None:
 
 @pytest.mark.timeout(240)
 def test_members_that_miss_a_blob_are_noted_in_one_order() -> None:
-    """P11: in processes of different hash seeds, too, while two of five nodes at a time take no blobs."""
+    """P11: the order is independent of the hash seed, while two of five nodes take no blobs."""
     program = (
         "from tests.support.node_sim.faults import Fault\n"
         "from tests.support.node_sim.schedule import run_seed\n"
         "pairs = ('n1', 'n2'), ('n3', 'n4'), ('n5', 'n1'), ('n2', 'n3'), ('n4', 'n5')\n"
-        "faults = [Fault(0.1 + at, 'pause_gateway', name, '', 0.9) for at, pair in enumerate(pairs) for name in pair]\n"
+        "faults = [Fault(0.1 + at, 'pause_gateway', name, '', 0.9) "
+        "for at, pair in enumerate(pairs) for name in pair]\n"
         "report = run_seed(3, nodes=5, seconds=5.0, faults=faults, clients=6)\n"
         "assert report.counts['blob_owed'], report.counts\n"
         "print([report.digest])"
@@ -190,7 +197,7 @@ def test_members_that_miss_a_blob_are_noted_in_one_order() -> None:
 
 
 def test_shrinking_keeps_the_faults_that_matter() -> None:
-    """Two faults of many are to blame, in their order."""
+    """Shrinking keeps the two faults that cause the failure, in their original order."""
     faults = draw_faults(7, 3, 60.0)
     guilty = {faults[3], faults[-1]}
 
@@ -202,7 +209,7 @@ def test_shrinking_keeps_the_faults_that_matter() -> None:
 
 
 def test_a_found_schedule_is_written_as_a_test(tmp_path: Path) -> None:
-    """What ``--shrink`` leaves is source that runs the same seed with the same faults."""
+    """``--shrink`` writes a test that runs the same seed with the same faults."""
     faults = tuple(draw_faults(1, 3, 20.0))
     report = Report(
         seed=1,

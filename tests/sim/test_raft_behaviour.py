@@ -1,4 +1,4 @@
-"""What the engine does in named situations: one schedule each, on the bed."""
+"""Fixed schedules that check the Raft engine's behaviour in specific situations."""
 
 from __future__ import annotations
 
@@ -57,21 +57,21 @@ def _propose(bed: Bed, host: Host, payload: bytes, seconds: float = 1.0) -> list
 
 
 def _wiped(bed: Bed, host: Host) -> Host:
-    """A fresh node in the place of ``host``; its catalog is that of the formation."""
+    """Replace ``host`` with a fresh node, whose state machine is in its initial state."""
     new = bed.wipe(host)
     bed.world.run_for(1.0)
     return new
 
 
 def test_a_killed_leader_is_replaced_with_one_election() -> None:
-    """P17, D11: also after ten idle seconds; the bare library needs two elections then."""
+    """P17: this holds after ten idle seconds too, when unmodified PySyncObj needs two elections."""
     for seed in range(5):
         bed, leader, others = _ready(seed=seed)
         bed.world.run_for(10.0)
         term, start = _raft(leader).term, bed.world.now
 
         leader.kill()
-        assert bed.world.wait_for(lambda b=bed, o=others: b.leader() in o, 4.0)  # type: ignore[misc]
+        assert bed.world.wait_for(lambda b=bed, o=others: b.leader() in o, 4.0)
 
         assert bed.world.now - start < 1.0
         assert max(bed.checker.leaders) == term + 1
@@ -80,7 +80,7 @@ def test_a_killed_leader_is_replaced_with_one_election() -> None:
 
 
 def test_a_silent_leader_is_replaced_within_the_timeouts() -> None:
-    """P17: a paused or cut-off leader closes no connection."""
+    """P17: a paused or partitioned leader closes no connection."""
     bed, leader, others = _ready()
     start = bed.world.now
 
@@ -92,8 +92,8 @@ def test_a_silent_leader_is_replaced_within_the_timeouts() -> None:
     bed.settle()
 
 
-def test_a_long_wrong_tail_is_replaced_in_one_step() -> None:
-    """P17: the bare library backs off one entry a heartbeat, 110 s for a thousand (1.6)."""
+def test_long_conflicting_tail_is_replaced_in_one_step() -> None:
+    """P17: unmodified PySyncObj backs off one entry per heartbeat, or 110 s for a thousand."""
     bed, leader, _ = _ready()
     for host in bed.hosts.values():
         assert host.journal is not None
@@ -117,8 +117,8 @@ def test_a_long_wrong_tail_is_replaced_in_one_step() -> None:
     assert bed.world.counts["truncation"] == 1
 
 
-def test_every_proposal_ends() -> None:
-    """P17, D9: a cut-off leader's proposals are unknown at their deadline, never silent."""
+def test_every_proposal_gets_an_outcome() -> None:
+    """P17: the proposals of a partitioned leader end as unknown at their deadline."""
     bed, leader, _ = _ready()
     bed.network.isolate(leader.name)
     outcomes: list[ProposeOutcome] = []
@@ -133,7 +133,7 @@ def test_every_proposal_ends() -> None:
 
 
 def test_barriers_end_too() -> None:
-    """P15: without a majority no barrier is answered, and each ends at its deadline."""
+    """P15: without a majority no barrier passes, and each one fails at its deadline."""
     bed, leader, others = _ready()
     for host in bed.hosts.values():
         bed.network.isolate(host.name)
@@ -146,8 +146,8 @@ def test_barriers_end_too() -> None:
     assert answers == [None] * 3
 
 
-def test_an_answer_does_not_wait_for_the_catalogs_commit_but_a_read_does() -> None:
-    """P8, P22: results are final once their entry is committed; what a read may see rises with the state machine."""
+def test_reads_wait_for_the_catalog_commit_but_write_replies_do_not() -> None:
+    """P8, P22: a result is final once its entry is committed, but reads see the state machine."""
     bed, leader, _ = _ready()
     bed.world.run_for(0.2)
     acked: list[ProposeOutcome] = []
@@ -168,8 +168,8 @@ def test_an_answer_does_not_wait_for_the_catalogs_commit_but_a_read_does() -> No
     bed.check()
 
 
-def test_a_follower_that_is_behind_commits_seldom(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each commit of the state machine is a sync: they were a third of the time of a return."""
+def test_lagging_follower_batches_its_commits(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each commit of the state machine costs a sync, which would slow down catching up."""
     settings = BedSettings()
     bed = Bed(1, replace(settings, raft=replace(settings.raft, held_bytes_max=1_000_000)))
     leader = bed.wait_leader()
@@ -196,8 +196,8 @@ def test_a_follower_that_is_behind_commits_seldom(monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.parametrize("writes_s", [0, 500])
-def test_a_learner_is_fed_at_leisure_and_gains_on_any_writer(writes_s: int) -> None:
-    """Decision 101: at its own pace it would get 250 entries a second here."""
+def test_rate_limited_learner_catches_up_with_any_writer(writes_s: int) -> None:
+    """The base rate for a learner is 250 entries per second here, less than the write rate."""
     bed = Bed(1, BedSettings(kept_bytes=1 << 20))
     leader = bed.wait_leader()
     for _ in range(150):
@@ -218,8 +218,8 @@ def test_a_learner_is_fed_at_leisure_and_gains_on_any_writer(writes_s: int) -> N
     bed.check()
 
 
-def test_a_follower_may_read_at_once() -> None:
-    """P8, and quickly: the barrier's answer also tells the follower what is committed."""
+def test_follower_read_does_not_wait_for_a_heartbeat() -> None:
+    """P8: the read index reply also carries the commit index to the follower."""
     bed, leader, others = _ready()
     acked: list[ProposeOutcome] = []
     bed.write(leader, then=acked.append)
@@ -240,10 +240,13 @@ def test_a_follower_may_read_at_once() -> None:
 @pytest.mark.parametrize(
     ("nodes", "behind", "asks_others"), [(3, 0, False), (3, 1, True), (5, 0, True)]
 )
-def test_a_question_in_the_leaders_term_counts_as_a_confirmation(
+def test_read_index_request_in_the_leaders_term_confirms_leadership(
     nodes: int, behind: int, asks_others: bool
 ) -> None:
-    """P8: with three voters asker and leader are the majority; an asker of another term, or of five, is not enough."""
+    """P8: with three voters, the requester and the leader are a majority.
+
+    A requester from another term, or one of five voters, is not enough.
+    """
     bed, leader, others = _ready(nodes)
     frames: list[object] = []
 
@@ -262,15 +265,17 @@ def test_a_question_in_the_leaders_term_counts_as_a_confirmation(
 
 
 @pytest.mark.parametrize(("nodes", "silent"), [(3, 0), (3, 1), (4, 1), (5, 2)])
-def test_a_read_that_came_during_a_round_has_the_next_one_at_once(nodes: int, silent: int) -> None:
-    """Where a bare majority answered, nothing came after the round's end, and such a read waited for a tick."""
+def test_read_during_a_round_starts_the_next_round_at_once(nodes: int, silent: int) -> None:
+    """If only a bare majority replies, no message follows the round. The read must not need a
+    tick.
+    """
     bed, leader, others = _ready(nodes)
     bed.network.delay_s = (0.0005, 0.0005)
     for host in others[:silent]:
         bed.network.isolate(host.name)
     answered_at: list[float] = []
 
-    for _ in range(10):  # a tick comes by chance during some
+    for _ in range(10):  # a tick may happen to fall into some of the rounds
         bed.world.run_for(0.033)
         start = bed.world.now
         answered_at.clear()
@@ -282,8 +287,8 @@ def test_a_read_that_came_during_a_round_has_the_next_one_at_once(nodes: int, si
     bed.check()
 
 
-def test_a_round_whose_question_was_lost_is_asked_again() -> None:
-    """Only a further read began another round, and a gateway asks one at a time: it got 503 after 3 s."""
+def test_lost_confirmation_request_is_resent() -> None:
+    """A gateway has one barrier pending at a time, so no further read would start a new round."""
     bed, leader, (silent, needed) = _ready()
     bed.network.isolate(silent.name)
     answers: list[int | None] = []
@@ -298,8 +303,8 @@ def test_a_round_whose_question_was_lost_is_asked_again() -> None:
 
 @pytest.mark.parametrize("seed", range(1, 6))
 def test_a_read_asks_a_new_leader_at_once(seed: int) -> None:
-    """It waited up to 250 ms more for the answer of the old one, who was silent but seemed connected."""
-    settings = BedSettings()  # a read outlasts an election of several rounds
+    """The read does not wait 250 ms more for the old leader, which is silent but connected."""
+    settings = BedSettings()  # the read must outlast an election of several rounds
     bed = Bed(seed, replace(settings, raft=replace(settings.raft, barrier_s_max=5.0)))
     leader = bed.wait_leader()
     bed.world.run_for(0.5)
@@ -317,7 +322,7 @@ def test_a_read_asks_a_new_leader_at_once(seed: int) -> None:
 
 
 def test_only_the_leader_takes_proposals() -> None:
-    """P3: elsewhere they are refused, and certainly have no effect."""
+    """P3: a follower refuses a proposal, which then certainly has no effect."""
     bed, _, others = _ready()
 
     assert _propose(bed, others[0], b"\x01\x93\x01\x01\xc4\x00") == [
@@ -326,7 +331,7 @@ def test_only_the_leader_takes_proposals() -> None:
 
 
 def test_leadership_is_handed_over() -> None:
-    """P17: a planned stop costs no election timeout, and no proposal."""
+    """P17: a planned stop costs no election timeout and loses no proposal."""
     bed, leader, others = _ready()
     outcomes: list[ProposeOutcome] = []
     for _ in range(10):
@@ -342,8 +347,8 @@ def test_leadership_is_handed_over() -> None:
     assert not any(isinstance(outcome, Unknown) for outcome in outcomes)
 
 
-def test_a_hand_over_of_an_old_term_starts_no_election() -> None:
-    """P17: what a former leader asked for, and could not be done then, disturbs nobody later."""
+def test_transfer_request_of_an_old_term_starts_no_election() -> None:
+    """P17: a former leader's transfer request that could not be served then is ignored later."""
     bed, leader, others = _ready()
     raft = _raft(others[0])
     raft._candidacy._now_term = raft.term - 1
@@ -356,7 +361,7 @@ def test_a_hand_over_of_an_old_term_starts_no_election() -> None:
 
 
 def test_an_apply_that_raises_stops_the_process(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P19, D10: the entry is not retried for ever and not skipped; nothing is acknowledged."""
+    """P19: the entry is neither retried forever nor skipped, and nothing is acknowledged."""
     bed, leader, _ = _ready()
     stops: list[FatalStop] = []
 
@@ -378,8 +383,8 @@ def test_an_apply_that_raises_stops_the_process(monkeypatch: pytest.MonkeyPatch)
     assert bed.checker.acked_max == acked
 
 
-def test_damage_that_a_listener_meets_is_no_bug() -> None:
-    """Scenario 50: the core reads its catalog when a barrier passes, and that is within a turn."""
+def test_corruption_in_a_listener_exits_as_damage() -> None:
+    """The core reads its catalog when a barrier passes, which happens inside a Raft tick."""
     bed, leader, _ = _ready()
     codes: list[int] = []
 
@@ -388,7 +393,7 @@ def test_damage_that_a_listener_meets_is_no_bug() -> None:
         return True
 
     def read(index: int | None) -> None:
-        raise Corruption("a rotten key")
+        raise Corruption("a corrupt key")
 
     bed.may_stop = note
     _raft(leader).barrier(read)
@@ -418,8 +423,8 @@ def test_an_error_of_the_disk_stops_the_process() -> None:
     bed.check()
 
 
-def test_a_foreign_frame_reaches_nothing() -> None:
-    """P20, D8: the declared error, so that the links close the connection."""
+def test_foreign_frame_is_refused() -> None:
+    """P20: the engine raises ``MessageRefused``, so that the transport closes the connection."""
     _, leader, others = _ready()
 
     with pytest.raises(MessageRefused):
@@ -429,7 +434,7 @@ def test_a_foreign_frame_reaches_nothing() -> None:
 
 
 def test_a_cluster_of_one_works() -> None:
-    """It elects itself, commits and answers barriers without peers."""
+    """A single node elects itself, commits and passes barriers without peers."""
     bed = Bed(3, BedSettings(nodes=1))
     leader = bed.wait_leader()
     answers: list[int | None] = []
@@ -444,19 +449,21 @@ def test_a_cluster_of_one_works() -> None:
     bed.settle()
 
 
-# --- members ------------------------------------------------------------------------------------------
+# --- members --------------------------------------------------------------------------------------
 def test_a_wiped_member_is_admitted_by_two_entries() -> None:
-    """P16: unlisted it counts for nothing; then the old incarnation goes, then the new one comes (3.3)."""
+    """P16: an unlisted node has no vote. One entry removes the old incarnation, one adds the
+    new.
+    """
     bed, leader, others = _ready()
     old, other = others
     new = _wiped(bed, old)
     last = leader.journal.last_index if leader.journal is not None else 0
 
-    # unknown: connected, and not fed
+    # An unlisted node is connected, but receives no entries.
     assert new.name not in [peer.node for peer in _raft(leader).peers()]
     assert _raft(new).applied_index == 1
 
-    # a learner: fed, and not counted
+    # A learner receives entries, but does not count towards the quorum.
     leader.run(lambda raft: raft.set_learners([new.name]))
     bed.write(leader)
     bed.world.run_for(1.0)
@@ -470,7 +477,7 @@ def test_a_wiped_member_is_admitted_by_two_entries() -> None:
     other.resume()
     bed.world.run_for(1.0)
 
-    # a voter, in two steps
+    # The learner becomes a voter in two steps.
     swap = bed.members.without(old.name).with_member(Member(node=new.name, address="x"))
     refused = Refused(reason=RefusedReason.MEMBERS_RULE)
     assert _propose(bed, leader, encode_members(swap)) == [refused]
@@ -486,8 +493,8 @@ def test_a_wiped_member_is_admitted_by_two_entries() -> None:
     assert bed.checker.acked_max > acked
 
 
-def test_a_removed_member_learns_it_and_disturbs_nobody() -> None:
-    """P17, 3.4: it gets the list that removes it once that is committed, nothing after it, and never campaigns."""
+def test_removed_member_learns_of_its_removal_and_never_campaigns() -> None:
+    """P17: the member receives the committed entry that removes it, and no later entry."""
     bed, leader, others = _ready()
     gone = others[0]
     without = bed.members.without(gone.name)
@@ -506,8 +513,8 @@ def test_a_removed_member_learns_it_and_disturbs_nobody() -> None:
     assert (_raft(leader).is_leader, _raft(leader).term) == (True, term)
 
 
-def test_a_cut_off_list_is_taken_back() -> None:
-    """P10, 3.1: a list in force that a new leader cuts away gives its place to the one before."""
+def test_truncated_member_list_is_reverted() -> None:
+    """P10: when a new leader truncates the effective member list, the previous list applies."""
     bed, leader, others = _ready()
     bed.network.isolate(leader.name)
     without = bed.members.without(others[0].name)
@@ -522,8 +529,8 @@ def test_a_cut_off_list_is_taken_back() -> None:
     assert leader.name in _raft(leader).members.nodes
 
 
-def test_the_list_in_force_survives_a_restart() -> None:
-    """3.1: also one that is in the log and not applied yet."""
+def test_effective_member_list_survives_a_restart() -> None:
+    """This includes a list that is in the log but not yet applied."""
     bed, leader, others = _ready()
     without = bed.members.without(others[0].name)
     for host in others:
@@ -539,8 +546,8 @@ def test_the_list_in_force_survives_a_restart() -> None:
     assert others[1].machine.members == bed.members
 
 
-def test_a_removal_that_waits_in_the_queue_is_taken_back_too() -> None:
-    """P17: proposed before all was healed, in the log only after a hand-over came to nothing (seed 1000010)."""
+def test_queued_removal_is_also_undone_when_faults_end() -> None:
+    """P17: the removal is proposed before the faults end, and appended after a failed transfer."""
     bed, leader, others = _ready()
     bed.is_static = False
     bed.network.drop = lambda source, target, data: isinstance(decode(data), Transfer)
@@ -558,9 +565,9 @@ def test_a_removal_that_waits_in_the_queue_is_taken_back_too() -> None:
     assert {host.machine.members for host in bed.hosts.values()} == {bed.members}
 
 
-# --- starts -------------------------------------------------------------------------------------------
+# --- starts ---------------------------------------------------------------------------------------
 def test_a_lost_journal_is_noticed() -> None:
-    """P16: a catalog ahead of its log means that this node forgot acknowledgements (protocols.md 1.2)."""
+    """P16: a catalog that is ahead of its log means that the node lost acknowledged entries."""
     bed, leader, others = _ready()
     for _ in range(5):
         bed.write(leader)
@@ -599,7 +606,7 @@ def test_a_lost_journal_is_noticed() -> None:
 def test_an_install_survives_a_crash_at_each_step(
     effects: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P22: between the new catalog and the journal's reset, and inside it (protocols.md 6)."""
+    """P22: the node crashes between the catalog swap and the journal reset, or during the reset."""
     bed, leader, others = _ready()
     bed.sync_every = 1
     host = others[0]
@@ -629,10 +636,11 @@ def test_an_install_survives_a_crash_at_each_step(
 
 
 @pytest.mark.parametrize("crash", ["nowhere", "before the swap", "before the reset"])
-def test_a_copy_of_a_newer_term_makes_that_term_durable_first(crash: str) -> None:
-    """P1, P9, protocols.md 6: its source follows a leader that we never heard; else the next start is damage.
+def test_snapshot_of_a_newer_term_persists_that_term_first(crash: str) -> None:
+    """P1, P9: the snapshot's source follows a leader that the receiver has never heard from.
 
-    Without it the journal holds entries of a term that the vote file has never seen.
+    Otherwise the journal would hold entries of a term that the vote file lacks, and the next start
+    would report damage.
     """
     bed, leader, others = _ready()
     near, far = others
@@ -660,7 +668,7 @@ def test_a_copy_of_a_newer_term_makes_that_term_durable_first(crash: str) -> Non
     if far.is_up:
         assert _raft(far).term == point.term
         far.kill(power=True)
-    for _ in range(2):  # the first may finish an install, the second reads what that left
+    for _ in range(2):  # the first start may finish an install, the second reads the result
         far.start()
         bed.check()
         assert _raft(far).term >= point.term
@@ -670,7 +678,7 @@ def test_a_copy_of_a_newer_term_makes_that_term_durable_first(crash: str) -> Non
 
 
 def test_a_late_copy_leaves_what_was_acknowledged_after_it() -> None:
-    """P1, protocols.md 6: a copy that the log has overtaken meanwhile only tells how much is committed."""
+    """P1: a snapshot that the log has overtaken only raises the commit index."""
     bed, leader, (near, _) = _ready()
     committed = _raft(near).commit_index
     for _ in range(5):
@@ -689,8 +697,8 @@ def test_a_late_copy_leaves_what_was_acknowledged_after_it() -> None:
 
 
 @pytest.mark.parametrize("decision", [InstallDecision.IGNORE, InstallDecision.RAISE_COMMIT])
-def test_a_fetched_copy_that_the_log_has_overtaken_is_refused(decision: InstallDecision) -> None:
-    """P1, faults.md 3.3 ("install refused"): its entries came meanwhile, with or without word that they are committed."""
+def test_fetched_snapshot_overtaken_by_the_log_is_not_installed(decision: InstallDecision) -> None:
+    """P1: the snapshot's entries arrived meanwhile, with or without their commit index."""
     bed, leader, (near, _) = _ready()
     bed.copy_starts_in_s, bed.fetch_s_max = lambda host, source: 0.0, 0.1
     bed.network.delay_s = (0.003, 0.0031)
@@ -708,10 +716,10 @@ def test_a_fetched_copy_that_the_log_has_overtaken_is_refused(decision: InstallD
     bed.settle()
 
 
-def test_a_torn_tail_is_cut_and_nothing_acknowledged_with_it() -> None:
-    """Scenario 52; P1, faults.md 3.3 ("torn tail cut"): the power goes between a write of several sectors and its sync."""
+def test_torn_tail_is_truncated_without_losing_acknowledged_entries() -> None:
+    """P1: the power fails between a write of several sectors and its sync."""
     bed, leader, (near, _) = _ready()
-    for turn in range(2000):  # each time it is drawn which sectors stay, and few draws tear
+    for turn in range(2000):  # the surviving sectors are random, and few choices tear
         if turn >= 30 and bed.world.counts["torn_tail"]:
             break
         near.power_fails_at_write = True
@@ -726,8 +734,10 @@ def test_a_torn_tail_is_cut_and_nothing_acknowledged_with_it() -> None:
     bed.settle()
 
 
-def test_a_lost_journal_is_no_cut_install() -> None:
-    """P16: an empty journal beside an installed catalog lost its vote too; its reset is not finished."""
+def test_lost_journal_is_not_mistaken_for_an_interrupted_install() -> None:
+    """P16: an empty journal beside an installed catalog has lost its vote too, so it is not
+    reset.
+    """
     bed, leader, others = _ready()
     for _ in range(5):
         bed.write(leader)
@@ -765,7 +775,7 @@ def test_a_lost_journal_is_no_cut_install() -> None:
         )
 
 
-# --- disk errors outside a turn -----------------------------------------------------------------------
+# --- disk errors outside a tick -------------------------------------------------------------------
 def _with_old_segments() -> tuple[Bed, Host]:
     bed, leader, _ = _ready()
     bed.sync_every = 10**9  # nothing is compacted meanwhile
@@ -778,7 +788,7 @@ def _with_old_segments() -> tuple[Bed, Host]:
 
 
 def test_an_io_error_of_compaction_stops_the_process() -> None:
-    """P19: the loop only warns of an OSError, taking it for a socket's; raft must say that it is the disk's."""
+    """P19: Raft must report a disk error, because the loop takes an OSError for a socket error."""
     _, leader = _with_old_segments()
     leader.disk.fail("unlink", 2, "eio")
 
@@ -789,7 +799,7 @@ def test_an_io_error_of_compaction_stops_the_process() -> None:
 
 
 def test_an_io_error_of_an_install_stops_the_process() -> None:
-    """P19: whichever of its steps fails."""
+    """P19: this holds whichever step of the install fails."""
     bed, leader, others = _ready()
     far = others[0]
     bed.network.isolate(far.name)
@@ -809,7 +819,7 @@ def test_an_io_error_of_an_install_stops_the_process() -> None:
 
 
 def test_an_io_error_at_the_close_stops_with_its_code(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P19: also the last writes of a process that ends anyway."""
+    """P19: this includes the last writes of a process that is exiting anyway."""
     _, leader, _ = _ready()
 
     def fail() -> None:
@@ -823,8 +833,8 @@ def test_an_io_error_at_the_close_stops_with_its_code(monkeypatch: pytest.Monkey
     assert stop.value.exit_code == EXIT_DISK
 
 
-def test_a_member_without_room_takes_no_entries_and_catches_up_when_it_has_some() -> None:
-    """Scenario 37: it hears its leader and votes, the others go on, and nothing ends it."""
+def test_full_member_takes_no_entries_and_catches_up_later() -> None:
+    """The full member stays up, follows its leader and votes, while the others commit."""
     bed, leader, others = _ready()
     full = others[0]
     raft = _raft(full)
@@ -837,7 +847,7 @@ def test_a_member_without_room_takes_no_entries_and_catches_up_when_it_has_some(
         bed.world.run_for(0.1)
     assert [type(outcome) for outcome in outcomes] == [Applied] * 50
     assert raft._log.last_index == before
-    assert (raft.leader, bed.leader()) == (leader.name, leader), "no election for that"
+    assert (raft.leader, bed.leader()) == (leader.name, leader), "a full disk caused an election"
 
     full.is_full = False
     bed.world.run_for(1.0)
@@ -846,7 +856,7 @@ def test_a_member_without_room_takes_no_entries_and_catches_up_when_it_has_some(
 
 
 def test_a_majority_without_room_keeps_its_leader() -> None:
-    """Scenario 37, P17: reads go on without a pause, and what waited is committed as soon as there is room."""
+    """P17: reads continue, and pending writes are committed as soon as there is space."""
     bed, leader, others = _ready()
     for host in others:
         host.is_full = True
@@ -863,7 +873,7 @@ def test_a_majority_without_room_keeps_its_leader() -> None:
     assert outcomes == []
     assert len(answers) == 15
     assert None not in answers
-    assert bed.network.frames - frames < 1000, "a refused append is not sent again at once"
+    assert bed.network.frames - frames < 1000, "a refused append was resent at once"
 
     for host in others:
         host.is_full = False
@@ -876,8 +886,8 @@ def _segments(host: Host) -> list[str]:
     return [name for name in host.disk.listing(JOURNAL) if name.endswith(".seg")]
 
 
-def test_a_full_member_begins_no_segment_for_a_new_term_and_asks_once() -> None:
-    """P19: that would end it. And the leader must not send what does not fit again and again."""
+def test_full_member_starts_no_segment_for_a_new_term() -> None:
+    """P19: a new segment would stop the node. The leader must not keep resending the entries."""
     bed, leader, (full, away) = _ready()
     away.kill()
     full.is_full = True
@@ -895,35 +905,35 @@ def test_a_full_member_begins_no_segment_for_a_new_term_and_asks_once() -> None:
     assert bed.leader() is leader
     assert _raft(leader).term > term
     assert _segments(full) == segments
-    assert bed.network.frames - frames < 60, "heartbeats and their answers"
+    assert bed.network.frames - frames < 60, "more than heartbeats and replies"
 
 
 @pytest.mark.parametrize(("missed", "follows"), [(3, True), (6, False)])
-def test_a_full_member_follows_into_a_new_term_only_from_near(
+def test_full_member_enters_a_new_term_only_if_nearly_caught_up(
     monkeypatch: pytest.MonkeyPatch, missed: int, follows: bool
 ) -> None:
-    """Scenario 37: where the others go on, it keeps its last room."""
-    monkeypatch.setattr("sos.raft.follower._NEAR_ENTRIES", 5)
-    bed, leader, (full, heir) = _ready()
+    """If the others make progress without it, the member saves its remaining space."""
+    monkeypatch.setattr("sos.raft.follower.NEAR_ENTRIES", 5)
+    bed, leader, (full, successor) = _ready()
     full.is_full = True
     before = _raft(full)._log.last_index
     for _ in range(missed):
         bed.write(leader)
         bed.world.run_for(0.2)
 
-    leader.run(lambda raft: raft.transfer_leadership(heir.name))
+    leader.run(lambda raft: raft.transfer_leadership(successor.name))
     bed.world.run_for(2.0)
 
-    assert bed.leader() is heir
-    assert _raft(full)._log.last_index == (_raft(heir)._log.last_index if follows else before)
+    assert bed.leader() is successor
+    assert _raft(full)._log.last_index == (_raft(successor)._log.last_index if follows else before)
 
 
 @pytest.mark.parametrize("is_answer_lost", [False, True])
 def test_a_full_member_takes_a_terms_first_entry_without_what_follows(is_answer_lost: bool) -> None:
-    """Scenario 37: gateways send again what the last leader had, and that need not fit."""
-    bed, old, (full, heir) = _ready()
+    """Gateways resend the previous leader's pending writes, and those may not fit."""
+    bed, old, (full, successor) = _ready()
     full.is_full = True
-    raft, log = _raft(heir), _raft(full)._log
+    raft, log = _raft(successor), _raft(full)._log
     raft._feed._settings = replace(
         raft._feed._settings, part_bytes=1 << 18, unacked_bytes_max=1 << 22
     )
@@ -933,18 +943,18 @@ def test_a_full_member_takes_a_terms_first_entry_without_what_follows(is_answer_
     assert bed.world.wait_for(lambda: raft.is_leader, 5.0, step_s=0.00005)
     first = raft._log.last_index
 
-    bed.write(heir, padding=20_000)
+    bed.write(successor, padding=20_000)
     if is_answer_lost:
         assert bed.world.wait_for(lambda: log.last_index >= first, 5.0, step_s=0.00001)
         assert raft.commit_index < first
-        bed.network.reset(full.name, heir.name)
+        bed.network.reset(full.name, successor.name)
     bed.world.run_for(5.0)
 
     assert (raft.commit_index, log.last_index) == (first, first)
 
 
 def test_a_full_member_replaces_no_entry_for_a_new_term() -> None:
-    """P19: a cut begins a segment."""
+    """P19: a truncation would start a new segment."""
     bed, old, others = _ready()
     bed.network.isolate(old.name)
     bed.write(old)
@@ -959,36 +969,36 @@ def test_a_full_member_replaces_no_entry_for_a_new_term() -> None:
     assert _segments(old) == segments
 
 
-def test_a_leader_without_room_refuses_and_can_hand_over() -> None:
-    """Scenario 38: what it refuses certainly has no effect; a chosen heir and nobody else takes over."""
+def test_full_leader_refuses_proposals_and_can_hand_over() -> None:
+    """A refused proposal certainly has no effect, and only the chosen successor takes over."""
     bed, leader, others = _ready()
-    raft, heir = _raft(leader), others[1]
+    raft, successor = _raft(leader), others[1]
     leader.is_full = True
 
     outcomes: list[ProposeOutcome] = []
     bed.write(leader, then=outcomes.append)
     bed.world.run_for(1.0)
     assert outcomes == [Refused(reason=RefusedReason.QUEUE_FULL)]
-    assert raft.transfer_leadership(heir.name)
+    assert raft.transfer_leadership(successor.name)
     leader.run(RaftNode.tick)
-    assert bed.world.wait_for(lambda: bed.leader() is heir, 2.0)
-    assert not raft.transfer_leadership(heir.name), "it leads no more"
+    assert bed.world.wait_for(lambda: bed.leader() is successor, 2.0)
+    assert not raft.transfer_leadership(successor.name), "a former leader began a transfer"
 
     leader.is_full = False
     bed.world.run_for(1.0)
-    assert raft.applied_index == _raft(heir).applied_index
+    assert raft.applied_index == _raft(successor).applied_index
     bed.settle()
 
 
 def test_a_voter_whose_vote_is_torn_makes_no_second_leader() -> None:
-    """P9: in the first term of all, where no entry of its log tells that it has voted."""
+    """P9: the vote is in the very first term, where no log entry shows that the node has voted."""
     bed = Bed(1)
     first, voter, second = bed.hosts.values()
     bed.world.run_for(0.1)
     second.kill()
     first.campaign()
     assert bed.world.wait_for(lambda: (voter.name, 1) in bed.checker.votes, 1.0, step_s=0.00001)
-    voter.paused = True  # it takes no entry of that term
+    voter.paused = True  # so that it appends no entry of that term
     assert bed.wait_leader() is first
     first.kill()
     voter.kill(power=True)

@@ -1,4 +1,7 @@
-"""`sos recover` on the engine: the survivors of a lost majority, with every log that they may have (protocols.md 3.7)."""
+"""The Raft side of `sos recover`: the survivors of a lost majority may have any logs.
+
+See docs/internals/recovery.md.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ def _raft(host: Host) -> RaftNode:
 
 
 def _recover(bed: Bed, survivors: list[Host]) -> MemberList:
-    """What the command leaves on each stopped survivor; the others never come back."""
+    """Stop all hosts and prepare ``survivors`` as `sos recover` does. The others never return."""
     names = {host.name for host in survivors}
     bed.is_static = False
     rows = tuple(member for member in bed.members.members if member.node in names)
@@ -36,7 +39,7 @@ def _recover(bed: Bed, survivors: list[Host]) -> MemberList:
 
 
 def _record(bed: Bed, leader: Host) -> None:
-    """What the core does on each report."""
+    """Commit the survivors' member list, as the core does in its periodic report."""
 
     def propose(raft: RaftNode) -> None:
         members = raft.list_to_record
@@ -50,8 +53,8 @@ def _record(bed: Bed, leader: Host) -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_an_entry_that_one_survivor_has_alone_is_kept(seed: int) -> None:
-    """P1: three of five hold it, two of them are lost; the two that lack it elect nobody without the third."""
+def test_entry_held_by_a_single_survivor_is_kept(seed: int) -> None:
+    """P1: two of the entry's three holders are lost. No leader is elected without the third."""
     bed = Bed(seed, BedSettings(nodes=5))
     leader = bed.wait_leader()
     bed.world.run_for(0.5)
@@ -84,8 +87,8 @@ def test_an_entry_that_one_survivor_has_alone_is_kept(seed: int) -> None:
     bed.check()
 
 
-def test_once_recorded_a_majority_is_enough_and_lists_go_on() -> None:
-    """3.7, 3.1: after the survivors' list is in the log the rules are the ordinary ones, in the new epoch."""
+def test_ordinary_rules_apply_once_the_recovery_is_recorded() -> None:
+    """Once the survivors' list is in the log, a majority elects and changes members again."""
     bed = Bed(3, BedSettings(nodes=5))
     leader = bed.wait_leader()
     bed.write(leader)
@@ -111,15 +114,15 @@ def test_once_recorded_a_majority_is_enough_and_lists_go_on() -> None:
     smaller = members.without(next(host.name for host in survivors if host is not last))
     old = replace(smaller, epoch=0)
     for proposed in (old, smaller):
-        last.run(lambda raft, p=proposed: raft.propose(encode_members(p), lambda _: None))  # type: ignore[misc]
+        last.run(lambda raft, p=proposed: raft.propose(encode_members(p), lambda _: None))
         bed.world.run_for(1.0)
 
     assert _raft(last).members == smaller
     bed.check()
 
 
-def test_the_only_survivor_of_three_goes_on() -> None:
-    """3.7: also over a list that was never committed, and after another crash."""
+def test_only_survivor_of_three_recovers() -> None:
+    """Recovery overrides an uncommitted member list, and survives another crash."""
     bed = Bed(5)
     leader = bed.wait_leader()
     bed.write(leader)

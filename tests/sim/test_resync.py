@@ -1,4 +1,4 @@
-"""Whole nodes of which one dies in the middle of a resync."""
+"""Resync on simulated nodes: crashes in the middle, progress reports and request sizes."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ from tests.support.node_sim.machine import Machine
 _SIZES: Final = {"small": [20 * KIB] * 130, "large": [3 * MIB] * 6}
 
 
-def _copies(machine: Machine, of: Machine) -> int:
-    """How many of the blobs that ``of`` knows have their name on ``machine``."""
+def _replicas(machine: Machine, of: Machine) -> int:
+    """Count the blobs in the catalog of ``of`` that have a replica file on ``machine``."""
     assert of.store is not None
     with of.store.view() as view:
         return sum(machine.disk.exists(blob_path(machine.blobs, row.blob)) for row in view.blobs())
@@ -36,8 +36,8 @@ def _copies(machine: Machine, of: Machine) -> int:
 
 @pytest.mark.parametrize("kind", _SIZES)
 @pytest.mark.parametrize("victim", ["source", "target", "leader"])
-def test_a_resync_goes_on_where_it_was(run: Run, victim: str, kind: str) -> None:
-    """Scenario 57: no more is written than all blobs once, and one of them again (docs/decisions/0056)."""
+def test_resync_resumes_after_a_crash(run: Run, victim: str, kind: str) -> None:
+    """The target writes each blob once, and at most one blob a second time."""
     cluster, sizes, (leader, source, target) = run.cluster, _SIZES[kind], run.roles()
     cluster.retire(target)
     run.asked = leader
@@ -47,13 +47,13 @@ def test_a_resync_goes_on_where_it_was(run: Run, victim: str, kind: str) -> None
     written.clear()
     target.sync_range_s = (0.005, 0.02)
     cluster.machines[target.name] = target
-    assert cluster.world.wait_for(lambda: _copies(target, leader) > 1, 30.0, step_s=0.002)
-    assert _copies(target, leader) < len(sizes), "it is over before anybody dies"
+    assert cluster.world.wait_for(lambda: _replicas(target, leader) > 1, 30.0, step_s=0.002)
+    assert _replicas(target, leader) < len(sizes), "the resync ended before the crash"
 
     {"source": source, "target": target, "leader": leader}[victim].kill()
 
     run.until(cluster.is_whole)
-    assert _copies(target, leader) == 1 + len(sizes)
+    assert _replicas(target, leader) == 1 + len(sizes)
     copied = sum(count for path, count in written.items() if "/blobs/" in path)
     once = sum(map(file_bytes, sizes))
     assert once <= copied <= once + file_bytes(sizes[0])
@@ -61,8 +61,8 @@ def test_a_resync_goes_on_where_it_was(run: Run, victim: str, kind: str) -> None
     run.check()
 
 
-def test_status_and_metrics_tell_how_far_a_resync_is(run: Run) -> None:
-    """At a member that only watches: progress, rate and time left, which fit together."""
+def test_status_and_metrics_report_resync_progress(run: Run) -> None:
+    """An uninvolved member reports consistent figures for progress, rate and remaining time."""
     cluster, (run.asked, watching, target) = run.cluster, run.roles()
     cluster.retire(target)
     count, size_bytes = 24, 300 * KIB
@@ -98,8 +98,8 @@ def test_status_and_metrics_tell_how_far_a_resync_is(run: Run) -> None:
     assert float(left) == resync["bytes_total"] - resync["bytes_done"]
 
 
-def test_what_is_not_known_has_no_sample(run: Run) -> None:
-    """A 0 would say that no blob is damaged, and that the disk of a member which is away has room."""
+def test_unknown_values_have_no_metric_sample(run: Run) -> None:
+    """A 0 would claim that no blob is damaged, or that an unreachable member has disk space."""
     cluster, (leader, away, _) = run.cluster, run.roles()
     cluster.retire(away)
     cluster.world.run_for(4.0)
@@ -107,7 +107,7 @@ def test_what_is_not_known_has_no_sample(run: Run) -> None:
     assert leader.core is not None
     metrics = CoreMetrics()
     metrics.observe(leader.member, list)
-    leader.member.scrubs._values = {}  # as before a gateway has looked
+    leader.member.scrubs._values = {}  # as before a gateway's first report
 
     scrape = leader.core.loop.create_task(metrics.scrape(()))
     run.until(scrape.done)
@@ -115,14 +115,12 @@ def test_what_is_not_known_has_no_sample(run: Run) -> None:
     page = scrape.result().decode()
     assert "\nsos_damaged_blobs{" not in page
     for name in ("disk_low", "disk_full"):
-        told = re.findall(rf'\nsos_member_{name}{{.*member="(\w+)"', page)
-        assert sorted(told) == sorted(cluster.machines), name
+        reported = re.findall(rf'\nsos_member_{name}{{.*member="(\w+)"', page)
+        assert sorted(reported) == sorted(cluster.machines), name
 
 
-def test_small_copies_share_the_syncs_of_their_directories(
-    run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Decision 102: each had its own, and these were the limit of a resync."""
+def test_small_replicas_share_directory_syncs(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """One directory sync for each replica would limit the speed of a resync."""
     cluster, (leader, source, target) = run.cluster, run.roles()
     cluster.retire(target)
     for number in range(64):
@@ -145,10 +143,13 @@ def test_small_copies_share_the_syncs_of_their_directories(
 
 
 @pytest.mark.parametrize(("delay_s", "blocks_max"), [(0.0001, 2), (0.02, 8)], ids=["near", "far"])
-def test_a_copy_asks_for_no_more_at_once_than_its_pace_needs(
+def test_read_ahead_grows_only_with_latency(
     run: Run, monkeypatch: pytest.MonkeyPatch, delay_s: float, blocks_max: int
 ) -> None:
-    """What is asked for comes in a burst, and again after a kill; but a far holder is not asked for each block."""
+    """Requested bytes arrive in a burst and are refetched after a crash, so requests stay small.
+
+    A distant holder is still asked for several blocks at a time.
+    """
     cluster, (run.asked, _, target) = run.cluster, run.roles()
     cluster.retire(target)
     for number in range(2):  # one from each holder
@@ -170,10 +171,10 @@ def test_a_copy_asks_for_no_more_at_once_than_its_pace_needs(
 
 
 @pytest.mark.parametrize("size_bytes", [200 * KIB, 300 * KIB, MIB])
-def test_a_few_mib_are_asked_for_at_once_whatever_the_size_of_the_blobs(
+def test_resync_keeps_a_few_mib_in_flight_for_any_blob_size(
     run: Run, monkeypatch: pytest.MonkeyPatch, size_bytes: int
 ) -> None:
-    """Sixteen blobs of a block each were: their holders read and sent them in one burst, and clients waited 50 ms."""
+    """Holders read and send all requested blobs in one burst, which delays their clients."""
     cluster, (run.asked, _, target) = run.cluster, run.roles()
     cluster.retire(target)
     for number in range(20):
@@ -200,12 +201,12 @@ def test_a_few_mib_are_asked_for_at_once_whatever_the_size_of_the_blobs(
 
 
 def test_progress_shows_in_the_middle_of_a_large_blob(run: Run) -> None:
-    """Else rate and time left are far off for as long as one takes: 855 s were shown where 10 were left."""
+    """Otherwise the rate and the remaining time would be wrong until the blob is complete."""
     cluster, (leader, _, target) = run.cluster, run.roles()
     cluster.retire(target)
     run.asked = leader
     run.put("missed", 16 * MIB)
-    cluster.streams.delay_s = (0.1, 0.1)  # progress is told once a second
+    cluster.streams.delay_s = (0.1, 0.1)  # progress is reported once a second
     cluster.machines[target.name] = target
     shown: list[tuple[int, int]] = []
 
@@ -223,8 +224,8 @@ def test_progress_shows_in_the_middle_of_a_large_blob(run: Run) -> None:
 
 
 @pytest.mark.parametrize("are_late", [False, True])
-def test_copies_are_slow_only_while_clients_are_late(run: Run, are_late: bool) -> None:
-    """Scenario 58, from the waits of clients to the bytes on the wire: 0.4 and 1.3 virtual seconds."""
+def test_resync_slows_down_only_while_client_latency_is_high(run: Run, are_late: bool) -> None:
+    """Client latency controls the resync rate: the transfer takes 0.4 or 1.3 virtual seconds."""
     cluster, (leader, source, target) = run.cluster, run.roles()
     cluster.retire(target)
     cluster.streams.delay_s = (0.0001, 0.0001)
@@ -233,19 +234,19 @@ def test_copies_are_slow_only_while_clients_are_late(run: Run, are_late: bool) -
         run.put(f"missed-{number}", MIB)
     for holder in (leader, source):
         cluster.call(_keep_asking, holder.gateways[0])
-    cluster.world.wait_for(lambda: False, 0.3, step_s=0.1)  # calm times
+    cluster.world.wait_for(lambda: False, 0.3, step_s=0.1)  # baseline latency
     cluster.machines[target.name] = target
-    assert cluster.world.wait_for(lambda: _copies(target, leader) > 1, 30.0, step_s=0.002)
+    assert cluster.world.wait_for(lambda: _replicas(target, leader) > 1, 30.0, step_s=0.002)
     if are_late:
         leader.sync_range_s = source.sync_range_s = (0.03, 0.03)
 
-    is_copied = cluster.world.wait_for(lambda: _copies(target, leader) == 25, 0.8, step_s=0.05)
+    is_copied = cluster.world.wait_for(lambda: _replicas(target, leader) == 25, 0.8, step_s=0.05)
 
     assert is_copied != are_late
 
 
 async def _keep_asking(cases: UseCases) -> None:
-    """Eight clients whose writes change nothing."""
+    """Run eight clients whose writes change nothing."""
 
     async def ask() -> None:
         for _ in range(1000):

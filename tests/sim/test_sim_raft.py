@@ -1,4 +1,7 @@
-"""Seeds of the simulation, for a bounded processor time; ``SOS_SIM_SECONDS`` raises it, ``SOS_SIM_FIRST`` moves the seeds."""
+"""Random fault schedules on Raft engines, for a bounded CPU time.
+
+``SOS_SIM_SECONDS`` sets the time, and ``SOS_SIM_FIRST`` sets the first seed.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from tests.support.raft_sim.traces import assert_one_trace
 SECONDS = float(os.environ.get("SOS_SIM_SECONDS", "25"))
 FIRST = int(os.environ.get("SOS_SIM_FIRST", "0"))
 
-# What this many seeds must have seen at least once: a fault that did not fire is no test.
+# Events that must occur within this many seeds. A fault that never fires tests nothing.
 SOME_SEEDS = 12
 SOMETIMES = (
     "leader_change",
@@ -31,14 +34,14 @@ SOMETIMES = (
     "transfer_started",
     "fault_disks_fill",
 )
-# rarer: of runs with at least this many seeds
+# Rarer events, which are required only if at least this many seeds ran.
 RARE_SEEDS = 60
 RARELY = ("truncation", "write_unknown", "late_frame", "refused_discarded")
-VERY_RARE_SEEDS = 500  # six in 332 seeds: fewer seeds would miss it by chance
+VERY_RARE_SEEDS = 500  # about one seed in 55 has it, so fewer could miss it by chance
 VERY_RARELY = ("torn_tail",)
 RARELY_BY_MODE = {
-    "map": ("snapshot_newer_term",),  # the others keep so much log that they want few copies
-    "catalog": ("resend",),  # scenario 96: a map remembers no request
+    "map": ("snapshot_newer_term",),  # the other modes keep more log and need few snapshots
+    "catalog": ("resend",),  # the map state machine does not deduplicate requests
 }
 
 
@@ -49,7 +52,7 @@ def _explain(report: Report) -> str:
 @pytest.mark.timeout(3 * SECONDS + 120)
 @pytest.mark.parametrize("mode", ["map", "catalog", "members"])
 def test_no_promise_is_broken_under_faults(mode: str) -> None:
-    """P1-P4 P8-P12 P15 P17 P22 (faults.md 1): three and five engines, all faults, power loss at the end."""
+    """P1-P4 P8-P12 P15 P17 P22: three or five engines, every fault kind, and a final power loss."""
     stop = time.process_time() + SECONDS / 3
     counts: Counter[str] = Counter()
     seed = FIRST
@@ -68,8 +71,8 @@ def test_no_promise_is_broken_under_faults(mode: str) -> None:
 
 
 @pytest.mark.parametrize("mode", ["", " --catalog", " --members"])
-def test_a_report_tells_how_to_run_its_seed_again(mode: str) -> None:
-    """Determinism (faults.md 3.3): without its mode a seed is another run."""
+def test_report_gives_the_command_that_replays_its_seed(mode: str) -> None:
+    """The command includes the mode, because the same seed gives another run in another mode."""
     report = Report(
         seed=7,
         nodes=5,
@@ -82,8 +85,8 @@ def test_a_report_tells_how_to_run_its_seed_again(mode: str) -> None:
     assert report.replay == f"scripts/simulate.py --seeds 7:8 --nodes 5 --engines{mode}"
 
 
-def test_a_seed_is_a_run() -> None:
-    """Determinism (faults.md 3.3): three seeds twice, in processes of different hash seeds, equal traces."""
+def test_raft_simulation_is_deterministic() -> None:
+    """Processes with different hash seeds produce the same trace for the same simulation seed."""
     program = (
         "from tests.support.raft_sim.schedule import run_seed\n"
         "print([run_seed(seed, seconds=6.0, catalog=seed == 5).digest for seed in (3, 4, 5)])"

@@ -1,4 +1,4 @@
-"""Whole nodes whose disks are slow or full. Times are virtual."""
+"""Simulated nodes whose disks are slow or full. All times are virtual."""
 
 from __future__ import annotations
 
@@ -35,37 +35,40 @@ _STALLED_S: Final = (0.2, 0.2)
 
 
 def _put_s(run: Run, key: str) -> float:
-    """How long a PUT of a blob takes that is acknowledged."""
+    """PUT a blob, check that it is acknowledged, and return the latency."""
     began = run.cluster.world.now
     run.put(key, _BLOB_BYTES)
     assert key in run.stored
     return run.answered_at - began
 
 
-def _owed(run: Run, machine: Machine) -> int:
+def _missing_replicas(run: Run, machine: Machine) -> int:
     assert machine.store is not None
     with machine.store.view() as view:
         copies = view.member_copies(machine.node_id)
     return 0 if copies is None else copies.blobs_owed
 
 
-def test_a_stalled_follower_costs_the_others_nothing(run: Run) -> None:
-    """Scenario 34: the majority sets the pace, and it is caught up later."""
+def test_stalled_follower_does_not_slow_down_writes(run: Run) -> None:
+    """The majority determines the latency, and the follower catches up later."""
     run.asked, stalled, _ = run.roles()
-    calm_s = max(_put_s(run, f"calm-{number}") for number in range(20))
+    baseline_s = max(_put_s(run, f"calm-{number}") for number in range(20))
     stalled.sync_range_s = _STALLED_S
 
     took_s = [_put_s(run, f"stalled-{number}") for number in range(30)]
 
-    # Until its first late copy is done, each write gives it a moment.
+    # Each write waits briefly for the follower, until its first late replica is complete.
     assert max(took_s[:10]) < _STALLED_S[0] / 4
-    assert max(took_s[10:]) <= 1.5 * calm_s
+    assert max(took_s[10:]) <= 1.5 * baseline_s
     stalled.sync_range_s = SYNC_S
     run.check_everywhere()
 
 
-def test_a_member_that_is_late_with_every_copy_is_in_sync(run: Run) -> None:
-    """Design 5: under steady writes it nearly always owes some blobs, and none for long; `sos member add` waits for that."""
+def test_member_that_is_late_with_every_replica_is_in_sync(run: Run) -> None:
+    """Under steady writes the member nearly always lacks some replicas, but none for long.
+
+    It must count as in sync, because `sos member add` waits for that.
+    """
     leader, late, _ = run.roles()
     run.asked, late.sync_range_s = leader, (0.02, 0.02)
     assert leader.member is not None
@@ -78,12 +81,12 @@ def test_a_member_that_is_late_with_every_copy_is_in_sync(run: Run) -> None:
         seen.append((view.blobs_owed > 0, leader.member.catch_up.is_in_sync(view)))
 
     owes, in_sync = zip(*seen[10:], strict=True)
-    assert sum(owes) >= 0.98 * len(owes), "it keeps up"
+    assert sum(owes) >= 0.98 * len(owes), "the member was not late"
     assert all(in_sync)
 
 
 def test_a_stalled_leader_hands_over(run: Run) -> None:
-    """Scenario 35: right and slow until then, and as fast as before within seconds."""
+    """Writes are correct but slow until the transfer, which happens within seconds."""
     world, (stalled, run.asked, _) = run.cluster.world, run.roles()
     stalled.sync_range_s, began = _STALLED_S, world.now
 
@@ -97,15 +100,15 @@ def test_a_stalled_leader_hands_over(run: Run) -> None:
     run.check_everywhere()
 
 
-def test_a_follower_below_its_reserve_votes_and_comes_back(
+def test_follower_below_its_reserve_votes_and_catches_up(
     run: Run, free_bytes: dict[str, int]
 ) -> None:
-    """Scenario 37: it takes no blob, the others go on, and without it there would be no new leader."""
+    """The follower stores no blob and the others continue, but an election needs its vote."""
     cluster, (leader, low, run.asked) = run.cluster, run.roles()
     free_bytes[low.name] = _LOW_BYTES
     _put_s(run, "owed")
     cluster.world.run_for(3.0)
-    assert _owed(run, low) == 1
+    assert _missing_replicas(run, low) == 1
 
     cluster.heal(cluster.machines.keys() - {leader.name})
     run.until(lambda: cluster.leader() not in (leader, None))
@@ -115,14 +118,14 @@ def test_a_follower_below_its_reserve_votes_and_comes_back(
     free_bytes.clear()
     cluster.heal()
     run.check_everywhere()
-    assert _owed(run, low) == 0
+    assert _missing_replicas(run, low) == 0
 
 
 @pytest.mark.parametrize("low", [2, 3])
 def test_below_the_reserve_only_new_writes_are_refused(
     run: Run, free_bytes: dict[str, int], low: int
 ) -> None:
-    """Scenario 38: by every node, also one that has room; within 5 s after space is freed, by none."""
+    """Every node refuses them, even one with space. All accept them 5 s after space is freed."""
     cluster, machines = run.cluster, run.roles()
     run.put("to delete", _BLOB_BYTES)
     lives = [machine.life for machine in machines]
@@ -163,14 +166,14 @@ def test_below_the_reserve_only_new_writes_are_refused(
 
 @pytest.mark.parametrize("full", [2, 3])
 @pytest.mark.parametrize("who", ["leader", "follower"])
-def test_reads_outlast_a_restart_while_a_majority_is_full(
+def test_reads_survive_a_restart_while_a_majority_is_full(
     run: Run, free_bytes: dict[str, int], who: str, full: int
 ) -> None:
-    """Scenario 38: no read passes before a leader has committed an entry of its term, and that needs a full member."""
+    """Reads need a committed entry of the leader's term, which a full member must append."""
     cluster, (leader, *others) = run.cluster, run.roles()
     free_bytes |= {machine.name: _FULL_BYTES for machine in (*others, leader)[:full]}
     run.asked = leader
-    run.delete("nothing")  # a leader with room has this entry alone
+    run.delete("nothing")  # only a leader with space appends this entry
 
     restarted = leader if who == "leader" else others[0]
     restarted.kill()
@@ -184,10 +187,10 @@ def test_reads_outlast_a_restart_while_a_majority_is_full(
 
 
 @pytest.mark.parametrize("is_one_away", [False, True])
-def test_a_delete_that_full_disks_hold_up_is_refused_at_once(
+def test_delete_blocked_by_full_disks_is_refused_at_once(
     run: Run, free_bytes: dict[str, int], is_one_away: bool
 ) -> None:
-    """Scenario 38: it waited for ten seconds, and then nobody knew whether it would take effect."""
+    """Otherwise the delete would wait ten seconds and end with an unknown outcome."""
     cluster, (leader, full, other) = run.cluster, run.roles()
     free_bytes[full.name] = _FULL_BYTES
     if is_one_away:
@@ -211,10 +214,10 @@ def test_a_delete_that_full_disks_hold_up_is_refused_at_once(
     assert run.stored["before"] == ""
 
 
-def test_reads_outlast_the_leader_of_disks_that_filled_one_by_one(
+def test_reads_survive_leader_loss_after_disks_filled_one_by_one(
     run: Run, free_bytes: dict[str, int]
 ) -> None:
-    """Scenario 38: the first of them lacks an entry that the others committed."""
+    """The member whose disk filled first lacks an entry that the others committed."""
     cluster, (leader, second, first) = run.cluster, run.roles()
     run.asked = leader
     for machine in (first, second):
@@ -232,7 +235,7 @@ def test_reads_outlast_the_leader_of_disks_that_filled_one_by_one(
 def test_full_members_read_again_after_they_missed_an_election(
     run: Run, free_bytes: dict[str, int]
 ) -> None:
-    """Scenario 38: each leader is away in turn, and the last election needs the first of them."""
+    """Each leader is partitioned in turn, and the last election needs the first of them."""
     cluster, machines = run.cluster, run.roles()
     free_bytes |= dict.fromkeys(cluster.machines, _FULL_BYTES)
 
@@ -247,7 +250,7 @@ def test_full_members_read_again_after_they_missed_an_election(
 
 
 def _store_small(run: Run, *, kept: int) -> None:
-    """A MiB of small objects for ``_delete_small``, and ``kept`` more."""
+    """Store 1 MiB of inline objects for ``_delete_small``, and ``kept`` further objects."""
     for number in range(kept + 64):
         run.put(f"small-{number}", _INLINE_BYTES)
 
@@ -258,7 +261,10 @@ def _delete_small(run: Run) -> None:
 
 
 def _low_after_deletes(run: Run, free_bytes: dict[str, int], *, kept: int) -> None:
-    """Small objects took every disk below its reserve; a MiB of them is deleted, and ``kept`` stay."""
+    """Fill every disk below its reserve with inline objects, then delete all but ``kept``.
+
+    The deletes free 1 MiB.
+    """
     run.roles()
     _store_small(run, kept=kept)
     free_bytes |= dict.fromkeys(run.cluster.machines, 768 * KIB)
@@ -268,15 +274,17 @@ def _low_after_deletes(run: Run, free_bytes: dict[str, int], *, kept: int) -> No
     run.cluster.world.run_for(5.0)
 
 
-def test_small_objects_take_the_place_of_deleted_ones(run: Run, free_bytes: dict[str, int]) -> None:
-    """Scenario 38: their pages are free within the catalog's file, which does not shrink; no blob fits there."""
+def test_inline_objects_reuse_the_pages_of_deleted_ones(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """The catalog file does not shrink. Its free pages can hold inline objects, but no blob."""
     _low_after_deletes(run, free_bytes, kept=64)
     machines = list(run.cluster.machines.values())
 
     for run.asked in machines:
         assert isinstance(run.put("small", 100), Stored)
         assert isinstance(run.put("blob", _BLOB_BYTES), StorageFull)
-    # The journal has no place in those pages.
+    # The journal cannot use those pages.
     free_bytes |= {machine.name: 400 * KIB for machine in machines[:2]}
     run.cluster.world.run_for(2.0)
     for run.asked in machines:
@@ -284,26 +292,24 @@ def test_small_objects_take_the_place_of_deleted_ones(run: Run, free_bytes: dict
     assert not run.cluster.world.counts["core.catalog.compacted"]
 
 
-def test_a_catalog_that_is_mostly_free_is_written_anew_once(
-    run: Run, free_bytes: dict[str, int]
-) -> None:
-    """P1: nothing is lost by it, also if the power fails next."""
+def test_mostly_free_catalog_is_compacted_once(run: Run, free_bytes: dict[str, int]) -> None:
+    """P1: compaction loses nothing, even if the power fails right afterwards."""
     _low_after_deletes(run, free_bytes, kept=2)
 
     assert run.cluster.world.counts["core.catalog.compacted"] == 3
     for machine in run.cluster.machines.values():
         assert machine.store is not None
-        assert machine.store.boundary() is None, "the release before cannot read an empty one"
+        assert machine.store.boundary() is None, "the previous release cannot read an empty one"
     free_bytes.clear()
     for machine in run.cluster.machines.values():
         machine.kill(power=True)
     run.check_everywhere()
 
 
-def test_a_leader_hands_over_before_it_writes_its_catalog_anew(
+def test_leader_hands_over_before_it_compacts_its_catalog(
     run: Run, free_bytes: dict[str, int]
 ) -> None:
-    """Writes through all nodes would wait for it."""
+    """Otherwise writes through every node would wait for the compaction."""
     leader, _, run.asked = run.roles()
     _store_small(run, kept=2)
     _delete_small(run)
@@ -326,7 +332,10 @@ def test_a_leader_hands_over_before_it_writes_its_catalog_anew(
 def test_a_compaction_that_fails_loses_nothing(
     run: Run, free_bytes: dict[str, int], monkeypatch: pytest.MonkeyPatch, step: str, code: int
 ) -> None:
-    """P1, P19: the node goes on with the catalog that a start would open, or ends; the copy does not stay."""
+    """P1, P19: the node exits, or continues with the catalog that a restart would open.
+
+    Either way the temporary file is removed.
+    """
     _, low, run.asked = run.roles()
     _store_small(run, kept=2)
     _delete_small(run)
@@ -340,7 +349,7 @@ def test_a_compaction_that_fails_loses_nothing(
         raise OSError(code, os.strerror(code))
 
     monkeypatch.setattr(catalog_store, step, failing)
-    low.was_full = True  # so it may end with 74
+    low.was_full = True  # allows the node to exit with code 74
     life, free_bytes[low.name] = low.life, 768 * KIB
     run.until(lambda: bool(failed))
     free_bytes.clear()
@@ -353,10 +362,10 @@ def test_a_compaction_that_fails_loses_nothing(
     assert not list(low.catalog.directory.glob("*.mdb"))
 
 
-def test_a_whole_copy_that_cannot_take_the_place_of_the_catalog_goes(
+def test_compacted_file_that_cannot_be_installed_is_removed(
     run: Run, free_bytes: dict[str, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 44: it stayed on the low disk, and took the room that the next attempt waited for."""
+    """On a low disk the leftover file would take the space that the next attempt needs."""
     _, low, run.asked = run.roles()
     _store_small(run, kept=2)
     _delete_small(run)
@@ -365,7 +374,7 @@ def test_a_whole_copy_that_cannot_take_the_place_of_the_catalog_goes(
     def read(path: Path) -> bytes:
         if path.name != "boundary":
             return read_bytes(path)
-        free_bytes[low.name] = 260 * KIB  # beside the copy
+        free_bytes[low.name] = 260 * KIB  # the space left beside the compacted file
         raise OSError(errno.EMFILE, "Too many open files")
 
     monkeypatch.setattr(Path, "read_bytes", read)
@@ -378,29 +387,27 @@ def test_a_whole_copy_that_cannot_take_the_place_of_the_catalog_goes(
     assert low.life == life
 
 
-def test_a_member_without_room_adds_nothing_to_the_log(
-    run: Run, free_bytes: dict[str, int]
-) -> None:
-    """Scenario 37: each attempt reported all that it owes as lost once more, on its own reserve."""
+def test_member_without_space_adds_nothing_to_the_log(run: Run, free_bytes: dict[str, int]) -> None:
+    """Reporting its missing replicas again at each attempt would use up the member's reserve."""
     world, (run.asked, low, _) = run.cluster.world, run.roles()
     free_bytes[low.name] = _LOW_BYTES
     _put_s(run, "owed")
     world.run_for(3.0)
     low.kill()
 
-    world.run_for(5.0)  # it is compared when it is back
+    world.run_for(5.0)  # the restart triggers an inventory comparison
 
     assert world.counts["core.resync.failed"]
-    assert _owed(run, low) == 1
+    assert _missing_replicas(run, low) == 1
     assert low.store is not None
     with low.store.view() as view:
         assert view.report_sequence(low.node_id) == 0
 
 
-def test_a_member_without_room_is_not_asked_again_and_again(
+def test_member_without_space_is_not_resynced_repeatedly(
     run: Run, free_bytes: dict[str, int]
 ) -> None:
-    """Scenario 37: each attempt goes through all that it owes."""
+    """Each attempt would scan all of the member's missing replicas."""
     world, (run.asked, low, _) = run.cluster.world, run.roles()
     free_bytes[low.name] = _LOW_BYTES
     world.run_for(2.0)
@@ -411,10 +418,10 @@ def test_a_member_without_room_is_not_asked_again_and_again(
     assert not world.counts["core.resync.failed"]
 
 
-def test_the_parts_of_a_large_upload_go_although_nobody_writes(
+def test_parts_of_a_large_upload_are_released_without_client_writes(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 38: an entry lets go of so many only, and on full disks no client makes the next one."""
+    """One entry releases a limited number of parts, and on full disks no client adds an entry."""
     monkeypatch.setattr(upload_writer, "PARTS_RELEASED_MAX", 1)
     target, store = _target("parts"), run.machine.store
     request = CreateUploadRequest(target, StoredHeaders(), None, composite=False)
@@ -438,8 +445,8 @@ def test_the_parts_of_a_large_upload_go_although_nobody_writes(
         assert view.counters().forgotten_count == 5
 
 
-def test_pins_that_ended_leave_no_file(run: Run) -> None:
-    """P18: each long read left one for each of its blobs, until the gateway started again."""
+def test_expired_pins_leave_no_file(run: Run) -> None:
+    """P18: a long read creates a pin file for each blob, and these must not pile up."""
     run.roles()
     gateway = run.machine.gateways[0].parts
     assert gateway is not None
@@ -453,22 +460,20 @@ def test_pins_that_ended_leave_no_file(run: Run) -> None:
     assert run.cluster.world.wait_for(lambda: not pin.exists(), 70.0, step_s=1.0)
 
 
-def test_a_file_that_there_is_no_memory_to_look_at_is_not_gone(
-    run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Scenario 45: status called the catalog gone; for the journal, status and metrics gave no answer."""
+def test_enomem_from_stat_is_not_a_missing_file(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Status still responds, and reports neither the catalog nor the journal as missing."""
     with monkeypatch.context() as patch:
         patch.setattr(os, "stat", failing(errno.ENOMEM))
         patch.setattr(os, "lstat", failing(errno.ENOMEM))
-        told = warnings(run.machine)
+        reported = warnings(run.machine)
 
-    assert told == []
+    assert reported == []
 
 
-def test_free_space_that_there_is_no_memory_to_ask_for_is_as_it_was(
+def test_enomem_from_statvfs_keeps_the_last_free_space(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 45: followers ended, and a leader lost one of its places for entries each time, until none was left."""
+    """Followers must not exit, and the leader must not leak a proposal slot at each error."""
     machines = run.roles()
     lives = [machine.life for machine in machines]
 
@@ -481,10 +486,8 @@ def test_free_space_that_there_is_no_memory_to_ask_for_is_as_it_was(
     assert [machine.life for machine in machines] == lives
 
 
-def test_a_leader_whose_disk_cannot_tell_its_free_space_ends(
-    run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """As a follower does. It went on leading, and after eight such errors never proposed again."""
+def test_leader_exits_on_eio_from_statvfs(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A follower does the same. A leader that continued would leak all of its proposal slots."""
     leader, _, _ = run.roles()
     assert leader.member is not None
     monkeypatch.setattr(os, "statvfs", failing(errno.EIO))
@@ -495,8 +498,8 @@ def test_a_leader_whose_disk_cannot_tell_its_free_space_ends(
     assert raised.value.exit_code == EXIT_DISK
 
 
-def test_a_leader_that_takes_writes_and_applies_none_is_told_everywhere(run: Run) -> None:
-    """Whatever the cause: barriers pass, so every node is ready and in sync. Here its entries are held back."""
+def test_leader_that_applies_no_writes_is_reported_on_every_node(run: Run) -> None:
+    """Barriers still pass, so every node looks ready and in sync. The test holds back entries."""
     leader, run.asked, other = run.roles()
     assert leader.member is not None
     run.until(lambda: not diagnose(status(other)))
@@ -516,8 +519,8 @@ def test_a_leader_that_takes_writes_and_applies_none_is_told_everywhere(run: Run
     run.until(lambda: not diagnose(status(other)))
 
 
-def test_a_member_whose_work_on_blobs_hangs_is_told_everywhere(run: Run) -> None:
-    """Its core is well, and it owes nothing while no blob gets a quorum, or none is written."""
+def test_member_with_hung_blob_io_is_reported_on_every_node(run: Run) -> None:
+    """Its core is healthy, and it misses no replica as long as no blob is committed."""
     leader, run.asked, other = run.roles()
     world, hung = run.cluster.world, run.asked
     gateway = hung.gateways[0]

@@ -1,4 +1,4 @@
-"""A copy of the catalog is installed under a gateway that reads."""
+"""A node installs a catalog snapshot while its gateway serves reads."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _GAP_S_MAX: Final = 1.0
 
 
 def _leave_behind(run: Run) -> None:
-    """``run.machine`` lives on, cut off while the others write more than the log keeps."""
+    """Partition ``run.machine`` while the others write more than the log retains."""
     cluster, name = run.cluster, run.machine.name
     cluster.heal(cluster.machines.keys() - {name})
     run.until(lambda: cluster.leader() not in (None, run.machine))
@@ -42,7 +42,7 @@ def _leave_behind(run: Run) -> None:
 
 
 async def _read_slowly(key: str, go_on: asyncio.Event, begun: list[int], cases: UseCases) -> str:
-    """The ETag of the bytes of a GET whose client takes the first piece, and the others after ``go_on``."""
+    """GET ``key``, pausing after the first chunk until ``go_on``. Return the ETag of the bytes."""
     found = await cases.reader.find(cases.sessions.internal(), _target(key), with_body=True)
     assert not isinstance(found, Rejection)
     data = b""
@@ -56,8 +56,10 @@ async def _read_slowly(key: str, go_on: asyncio.Event, begun: list[int], cases: 
     return etag_of(data)
 
 
-def test_views_and_streams_outlast_the_catalog_that_they_began_in(run: Run) -> None:
-    """Scenario 97; P7, P8: also when its files are gone, and the object that streams was replaced."""
+def test_views_and_streams_survive_a_snapshot_install(run: Run) -> None:
+    """P7, P8: this holds after the old catalog is deleted and the streamed object is
+    overwritten.
+    """
     cluster, machine, world = run.cluster, run.machine, run.cluster.world
     run.put("large", 3 * MIB)
     run.until(cluster.is_whole)
@@ -85,8 +87,8 @@ def test_views_and_streams_outlast_the_catalog_that_they_began_in(run: Run) -> N
     run.check()
 
 
-def test_reads_are_right_or_refused_while_a_copy_is_installed(run: Run) -> None:
-    """Scenario 97; P8: nobody gets what the old catalog had, and the new one serves within a second."""
+def test_reads_are_correct_or_refused_during_a_snapshot_install(run: Run) -> None:
+    """P8: no read sees the old catalog, and the new catalog serves within a second."""
     cluster, world, gateway = run.cluster, run.cluster.world, run.machine.gateways[0]
     run.put("missed-0", 100)
     assert run.ask(partial(_read, "missed-0")) == run.stored["missed-0"]
@@ -113,7 +115,10 @@ def test_reads_are_right_or_refused_while_a_copy_is_installed(run: Run) -> None:
 
 
 def test_a_source_that_lost_power_before_it_answered_is_asked_again(run: Run) -> None:
-    """P17, scenario 57: nothing tells of that on a connection that only waits; where it led again, the wait was ten minutes."""
+    """P17: an idle connection does not reveal the power loss.
+
+    If the source becomes leader again, the receiver must not wait for its ten-minute timeout.
+    """
     cluster, world = run.cluster, run.cluster.world
     _leave_behind(run)
     source = cluster.leader()
@@ -123,26 +128,26 @@ def test_a_source_that_lost_power_before_it_answered_is_asked_again(run: Run) ->
     assert world.wait_for(lambda: world.counts["snapshot.copy.started"] > 0, 30.0, step_s=0.00001)
 
     source.kill(power=True)
-    cluster.retire(third)  # so that no other leads
+    cluster.retire(third)  # so that the source is elected again
 
     assert world.wait_for(lambda: world.counts[_INSTALLED] == 1, 15.0)
 
 
-def test_another_member_gives_the_copy_that_the_leader_cannot(
+def test_another_member_sends_the_snapshot_if_the_leader_cannot(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 51: a page of the leader's catalog has rotted that nothing else reads."""
+    """The leader's catalog has a corrupt page that only the snapshot reads."""
     cluster = run.cluster
     _leave_behind(run)
     leader, make = cluster.leader(), SnapshotServer._make
     assert leader is not None
 
-    async def rotten(server: SnapshotServer, path: Path, member: NodeId) -> None:
+    async def corrupt(server: SnapshotServer, path: Path, member: NodeId) -> None:
         if path.is_relative_to(leader.catalog.directory):
             raise Unavailable("the copy failed: MDB_PAGE_NOTFOUND")
         await make(server, path, member)
 
-    monkeypatch.setattr(SnapshotServer, "_make", rotten)
+    monkeypatch.setattr(SnapshotServer, "_make", corrupt)
     cluster.heal()
     run.until(lambda: cluster.world.counts[_INSTALLED] == 1)
 
@@ -151,8 +156,8 @@ def test_another_member_gives_the_copy_that_the_leader_cannot(
 
 
 @pytest.fixture
-def thin_link(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A copy of the catalog comes in pieces of 4 KiB, ten a second."""
+def slow_link(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make snapshots arrive in chunks of 4 KiB, ten per second."""
     pieces = SnapshotServer._pieces
 
     async def slowly(*arguments: Any) -> AsyncIterator[tuple[bytes, int]]:
@@ -164,9 +169,9 @@ def thin_link(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SnapshotServer, "_pieces", slowly)
 
 
-@pytest.mark.usefixtures("thin_link")
-def test_every_node_shows_how_far_a_copy_is(run: Run) -> None:
-    """A large catalog takes hours, in which the member was only "not in sync"."""
+@pytest.mark.usefixtures("slow_link")
+def test_every_node_shows_snapshot_progress(run: Run) -> None:
+    """A large catalog takes hours to transfer, so "not in sync" alone would say too little."""
     cluster, name = run.cluster, run.machine.name
     _leave_behind(run)
     (third,) = (m for m in cluster.machines.values() if m not in (cluster.leader(), run.machine))
@@ -187,11 +192,11 @@ def test_every_node_shows_how_far_a_copy_is(run: Run) -> None:
     run.until(lambda: row()["catalog_copy"] is None)
 
 
-@pytest.mark.usefixtures("thin_link")
-def test_member_add_shows_how_far_the_copy_is(run: Run) -> None:
-    """It said "0 of 160 log entries" all the time."""
+@pytest.mark.usefixtures("slow_link")
+def test_member_add_shows_snapshot_progress(run: Run) -> None:
+    """A count of log entries would stay at 0 for the whole transfer."""
     cluster = run.cluster
-    for number in range(150):  # more than the log keeps
+    for number in range(150):  # more than the log retains
         run.put(f"written-{number % 30}", 9_000)
     cluster.world.run_for(3.0)
     new = cluster.add("n4", "10.0.0.4")
@@ -204,10 +209,12 @@ def test_member_add_shows_how_far_the_copy_is(run: Run) -> None:
     assert said["eta_s"] > 0
 
 
-def test_a_node_says_that_it_has_no_room_for_the_copy(run: Run, free_bytes: dict[str, int]) -> None:
-    """Only its log knew why it stayed behind."""
+def test_node_reports_that_it_has_no_space_for_the_snapshot(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """The reason why the node stays behind shows in status and doctor, not only in its log."""
     _leave_behind(run)
-    free_bytes[run.machine.name] = 260 * KIB  # just above its floor
+    free_bytes[run.machine.name] = 260 * KIB  # just above the free-space floor
     run.cluster.heal()
 
     run.until(lambda: any("no room for a copy" in text for text in warnings(run.machine)))
@@ -221,8 +228,8 @@ def test_a_node_says_that_it_has_no_room_for_the_copy(run: Run, free_bytes: dict
     assert not warnings(run.machine)
 
 
-def _rotten_copy(_: str) -> None:
-    raise Corruption("a page is of another time")
+def _corrupt_snapshot(_: str) -> None:
+    raise Corruption("a page is stale")
 
 
 async def _no_point(*_: Any) -> None:
@@ -230,17 +237,17 @@ async def _no_point(*_: Any) -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "broken", "told"),
+    ("name", "broken", "message"),
     [
-        ("check_snapshot", _rotten_copy, "a page is of another time"),
+        ("check_snapshot", _corrupt_snapshot, "a page is stale"),
         ("SnapshotFetch._ask_point", _no_point, "did not give the log entries"),
     ],
     ids=["damaged", "detached"],
 )
-def test_a_copy_that_comes_and_is_of_no_use_is_told(
-    run: Run, monkeypatch: pytest.MonkeyPatch, name: str, broken: object, told: str
+def test_unusable_snapshot_is_reported(
+    run: Run, monkeypatch: pytest.MonkeyPatch, name: str, broken: object, message: str
 ) -> None:
-    """It came again and again, and the doctor said "wait"."""
+    """The transfer would repeat forever, so the doctor must not advise waiting."""
     _leave_behind(run)
     leader = run.cluster.leader()
     assert leader is not None
@@ -248,15 +255,15 @@ def test_a_copy_that_comes_and_is_of_no_use_is_told(
     with monkeypatch.context() as patch:
         patch.setattr(f"sos.cluster.schedulers.snapshot_install.{name}", broken)
         run.cluster.heal()
-        run.until(lambda: any(told in one.what for one in diagnose(status(leader))))
+        run.until(lambda: any(message in one.what for one in diagnose(status(leader))))
         assert not any(one.do.startswith("wait") for one in diagnose(status(leader)))
 
     run.check_everywhere()
     assert not warnings(run.machine)
 
 
-def test_a_gateway_that_nobody_asks_lets_go_of_the_replaced_catalog(run: Run) -> None:
-    """P14: the room of a removed file comes back only then."""
+def test_idle_gateway_closes_the_replaced_catalog(run: Run) -> None:
+    """P14: the space of a deleted file is freed only when the file is closed."""
     _leave_behind(run)
     run.cluster.heal()
     run.until(lambda: run.cluster.world.counts[_INSTALLED] == 1)
@@ -268,10 +275,12 @@ def test_a_gateway_that_nobody_asks_lets_go_of_the_replaced_catalog(run: Run) ->
             assert view.generation == gateway.parts.link.state.generation > 1
 
 
-def test_a_replaced_catalog_goes_although_the_first_attempt_fails(
+def test_removal_of_the_replaced_catalog_is_retried(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 44: it stayed until the next start, also on a disk whose room it was written anew for."""
+    """Otherwise the files would stay until the next start, even after a compaction to free
+    space.
+    """
     old = generation_directory(run.machine.catalog.directory, 1)
     errors, rmtree = [OSError(errno.EMFILE, "Too many open files")], shutil.rmtree
 

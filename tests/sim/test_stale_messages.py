@@ -1,4 +1,4 @@
-"""Words that are older than what their reader knows by now."""
+"""Messages that are older than the state of their receiver."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ def _leads(machine: Machine) -> bool:
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_a_leader_whose_words_come_late_forgot_nothing(seed: int) -> None:
-    """P11: a member catches up by a copy of the catalog from one that hands over, and hears the new leader late."""
+def test_leader_with_delayed_messages_is_not_taken_for_rolled_back(seed: int) -> None:
+    """P11: a member installs the old leader's snapshot, and hears from the new leader late."""
     cluster = Cluster(seed)
     world = cluster.world
     try:
@@ -53,13 +53,13 @@ def test_a_leader_whose_words_come_late_forgot_nothing(seed: int) -> None:
             assert old is not None
             new, late = (one for one in cluster.machines.values() if one is not old)
             late.kill()
-            for number in range(150):  # more than the log keeps
+            for number in range(150):  # more than the log retains
                 answers = _put(cluster, number)
-                assert world.wait_for(lambda answers=answers: bool(answers), _PATIENCE_S)  # type: ignore[misc]
+                assert world.wait_for(lambda answers=answers: bool(answers), _PATIENCE_S)
             late.start()
             assert world.wait_for(lambda: _is_fetching(late), 20.0, 0.0005)
             assert old.member is not None
-            # An upgrade: it hands over, stops, starts.
+            # As in an upgrade, the leader hands over, stops and restarts.
             old.member.raft.transfer_leadership(new.node_id)
             assert world.wait_for(lambda: _leads(new), 5.0, 0.0005)
             old.kill()
@@ -69,7 +69,7 @@ def test_a_leader_whose_words_come_late_forgot_nothing(seed: int) -> None:
             for number in range(30):
                 _put(cluster, 1000 + number, new)
                 world.run_for(0.02)
-            cluster.streams.mend({lossy})  # all is sent again
+            cluster.streams.mend({lossy})  # the delayed messages arrive now
 
             assert world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.standing()
             cluster.watch.check()

@@ -1,4 +1,4 @@
-"""Whole nodes under their real supervisor: a sync fails, a gateway is killed. Times are virtual."""
+"""Simulated nodes under the real supervisor, with failed syncs and killed gateways."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def cluster_type() -> type[Cluster]:
 
 
 def _fail_sync(run: Run, failing: Machine, place: str) -> None:
-    """Until the sync has failed."""
+    """Make a sync of ``place`` fail on ``failing``, and run until it has failed."""
     operation, part = _SYNCS[place]
     fault = failing.disk.fail(operation, 1, "eio", part=part)
     failing.io_errors.append(fault)
@@ -51,8 +51,8 @@ def _fail_sync(run: Run, failing: Machine, place: str) -> None:
 
 
 @pytest.mark.parametrize("place", _SYNCS)
-def test_a_failed_sync_ends_its_process(run: Run, place: str) -> None:
-    """Scenario 40; P19, P1: with the code of disks, at once; the power goes before anything is written again."""
+def test_failed_sync_stops_its_process(run: Run, place: str) -> None:
+    """P19, P1: the process exits at once with ``EXIT_DISK``. A power loss then loses nothing."""
     _, failing, run.asked = run.roles()
 
     _fail_sync(run, failing, place)
@@ -68,10 +68,8 @@ def _scrub(machine: Machine) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("place", _SYNCS)
-def test_after_one_failed_sync_a_node_scrubs_and_after_the_next_it_stays_down(
-    run: Run, place: str
-) -> None:
-    """Scenario 40; P19: whichever process met it, all of the node ends; the others go on."""
+def test_node_scrubs_after_one_failed_sync_and_stays_down_after_two(run: Run, place: str) -> None:
+    """P19: the whole node stops, whichever process saw the error. The other nodes continue."""
     world, (_, failing, run.asked) = run.cluster.world, run.roles()
     assert isinstance(failing, SupervisedMachine)
     assert failing.member is not None
@@ -83,7 +81,7 @@ def test_after_one_failed_sync_a_node_scrubs_and_after_the_next_it_stays_down(
     run.until(lambda: failing.exit_code == EXIT_DISK)
     run.until(run.cluster.is_whole)
     run.until(lambda: "last_pass_ms" in _scrub(failing))
-    assert _scrub(failing)["last_pass_ms"] is None, "the next one is due, and not in a day"
+    assert _scrub(failing)["last_pass_ms"] is None, "a scrub must be due at once"
 
     _fail_sync(run, failing, place)
 
@@ -102,7 +100,7 @@ def _catalog_bytes(machine: Machine) -> int:
 
 
 def _kill_gateway(run: Run, machine: Machine) -> None:
-    """Until another one serves, which takes a second at most; the rest of the node stays."""
+    """Kill the gateway, and check that a new one serves within a second under the same core."""
     core, killed = machine.core, machine.gateways[0]
     machine.process_ends(killed.loop, -signal.SIGKILL)
 
@@ -113,8 +111,8 @@ def _kill_gateway(run: Run, machine: Machine) -> None:
     assert machine.core is core
 
 
-def test_a_gateway_is_back_within_a_second_a_hundred_times(run: Run) -> None:
-    """Scenario 90."""
+def test_gateway_restarts_within_a_second_a_hundred_times(run: Run) -> None:
+    """Repeated kills neither delay the restart nor lose a write."""
     _, run.asked, _ = run.roles()
 
     for number in range(100):
@@ -126,7 +124,7 @@ def test_a_gateway_is_back_within_a_second_a_hundred_times(run: Run) -> None:
 
 
 def test_a_gateway_that_is_killed_in_a_read_pins_no_pages(run: Run) -> None:
-    """Scenario 90; P18. A slot of LMDB belongs to a real process: one stands in for the gateway."""
+    """P18: an LMDB reader slot belongs to a real process, so one stands in for the gateway."""
     _, run.asked, _ = run.roles()
 
     def overwrite() -> int:

@@ -1,6 +1,7 @@
-"""Each hook is needed: the same schedule breaks a promise without it, and none with it.
+"""Each PySyncObj hook is necessary: a schedule breaks a promise without it, and none with it.
 
-Where a defect of the bare library has a number (D1-D13), the schedule is the one that showed it.
+A switch turns off one hook. Where the hook fixes a known defect of unmodified PySyncObj, the
+schedule reproduces that defect. See docs/internals/raft.md.
 """
 
 from __future__ import annotations
@@ -19,12 +20,12 @@ from tests.support.raft_sim.schedule import run_seed
 from tests.support.raft_sim.switches import SWITCHES
 
 SEEDS = 30  # a random schedule must show the violation within these
-_SHOWN_BY = {"ack_before_sync": 16}  # tried first: the seeds before it take ten seconds
+_SHOWN_BY = {"ack_before_sync": 16}  # tried first: the earlier seeds take ten seconds
 
 
-# --- schedules: each takes a bed and ends with what its promise says -----------------------------------
+# --- schedules: each one plays on a ``Bed`` and ends by checking its promise ----------------------
 def _three(bed: Bed) -> tuple[Host, Host, Host]:
-    """The leader, which committed in its own term, and the two followers."""
+    """Return the leader, once it has committed in its own term, and the two followers."""
     leader = bed.wait_leader()
     bed.world.run_for(0.5)
     one, two = [host for host in bed.hosts.values() if host is not leader]
@@ -43,13 +44,13 @@ def _write(bed: Bed, host: Host, count: int, seconds: float = 0.5, padding: int 
 
 
 def _cut_off(bed: Bed, host: Host) -> None:
-    """Isolate ``host`` for so long that nothing of its old connections will arrive after a heal."""
+    """Isolate ``host`` until no frame from its old connections can arrive any more."""
     bed.network.isolate(host.name)
     bed.world.run_for(3.0)
 
 
 def power_cut_after_acks(bed: Bed) -> None:
-    """All lose power after a write was acknowledged (D1)."""
+    """All nodes lose power after a write was acknowledged."""
     leader, _, _ = _three(bed)
     _write(bed, leader, 10)
     assert bed.checker.acked_max > 0
@@ -59,7 +60,7 @@ def power_cut_after_acks(bed: Bed) -> None:
 
 
 def two_requests_in_one_term(bed: Bed) -> None:
-    """A voter dies between the requests of two candidates of one term."""
+    """A voter crashes between the requests of two candidates of the same term."""
     _, voter, _ = _three(bed)
     one, two = [name for name in bed.names if name != voter.name]
     bed.network.isolate(voter.name)
@@ -75,7 +76,7 @@ def two_requests_in_one_term(bed: Bed) -> None:
 
 
 def wiped_voter(bed: Bed) -> None:
-    """A voter is wiped after it voted; the other candidate of that term asks it again (protocols.md 1.1, S1)."""
+    """A voter is wiped after it voted, and the other candidate of that term asks for its vote."""
     voter, one, two = _three(bed)
     _cut_off(bed, two)
     one.campaign()
@@ -90,11 +91,11 @@ def wiped_voter(bed: Bed) -> None:
 
 
 def late_append(bed: Bed) -> None:
-    """An append of an old connection comes late, then the leader dies (D4)."""
+    """An append from an old connection arrives late, and then the leader dies."""
     leader, near, far = _three(bed)
     _cut_off(bed, far)
     appends: list[bytes] = []
-    bed.may_stop = lambda *_: True  # looked at in the end: what was lost comes first
+    bed.may_stop = lambda *_: True  # checked last, so that a lost write is reported first
 
     def keep(source: str, target: str, data: bytes) -> bool:
         if (source, target) == (leader.name, near.name):
@@ -117,7 +118,7 @@ def late_append(bed: Bed) -> None:
 
 
 def _two_go_on(bed: Bed, one: Host, two: Host) -> None:
-    """Without the third, these two elect, write and agree."""
+    """Check that these two hosts elect a leader, write and converge without the third."""
     for host in (one, two):
         if not host.is_up:
             host.start()
@@ -131,7 +132,7 @@ def _two_go_on(bed: Bed, one: Host, two: Host) -> None:
 
 
 def late_reply(bed: Bed) -> None:
-    """An acknowledgement of an earlier term comes late, for an index that is another entry now."""
+    """An acknowledgement from an earlier term arrives for an index that now holds another entry."""
     leader, one, _ = _three(bed)
     bed.network.isolate(leader.name)
     _write(bed, leader, 3, 0.01)
@@ -141,7 +142,7 @@ def late_reply(bed: Bed) -> None:
 
 
 def votes_come_twice(bed: Bed) -> None:
-    """Two of five elect nobody, however often one of them votes."""
+    """Two of five nodes elect no leader, even if a vote is delivered twice."""
     first = bed.wait_leader()
     bed.world.run_for(0.5)
     small = [host for host in bed.hosts.values() if host is not first][:2]
@@ -164,7 +165,7 @@ def votes_come_twice(bed: Bed) -> None:
 
 
 def back_with_a_higher_term(bed: Bed) -> None:
-    """A node that campaigned alone comes back with a higher term, and is not locked out."""
+    """A node that campaigned in isolation returns with a higher term, and can rejoin."""
     leader, one, _ = _three(bed)
     _cut_off(bed, one)
     one.campaign()
@@ -176,7 +177,7 @@ def back_with_a_higher_term(bed: Bed) -> None:
 
 
 def one_broken_link(bed: Bed) -> None:
-    """A node that lost only its link to the leader disturbs nobody (1.6)."""
+    """A node that lost only its link to the leader does not depose the leader."""
     leader, one, _ = _three(bed)
     term = _raft(leader).term
     bed.network.cut |= {(leader.name, one.name), (one.name, leader.name)}
@@ -186,7 +187,7 @@ def one_broken_link(bed: Bed) -> None:
 
 
 def restart(bed: Bed) -> None:
-    """A restarted node goes on where its state machine is (1.8)."""
+    """A restarted node resumes at the applied index of its state machine."""
     leader, one, _ = _three(bed)
     _write(bed, leader, 5)
     one.machine.sync()
@@ -196,7 +197,7 @@ def restart(bed: Bed) -> None:
 
 
 def snapshot_of_the_past(bed: Bed) -> None:
-    """A snapshot comes to a log that holds its entry and acknowledged ones behind it (1.3, last lines)."""
+    """A snapshot reaches a log that holds its last entry and acknowledged entries after that."""
     leader, near, far = _three(bed)
     _cut_off(bed, far)
     bed.network.delay_s = (0.003, 0.0031)
@@ -217,7 +218,7 @@ def snapshot_of_the_past(bed: Bed) -> None:
 
 
 def snapshot_of_a_term_not_heard_of(bed: Bed) -> None:
-    """A snapshot's source follows a leader that its receiver cannot hear (protocols.md 6)."""
+    """A snapshot's source follows a leader that the receiver cannot reach."""
     leader, near, far = _three(bed)
     _cut_off(bed, far)
     near.campaign()
@@ -234,12 +235,12 @@ def snapshot_of_a_term_not_heard_of(bed: Bed) -> None:
 
 
 def isolated_leader_changes_members(bed: Bed) -> None:
-    """A cut-off leader removes both others, one after the other (D5)."""
+    """A partitioned leader removes both other members, one after the other."""
     leader, one, two = _three(bed)
     bed.network.isolate(leader.name)
     without_one = bed.members.without(one.name)
     for members in (without_one, without_one.without(two.name)):
-        leader.run(lambda raft, m=members: raft.propose(encode_members(m), lambda _: None))  # type: ignore[misc]
+        leader.run(lambda raft, m=members: raft.propose(encode_members(m), lambda _: None))
         bed.world.run_for(0.1)
     _write(bed, leader, 3)
     assert bed.world.wait_for(lambda: _raft(one).is_leader or _raft(two).is_leader, 10.0)
@@ -250,7 +251,7 @@ def isolated_leader_changes_members(bed: Bed) -> None:
 
 
 def cut_off_leader_with_a_tail(bed: Bed) -> None:
-    """A cut-off leader's own entries meet the commit index of the next one (D3)."""
+    """A partitioned leader with uncommitted entries receives the next leader's commit index."""
     leader, one, two = _three(bed)
     others = [one, two]
     bed.network.isolate(leader.name)
@@ -262,7 +263,7 @@ def cut_off_leader_with_a_tail(bed: Bed) -> None:
 
 
 def read_at_a_cut_off_leader(bed: Bed) -> None:
-    """A leader that does not know yet that there is another is asked for a barrier (D6)."""
+    """A deposed leader that does not know of its successor yet is asked for a barrier."""
     leader, one, two = _three(bed)
     bed.network.isolate(leader.name)
     assert bed.world.wait_for(lambda: _raft(one).is_leader or _raft(two).is_leader, 1.4)
@@ -274,12 +275,12 @@ def read_at_a_cut_off_leader(bed: Bed) -> None:
 
 
 def read_at_a_new_leader(bed: Bed) -> None:
-    """A new leader holds acknowledged entries, and does not know yet that they are (protocols.md 3.2)."""
+    """A new leader holds acknowledged entries, but does not know yet that they are committed."""
     leader, one, two = _three(bed)
     _write(bed, leader, 3)
     acked = bed.checker.acked_max
     bed.write(leader)
-    # The followers have the entry, and no word yet of its commit.
+    # The followers have the entry, but not its commit index.
     assert bed.world.wait_for(lambda: bed.checker.acked_max > acked, 1.0, 1e-5)
     bed.network.isolate(leader.name)
 
@@ -293,7 +294,7 @@ def read_at_a_new_leader(bed: Bed) -> None:
 
 
 def one_write_alone(bed: Bed) -> None:
-    """A write that comes alone does not wait for a heartbeat (11)."""
+    """A single write does not wait for a heartbeat."""
     leader, _, _ = _three(bed)
     answered: list[float] = []
     asked = bed.world.now
@@ -304,7 +305,7 @@ def one_write_alone(bed: Bed) -> None:
 
 
 def slow_peer(bed: Bed) -> None:
-    """A peer that takes nothing does not fill memory with what was sent to it (16)."""
+    """The bytes in flight to a peer that reads nothing are bounded."""
     leader, one, _ = _three(bed)
     one.paused = True
     for _ in range(20):
@@ -318,7 +319,7 @@ def slow_peer(bed: Bed) -> None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Case:
-    """A directed schedule, on how many nodes it plays, and how long their catalogs gather for a commit."""
+    """A fixed schedule, its node count, and how long the state machines batch a commit."""
 
     play: Callable[[Bed], None]
     nodes: int = 3
@@ -336,7 +337,7 @@ DIRECTED = {
     "newer_term_unheard": Case(play=back_with_a_higher_term),
     "no_pre_vote": Case(play=one_broken_link),
     "apply_again": Case(play=restart),
-    # its copy is taken between two commits of the state machine a few milliseconds apart
+    # This snapshot is taken between two state machine commits a few milliseconds apart.
     "install_over_log": Case(play=snapshot_of_the_past, apply_gather_s=0.0),
     "install_before_term": Case(play=snapshot_of_a_term_not_heard_of),
     "barrier_without_majority": Case(play=read_at_a_cut_off_leader),
@@ -357,7 +358,7 @@ def _promises(case: Case) -> set[str]:
 
 
 def test_without_the_barriers_majority_a_read_is_stale(monkeypatch: pytest.MonkeyPatch) -> None:
-    """P8: a cut-off leader answers a barrier from the past."""
+    """P8: a partitioned leader passes a barrier at a stale index."""
     SWITCHES["barrier_without_majority"].turn_off(monkeypatch)
 
     assert "P8" in _promises(Case(play=read_at_a_cut_off_leader))
@@ -372,7 +373,7 @@ def test_without_the_journals_fsync_a_write_is_lost(monkeypatch: pytest.MonkeyPa
 
 @pytest.mark.parametrize("name", DIRECTED)
 def test_a_directed_schedule_needs_its_hook(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The switch's own promise (faults.md 1) is kept with the hook, and reported broken without it."""
+    """The switch's promise holds with the hook, and is reported as broken without it."""
     assert _promises(DIRECTED[name]) == set()
 
     SWITCHES[name].turn_off(monkeypatch)
@@ -392,6 +393,6 @@ def test_a_random_schedule_needs_its_hook(name: str, monkeypatch: pytest.MonkeyP
     assert run_seed(seed).violations == ()
 
 
-def test_every_point_has_a_switch() -> None:
-    """Points 3 to 13 and 16 of the hook list, each with a schedule."""
+def test_every_hook_point_has_a_switch() -> None:
+    """Each of the hook points 3 to 13 and 16 (``Switch.point``) has a switch and a schedule."""
     assert {switch.point for switch in SWITCHES.values()} == {*range(3, 14), 16}

@@ -1,4 +1,7 @@
-"""Lost disks under all faults: nothing acknowledged is lost, no second leader, everybody is a member again."""
+"""Disks are lost under all faults. No acknowledged write is lost, and every node rejoins.
+
+No term ever has two leaders.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +20,8 @@ SOME_SEEDS = 6
 
 
 @pytest.mark.timeout(3 * SECONDS + 120)
-def test_a_lost_disk_costs_nothing() -> None:
-    """P1 P8 P9 P12 P16; scenario 54: three and five engines, one disk lost at a time, again and again."""
+def test_lost_disks_break_no_promise() -> None:
+    """P1 P8 P9 P12 P16: three or five engines repeatedly lose one disk at a time."""
     stop = time.process_time() + SECONDS
     counts: Counter[str] = Counter()
     seed = FIRST
@@ -33,14 +36,14 @@ def test_a_lost_disk_costs_nothing() -> None:
             assert counts[name], name
 
 
-def test_a_leader_that_lost_its_disk_may_still_be_heard() -> None:
-    """The bed itself: an append of an incarnation that is gone, on its way when its disk was lost."""
+def test_checker_accepts_a_late_append_from_a_wiped_leader() -> None:
+    """A test of the harness: an append is still in flight when its sender loses its disk."""
     assert not run_wiping_seed(63, nodes=5).checker.violations
 
 
-def test_the_search_notices_who_comes_back_under_its_old_id(
+def test_simulation_detects_a_wiped_node_that_keeps_its_id(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """P1, P9; protocols.md 1.1: an incarnation that forgot what it promised loses writes or elects two leaders."""
+    """P1, P9: a node that forgot its votes and entries loses writes or elects two leaders."""
     monkeypatch.setattr(Bed, "next_incarnation", lambda self, name: name)
     assert any(run_wiping_seed(seed, seconds=12.0).checker.violations for seed in range(30))

@@ -1,5 +1,9 @@
-"""Whole nodes in one process: cores and gateways as they are composed in production, on simulated edges.
+"""A deterministic simulation of whole nodes in one process.
 
-Replaced are time, sockets, threads, disks and the machine's death; each process has an event loop of its own on one
-virtual clock, so that it crashes, pauses and starts alone. LMDB is real, in memory. One seed is one run.
+Cores and gateways are composed as in production. Time, sockets, threads, disks and crashes are
+simulated, and LMDB is real, on a memory file system. Each process has its own event loop on a
+shared virtual clock, so it can crash, pause and restart independently. A seed always gives the same
+run.
+
+Read ``cluster`` first for the API that tests use, and then ``schedule`` for random runs.
 """

@@ -1,8 +1,8 @@
-"""A node's catalog: real LMDB in memory, opened once in this process and shared by core and gateways.
+"""A node's catalog: real LMDB, opened once in this process and shared by core and gateways.
 
-LMDB does its own I/O, so a power cut is modelled by its contract (``metasync=False``: the last transaction may be taken
-back, never torn): the meta page that it wrote is as it was before. That LMDB honours the contract is the
-business of the crash tests.
+LMDB does its own I/O, so a power loss is modelled by its contract for ``metasync=False``: the last
+transaction may be undone, but is never torn. The simulation restores the meta page that the
+transaction wrote. The crash tests check that LMDB honours this contract.
 """
 
 from __future__ import annotations
@@ -28,23 +28,23 @@ from sos.catalog.store.reader import CatalogReader
 from tests.support.faults.simdisk import PlannedFault
 
 _PAGE_BYTES: Final = 4096
-OldMeta = tuple[Path, int, bytes]  # file, offset, and what stood there
-# Of an entry, its results, the digest after it.
+OldMeta = tuple[Path, int, bytes]  # file, offset and previous content
+# Called with an entry, its results, and the digest after the entry.
 Observe = Callable[[Entry, list[bytes] | None, bytes], None]
 
 
 class NodeCatalog:
-    """What outlives the processes: the files, and whoever has them open."""
+    """The catalog files of one machine, which outlive its processes, and their open handles."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self.opens = 0  # rises whenever environments close or change
+        self.opens = 0  # incremented whenever an environment is closed or replaced
         self.store: ObservedStore | None = None
-        self._environment: Environment | None = None  # of readers, while no core runs
-        self._meta: OldMeta | None = None  # before the last commit of a dead core
+        self._environment: Environment | None = None  # for readers, while no core runs
+        self._meta: OldMeta | None = None  # the meta page before a dead core's last commit
 
     def core_opens(self) -> None:
-        """An environment is opened once in a process: the readers' one closes first."""
+        """Close the readers' environment, because a process may open an environment only once."""
         self.opens += 1
         if self._environment is not None:
             self._environment.close()
@@ -55,7 +55,7 @@ class NodeCatalog:
         return self.store
 
     def core_died(self) -> None:
-        """An open transaction is gone with its process."""
+        """Close the core's environment, which discards its open transaction."""
         store, self.store = self.store, None
         self.opens += 1
         if store is not None:
@@ -63,16 +63,16 @@ class NodeCatalog:
             self._meta = store.meta
 
     def lose_power(self, random: Random) -> None:
-        """After ``core_died``: the last commit may be taken back."""
+        """Undo the last commit with a probability of one half. Call this after ``core_died``."""
         if self._meta is not None and random.random() >= 0.5:
             self.take_back()
 
     def take_back(self) -> None:
-        """After ``core_died``: the last commit is undone, unless it was synced."""
+        """Undo the last commit, unless it was synced. Call this after ``core_died``."""
         if self._meta is None:
             return
         path, offset, before = self._meta
-        if not path.exists():  # the core died between a new generation and its first commit
+        if not path.exists():  # the core died before a new generation's first commit
             self._meta = None
             return
         if self._environment is not None:
@@ -85,7 +85,7 @@ class NodeCatalog:
         self._meta = None
 
     def environment(self, generation: int) -> Environment:
-        """For a reader. Raises: LmdbError when that generation is gone."""
+        """Return the environment for a reader. Raises: LmdbError if that generation is gone."""
         store = self.store
         if store is not None:
             if store.inner.generation != generation:
@@ -103,13 +103,16 @@ class NodeCatalog:
 
 
 class ObservedStore:
-    """A ``CatalogStore`` that tells what it applies, and remembers the meta page before its last commit."""
+    """A ``CatalogStore`` wrapper that reports every entry it applies.
+
+    It also saves the meta page that its last commit overwrote.
+    """
 
     def __init__(self, inner: CatalogStore, observe: Observe) -> None:
         self.inner = inner
         self.meta: OldMeta | None = None
-        self.held_index = 0  # before the entry that is told
-        self.sync_error: PlannedFault | None = None  # of the next commit
+        self.held_index = 0  # the index before the entry that is being reported
+        self.sync_error: PlannedFault | None = None  # makes the next commit fail
         self._observe = observe
 
     def __getattr__(self, name: str) -> Any:
@@ -137,12 +140,12 @@ class ObservedStore:
         with path.open("rb") as file:
             before = file.read(2 * _PAGE_BYTES)
         self.inner.commit()
-        # Transactions write the two meta pages in turn.
+        # Transactions alternate between the two meta pages.
         offset = self.inner._environment.info()["last_txnid"] % 2 * _PAGE_BYTES
         self.meta = (path, offset, before[offset : offset + _PAGE_BYTES])
 
     def _fail_sync(self) -> None:
-        """As LMDB does before it writes its meta page."""
+        """Fail as LMDB does when the sync before its meta page write fails."""
         assert self.sync_error is not None
         self.sync_error.hits += 1
         raise LmdbError(f"mdb_txn_commit: {os.strerror(errno.EIO)}")
@@ -158,7 +161,7 @@ class ObservedStore:
 
 
 class SharedReader(CatalogReader):
-    """A gateway's reader in the core's own process."""
+    """A gateway's catalog reader that shares the core's LMDB environment."""
 
     def __init__(self, catalog: NodeCatalog) -> None:
         self._catalog = catalog
@@ -176,4 +179,4 @@ class SharedReader(CatalogReader):
         return generation, self._catalog.environment(generation)
 
     def close(self) -> None:
-        """The environment is the core's."""
+        """Do nothing: the core owns the environment."""

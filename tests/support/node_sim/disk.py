@@ -1,4 +1,7 @@
-"""A process's view of its machine's disk: it ends with the process, and every change is a point to die at."""
+"""A process's view of its machine's disk.
+
+The view stops working when the process dies, and every change is a possible crash point.
+"""
 
 from __future__ import annotations
 
@@ -15,23 +18,23 @@ if TYPE_CHECKING:
 
 
 class Owner(Protocol):
-    """The machine, as its processes' disks see it."""
+    """The callbacks of the machine that owns the disk."""
 
     def is_gone(self) -> NoReturn:
-        """A dead process did something. Raises: Death."""
+        """Called when a dead process accesses the disk. Raises: Death."""
 
     def sync_s(self) -> float:
-        """How long the next sync takes."""
+        """Return the duration of the next sync."""
 
     def moves(self, old: str, new: str) -> None:
-        """A name is about to go to another directory."""
+        """Called before a file is moved to another directory."""
 
     def changed(self, loop: SimLoop) -> None:
-        """A process changed something on the disk. Raises: Death, if that was its last."""
+        """Called after a process changed the disk. Raises: Death if it crashes at this point."""
 
 
 class ProcessDisk:
-    """Satisfies ``MeasuredDisk`` on a disk that other processes share."""
+    """Implements ``MeasuredDisk`` for one process, on a disk that other processes share."""
 
     def __init__(self, disk: SimDisk, loop: SimLoop, owner: Owner) -> None:
         self.times = SyncTimes(loop.clock)
@@ -41,13 +44,13 @@ class ProcessDisk:
         self._owner = owner
 
     def alive(self) -> SimDisk:
-        """The disk, for a process that lives."""
+        """Return the disk. Raises: Death if the process is dead."""
         if self._loop.is_dead:
             self._owner.is_gone()
         return self._disk
 
     def synced(self) -> None:
-        """A sync takes its time."""
+        """Charge the duration of one sync to the process."""
         seconds = self._owner.sync_s()
         self._loop.clock.spent_s += seconds
         self.times.note(seconds)
@@ -78,7 +81,7 @@ class ProcessDisk:
         disk = self.alive()
         try:
             disk.mkdir(path)
-        finally:  # also if it was there: the disk counts that call, too
+        finally:  # the disk also counts a call for a directory that exists
             self.changed()
 
     def rmdir(self, path: str) -> None:

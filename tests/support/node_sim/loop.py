@@ -1,4 +1,4 @@
-"""The event loop of one simulated process: virtual time, threads that run in turn, and a death without goodbye."""
+"""The event loop of one simulated process: virtual time, serialized threads, abrupt death."""
 
 from __future__ import annotations
 
@@ -16,20 +16,21 @@ from tests.support.raft_sim.world import SimClock, World
 if TYPE_CHECKING:
     from tests.support.node_sim.streams import End, Listener, Streams, Transport
 
-_TURN_S = 2e-6  # a turn takes time: a task that never waits would stop the clock for ever
+# Each iteration takes time, or a task that never waits would stop the clock forever.
+_TURN_S = 2e-6
 _DEFAULT_THREADS = 6
-_HAND_OVER_S = (0.00002, 0.0003)  # between a loop and its threads
+_HAND_OVER_S = (0.00002, 0.0003)  # the delay between a loop and its threads
 
 
 class Death(SystemExit):
-    """The process ends here, in the middle of whatever it does; asyncio lets nobody catch it."""
+    """Ends the process in the middle of an operation. asyncio propagates a ``SystemExit``."""
 
 
 @dataclass(slots=True)
 class _Pool:
     """The threads of one executor."""
 
-    executor: Executor | None  # kept, so that its id stays its own
+    executor: Executor | None  # kept so that its id is not reused
     threads: int
     running: int = 0
     jobs: deque[tuple[asyncio.Future[Any], Callable[..., Any], tuple[Any, ...]]] = field(
@@ -38,7 +39,7 @@ class _Pool:
 
 
 class SimLoop(asyncio.AbstractEventLoop):
-    """What asyncio and our code ask of a loop, on the events of a ``World``."""
+    """The part of an event loop that asyncio and SOS use, driven by the events of a ``World``."""
 
     def __init__(self, world: World, clock: SimClock, streams: Streams, machine: str) -> None:
         self.world = world
@@ -46,25 +47,25 @@ class SimLoop(asyncio.AbstractEventLoop):
         self.streams = streams
         self.machine = machine
         self.is_dead = False
-        self.troubles: list[dict[str, Any]] = []  # what reached the exception handler
+        self.unhandled_errors: list[dict[str, Any]] = []  # contexts passed to the exception handler
         self.transports: dict[Transport, None] = {}
-        self.mourners: dict[int, Callable[[], None]] = {}  # told when the process dies
+        self.death_callbacks: dict[int, Callable[[], None]] = {}  # called when the process dies
         self._is_paused = False
         self._ready: deque[asyncio.Handle] = deque()
         self._is_turn_due = False
         self._busy_until = 0.0
         self._pools: dict[int, _Pool] = {}
-        self._held: list[Callable[[], None]] = []  # jobs of threads that came due in a pause
+        self._held: list[Callable[[], None]] = []  # thread jobs that became due during a pause
         self._tasks = 0
         self._handler: Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object] | None = None
 
-    # --- life -------------------------------------------------------------------------------------
+    # --- life cycle -------------------------------------------------------------------------------
     def pause(self) -> None:
-        """SIGSTOP."""
+        """Pause the process, like SIGSTOP."""
         self._is_paused = True
 
     def resume(self) -> None:
-        """SIGCONT."""
+        """Resume the process, like SIGCONT."""
         if not self._is_paused:
             return
         self._is_paused = False
@@ -78,7 +79,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         return not self.is_dead and not self._is_paused
 
     def die(self) -> None:
-        """Nothing of this process runs any more, no ``finally`` has an effect: its edges are dead with it."""
+        """Kill the process. ``finally`` blocks have no effect: its disk and sockets are dead."""
         if self.is_dead:
             return
         self.is_dead = True
@@ -91,21 +92,21 @@ class SimLoop(asyncio.AbstractEventLoop):
             current._log_destroy_pending = False  # type: ignore[attr-defined]
         self._ready.clear()
         self._held.clear()
-        for told in list(self.mourners.values()):
-            told()
+        for notify in list(self.death_callbacks.values()):
+            notify()
 
     def _end(self, coroutine: Any) -> None:
-        """Unwind now, in a fixed order, and not when the collector comes by."""
+        """Unwind ``coroutine`` now, in a fixed order, instead of during garbage collection."""
         before = asyncio._get_running_loop()
         asyncio._set_running_loop(self)
         try:
             coroutine.close()
-        except (Exception, Death):  # noqa: BLE001 - whatever its last words are, nobody hears them
+        except (Exception, Death):  # noqa: BLE001 - errors of a dead process are ignored
             return
         finally:
             asyncio._set_running_loop(before)
 
-    # --- turns ------------------------------------------------------------------------------------
+    # --- iterations -------------------------------------------------------------------------------
     def _schedule(self) -> None:
         if self._ready and not self._is_turn_due and self.runs:
             self._is_turn_due = True
@@ -115,7 +116,8 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._is_turn_due = False
         if not self.runs:
             return
-        if self.world.now < self._busy_until:  # it was made due by the turn that still lasts
+        # The iteration that scheduled this one is still running
+        if self.world.now < self._busy_until:
             self._schedule()
             return
         asyncio._set_running_loop(self)
@@ -128,7 +130,7 @@ class SimLoop(asyncio.AbstractEventLoop):
                 if self.is_dead:
                     return
         except Death:
-            assert self.is_dead, "a death that nobody noted"
+            assert self.is_dead, "Death was raised in a live process"
             return
         finally:
             asyncio._set_running_loop(None)
@@ -179,14 +181,14 @@ class SimLoop(asyncio.AbstractEventLoop):
     def _ring(self, timer: asyncio.TimerHandle) -> None:
         if self.is_dead or timer.cancelled():
             return
-        if self.time() + 1e-4 < timer.when():  # the clock slowed down meanwhile
+        if self.time() + 1e-4 < timer.when():  # the clock has slowed down since the timer was set
             self._arm(timer)
             return
         self._ready.append(timer)
         self._schedule()
 
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
-        """Its event comes and finds it cancelled."""
+        """Do nothing: the timer's event still fires, and finds the handle cancelled."""
 
     def time(self) -> float:
         return self.clock.monotonic()
@@ -205,7 +207,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._tasks += 1
         task = asyncio.Task(coro, loop=self, name=str(self._tasks), context=context)
         if self.is_dead:
-            coro.close()  # it never begins
+            coro.close()  # the coroutine never starts
             task._log_destroy_pending = False  # type: ignore[attr-defined]
         return task
 
@@ -230,7 +232,7 @@ class SimLoop(asyncio.AbstractEventLoop):
             self.world.at(self.world.process.uniform(*_HAND_OVER_S), lambda: self._work(pool))
 
     def _work(self, pool: _Pool) -> None:
-        """A thread takes the next job, and is done with it when its disk is."""
+        """Run the next job now, and deliver its result after the disk time that it used."""
         if self._waits(lambda: self._work(pool)):
             return
         while pool.jobs:
@@ -245,7 +247,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         try:
             result = func(*args)
         except Death:
-            assert self.is_dead, "a death that nobody noted"
+            assert self.is_dead, "Death was raised in a live process"
             return
         except BaseException as raised:  # noqa: BLE001 - as concurrent.futures does
             error = raised
@@ -271,12 +273,12 @@ class SimLoop(asyncio.AbstractEventLoop):
             future.set_exception(error)
 
     def _waits(self, job: Callable[[], None]) -> bool:
-        """Whether ``job`` cannot run now, or never will."""
+        """Return whether ``job`` cannot run now. A paused process keeps the job for later."""
         if self._is_paused and not self.is_dead:
             self._held.append(job)
         return not self.runs
 
-    # --- sockets: ``streams.py`` --------------------------------------------------------------------
+    # --- sockets: ``streams.py`` ------------------------------------------------------------------
     async def create_connection(  # type: ignore[override]
         self,
         protocol_factory: Callable[[], asyncio.BaseProtocol],
@@ -289,7 +291,7 @@ class SimLoop(asyncio.AbstractEventLoop):
     async def _attached(
         self, end: End, protocol: asyncio.BaseProtocol
     ) -> tuple[Transport, asyncio.BaseProtocol]:
-        """Once the protocol knows its transport."""
+        """Attach ``protocol`` to ``end``, and return after its ``connection_made``."""
         transport = self.streams.attach(self, end, protocol)
         made = asyncio.Event()
         self.call_soon(made.set)
@@ -302,7 +304,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         return await self._attached(self.streams.taken(sock), protocol_factory())
 
     async def sock_connect(self, sock: Any, address: Any) -> None:
-        """``sock`` is a real one that is never used but as a name."""
+        """Connect in the simulation. ``sock`` is a real socket that serves only as a key."""
         self.streams.give(sock, await self.streams.connect(self, f"{address[0]}:{address[1]}"))
 
     async def create_server(  # type: ignore[override]
@@ -328,14 +330,14 @@ class SimLoop(asyncio.AbstractEventLoop):
     def remove_reader(self, fd: Any) -> bool:
         return bool(fd.remove_reader(self))
 
-    # --- what is asked of any loop ------------------------------------------------------------------
+    # --- general loop methods ---------------------------------------------------------------------
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         if self.is_dead:
             return
         if self._handler is not None:
             self._handler(self, context)
         else:
-            self.troubles.append(context)
+            self.unhandled_errors.append(context)
 
     def set_exception_handler(self, handler: Any) -> None:
         self._handler = handler
@@ -351,7 +353,7 @@ class SimLoop(asyncio.AbstractEventLoop):
 
 
 class SimServer:
-    """What ``create_server`` returns, as far as it is used."""
+    """The part of ``asyncio.Server`` that SOS uses."""
 
     def __init__(self, loop: SimLoop, listener: Listener) -> None:
         self._loop = loop

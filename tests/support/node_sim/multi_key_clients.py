@@ -41,7 +41,7 @@ _UNKNOWN_MAX: Final = 12
 _UPLOADS_PER_KEY: Final = 4
 
 
-class Visitors:
+class MultiKeyClients:
     """One client of each kind. They run alongside ``clients`` and stop with them."""
 
     def __init__(self, clients: Clients, world: World) -> None:
@@ -49,8 +49,8 @@ class Visitors:
         self._recorder = clients.recorder
         self._world = world
         self._draw = Random(f"{world.seed}/visitors")
-        self._shelf: tuple[str, ...] = _BATCH_KEYS
-        self._shelf_unknown = 0
+        self._batch_keys: tuple[str, ...] = _BATCH_KEYS
+        self._batch_unknown = 0
         self._uploads = 0
         self._upload_key = ""
         for turn in (self._write_or_delete, self._walk, self._race):
@@ -76,21 +76,21 @@ class Visitors:
 
     # --- keys that are written singly and deleted in a batch --------------------------------------
     def _write_or_delete(self, gateway: SimGateway) -> None:
-        if self._shelf_unknown > _UNKNOWN_MAX:
-            self._shelf = tuple(f"{key}{self._recorder.number()}" for key in _BATCH_KEYS)
-            self._shelf_unknown = 0
+        if self._batch_unknown > _UNKNOWN_MAX:
+            self._batch_keys = tuple(f"{key}{self._recorder.number()}" for key in _BATCH_KEYS)
+            self._batch_unknown = 0
         ops, work = (
             self._put(gateway) if self._draw.random() < 0.75 else self._delete_batch(gateway)
         )
 
         def ended(outcome: str, _: Sequence[Op]) -> None:
-            self._shelf_unknown += outcome == "unknown"
+            self._batch_unknown += outcome == "unknown"
             self._later(self._write_or_delete, 0.2)
 
         self._recorder.attempt(gateway, ops, work, ended)
 
     def _put(self, gateway: SimGateway) -> tuple[Sequence[Op], Work]:
-        op, cases, target = self._new(gateway, Kind.PUT, self._draw.choice(self._shelf))
+        op, cases, target = self._new(gateway, Kind.PUT, self._draw.choice(self._batch_keys))
         piece = (op.id, self._draw.choice(SIZES))
         op = replace(op, value=etag_of(body_of(*piece)))
         self._clients.contents[op.value] = (piece,)
@@ -113,7 +113,7 @@ class Visitors:
         match.
         """
         ops, entries = [], []
-        for key in self._draw.sample(self._shelf, self._draw.randint(1, 5)):
+        for key in self._draw.sample(self._batch_keys, self._draw.randint(1, 5)):
             op, cases, _ = self._new(gateway, Kind.DELETE, key)
             if self._draw.random() < 0.2:
                 stale = etag_of(b"never written")
@@ -239,7 +239,7 @@ class Visitors:
 
             for act in tuple(left):
                 self._later(
-                    lambda other, act=act: act(other, target, begun[0], content, over),  # type: ignore[misc]
+                    lambda other, act=act: act(other, target, begun[0], content, over),
                     self._draw.choice([0.001, 0.05]),
                 )
 

@@ -65,7 +65,7 @@ class Recorder:
             if is_over:
                 return
             is_over = True
-            loop.mourners.pop(name, None)
+            loop.death_callbacks.pop(name, None)
             del self._pending[name]
             self._world.count(f"op_{outcome}")
             self._world.note(f"{' '.join([f'{op.kind.value} {op.id}' for op in ops])} {outcome}")
@@ -90,5 +90,5 @@ class Recorder:
                 self._world.at(travel_s, lambda: over("ok", answers))
 
         self._pending[name] = ops
-        loop.mourners[name] = lambda: over("unknown")
+        loop.death_callbacks[name] = lambda: over("unknown")
         loop.call_soon(lambda: loop.create_task(run()))

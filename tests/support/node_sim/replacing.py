@@ -1,4 +1,4 @@
-"""A member leaves for good and comes back as a new one: what a person does with `sos member`, repeated until it is done."""
+"""Removes a member and adds it again as a new node, by repeating `sos member` requests."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _ASK_S: Final = 0.5
 
 
 class Replacing:
-    """One machine's way out and in again."""
+    """The removal and readmission of one machine."""
 
     def __init__(self, cluster: Cluster, machine: Machine) -> None:
         self._cluster = cluster
@@ -22,7 +22,8 @@ class Replacing:
         self._ask_removal()
 
     def _ask_removal(self) -> None:
-        if self._machine.is_leaving and not self._is_forgotten():  # until it ended as a removed one
+        # Repeat the request until the node exits as removed.
+        if self._machine.is_leaving and not self._is_forgotten():
             self._cluster.ask_change({"action": "remove", "name": self._machine.name})
             self._cluster.world.at(_ASK_S, self._ask_removal)
             return
@@ -32,7 +33,10 @@ class Replacing:
         self._ask_admission()
 
     def _is_forgotten(self) -> bool:
-        """It is off the list, and lost its disk before it heard so: nobody will end as removed."""
+        """Return whether the node was removed, but lost its disk before it learned of that.
+
+        Such a node never exits as removed.
+        """
         leader = self._cluster.leader()
         if self._machine.node_id == self._leaver or leader is None or leader.member is None:
             return False

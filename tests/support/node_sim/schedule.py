@@ -1,4 +1,8 @@
-"""One seed, one run: a drawn list of faults under load, then a majority must serve, then all heal and is compared."""
+"""Runs one seed of the node simulation.
+
+A run injects random faults under load, checks that a healed majority serves, then heals all nodes
+and compares their state.
+"""
 
 from __future__ import annotations
 
@@ -25,17 +29,18 @@ from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.faults import Fault, Injector
 from tests.support.node_sim.final_checks import check_at_rest, check_repaired, read_all
 from tests.support.node_sim.loop import SimLoop
-from tests.support.node_sim.multi_key_clients import Visitors
+from tests.support.node_sim.multi_key_clients import MultiKeyClients
 from tests.support.raft_sim.checks import Violation
 from tests.support.raft_sim.world import START_S
 
-LIVENESS_S: Final = 15.0  # dead connections (2 s), an election or two, back-off, a restart
+# Time to detect dead connections (2 s), hold one or two elections, back off and restart.
+LIVENESS_S: Final = 15.0
 _START_S: Final = 20.0
 _REST_S: Final = 120.0
 _RESTART_S: Final = 2.5
 _VERSIONED_SHARE: Final = 0.3
 
-# kind -> how its amount is drawn: seconds, counts or rates
+# For each fault kind, how to draw its amount: seconds, a count or a rate.
 _KINDS: Final[dict[str, Callable[[random.Random], float]]] = {
     "cut_one_way": lambda draw: draw.uniform(0.1, 6.0),
     "cut_link": lambda draw: draw.uniform(0.1, 6.0),
@@ -64,19 +69,20 @@ _KINDS: Final[dict[str, Callable[[random.Random], float]]] = {
     "wall_clock": lambda draw: draw.choice([-3600.0, 0.0, 3600.0, 30 * 86400.0]),
 }
 _RARE: Final = {"blackout": 0.2, "sync_fails": 0.3}
-_SHOWN: Final = ("decision",)  # of a logged event: part of its counter
-_BUGS: Final = frozenset(
+_SHOWN: Final = ("decision",)  # log fields whose values become part of the counter name
+# Log events that only a bug causes. A test that expects one of them replaces this set.
+BUG_EVENTS: Final = frozenset(
     {"blob.peer.bug", "core.digests.differ", "gateway.task.failed", "upkeep.failed"}
 )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Report:
-    """What became of a seed."""
+    """The outcome of one seed."""
 
     seed: int
     nodes: int
-    seconds: float  # of faults
+    seconds: float  # duration of the fault phase
     virtual_s: float
     digest: str
     ops: int
@@ -91,7 +97,7 @@ class Report:
 
 
 def draw_faults(seed: int, nodes: int, seconds: float) -> list[Fault]:
-    """The faults of a seed: a mix of its own, some kinds left out."""
+    """Draw the faults of a seed. Each seed has its own mix, which omits some kinds."""
     draw = random.Random(f"{seed}/faults")
     names = [f"n{i}" for i in range(1, nodes + 1)]
     weights = [draw.choice([0.0, 0.3, 1.0]) * _RARE.get(kind, 1.0) for kind in _KINDS]
@@ -118,18 +124,19 @@ def run_seed(
     loses_disks: bool | None = None,
     clients: int | None = None,
 ) -> Report:
-    """Run ``seed``; violations are in the report, not raised. What is given is not drawn.
+    """Run ``seed``, and return its violations in the report instead of raising them.
 
-    ``loses_disks``: then no single copies are damaged. ``clients``: how many, and busy ones.
+    Arguments that are None are drawn from the seed. With ``loses_disks``, no single replica is
+    corrupted. ``clients`` sets the number of clients, and also makes them busy.
     """
     draw = random.Random(f"{seed}/shape")
-    # Also where it is given: what is drawn after it stays the same.
+    # Draw even if ``nodes`` is given, so that the later draws stay the same.
     drawn = draw.choice([3, 3, 3, 5])
     count = nodes or drawn
     if faults is None:
         faults = draw_faults(seed, count, seconds)
     gc.collect()
-    gc.disable()  # what a dead process leaves behind is collected between runs, not in the middle of one
+    gc.disable()  # Collect the garbage of dead processes between runs, never in the middle of one.
     cluster = Cluster(seed, nodes=count, gateways=draw.choice([1, 1, 2]))
     watch = cluster.watch
     watch.is_static = draw.random() < 0.7 if loses_disks is None else not loses_disks
@@ -158,22 +165,22 @@ def run_seed(
 
 @contextmanager
 def listening(cluster: Cluster) -> Iterator[None]:
-    """Take what the nodes log as counters, and what only a bug makes them say as a violation."""
+    """Count the nodes' log events, and treat those in ``BUG_EVENTS`` as violations."""
 
     def write(level: str, event: str, fields: dict[str, object]) -> None:
         loop = asyncio._get_running_loop()
         if isinstance(loop, SimLoop) and loop.is_dead:
-            return  # its last words: no process of that kind would have said them
+            return  # a real process that was killed would not have logged this
         cluster.world.count(
             " ".join([event, *(str(fields[name]) for name in _SHOWN if name in fields)])
         )
         if event == "upkeep.orphan.swept":
             cluster.watch.swept(str(fields["blob"]))
-        if event in _BUGS:
+        if event in BUG_EVENTS:
             cluster.watch.fail("bug", f"{event} {fields}")
 
     hook = sys.unraisablehook
-    sys.unraisablehook = lambda _: None  # of coroutines that ended with their process
+    sys.unraisablehook = lambda _: None  # ignore errors from coroutines of dead processes
     log._write = write  # type: ignore[method-assign]
     try:
         yield
@@ -184,7 +191,7 @@ def listening(cluster: Cluster) -> Iterator[None]:
 
 
 def _begin(cluster: Cluster, clients: int | None) -> Clients:
-    """Form the cluster, make the bucket, let the clients loose."""
+    """Form the cluster, create the bucket, and start the clients."""
     world = cluster.world
     load = world.load
     cluster.streams.delay_s = load.choice([(0.0001, 0.001), (0.001, 0.02)])
@@ -206,12 +213,12 @@ def _begin(cluster: Cluster, clients: int | None) -> Clients:
     if clients is not None:
         count, pause_s = clients, 0.05
     begun = Clients(cluster, count=count, pause_s=pause_s)
-    Visitors(begun, world)
+    MultiKeyClients(begun, world)
     return begun
 
 
 def _make(cluster: Cluster, ask: Callable[[UseCases], Coroutine[Any, Any, Any]]) -> None:
-    """Ask until it is done: a moment after the start a leader may be about to change."""
+    """Retry a request until it succeeds, because the leader may change just after the start."""
     answers: list[object] = [SosError("not asked yet")]
 
     def is_made() -> bool:
@@ -221,7 +228,7 @@ def _make(cluster: Cluster, ask: Callable[[UseCases], Coroutine[Any, Any, Any]])
         return bool(answers) and isinstance(answers[0], Done)
 
     if not cluster.world.wait_for(is_made, _START_S, step_s=0.05):
-        cluster.watch.fail("P17", f"no bucket could be made: {answers}")
+        cluster.watch.fail("P17", f"could not create the bucket: {answers}")
     cluster.watch.check()
 
 
@@ -229,7 +236,7 @@ def _phases(cluster: Cluster, clients: Clients, faults: Sequence[Fault], seconds
     world, injector = cluster.world, Injector(cluster)
     begin = world.now
     for fault in faults:
-        world.at(fault.at, lambda fault=fault: injector.inject(fault))  # type: ignore[misc]
+        world.at(fault.at, lambda fault=fault: injector.inject(fault))
     cluster.keep_up(lambda: world.process.uniform(0.1, _RESTART_S))
     world.run_until(begin + seconds)
     _judge(cluster, clients)
@@ -241,7 +248,7 @@ def _phases(cluster: Cluster, clients: Clients, faults: Sequence[Fault], seconds
             for machine in cluster.machines.values():
                 machine.kill(power=True)
         if not world.wait_for(cluster.is_whole, _REST_S, step_s=0.5):
-            cluster.watch.fail("P17", f"not whole after {_REST_S:.0f} s: {cluster.standing()}")
+            cluster.watch.fail("P17", f"not healthy after {_REST_S:.0f} s: {cluster.standing()}")
         cluster.watch.check()
         read_all(cluster, clients)
         _judge(cluster, clients)
@@ -251,12 +258,12 @@ def _phases(cluster: Cluster, clients: Clients, faults: Sequence[Fault], seconds
 
 
 def _liveness(cluster: Cluster, clients: Clients) -> None:
-    """A healthy connected majority serves writes, whatever the rest does."""
+    """P17: a healthy, connected majority serves writes, whatever the other nodes do."""
     world = cluster.world
     majority = _majority(cluster)
     cluster.heal(majority)
     clients.use(majority)
-    clients.add(2)  # others may wait for an answer of a node that is cut off
+    clients.add(2)  # the existing clients may be waiting for a partitioned node
     before = clients.acknowledged
 
     def is_written() -> bool:
@@ -268,9 +275,10 @@ def _liveness(cluster: Cluster, clients: Clients) -> None:
 
 
 def _majority(cluster: Cluster) -> list[str]:
-    """Enough members of the list in force; who lost its disk, will find it damaged, left or is leaving is none.
+    """Choose a majority of the effective member list, or all nodes if too few are eligible.
 
-    Without a leader that is the list of whoever has the longest log. Everybody, if too few are left to elect one.
+    A node is not eligible if it is wiped, damaged, removed or leaving. Without a leader, the list
+    comes from the member with the longest log.
     """
     members = [m.member for m in cluster.machines.values() if m.member is not None]
     names, listed = list(cluster.machines), len(cluster.machines)
@@ -291,7 +299,7 @@ def _majority(cluster: Cluster) -> list[str]:
 
 
 def _judge(cluster: Cluster, clients: Clients) -> None:
-    """The history so far. Raises: the first violation."""
+    """Check the history so far, and raise the first violation."""
     watch = cluster.watch
     recorder = clients.recorder
     for text in recorder.wrong:
@@ -301,6 +309,6 @@ def _judge(cluster: Cluster, clients: Clients) -> None:
     for promise, what in judge(recorder.history()):
         watch.fail(promise, what)
     for name, loop in cluster.loops():
-        for trouble in loop.troubles:
-            watch.fail("bug", f"{name}: {trouble.get('message')}: {trouble.get('exception')!r}")
+        for error in loop.unhandled_errors:
+            watch.fail("bug", f"{name}: {error.get('message')}: {error.get('exception')!r}")
     watch.check()

@@ -1,4 +1,4 @@
-"""From a failing seed to the few faults that it needs, kept as a test."""
+"""Reduces a failing seed to the faults that it needs, and writes those as a test."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ def test_seed_{seed}() -> None:
 def shrink(
     faults: Sequence[Fault], fails: Callable[[Sequence[Fault]], bool], *, seconds: float
 ) -> list[Fault]:
-    """The faults without which ``fails`` no longer holds: halves are left out, then quarters, then single ones.
+    """Return the faults that ``fails`` needs: drop halves, then quarters, down to single faults.
 
-    ``seconds``: begin no other attempt after so long.
+    No further attempt starts after ``seconds``.
     """
     kept = list(faults)
     stop = time.monotonic() + seconds
@@ -54,7 +54,7 @@ def shrink(
 
 
 def shrink_report(report: Report, *, seconds: float) -> list[Fault]:
-    """The part of a failed run's faults that still breaks the same promise."""
+    """Return a subset of a failed run's faults that still breaks the same promise."""
     promise = report.violations[0].promise
 
     def fails(faults: Sequence[Fault]) -> bool:
@@ -65,7 +65,7 @@ def shrink_report(report: Report, *, seconds: float) -> list[Fault]:
 
 
 def write_test(report: Report, faults: Sequence[Fault], directory: Path) -> Path:
-    """A test that runs the seed with ``faults`` alone; its file."""
+    """Write a test that runs the seed with only ``faults``, and return its path."""
     violation = report.violations[0]
     what = str(violation).partition("\n")[0].partition(": ")[2][:100].replace('"', "'")
     path = directory / f"test_found_{report.seed}.py"

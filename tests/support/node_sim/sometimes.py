@@ -1,4 +1,4 @@
-"""What runs of drawn seeds must have seen: a fault that did not fire, or a branch that no run took, is no test."""
+"""Events that random runs must produce. A fault that never fires tests nothing."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ _SOMETIMES: Final[tuple[str, ...]] = (
     "core.resync.done",
 )
 _RARE_SEEDS: Final = 60
-_RARELY: Final[tuple[str, ...]] = ("lost_elections", "blob_damaged")  # in one seed of eight
+_RARELY: Final[tuple[str, ...]] = ("lost_elections", "blob_damaged")  # in about one seed of eight
 
 
 def missing(counts: Mapping[str, int], seeds: int) -> list[str]:
-    """What did not happen in so many seeds, and should have."""
+    """Return the events that should have occurred in this many seeds, but did not."""
     expected = _SOMETIMES if seeds >= _SOME_SEEDS else ()
     expected += _RARELY if seeds >= _RARE_SEEDS else ()
     return [name for name in expected if not counts.get(name)]

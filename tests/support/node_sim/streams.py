@@ -1,8 +1,8 @@
-"""Connections as the kernel and the network make them: bytes in order, and what may befall them.
+"""Simulated stream connections, with partitions and resets.
 
-Inside a living connection nothing is lost or reordered. A cut holds bytes back until it heals, or until a side closes
-for silence. A broken connection is noticed by each side in its own time: what was on its way may still arrive, after
-the first bytes of the next one.
+A live connection never loses or reorders bytes. A partition holds bytes back until it heals, or
+until one side times out and closes. Each side notices a broken connection at its own time, so bytes
+in flight may still arrive, even after the first bytes of the next connection.
 """
 
 from __future__ import annotations
@@ -20,14 +20,15 @@ if TYPE_CHECKING:
     from tests.support.node_sim.loop import SimLoop
 
 _LOCAL_S: Final = (0.00001, 0.00005)
-_SOCKET_BYTES: Final = 256 * 1024  # what two kernels take before the writer's own buffer grows
+# Bytes that the two kernels buffer before the writer's own buffer grows.
+_SOCKET_BYTES: Final = 256 * 1024
 _HIGH_BYTES: Final = 64 * 1024
 _SYN_AGAIN_S: Final = 1.0
-_LATE_S: Final = 2.5  # so long the last bytes of a broken connection may be on their way
+_LATE_S: Final = 2.5  # how long the last bytes of a broken connection may be in flight
 
 
 class End:
-    """One end of a connection in the kernel; a process reads and writes it through a ``Transport``."""
+    """The kernel's end of a connection. A process uses it through a ``Transport``."""
 
     __slots__ = (
         "broken",
@@ -48,24 +49,24 @@ class End:
         self.peer: End
         self.owner: Transport | None = None
         self.is_open = True  # this side may still send and receive
-        self.finished = False  # the other side closed, after what is in the inbox
+        self.finished = False  # the peer has closed; EOF follows the inbox
         self.broken = False
         self.inbox: deque[bytes] = deque()
-        self.unread = 0  # bytes written here that the other process has not taken
+        self.unread = 0  # bytes written here that the peer process has not read
         self.last_due = 0.0
-        self.segment: list[bytes] | None = None  # still growing: written at one moment
+        self.segment: list[bytes] | None = None  # collects the writes of one instant
         self.segment_at = -1.0
 
-    # An accepted connection is handed around as a socket.
+    # An accepted connection is passed around as a socket, so it has these methods.
     def setblocking(self, flag: bool) -> None:
-        """It never blocks."""
+        """Do nothing: this socket never blocks."""
 
     def close(self) -> None:
-        """Closed by whoever holds it, or by its transport."""
+        """Do nothing: the transport closes the connection."""
 
 
 class Listener:
-    """A listening socket that the supervisor keeps: connections wait in it while no process accepts."""
+    """A listening socket that the supervisor holds. Connections queue until a process accepts."""
 
     def __init__(self, streams: Streams, machine: str, address: str) -> None:
         self.machine = machine
@@ -76,7 +77,7 @@ class Listener:
         self._readers: dict[SimLoop, Callable[[], object]] = {}
 
     def setblocking(self, flag: bool) -> None:
-        """It never blocks."""
+        """Do nothing: this socket never blocks."""
 
     def accept(self) -> tuple[End, tuple[str, int]]:
         if not self.backlog:
@@ -91,7 +92,7 @@ class Listener:
         return self._readers.pop(loop, None) is not None
 
     def ring(self) -> None:
-        """Wake one of the processes that listen."""
+        """Wake one of the listening processes."""
         self._readers = {loop: call for loop, call in self._readers.items() if not loop.is_dead}
         awake = [loop for loop in self._readers if loop.runs] or list(self._readers)
         if self.backlog and awake:
@@ -99,7 +100,7 @@ class Listener:
             loop.call_soon(self._readers[loop])
 
     def close(self) -> None:
-        """Whoever held the socket is gone: connections are refused until it is opened again."""
+        """Close the socket. Connections are refused until it is opened again."""
         self.is_open = False
         self._readers.clear()
         while self.backlog:
@@ -107,27 +108,30 @@ class Listener:
 
 
 class Streams:
-    """All connections of a cluster. ``cut`` holds (from, to) of machines."""
+    """All connections of a cluster. ``cut`` holds the partitioned (from, to) machine pairs."""
 
     def __init__(self, world: World) -> None:
         self.world = world
         self.cut: set[tuple[str, str]] = set()
         self.delay_s = (0.0002, 0.002)
-        self.far_s: dict[str, float] = {}  # by machine: what its link adds, each way
-        self.late_share = 0.0  # of broken connections, whose last bytes arrive after all
+        self.far_s: dict[str, float] = {}  # extra one-way delay, by machine
+        self.late_share = 0.0  # share of broken connections whose last bytes still arrive
         self.listeners: dict[str, Listener] = {}
-        self.off: set[str] = set()  # machines without power: silence
+        self.off: set[str] = set()  # machines without power, which never respond
         self._held: list[tuple[End, list[bytes]]] = []
-        self._given: dict[Any, End] = {}  # real sockets that stand for connected ones
-        self._ends: dict[End, None] = {}  # open ones, oldest first
+        self._given: dict[Any, End] = {}  # real sockets that stand for simulated ones
+        self._ends: dict[End, None] = {}  # open ends, oldest first
 
-    # --- opening ------------------------------------------------------------------------------------
+    # --- opening ----------------------------------------------------------------------------------
     def listen(self, machine: str, address: str) -> Listener:
         listener = self.listeners[address] = Listener(self, machine, address)
         return listener
 
     async def connect(self, loop: SimLoop, address: str) -> End:
-        """Raises: OSError. Waits for as long as nobody answers: the caller has a deadline."""
+        """Connect to ``address``. Raises: OSError.
+
+        If nothing responds, the call waits forever. The caller sets the deadline.
+        """
         answer: asyncio.Future[End] = loop.create_future()
 
         def knock() -> None:
@@ -158,7 +162,7 @@ class Streams:
         return await answer
 
     def pair(self, machine: str, listener: Listener) -> End:
-        """A connection between ``machine`` and who listens; the near end."""
+        """Connect ``machine`` to ``listener``, and return the connecting end."""
         near, far = End(machine), End(listener.machine)
         near.peer, far.peer = far, near
         self._ends[near] = self._ends[far] = None
@@ -170,22 +174,22 @@ class Streams:
         self._given[sock] = end
 
     def taken(self, sock: Any) -> End:
-        """The end that ``sock`` stands for."""
+        """Return the end that ``sock`` stands for."""
         if isinstance(sock, End):
             return sock
         sock.close()
         return self._given.pop(sock)
 
     def attach(self, loop: SimLoop, end: End, protocol: asyncio.BaseProtocol) -> Transport:
-        """Let a process read and write ``end``; its protocol is told in the next turn."""
+        """Give ``end`` to a process. Its protocol is notified in the next loop iteration."""
         transport = Transport(self, loop, end, protocol)
         loop.call_soon(protocol.connection_made, transport)
         loop.call_soon(transport.begin)
         return transport
 
-    # --- bytes --------------------------------------------------------------------------------------
+    # --- bytes ------------------------------------------------------------------------------------
     def send(self, end: End, data: bytes, spent_s: float) -> None:
-        """Bytes leave ``end``; those of one moment travel together."""
+        """Send bytes from ``end``. Writes at the same instant travel as one segment."""
         end.unread += len(data)
         now = self.world.now
         if end.segment is not None and end.segment_at == now:
@@ -211,7 +215,7 @@ class Streams:
         if target.machine in self.off:
             return
         if not target.is_open:
-            if segment and source.is_open:  # a reset answers what comes for nobody
+            if segment and source.is_open:  # data for a closed end causes a reset
                 self._break(source)
             return
         if segment:
@@ -222,7 +226,7 @@ class Streams:
             target.owner.wake()
 
     def finish(self, end: End) -> None:
-        """This side closes: what it wrote arrives, then the end of it."""
+        """Close this side. The peer receives the written bytes and then EOF."""
         if not end.is_open:
             return
         end.is_open = False
@@ -233,7 +237,10 @@ class Streams:
         self.world.at(due - self.world.now, lambda: self._arrive(end, []))
 
     def probe(self, end: End, every_s: float) -> None:
-        """TCP keepalive: a machine that has forgotten the connection answers with a reset. Silence ends none here."""
+        """Simulate TCP keepalive: a machine that has lost the connection replies with a reset.
+
+        Unanswered probes never close a connection here.
+        """
         if not end.is_open or end.finished:
             return
         peer = end.peer
@@ -245,7 +252,7 @@ class Streams:
             self.world.at(every_s, lambda: self.probe(end, every_s))
 
     def _break(self, end: End) -> None:
-        """``end`` learns that its connection is gone."""
+        """Deliver a connection reset to ``end``."""
         if end.is_open:
             end.is_open = False
             end.broken = True
@@ -253,41 +260,44 @@ class Streams:
             if end.owner is not None:
                 end.owner.wake()
 
-    # --- what befalls them ----------------------------------------------------------------------------
+    # --- faults -----------------------------------------------------------------------------------
     def reset(self, one: str, two: str) -> None:
-        """Every connection between two machines (or within one) breaks; each side notices in its own time."""
+        """Break every connection between two machines, or within one.
+
+        Each side notices at its own time.
+        """
         world = self.world
         for end in list(self._ends):
             if (end.machine, end.peer.machine) not in {(one, two), (two, one)}:
                 continue
             late = world.network.random() < self.late_share
             world.count("connection_broken")
-            if not late and end.inbox:  # perhaps a part of a frame arrived
+            if not late and end.inbox:  # only part of a frame may have arrived
                 last = end.inbox.pop()
                 end.inbox.append(last[: world.network.randrange(len(last) + 1)])
             delay_s = world.network.uniform(0.0, _LATE_S) if late else self._delay(one, two)
-            world.at(delay_s, lambda end=end: self._break(end))  # type: ignore[misc]
+            world.at(delay_s, lambda end=end: self._break(end))
 
     def cut_off(self, end: End) -> None:
-        """One connection breaks at ``end``; what was written there before still arrives."""
+        """Break one connection at ``end``. Bytes already written there still arrive."""
         self.finish(end)
         end.broken = True
         if end.owner is not None:
             end.owner.wake()
 
     def heal(self, among: set[str]) -> None:
-        """Cuts between the machines of ``among`` end."""
+        """End the partitions between the machines in ``among``."""
         self.mend({pair for pair in self.cut if set(pair) <= among})
 
     def mend(self, pairs: set[tuple[str, str]]) -> None:
-        """These cuts end, and what they held back arrives."""
+        """End these partitions, and deliver the bytes that they held back."""
         self.cut -= pairs
         held, self._held = self._held, []
         for source, segment in held:
             self._arrive(source, segment)
 
     def power_off(self, machine: str) -> None:
-        """Nobody says goodbye; whoever still sends when the machine is back is told by a reset."""
+        """Drop the machine's connections silently. Later senders get a reset once it is back."""
         self.off.add(machine)
         for end in list(self._ends):
             if end.machine == machine:
@@ -306,7 +316,7 @@ class Streams:
 
 
 class Transport(asyncio.Transport):
-    """A process's hold of one end."""
+    """The asyncio transport through which a process uses one ``End``."""
 
     def __init__(
         self, streams: Streams, loop: SimLoop, end: End, protocol: asyncio.BaseProtocol
@@ -321,15 +331,15 @@ class Transport(asyncio.Transport):
         self._is_waking = False
         self._high = _HIGH_BYTES
         self._keep_idle_s = 7200  # tcp(7)
-        self._is_paused = False  # the protocol was told to write no more
+        self._is_paused = False  # ``pause_writing`` was called on the protocol
         loop.transports[self] = None
 
     def begin(self) -> None:
-        """The protocol knows its transport: bytes may come."""
+        """Start delivering bytes. The protocol has its transport by now."""
         self._end.owner = self
         self.wake()
 
-    # --- reading --------------------------------------------------------------------------------------
+    # --- reading ----------------------------------------------------------------------------------
     def wake(self) -> None:
         if not self._is_waking:
             self._is_waking = True
@@ -375,7 +385,7 @@ class Transport(asyncio.Transport):
     def is_reading(self) -> bool:
         return self._is_reading
 
-    # --- writing --------------------------------------------------------------------------------------
+    # --- writing ----------------------------------------------------------------------------------
     def write(self, data: Any) -> None:
         if self._is_closing or not self._end.is_open or not len(data):
             return
@@ -388,7 +398,7 @@ class Transport(asyncio.Transport):
         self.write(b"".join(list_of_data))
 
     def drained(self) -> None:
-        """The other side took something."""
+        """Resume writing if the peer has read enough."""
         if self._is_paused and self.get_write_buffer_size() <= self._high // 4:
             self._is_paused = False
             self._loop.call_soon(self._protocol.resume_writing)
@@ -399,7 +409,7 @@ class Transport(asyncio.Transport):
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         self._high = _HIGH_BYTES if high is None else high
 
-    # --- end ------------------------------------------------------------------------------------------
+    # --- closing ----------------------------------------------------------------------------------
     def is_closing(self) -> bool:
         return self._is_closing
 
@@ -419,7 +429,7 @@ class Transport(asyncio.Transport):
         self._loop.call_soon(self._protocol.connection_lost, error)
 
     def die(self) -> None:
-        """The process is gone: its kernel closes."""
+        """Close the connection as the kernel does when its process dies."""
         self._is_closing = True
         self._end.owner = None
         self._streams.finish(self._end)

@@ -1,6 +1,7 @@
-"""A machine whose processes are watched by the real supervisor, ``sos.node.supervisor.Node``, in virtual time.
+"""A machine whose processes run under the real supervisor, in virtual time.
 
-``Machine`` has a cruder one that draws its delays: random schedules want a node back whatever its disk did.
+``Machine`` has a simpler supervisor with random delays, because random schedules need a node to
+come back after any disk fault.
 """
 
 from __future__ import annotations
@@ -17,12 +18,12 @@ from tests.support.node_sim.loop import SimLoop
 from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.processes import SimCore, SimGateway
 
-_SIGNAL_S: Final = 0.001  # until a process acts on one
-_DRAIN_S: Final = 0.05  # of a process after SIGTERM: it goes on meanwhile
+_SIGNAL_S: Final = 0.001  # the delay until a process reacts to a signal
+_DRAIN_S: Final = 0.05  # how long a process keeps running after SIGTERM
 
 
 class _Process:
-    """``sos.host.process.fork.Process``."""
+    """A simulated ``sos.host.process.fork.Process``."""
 
     pid = 0
 
@@ -36,7 +37,7 @@ class _Process:
         return self.returncode
 
     def wait(self) -> int:
-        assert self.returncode is not None, "the supervisor would wait for ever"
+        assert self.returncode is not None, "the supervisor would wait forever"
         return self.returncode
 
     def terminate(self) -> None:
@@ -53,14 +54,14 @@ class _Process:
 
 
 class SupervisedMachine(Machine):
-    """Also the ``sos.node.launcher.Launcher`` of its node."""
+    """A machine that also acts as the ``sos.node.launcher.Launcher`` of its node."""
 
-    node: Node | None = None  # while `sos serve` runs
-    exit_code: int | None = None  # of the last `sos serve` that ended by itself
-    refusal = ""  # what it said, if it did not start
+    node: Node | None = None  # set while `sos serve` runs
+    exit_code: int | None = None  # of the last `sos serve` that exited by itself
+    refusal = ""  # the error message of a refused start
 
     def start(self) -> None:
-        """As ``sos.node.supervisor.serve``."""
+        """Start the node as ``sos.node.supervisor.serve`` does."""
         if self.node is not None:
             return
         try:
@@ -73,7 +74,7 @@ class SupervisedMachine(Machine):
         self.node.start()
 
     def supervise(self) -> None:
-        """As a turn of ``Supervision.run``, and what follows it."""
+        """Run one iteration of ``Supervision.run``, and handle the node's exit."""
         node = self.node
         if node is None:
             return
@@ -93,7 +94,7 @@ class SupervisedMachine(Machine):
     def process_ends(self, loop: SimLoop, code: int) -> None:
         self._processes[loop].end(code)
 
-    # --- the launcher -------------------------------------------------------------------------------
+    # --- the launcher -----------------------------------------------------------------------------
     def open(self) -> None:
         self._open_ports()
 
@@ -116,10 +117,10 @@ class SupervisedMachine(Machine):
         self._close_ports()
 
     def remove_new_directory(self) -> None:
-        """It was there before the first start."""
+        """Do nothing: the directory existed before the first start."""
 
 
 class SupervisedCluster(Cluster):
-    """Of such machines."""
+    """A cluster of ``SupervisedMachine``s."""
 
     machine_type = SupervisedMachine
