@@ -1,4 +1,4 @@
-"""Rot on a disk: no client ever gets a wrong byte, and what is damaged is found, put away and made again."""
+"""Corruption on disk never reaches a client. It is detected, quarantined and repaired."""
 
 from __future__ import annotations
 
@@ -41,12 +41,12 @@ from tests.support.faults.corruption import rot_body
 from tests.support.faults.strace import injected
 from tests.support.s3.raw_client import Credentials, RawClient
 
-SIZE = 3 * MIB + 5 * KIB  # four blocks, the last one short
+SIZE = 3 * MIB + 5 * KIB  # Four blocks, of which the last is short.
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """One running cluster; every test leaves it whole."""
+    """A shared running cluster. Every test must leave it healthy."""
     with Cluster(tmp_path_factory.mktemp("damage")) as running:
         running.start()
         make_bucket(running.nodes[0])
@@ -54,7 +54,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 def _flip(path: Path, offset: int) -> None:
-    """Flip one bit in place, as a disk would."""
+    """Flip one bit in place, like a faulty disk."""
     with path.open("r+b") as file:
         file.seek(offset, os.SEEK_END if offset < 0 else os.SEEK_SET)
         byte = file.read(1)[0]
@@ -63,7 +63,7 @@ def _flip(path: Path, offset: int) -> None:
 
 
 def _replace(path: Path, data: bytes) -> None:
-    """Other bytes under the same name."""
+    """Replace the file with a new one that contains ``data``."""
     path.unlink()
     path.write_bytes(data)
 
@@ -85,8 +85,8 @@ DAMAGES: dict[str, Damage] = {
 }
 
 
-def _check_answers(node: TestNode, key: str, body: bytes) -> None:
-    """P7: the whole and every kind of range, in this very response."""
+def _check_reads(node: TestNode, key: str, body: bytes) -> None:
+    """P7: a full GET and every kind of range return the correct bytes without a retry."""
     for byte_range in (None, "0-99", f"{MIB - 10}-{2 * MIB + 10}", "-4000", f"{SIZE - 1}-"):
         reply = get(node, key, byte_range=byte_range)
         expected = body if byte_range is None else _cut(body, byte_range)
@@ -106,7 +106,7 @@ def _cut(body: bytes, byte_range: str) -> bytes:
 def test_a_damaged_replica_is_answered_from_another_and_made_again(
     cluster: Cluster, name: str
 ) -> None:
-    """Scenarios 47, 48; P7: right bytes in the same response; quarantined, owed, back."""
+    """P7: the same response has the correct bytes, and the replica is quarantined and restored."""
     node, key = cluster.nodes[1], f"damaged-{name.replace(' ', '-')}"
     body = content(key, SIZE)
     put_ok(cluster.nodes[0], key, body)
@@ -114,17 +114,17 @@ def test_a_damaged_replica_is_answered_from_another_and_made_again(
     path = blob_file(node, blob_of(node, key))
     DAMAGES[name](path)
 
-    _check_answers(node, key, body)
+    _check_reads(node, key, body)
 
-    cluster.wait(lambda: is_sound(node, key), "the replica is made again")
+    cluster.wait(lambda: is_sound(node, key), "the replica is restored")
     assert times_quarantined(node, path) == (0 if name == "deleted" else 1)
     wait_in_sync(cluster, node)
-    _check_answers(node, key, body)
+    _check_reads(node, key, body)
 
 
 @needs("strace")
-def test_a_replica_that_its_disk_does_not_give_is_answered_from_another(cluster: Cluster) -> None:
-    """Scenario 41: no client sees an error."""
+def test_unreadable_replica_is_read_from_a_peer(cluster: Cluster) -> None:
+    """A read error on the local disk is invisible to clients."""
     node, key = cluster.nodes[1], "unreadable"
     body = content(key, SIZE)
     put_ok(node, key, body)
@@ -132,15 +132,15 @@ def test_a_replica_that_its_disk_does_not_give_is_answered_from_another(cluster:
     path, reads = blob_file(node, blob_of(node, key)), "pread64,preadv,preadv2:error=EIO"
 
     with injected(node.children()["gateway-0"], reads, path=path) as injection:
-        _check_answers(node, key, body)
+        _check_reads(node, key, body)
         assert injection.hits()
 
-    cluster.wait(lambda: is_sound(node, key), "it has a good replica")
+    cluster.wait(lambda: is_sound(node, key), "the node has an intact replica")
     wait_in_sync(cluster, node)
 
 
-def test_two_replicas_swapped_with_each_other(cluster: Cluster) -> None:
-    """Scenario 48: a sound file under another blob's name is not that blob."""
+def test_swapped_replicas_are_detected_and_repaired(cluster: Cluster) -> None:
+    """An intact file under the name of another blob is not accepted as that blob."""
     node = cluster.nodes[2]
     bodies = {f"swapped-{n}": content(f"swapped-{n}", SIZE) for n in range(2)}
     for key, body in bodies.items():
@@ -152,19 +152,19 @@ def test_two_replicas_swapped_with_each_other(cluster: Cluster) -> None:
     _replace(second, data)
 
     for key, body in bodies.items():
-        _check_answers(node, key, body)
+        _check_reads(node, key, body)
 
     cluster.wait(
         lambda: (
             all(path.exists() for path in (first, second))
             and all(is_sound(node, key) for key in bodies)
         ),
-        "both replicas are made again",
+        "both replicas are restored",
     )
 
 
-def test_a_small_blob_too(cluster: Cluster) -> None:
-    """Scenario 47: a blob of one block is verified as a whole, also for a range that leaves the bad byte out."""
+def test_corrupt_single_block_blob_is_repaired(cluster: Cluster) -> None:
+    """A single-block blob is verified in full, even for a range that excludes the corrupt byte."""
     node, body = cluster.nodes[1], content("small", 20 * KIB)
     put_ok(cluster.nodes[0], "small", body)
     wait_in_sync(cluster, node)
@@ -172,12 +172,12 @@ def test_a_small_blob_too(cluster: Cluster) -> None:
 
     assert get(node, "small", byte_range="0-9").body == body[:10]
     assert get(node, "small").body == body
-    cluster.wait(lambda: is_sound(node, "small"), "the replica is made again")
+    cluster.wait(lambda: is_sound(node, "small"), "the replica is restored")
 
 
 def test_a_holder_with_a_bad_copy_serves_no_other_node_wrong_bytes(cluster: Cluster) -> None:
-    """P7: the bytes of a peer are checked as those of the own disk; another one goes on in mid-stream."""
-    reader, source = cluster.nodes[1], cluster.nodes[0]  # the first that is asked
+    """P7: bytes from a peer are verified like local ones, and the read fails over in mid-stream."""
+    reader, source = cluster.nodes[1], cluster.nodes[0]  # The reader tries this source first.
     body = content("peer", SIZE)
     put_ok(cluster.nodes[2], "peer", body)
     wait_in_sync(cluster, reader)
@@ -185,15 +185,15 @@ def test_a_holder_with_a_bad_copy_serves_no_other_node_wrong_bytes(cluster: Clus
     _flip(blob_file(source, blob_of(source, "peer")), 2 * MIB + 1)
     blob_file(reader, blob_of(reader, "peer")).unlink()
 
-    _check_answers(reader, "peer", body)
+    _check_reads(reader, "peer", body)
 
-    cluster.wait(
-        lambda: is_sound(source, "peer") and is_sound(reader, "peer"), "both are made again"
-    )
+    cluster.wait(lambda: is_sound(source, "peer") and is_sound(reader, "peer"), "both are restored")
 
 
-def test_damage_on_all_nodes_is_an_error_and_never_bytes(cluster: Cluster) -> None:
-    """Scenario 49: an error before the first byte, or a connection cut after right bytes; the rest goes on."""
+def test_corruption_of_all_replicas_never_returns_wrong_bytes(cluster: Cluster) -> None:
+    """The client gets an error, or a correct prefix and a closed connection. The key stays
+    writable.
+    """
     for name, offset in (("first", 100), ("third", 2 * MIB + 100)):
         key = f"everywhere-{name}"
         body = content(key, SIZE)
@@ -209,20 +209,24 @@ def test_damage_on_all_nodes_is_an_error_and_never_bytes(cluster: Cluster) -> No
                 assert reply.status in (500, 503)
                 assert b"<Code>" in reply.body
                 assert len(reply.body) < 2000
-            else:  # the first blocks may have been on their way
+            else:  # The first blocks may already have been sent.
                 assert reply.cut or reply.status in (500, 503)
                 if reply.cut:
                     assert body.startswith(reply.body)
                     assert len(reply.body) < len(body)
-        assert get(cluster.nodes[1], key).status in (500, 503)  # and it stays one
-        put_ok(cluster.nodes[2], key, body)  # the key is none the worse for it
+        assert get(cluster.nodes[1], key).status in (500, 503)  # The error persists.
+        put_ok(cluster.nodes[2], key, body)  # The key can be overwritten.
         check_all(cluster, {key: body})
 
 
-# --- the catalog of one node ----------------------------------------------------------------------
+# --- corruption in the catalog of one node --------------------------------------------------------
 def _damage_rows(node: TestNode, *names: str) -> None:
-    """Flip a bit in the rows of objects (``record``), bodies (``body``) or lists of parts (``parts``), as rot in ``data.mdb``
-    would. Under the running node: a start reads all of a small catalog, and no request would meet the damage."""
+    """Flip a bit in catalog rows, like bit rot in ``data.mdb``.
+
+    Each name is KIND/KEY, where KIND is ``record`` (the object), ``body`` (its inline body) or
+    ``parts`` (its manifest). The node must be running: startup checks all of a small catalog, so
+    after a restart no request would reach the corrupt row.
+    """
     row_keys, md5s = [], []
     with catalog_view(node) as view:
         bucket = view.bucket(BUCKET)
@@ -247,17 +251,18 @@ def _damage_rows(node: TestNode, *names: str) -> None:
     with environment.begin(write=True) as transaction:
         for row_key, md5 in zip(row_keys, md5s, strict=True):
             value = bytearray(transaction.get(row_key) or b"")
-            # In its MD5, if it has one: there only the checksum tells.
+            # Prefer a bit of the MD5, where only the row checksum can detect the change.
             value[value.index(md5) if md5 and md5 in value else len(value) // 2] ^= 1
             if row_key.startswith(keys.INLINE):
-                # With its checksum gone too, no other member's row can be told to be the same.
+                # Corrupt the checksum too, so that the row cannot be repaired from an identical row
+                # of another member.
                 value[0] ^= 1
             transaction.put(row_key, bytes(value))
     environment.close()
 
 
 def _put_in_parts(node: TestNode, key: str, body: bytes) -> None:
-    """An object of one part, which lies on disks."""
+    """Store a multipart object whose single part is a blob file."""
     path = f"/{BUCKET}/{key}"
     credentials = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
     with RawClient("127.0.0.1", node.s3_port, credentials) as client:
@@ -269,35 +274,38 @@ def _put_in_parts(node: TestNode, key: str, body: bytes) -> None:
         assert b"<ETag>" in client.request("POST", path, query=[upload], body=document).body
 
 
-def _get_at_once(node: TestNode, asked: list[tuple[str, str]]) -> list[Reply]:
-    """GETs of keys, each with a query, that have all arrived before the first is looked at: that one ends the node."""
+def _get_at_once(node: TestNode, requests: list[tuple[str, str]]) -> list[Reply]:
+    """Send GETs, given as (key, query), that all arrive before the node handles any of them.
+
+    The first request that reads a corrupt row makes the node stop.
+    """
     gateways = [pid for name, pid in node.children().items() if name != "core"]
 
-    def tell_gateways(number: int) -> None:
+    def signal_gateways(number: int) -> None:
         for pid in gateways:
             os.kill(pid, number)
 
-    sent = Barrier(len(asked), action=lambda: tell_gateways(signal.SIGCONT), timeout=30)
+    sent = Barrier(len(requests), action=lambda: signal_gateways(signal.SIGCONT), timeout=30)
 
-    def ask(key: str, query: str) -> Reply:
+    def send(key: str, query: str) -> Reply:
         try:
             return request(node, "GET", f"/{BUCKET}/{key}", query=query, on_sent=sent.wait)
         except OSError as error:
-            raise AssertionError(f"P7: no answer for {key}\n{node.log_tail()}") from error
+            raise AssertionError(f"P7: no response for {key}\n{node.log_tail()}") from error
 
-    tell_gateways(signal.SIGSTOP)
+    signal_gateways(signal.SIGSTOP)
     try:
-        with ThreadPoolExecutor(len(asked)) as threads:
-            return list(threads.map(ask, *zip(*asked, strict=True)))
+        with ThreadPoolExecutor(len(requests)) as threads:
+            return list(threads.map(send, *zip(*requests, strict=True)))
     finally:
         if sent.broken:
-            tell_gateways(signal.SIGCONT)
+            signal_gateways(signal.SIGCONT)
 
 
-def test_rotten_small_bodies_are_put_back_and_nobody_stops(
+def test_corrupt_inline_bodies_are_repaired_without_a_restart(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A scrub that met one flipped bit on each of two members ended the cluster. Each body has one sound copy here."""
+    """Corrupt inline bodies on a majority do not stop the cluster. Each has one intact replica."""
     bodies = {f"rots-{number}": content(f"rots-{number}", 9 * KIB) for number in range(3)}
     for key, body in bodies.items():
         put_ok(cluster.nodes[0], key, body)
@@ -323,8 +331,11 @@ def test_rotten_small_bodies_are_put_back_and_nobody_stops(
     check_all(cluster, bodies)
 
 
-def test_members_that_start_with_rotten_small_bodies_put_them_back(cluster: Cluster) -> None:
-    """After a power cut all members read all at once: one flipped bit on each of two was a damaged majority."""
+def test_corrupt_inline_bodies_are_repaired_at_startup(cluster: Cluster) -> None:
+    """After a power cut, all members check their catalogs at the same time.
+
+    One flipped bit on each of two members must not count as a corrupt majority.
+    """
     bodies = {f"slept-{number}": content(f"slept-{number}", 9 * KIB) for number in range(3)}
     for key, body in bodies.items():
         put_ok(cluster.nodes[0], key, body)
@@ -337,7 +348,8 @@ def test_members_that_start_with_rotten_small_bodies_put_them_back(cluster: Clus
     first, *others = cluster.nodes
     cluster.start_node(first)
     cluster.wait(
-        lambda: "catalog are corrupt" in first.admin("/status")[1], "it says so while it is alone"
+        lambda: "catalog are corrupt" in first.admin("/status")[1],
+        "the node reports the corruption before its peers start",
     )
     for node in others:
         cluster.start_node(node)
@@ -345,7 +357,7 @@ def test_members_that_start_with_rotten_small_bodies_put_them_back(cluster: Clus
 
     cluster.wait(
         lambda: all("service.rotten.put_back" in one.log_path.read_text() for one in cluster.nodes),
-        "they are put back without a read or a scrub",
+        "the bodies are repaired without a read or a scrub",
     )
     for node in cluster.nodes:
         assert "catalog are corrupt" not in node.admin("/status")[1]
@@ -357,24 +369,27 @@ def test_members_that_start_with_rotten_small_bodies_put_them_back(cluster: Clus
 def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops(
     cluster: Cluster,
 ) -> None:
-    """P7: right bytes in this very response, an error in the log, the core stops; others are not touched."""
+    """P7: the response is correct, the node logs an error and stops, and its peers are
+    unaffected.
+    """
     node, other = cluster.nodes[2], cluster.nodes[0]
     bodies = {"record": b"in the catalog", "body": content("body", 16 * KIB)}
     for key, body in bodies.items():
         put_ok(other, key, body)
-    # A search in this table for a newer blob checks its last row (decision 94), and would end the node too early.
+    # A lookup of a newer blob in this table verifies the last row. If that row were the corrupt
+    # one, the node would stop too early.
     put_ok(other, "sound", b"behind the damaged body")
     bodies["parts"] = content("parts", 100 * KIB)
     _put_in_parts(other, "parts", bodies["parts"])
     wait_in_sync(cluster, node)
-    # In sync may be a moment behind: now its rows are there.
+    # A node that is in sync may lag slightly. This read ensures that it has applied the rows.
     assert get(node, "parts").body == bodies["parts"]
     etags = {key: get_settled(other, key).headers["etag"] for key in bodies}
-    answered = node.log_path.read_text().count("service.elsewhere.answered")
+    fallback_reads = node.log_path.read_text().count("service.elsewhere.answered")
     _damage_rows(node, "record/record", "body/body", "parts/parts")
 
-    asked = [("body", "versionId=null"), ("parts", "partNumber=1")]
-    version, part, *replies = _get_at_once(node, asked + [(key, "") for key in bodies])
+    requests = [("body", "versionId=null"), ("parts", "partNumber=1")]
+    version, part, *replies = _get_at_once(node, requests + [(key, "") for key in bodies])
 
     for (key, body), reply in zip(bodies.items(), replies, strict=True):
         assert (reply.status, reply.body) == (200, body)
@@ -386,7 +401,8 @@ def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops
 
     until(has_stopped, "the core stops", 20)
     assert (
-        node.log_path.read_text().count("service.elsewhere.answered") == answered + len(bodies) + 3
+        node.log_path.read_text().count("service.elsewhere.answered")
+        == fallback_reads + len(bodies) + 3
     )
     for key, body in bodies.items():
         assert get(other, key).body == body
