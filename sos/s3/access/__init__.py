@@ -1,0 +1,6 @@
+"""Authorization: decides whether an authenticated or anonymous caller may perform an operation.
+
+``authorizer`` checks the limits of the access key and starts a request's authorization.
+``authorize`` then evaluates the required permissions (``actions``) against the bucket's policy and
+ACLs (``permissions``), in the catalog view that answers the request. Read ``authorizer`` first.
+"""

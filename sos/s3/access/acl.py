@@ -1,7 +1,8 @@
-"""ACLs: lists of grants, canned or one by one, and the documents and headers that say them. Pure.
+"""Parses, stores, evaluates and renders access control lists (ACLs). Pure.
 
-Source: s3.md 1.3 (UG: acl-overview; S3 API: PutBucketAcl, PutObjectAcl). Kept is a text: the name of a canned ACL where
-one says the same, else the grants. The owner's account may do everything, whatever an ACL says: it is never locked out.
+An ACL is stored as text: the name of an equivalent canned ACL if there is one, and otherwise the
+list of grants. The owner's account has full access whatever the ACL says, so it cannot lock itself
+out. Sources: S3 User Guide, ACL overview; S3 API: PutBucketAcl, PutObjectAcl.
 """
 
 from __future__ import annotations
@@ -35,19 +36,20 @@ from sos.s3.protocol.xml import (
 PRIVATE: Final = "private"
 _SCHEMA_INSTANCE: Final = "http://www.w3.org/2001/XMLSchema-instance"
 _TYPE: Final = f"{{{_SCHEMA_INSTANCE}}}type"
-_GRANTS_MAX: Final = 100  # UG: acl-overview
+_GRANTS_MAX: Final = 100  # S3 User Guide, ACL overview
 
-# Whom a grant can name besides accounts, which stand there by their canonical ids.
+# A grantee is an account's canonical id, or one of the following.
 _GROUPS: Final = "http://acs.amazonaws.com/groups/"
 EVERYBODY: Final = f"{_GROUPS}global/AllUsers"
 SIGNED: Final = f"{_GROUPS}global/AuthenticatedUsers"  # any account
-_LOG_DELIVERY: Final = f"{_GROUPS}s3/LogDelivery"  # nobody: there is no such service here
-BUCKET_OWNER: Final = "bucket owner"  # in canned ACLs of objects that belong to another account
+_LOG_DELIVERY: Final = f"{_GROUPS}s3/LogDelivery"  # matches nobody: SOS has no log delivery
+# Stands for the bucket's owner in the canned ACL of an object that another account owns.
+BUCKET_OWNER: Final = "bucket owner"
 _GROUP_URIS: Final = frozenset({EVERYBODY, SIGNED, _LOG_DELIVERY})
 
 
 class Permission(Enum):
-    """What can be granted (UG: acl-overview, permissions)."""
+    """A permission that an ACL can grant (S3 User Guide, ACL overview)."""
 
     READ = "READ"
     WRITE = "WRITE"
@@ -57,13 +59,13 @@ class Permission(Enum):
 
 
 class Grant(NamedTuple):
-    """``grantee``: a canonical id, or one of the names above."""
+    """One ACL entry. ``grantee`` is a canonical id, a group URI or ``BUCKET_OWNER``."""
 
     grantee: str
     permission: Permission
 
 
-# What each adds to the owner's full control.
+# The grants that each canned ACL adds to the owner's full control.
 CANNED: Final[dict[str, tuple[Grant, ...]]] = {
     PRIVATE: (),
     "public-read": (Grant(EVERYBODY, Permission.READ),),
@@ -80,12 +82,14 @@ CANNED: Final[dict[str, tuple[Grant, ...]]] = {
     ),
 }
 _REFUSED: Final = frozenset({"aws-exec-read"})
-# They say what holds where the bucket's owner owns everything, so they need no ACL (s3.md 1.3).
+# These ACLs change nothing if the bucket's owner owns every object, so a bucket accepts them even
+# with ACLs disabled.
 THAT_HOLD: Final = frozenset({"", PRIVATE, "bucket-owner-full-control"})
-# They give nothing to anybody but the owner of the bucket.
+# These ACLs grant nothing to anyone but the bucket's owner.
 OF_BUCKET_OWNER: Final = THAT_HOLD | {"bucket-owner-read"}
 
-# What a permission on a bucket, or on an object, lets one do (UG: acl-overview, mapping of ACL permissions).
+# The actions that each permission allows on a bucket and on an object (S3 User Guide, ACL
+# overview).
 _OF_BUCKETS: Final[dict[Permission, frozenset[str]]] = {
     Permission.READ: frozenset(
         {"s3:listbucket", "s3:listbucketversions", "s3:listbucketmultipartuploads"}
@@ -103,7 +107,7 @@ _OF_OBJECTS: Final[dict[Permission, frozenset[str]]] = {
 
 @lru_cache(maxsize=1024)
 def _grants_of(acl: str) -> tuple[Grant, ...]:
-    """The grants of an ACL as it is stored; of a canned one without the owner's."""
+    """Return the grants of a stored ACL. For a canned ACL, the owner's grant is left out."""
     canned = CANNED.get(acl or PRIVATE)
     if canned is not None:
         return canned
@@ -112,13 +116,15 @@ def _grants_of(acl: str) -> tuple[Grant, ...]:
 
 
 def _stored(grants: Iterable[Grant]) -> str:
-    """Grants as text, each once. No name of a canned ACL ends with a comma."""
+    """Serialize ``grants`` without duplicates. A final comma distinguishes this from a canned
+    name.
+    """
     pairs = [f"{permission.value}={grantee}," for grantee, permission in dict.fromkeys(grants)]
     return "".join(pairs) or ","
 
 
 def acl_allows(acl: str, action: str, grantees: frozenset[str], *, of_object: bool) -> bool:
-    """Whether an ACL lets one who is all of ``grantees`` do ``action`` (in lower case)."""
+    """Whether ``acl`` allows the lower-case ``action`` to any of ``grantees``."""
     table = _OF_OBJECTS if of_object else _OF_BUCKETS
     for grantee, permission in _grants_of(acl):
         if grantee not in grantees:
@@ -132,24 +138,24 @@ def acl_allows(acl: str, action: str, grantees: frozenset[str], *, of_object: bo
 
 
 def is_public(acl: str) -> bool:
-    """Whether it grants anything to people whom the owner cannot know."""
+    """Whether ``acl`` grants anything to all users or to all authenticated users."""
     return any(grantee in (EVERYBODY, SIGNED) for grantee, _ in _grants_of(acl))
 
 
 def grants_nothing_but_to(grantees: Collection[str], acl: str) -> bool:
-    """Whether nobody else gets anything by an ACL."""
+    """Whether every grant of ``acl`` is for one of ``grantees``."""
     return all(grantee in grantees for grantee, _ in _grants_of(acl))
 
 
 def accounts_in(acl: str) -> frozenset[str]:
-    """The canonical ids that it names."""
+    """Return the canonical ids that ``acl`` names."""
     if acl in THAT_HOLD or acl in CANNED:
         return frozenset()
     return frozenset([grantee for grantee, _ in _grants_of(acl)]) - _GROUP_URIS
 
 
 def simplified(acl: str, *, owner_id: str, bucket_owner_id: str) -> str:
-    """The name of the canned ACL that grants the same to the same, if there is one, else ``acl``."""
+    """Return the name of the canned ACL with the same grants, or ``acl`` if there is none."""
     if acl in THAT_HOLD or acl in CANNED:
         return acl
     given = frozenset(_grants_of(acl))
@@ -160,7 +166,10 @@ def simplified(acl: str, *, owner_id: str, bucket_owner_id: str) -> str:
 
 
 def _listed(acl: str, owner_id: str, bucket_owner_id: str) -> Iterable[Grant]:
-    """Every grant as a client sees it, the owner's first; the owner of a bucket is named once."""
+    """Return the grants as a client sees them.
+
+    For a canned ACL the owner comes first, and is not repeated if it also owns the bucket.
+    """
     grants = _grants_of(acl)
     if acl and acl not in CANNED:
         return grants
@@ -186,7 +195,9 @@ _GRANTED: Final = re.compile(r'\s*(id|uri|emailAddress)\s*=\s*"?([^",]*)"?\s*', 
 
 
 def parse_acl(headers: Mapping[str, str]) -> str:
-    """The ACL that a request asks for, by name or by grants, which then are all there are; empty: none.
+    """Return the ACL that the headers request, or an empty string if they request none.
+
+    Grant headers give the complete list of grants, so the owner's grant is not added.
 
     Raises: InvalidArgument, InvalidRequest, NotImplemented, MethodNotAllowed.
     """
@@ -207,7 +218,7 @@ def parse_acl(headers: Mapping[str, str]) -> str:
 
 
 def check_name(acl: str) -> str:
-    """A canned ACL that is kept. Raises: NotImplemented, InvalidArgument."""
+    """Return ``acl`` if it is a supported canned ACL. Raises: NotImplemented, InvalidArgument."""
     if acl in CANNED:
         return acl
     if acl in _REFUSED:
@@ -232,17 +243,17 @@ def _checked_group(uri: str) -> str:
 
 
 def _checked_id(canonical_id: str) -> str:
-    """An id by its form; whether there is such an account, the catalog knows."""
+    """Check the syntax of an id. Authorization later checks that the account exists."""
     if not (CANONICAL_ID.fullmatch(canonical_id) or _SHORT_ID.fullmatch(canonical_id)):
         raise unknown_grantee(canonical_id)
     return canonical_id
 
 
-_SHORT_ID: Final = re.compile(r"[0-9a-f]{32}")  # as nobody's
+_SHORT_ID: Final = re.compile(r"[0-9a-f]{32}")  # the form of the anonymous owner's id
 
 
 def unknown_grantee(canonical_id: str) -> InvalidArgument:
-    """A grant to an account that is not there."""
+    """Return the error for a grant to an account that does not exist."""
     return InvalidArgument("CanonicalUser/ID", canonical_id, message="Invalid id")
 
 
@@ -252,9 +263,10 @@ def _by_email() -> MethodNotAllowed:
 
 # --- documents ------------------------------------------------------------------------------------
 def parse_acl_document(data: bytes, *, owner_id: str, bucket_owner_id: str) -> str:
-    """The ACL that an ``AccessControlPolicy`` says.
+    """Parse an ``AccessControlPolicy`` document into a stored ACL.
 
-    Raises: MalformedACLError, InvalidArgument (nobody's id), MethodNotAllowed (by e-mail), AccessDenied (another owner).
+    Raises: MalformedACLError, InvalidArgument (invalid grantee), MethodNotAllowed (grantee given by
+    e-mail address), AccessDenied (different owner).
     """
     try:
         top = parse_document(data, "AccessControlPolicy")
@@ -291,7 +303,7 @@ def _parse_grantee(node: XmlNode) -> str:
 
 
 def render_acl(acl: str, *, owner_id: str, bucket_owner_id: str) -> bytes:
-    """``AccessControlPolicy``."""
+    """Render ``acl`` as an ``AccessControlPolicy`` document."""
     grants = [_render_grant(*grant) for grant in _listed(acl, owner_id, bucket_owner_id)]
     content = f"<AccessControlList>{''.join(grants)}</AccessControlList>"
     return document("AccessControlPolicy", render_owner(owner_id), content)

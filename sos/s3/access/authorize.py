@@ -163,9 +163,7 @@ class RequestAuthorization:
 
     @property
     def handler_retries(self) -> bool:
-        """Whether the handler builds its command from the access rules, and so must retry
-        itself.
-        """
+        """Whether the handler must retry by itself, because the access rules shape its command."""
         return isinstance(self._operation, ops.DeleteObjects | ops.PutObjectAcl)
 
     def require(self, check: Check) -> None:

@@ -1,8 +1,8 @@
-"""Ownership controls and the public access block of a bucket: their documents, and what a bucket begins with. Pure.
+"""Parses, stores and renders a bucket's ownership controls and public access block. Pure.
 
-Source: s3.md 1.3 (S3 API: PutBucketOwnershipControls, PutPublicAccessBlock, CreateBucket). A bucket without a row of
-either has what AWS gives new buckets: its owner owns everything, and nothing is public. Removing one of them is stored
-as an empty document: then objects have ACLs, or nothing is blocked.
+A bucket without a stored setting has AWS's defaults: its owner owns every object, and all public
+access is blocked. A deleted setting is stored as an empty value, which enables ACLs or unblocks
+public access. Sources: S3 API: PutBucketOwnershipControls, PutPublicAccessBlock, CreateBucket.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ REMOVED: Final = b""
 
 
 class Ownership(Enum):
-    """Who owns the objects of a bucket. The value is what is stored."""
+    """Determines which account owns a bucket's objects. The value is the stored form."""
 
-    ENFORCED = "BucketOwnerEnforced"  # the bucket's owner; there are no ACLs
+    ENFORCED = "BucketOwnerEnforced"  # the bucket's owner; ACLs are disabled
     PREFERRED = "BucketOwnerPreferred"  # the writer, unless it grants the owner full control
     WRITER = "ObjectWriter"
 
 
 class PublicAccessBlock(NamedTuple):
-    """What is refused or ignored of public access (UG: access-control-block-public-access)."""
+    """The four flags that reject or ignore public access (S3 User Guide, Block Public Access)."""
 
     block_acls: bool
     ignore_acls: bool
@@ -52,7 +52,7 @@ OPEN_NEW_BUCKETS_HINT: Final = (
 
 
 def public_access_blocked(what: str, flag: str) -> AccessDenied:
-    """The refusal of a public policy or ACL (``what``) by ``flag`` of the public access block."""
+    """Return the error for a public policy or ACL (``what``) that ``flag`` blocks."""
     return AccessDenied(
         message=f"Access Denied: the {what} is public, and the bucket's public access block has"
         f" {flag} set. Remove the block with DeletePublicAccessBlock. {OPEN_NEW_BUCKETS_HINT}"
@@ -60,7 +60,7 @@ def public_access_blocked(what: str, flag: str) -> AccessDenied:
 
 
 def acls_disabled() -> AccessControlListNotSupported:
-    """The refusal of an ACL by a bucket whose ownership is ``BucketOwnerEnforced``."""
+    """Return the error for an ACL on a bucket whose ownership is ``BucketOwnerEnforced``."""
     return AccessControlListNotSupported(
         message="The bucket does not allow ACLs. Enable them with PutBucketOwnershipControls"
         " (ObjectWriter); a public ACL also needs DeletePublicAccessBlock."
@@ -70,14 +70,14 @@ def acls_disabled() -> AccessControlListNotSupported:
 
 # --- as they are stored ---------------------------------------------------------------------------
 def ownership_of(stored: bytes | None) -> Ownership:
-    """What a bucket's row says; None: it has none."""
+    """Decode the stored ownership setting. None means that the bucket has no such setting."""
     if stored is None:
         return Ownership.ENFORCED
     return Ownership(stored.decode()) if stored else Ownership.WRITER
 
 
 def block_of(stored: bytes | None) -> PublicAccessBlock:
-    """The same for the public access block, which is stored as four digits."""
+    """Decode the stored public access block: four digits, or None if the bucket has no setting."""
     if stored is None:
         return BLOCKED
     return PublicAccessBlock(*(digit == ord("1") for digit in stored)) if stored else OPEN
@@ -85,20 +85,20 @@ def block_of(stored: bytes | None) -> PublicAccessBlock:
 
 # --- documents ------------------------------------------------------------------------------------
 def parse_ownership(data: bytes) -> bytes:
-    """What ``OwnershipControls`` ask for, as it is stored. Raises: MalformedXML."""
+    """Parse an ``OwnershipControls`` document into its stored form. Raises: MalformedXML."""
     (rule,) = parse_document(data, "OwnershipControls")
     return child_texts(rule)["ObjectOwnership"].encode()
 
 
 def render_ownership(stored: bytes) -> bytes:
-    """``OwnershipControls``."""
+    """Render the stored setting as an ``OwnershipControls`` document."""
     return document(
         "OwnershipControls", f"<Rule>{element('ObjectOwnership', stored.decode())}</Rule>"
     )
 
 
 def parse_block(data: bytes) -> bytes:
-    """What a ``PublicAccessBlockConfiguration`` asks for, as it is stored; a flag that is missing is off.
+    """Parse a ``PublicAccessBlockConfiguration`` into its stored form. A missing flag is false.
 
     Raises: MalformedXML.
     """
@@ -107,7 +107,7 @@ def parse_block(data: bytes) -> bytes:
 
 
 def render_block(stored: bytes) -> bytes:
-    """``PublicAccessBlockConfiguration``."""
+    """Render the stored setting as a ``PublicAccessBlockConfiguration`` document."""
     flags = zip(_FLAGS, block_of(stored), strict=True)
     return document(
         "PublicAccessBlockConfiguration",

@@ -1,8 +1,9 @@
-"""Bucket policies: what the owner of a bucket wrote about who may do what. Pure.
+"""Parses and evaluates bucket policies. Pure.
 
-Source: s3.md 1.3 (S3 API: PutBucketPolicy; IAM: policy grammar, evaluation logic). A statement that denies beats every
-one that allows; what no statement names is not allowed by the policy. Whatever could not be evaluated (an action, a
-key or an operator that is not known here, a variable, a principal that is no account) is refused when the policy is set.
+A Deny statement overrides every Allow, and the policy grants nothing unless a statement matches.
+PutBucketPolicy rejects anything that SOS could not evaluate: an unknown action, condition key or
+operator, a policy variable, or a principal that is not an account. Sources: S3 API:
+PutBucketPolicy; IAM User Guide, policy grammar and policy evaluation logic.
 """
 
 from __future__ import annotations
@@ -45,16 +46,18 @@ STATEMENT_FIELDS: Final = frozenset(
 
 
 class Effect(Enum):
-    """What a statement, and a whole policy, says of a request."""
+    """The outcome of a statement, or of a whole policy, for a request."""
 
     ALLOW = "Allow"
     DENY = "Deny"
 
 
 class Question(NamedTuple):
-    """May this one do that? ``names``: all that a policy may call who asks; empty: nobody knows who it is.
+    """The request that a policy is evaluated against.
 
-    ``action`` in lower case; ``resource``: ``bucket`` or ``bucket/key``; ``context``: condition keys of the request.
+    ``names`` holds every id by which a policy may name the principal, and is empty for an anonymous
+    request. ``action`` is in lower case. ``resource`` is ``bucket`` or ``bucket/key``. ``context``
+    holds the request's condition keys.
     """
 
     names: frozenset[str]
@@ -65,7 +68,10 @@ class Question(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Statement:
-    """``principals is None``: everybody. Each ``is_not``: all but what is listed."""
+    """One policy statement. ``principals`` is None for the principal ``*``.
+
+    Each ``is_not_*`` flag inverts its list, as NotPrincipal, NotAction and NotResource do.
+    """
 
     effect: Effect
     principals: frozenset[str] | None
@@ -77,7 +83,7 @@ class Statement:
     conditions: tuple[Condition, ...]
 
     def applies(self, question: Question) -> bool:
-        """Whether it speaks of this request."""
+        """Whether the principal, action, resource and all conditions match the request."""
         is_named = self.principals is None or not self.principals.isdisjoint(question.names)
         if is_named is self.is_not_principals:
             return False
@@ -89,7 +95,9 @@ class Statement:
 
     @property
     def is_public(self) -> bool:
-        """Whether it opens something to people whom the owner cannot know (UG: the meaning of "public")."""
+        """Whether the statement is public as the S3 User Guide defines it for Block Public
+        Access.
+        """
         return (
             self.effect is Effect.ALLOW
             and (self.principals is None or self.is_not_principals)
@@ -99,13 +107,15 @@ class Statement:
 
 @dataclass(frozen=True, kw_only=True)
 class Policy:
-    """A policy that can be evaluated. ``asks_for``: the keys of the context that a question needs."""
+    """A parsed bucket policy, with the set of condition keys that its statements use."""
 
     statements: tuple[Statement, ...]
     asks_for: frozenset[str]
 
     def evaluate(self, question: Question) -> Effect | None:
-        """DENY if any statement says so, else ALLOW if one does, else None: nothing is said."""
+        """Return DENY if a matching statement denies, ALLOW if one allows, and None if none
+        matches.
+        """
         effects = {each.effect for each in self.statements if each.applies(question)}
         if Effect.DENY in effects:
             return Effect.DENY
@@ -121,12 +131,12 @@ class Policy:
 
     @cached_property
     def asks_for_documents(self) -> bool:
-        """For what a request may say in its document instead of a header."""
+        """Whether a condition uses a key that may come from the request's XML body."""
         return any(key.startswith((OF_REQUESTS_TAG, TAG_KEYS, OF_LOCKS)) for key in self.asks_for)
 
     @property
     def principals(self) -> frozenset[str]:
-        """Every account that it names, by canonical id or number."""
+        """The canonical ids and account numbers that the policy names."""
         return frozenset().union(*(each.principals or () for each in self.statements))
 
 
@@ -136,7 +146,7 @@ def _any_matches(patterns: tuple[Pattern, ...], text: str) -> bool:
 
 # --- parsing --------------------------------------------------------------------------------------
 def parse_bucket_policy(data: bytes, bucket: str) -> Policy:
-    """The policy of ``bucket``. Raises: PolicyTooLarge, MalformedPolicy."""
+    """Parse the policy of ``bucket``. Raises: PolicyTooLarge, MalformedPolicy."""
     document = _checked(load_policy_json(data), POLICY_FIELDS)
     if data.count(b"?") > _QUESTION_MARKS_MAX:
         raise MalformedPolicy(message="The policy has too many wildcards")
@@ -159,14 +169,15 @@ def parse_bucket_policy(data: bytes, bucket: str) -> Policy:
 
 
 def load_policy_json(data: bytes) -> dict[str, Any]:
-    """The JSON object of a policy in UTF-8. Raises: PolicyTooLarge, MalformedPolicy."""
+    """Decode a policy from UTF-8 JSON. Raises: PolicyTooLarge, MalformedPolicy."""
     if len(data) > POLICY_BYTES_MAX:
         raise PolicyTooLarge
     if not data.lstrip().startswith(b"{"):
         raise MalformedPolicy(message="Policies must be valid JSON and the first byte must be '{'")
     try:
         document: dict[str, Any] = json.loads(data.decode(), object_pairs_hook=_object)
-        json.dumps(document, ensure_ascii=False).encode()  # half a character fits in no answer
+        # Reject lone surrogates, which no response could encode.
+        json.dumps(document, ensure_ascii=False).encode()
     except json.JSONDecodeError as error:
         raise MalformedPolicy(message=f"This policy contains invalid Json: {error}") from error
     except (ValueError, RecursionError) as error:
@@ -175,7 +186,9 @@ def load_policy_json(data: bytes) -> dict[str, Any]:
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """A name twice would mean one thing to its writer and another to us."""
+    """Build a JSON object. Reject a repeated name, which its author and SOS may read
+    differently.
+    """
     found: dict[str, Any] = {}
     for name, value in pairs:
         if name in found:
@@ -228,7 +241,7 @@ def _parse_statement(row: object, bucket: str) -> Statement:
 
 
 def _one_of(row: dict[str, Any], name: str) -> tuple[Any, bool]:
-    """The element ``name``, or ``Not``-``name`` and True."""
+    """Return the value of ``name`` or of its ``Not`` form, and whether it was the ``Not`` form."""
     given = [each for each in (name, f"Not{name}") if each in row]
     if len(given) != 1:
         raise MalformedPolicy(
@@ -246,7 +259,7 @@ def _texts(value: object, what: str) -> list[str]:
 
 
 def _parse_principal(value: object) -> frozenset[str] | None:
-    """Accounts by number or canonical id; None: everybody."""
+    """Return the account numbers and canonical ids of a principal, or None for ``*``."""
     if value == "*":
         return None
     if not isinstance(value, dict) or not value or not value.keys() <= PRINCIPAL_FIELDS:
@@ -265,14 +278,14 @@ def _parse_principal(value: object) -> frozenset[str] | None:
 
 
 def _check_resource(text: str, bucket: str) -> None:
-    """A policy speaks of its own bucket alone."""
+    """Check that the resource matches ``bucket``. A policy cannot cover another bucket."""
     name = text.removeprefix(ARN_PREFIX).partition("/")[0]
     if not text.startswith(ARN_PREFIX) or not Pattern(name).matches(bucket):
         raise MalformedPolicy(message=f"Policy has invalid resource: {text!r}")
 
 
 def _check_actions(actions: list[str], resources: list[str], bucket: str) -> None:
-    """Every action must be one that a resource of the statement can be asked for."""
+    """Check that each action applies to at least one resource of the statement."""
     paths = [text.removeprefix(ARN_PREFIX) for text in resources]
     on_objects = any("/" in path or path.endswith("*") for path in paths)
     on_bucket = any(Pattern(path).matches(bucket) for path in paths)
@@ -291,6 +304,8 @@ def _check_action_exists(text: str) -> None:
 
 
 def _actions_of(text: str) -> Iterator[str]:
-    """The actions that a pattern names, one after the other: most questions end with the first."""
+    """Yield the actions that match a pattern. This is lazy, because callers mostly need only
+    one.
+    """
     pattern = Pattern(text.lower())
     return (action for action in ACTIONS if pattern.matches(action))

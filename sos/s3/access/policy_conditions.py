@@ -1,7 +1,8 @@
-"""Conditions of bucket policies: which keys and operators there are, and whether a request meets one. Pure.
+"""Parses and evaluates the conditions of bucket policies. Pure.
 
-Source: IAM, JSON policy elements: condition operators; S3, condition keys. What is not in these tables cannot be
-evaluated, so a policy that uses it is refused when it is set.
+SOS can evaluate only the keys and operators in this module's tables, so PutBucketPolicy rejects all
+others. Sources: IAM User Guide, condition operators; AWS's "Actions, resources, and condition keys
+for Amazon S3".
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _VALUES_MAX: Final = 1000
 
 
 class Kind(Enum):
-    """What the values of a condition key are."""
+    """The value type of a condition key."""
 
     TEXT = auto()
     NUMBER = auto()
@@ -32,7 +33,8 @@ class Kind(Enum):
     ADDRESS = auto()
 
 
-# Condition keys, in lower case: names compare without case. ``s3.policy_context`` fills them from the request.
+# The condition keys, in lower case because their names are case-insensitive. ``policy_context``
+# computes their values for a request.
 KEYS: Final[dict[str, Kind]] = {
     "aws:currenttime": Kind.DATE,
     "aws:epochtime": Kind.DATE,
@@ -76,7 +78,7 @@ KEYS: Final[dict[str, Kind]] = {
     "s3:x-amz-server-side-encryption-aws-kms-key-id": Kind.TEXT,
     "s3:x-amz-server-side-encryption-customer-algorithm": Kind.TEXT,
     "s3:x-amz-storage-class": Kind.TEXT,
-    # No request here ever has these: there are no private networks, organisations, roles or services to come from.
+    # These keys are always absent, because SOS has no VPCs, organizations, roles or AWS services.
     "aws:multifactorauthage": Kind.NUMBER,
     "aws:multifactorauthpresent": Kind.FLAG,
     "aws:principalorgid": Kind.TEXT,
@@ -91,13 +93,14 @@ KEYS: Final[dict[str, Kind]] = {
     "s3:dataaccesspointaccount": Kind.TEXT,
     "s3:dataaccesspointarn": Kind.TEXT,
 }
-# Followed by the key of a tag.
+# The two prefixes that end with a slash are followed by a tag key.
 OF_OBJECTS_TAG: Final = "s3:existingobjecttag/"
 OF_REQUESTS_TAG: Final = "s3:requestobjecttag/"
 TAG_KEYS: Final = "s3:requestobjecttagkeys"
 OF_LOCKS: Final = "s3:object-lock-"
-SEPARATOR: Final = "\n"  # between the values of TAG_KEYS; no tag can hold it
-# Fixed values of these make a statement for everybody one for few (UG: access-control-block-public-access).
+SEPARATOR: Final = "\n"  # joins the values of TAG_KEYS; a tag cannot contain it
+# A statement for the principal "*" is not public if it requires a fixed value for one of these keys
+# (S3 User Guide, Block Public Access).
 _NARROWING: Final = frozenset(
     {
         *("aws:principalaccount", "aws:principalarn", "aws:principalorgid", "aws:sourceip"),
@@ -105,13 +108,16 @@ _NARROWING: Final = frozenset(
         *("s3:dataaccesspointaccount", "s3:dataaccesspointarn"),
     }
 )
-_LEAST_PREFIX: Final = {4: 8, 6: 32}  # of networks that are not "public"
+# By IP version. A network with a shorter prefix counts as public.
+_LEAST_PREFIX: Final = {4: 8, 6: 32}
 
 
 class Pattern:
-    """A text with ``*`` (any characters) and ``?`` (one). Time grows with text times pattern, never faster.
+    """A wildcard pattern, in which ``*`` matches any characters and ``?`` matches one.
 
-    Only pieces with a ``?`` are compiled: that takes as long as matching a thousand times, and policies are limited in them.
+    Matching takes O(len(subject) * len(pattern)) time at worst. Only segments with a ``?`` are
+    compiled to a regular expression. Compiling costs about a thousand matches, so a policy may
+    contain only a limited number of ``?``.
     """
 
     __slots__ = ("_first", "_last", "_middle", "_star_count", "text")
@@ -125,7 +131,7 @@ class Pattern:
         self._middle = tuple([_Piece(piece) for piece in others])
 
     def matches(self, subject: str) -> bool:
-        """Whether all of ``subject`` fits: each piece at the first place behind the one before it."""
+        """Whether all of ``subject`` matches. Each segment takes its leftmost possible position."""
         if not self._first.is_at(subject, 0):
             return False
         end = self._first.chars
@@ -141,7 +147,7 @@ class Pattern:
 
 
 class _Piece:
-    """What stands between two stars."""
+    """The part of a pattern between two ``*``."""
 
     __slots__ = ("_compiled", "_text", "chars")
 
@@ -158,7 +164,7 @@ class _Piece:
         return self._compiled.match(subject, start) is not None
 
     def find(self, subject: str, start: int) -> int:
-        """The first place from ``start`` on; -1: nowhere."""
+        """Return the index of the first match at or after ``start``, or -1."""
         if self._compiled is None:
             return subject.find(self._text, start)
         found = self._compiled.search(subject, start)
@@ -167,10 +173,11 @@ class _Piece:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Condition:
-    """One key under one operator. ``when_absent``: its answer for a request without that key.
+    """One operator applied to one condition key.
 
-    ``narrows``: it leaves few enough that a statement for everybody is not public. ``of_all``: every value of the request
-    has to meet it, where there are several; else any.
+    ``when_absent`` is the result for a request without the key. ``narrows`` means that the
+    condition keeps a statement for ``*`` from being public. For a key with several values,
+    ``of_all`` requires all of them to match instead of any.
     """
 
     key: str
@@ -179,11 +186,11 @@ class Condition:
     when_absent: bool
     narrows: bool
     of_all: bool = False
-    # The last value and its answer: all keys of a DeleteObjects come with the same.
+    # Caches the last value and its result, because all keys of a DeleteObjects share one value.
     _last: dict[str, bool] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def holds(self, context: Mapping[str, str]) -> bool:
-        """Whether a request meets it: any of the values, or with a negated operator none of them."""
+        """Whether the request matches any listed value or, for a negated operator, none."""
         value = context.get(self.key)
         if value is None:
             return self.when_absent
@@ -220,7 +227,7 @@ def _number(text: str) -> float:
 
 
 def _date(text: str) -> float:
-    """Seconds since the epoch, of them or of an ISO 8601 date."""
+    """Parse epoch seconds or an ISO 8601 date into seconds since the epoch."""
     if _NUMBER.fullmatch(text) and not re.fullmatch(r"\d{4}", text):
         return float(text)
     moment = datetime.fromisoformat(text)
@@ -251,7 +258,7 @@ def _ordered(parse: Callable[[str], float], holds: Callable[[float, float], bool
             try:
                 return holds(parse(value), bound)
             except ValueError:
-                return False  # a client's max-keys may be anything
+                return False  # the client may send any text as max-keys
 
         return test
 
@@ -293,17 +300,18 @@ _NEGATED: Final = {
 }
 _IF_EXISTS: Final = "IfExists"
 _OF_ALL: Final = "ForAllValues"
-# In front of an operator; and what it answers for a request without the key, if that is negated or not.
+# The set operator prefixes. Each function takes whether the operator is negated, and returns the
+# result for a request without the key.
 _QUANTIFIERS: Final[dict[str, Callable[[bool], bool]]] = {
     "": lambda is_negated: is_negated,
-    _OF_ALL: lambda _: True,  # of no values
+    _OF_ALL: lambda _: True,  # true for the empty set
     "ForAnyValue": lambda _: False,
 }
 
 
 # --- parsing --------------------------------------------------------------------------------------
 def parse_conditions(block: object) -> tuple[Condition, ...]:
-    """The conditions of a statement; all must hold. Raises: MalformedPolicy."""
+    """Parse a statement's conditions, all of which must hold. Raises: MalformedPolicy."""
     if not isinstance(block, dict):
         raise MalformedPolicy(message="Conditions must be an object")
     found = []
@@ -349,7 +357,7 @@ def _parse_condition(operator: str, key: str, values: object) -> Condition:
 
 
 def _parse_null(name: str, texts: list[str]) -> Condition:
-    """``true``: the request does not have the key."""
+    """Parse the Null operator, for which ``true`` means that the key is absent."""
     if len(texts) != 1 or texts[0] not in ("true", "false"):
         raise MalformedPolicy(message="Null takes true or false")
     is_absent = texts[0] == "true"
@@ -370,7 +378,7 @@ def _is_narrow(kind: Kind, text: str) -> bool:
 
 
 def _texts(values: object) -> list[str]:
-    """A value or a list of them; JSON's numbers and flags stand for their texts."""
+    """Convert a value or a list of values, including JSON numbers and booleans, to strings."""
     items = values if isinstance(values, list) else [values]
     texts = []
     for item in items:

@@ -1,6 +1,7 @@
-"""What a request has of the condition keys that policies ask for (``policy_conditions.KEYS``). Pure.
+"""Computes the values of the policy condition keys (``policy_conditions.KEYS``). Pure.
 
-Source: IAM, global condition context keys; S3, condition keys for Amazon S3.
+Sources: IAM User Guide, global condition context keys; AWS's "Actions, resources, and condition
+keys for Amazon S3".
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ _WITH_OBJECTS_TAGS: Final = ("s3:getobject", "s3:putobjectacl", "s3:putobjectver
 def context_of_request(
     head: RequestHead, client: Client, *, proof: str, region: str, now_ms: int
 ) -> dict[str, str]:
-    """What head and connection say. ``proof``: how it was signed, as S3 calls it; empty: it was not."""
+    """Return the keys from the head and the connection. ``auth_type`` is empty if anonymous."""
     if proof == PRESIGNED:
         head = with_query_headers(head)
     now_s = str(now_ms / 1000)
@@ -81,7 +82,9 @@ def context_of_request(
 
 
 def context_of_asker(who: Asker) -> dict[str, str]:
-    """Who asks. Keys belong to accounts: each is what AWS calls the root user of its account."""
+    """Return the keys that describe the principal. Each access key acts as its account's root
+    user.
+    """
     if not who.number:
         return {"aws:principaltype": "Anonymous"}
     return {
@@ -93,13 +96,13 @@ def context_of_asker(who: Asker) -> dict[str, str]:
 
 
 def context_of_operation(operation: ops.BucketOperation, now_ms: int) -> dict[str, str]:
-    """What it does, and what a new object is to get."""
+    """Return the keys that describe the operation, and the tags and lock of a new object."""
     found = context_of_tags(getattr(operation, "tags", None) or ())
     lock: ObjectLock | None = getattr(operation, "lock", None)
     if lock is not None:
         found |= context_of_lock(lock, now_ms)
     if isinstance(operation, ops.CopyObject | ops.UploadPartCopy):
-        # The header has many forms of one name: a denial of one must mean them all.
+        # The header can spell one source in many ways, and a Deny must cover all of them.
         found["s3:x-amz-copy-source"] = f"{operation.source.bucket}/{operation.source.key}"
     if isinstance(operation, _CREATING):
         found["s3:objectcreationoperation"] = "true"
@@ -109,14 +112,20 @@ def context_of_operation(operation: ops.BucketOperation, now_ms: int) -> dict[st
 
 
 def with_want(context: Mapping[str, str], want: Want) -> Mapping[str, str]:
-    """With the version that ``want`` is about: of a copy's source, of one key among many, or the one in the request."""
+    """Add ``s3:versionid`` if ``permission`` is for a specific version.
+
+    The version may be that of a copy's source, of one key in a DeleteObjects, or of the request.
+    """
     if want.version_id is None:
         return context
     return {**context, "s3:versionid": want.version_id}
 
 
 def with_entry(context: Mapping[str, str], entry: DeleteEntry) -> Mapping[str, str]:
-    """For one key of a DeleteObjects: its ETag stands where another request has a header, which counts for no key."""
+    """Return the context for one key of a DeleteObjects.
+
+    ``s3:if-match`` is the entry's ETag. The request's If-Match header applies to none of the keys.
+    """
     found = {key: value for key, value in context.items() if key != "s3:if-match"}
     if entry.etag is not None:
         found["s3:if-match"] = entry.etag
@@ -124,7 +133,7 @@ def with_entry(context: Mapping[str, str], entry: DeleteEntry) -> Mapping[str, s
 
 
 def context_of_tags(tags: Tags) -> dict[str, str]:
-    """Tags that a request brings, by header, field or document."""
+    """Return the keys for the tags that a request sends in a header, a form field or its body."""
     if not tags:
         return {}
     return {
@@ -134,7 +143,7 @@ def context_of_tags(tags: Tags) -> dict[str, str]:
 
 
 def context_of_lock(lock: ObjectLock, now_ms: int) -> dict[str, str]:
-    """A retention or a legal hold that a request brings."""
+    """Return the keys for the retention or legal hold that a request sets."""
     found = {}
     if lock.legal_hold is not None:
         found[f"{OF_LOCKS}legal-hold"] = "ON" if lock.legal_hold else "OFF"
@@ -147,12 +156,12 @@ def context_of_lock(lock: ObjectLock, now_ms: int) -> dict[str, str]:
 
 
 def context_of_object(tags: Tags) -> dict[str, str]:
-    """The tags that an object has."""
+    """Return the keys for the tags of an existing object."""
     return {f"{OF_OBJECTS_TAG}{key.lower()}": value for key, value in tags}
 
 
 def sees_objects_tags(want: Want) -> bool:
-    """Whether policies may ask for the object's tags, when it is about ``want`` (S3, actions and condition keys)."""
+    """Whether AWS defines ``s3:ExistingObjectTag`` for the action of ``permission``."""
     return want.key != "" and (
         want.action.startswith(_WITH_OBJECTS_TAGS) or want.action.endswith("tagging")
     )

@@ -80,7 +80,7 @@ def _serialize(document: dict[str, Any]) -> bytes:
 
 
 def _with_aws_spelling(document: dict[str, Any]) -> dict[str, Any]:
-    """The policy without the liberties that MinIO allows: any case in field names, unset fields."""
+    """Undo the variations that MinIO accepts: field names in any case, and unset fields."""
     policy = _respell(document, POLICY_FIELDS)
     if policy.get("Id", "") is None:
         del policy["Id"]

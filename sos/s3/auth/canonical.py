@@ -1,7 +1,8 @@
-"""The canonical request: the text that a SigV4 signature is made over. Pure.
+"""Builds the canonical request, which is the text that a SigV4 signature covers. Pure.
 
-Source: s3.md 3.1 (SigV4: create-signed-request). Everything is taken as sent; where clients are known to sign something
-else than they send, there is one more form to try.
+The first candidate uses the request exactly as it was sent. Further candidates cover the cases in
+which clients are known to sign something other than what they send. Source: IAM User Guide, "Create
+a signed AWS API request".
 """
 
 from __future__ import annotations
@@ -20,9 +21,10 @@ _BLANKS: Final = re.compile(r"[ \t]{2,}|\t")
 def canonical_requests(
     head: RequestHead, signed_headers: tuple[str, ...], payload: str
 ) -> Iterator[bytes]:
-    """The canonical request in every form that clients are known to sign, the likeliest first.
+    """Yield each canonical request that the client may have signed, the most likely first.
 
-    ``signed_headers``: lower case, in order; ``payload``: the value of ``x-amz-content-sha256``.
+    ``signed_headers`` are sorted and in lower case. ``payload`` is the value of
+    ``x-amz-content-sha256``.
     """
     query = _canonical_query(head).encode()
     signed = ";".join(signed_headers).encode()
@@ -35,7 +37,9 @@ def canonical_requests(
 
 
 def canonical_paths(head: RequestHead) -> list[bytes]:
-    """The path as sent, and re-encoded if that differs: clients disagree on what to escape."""
+    """Return the path as sent, and re-encoded if that differs. Clients disagree on what to
+    escape.
+    """
     path = head.path.encode("utf-8", "surrogateescape")
     if _ODD_IN_PATH.search(head.path):
         encoded = quote(unquote_to_bytes(path), safe="/-._~").encode()
@@ -64,7 +68,7 @@ def with_removed_headers(
 
 
 def _canonical_query(head: RequestHead) -> str:
-    """Every pair but the signature, re-encoded, in order of encoded name, then value."""
+    """Return all parameters except the signature, re-encoded and sorted by name and then value."""
     if not head.query:
         return ""
     pairs = sorted(
@@ -80,7 +84,7 @@ def _encode(text: str) -> str:
 
 
 def _canonical_headers(head: RequestHead, signed_headers: tuple[str, ...]) -> Iterator[bytes]:
-    """``name:value`` lines. Values that are not ASCII are signed as sent, or as UTF-8 of Latin-1 (s3.md 3.1)."""
+    """Yield the candidates for the ``name:value`` lines. Only non-ASCII values give several."""
     headers = head.headers
     lines = []
     for name in signed_headers:

@@ -77,7 +77,7 @@ def _require(fields: Mapping[str, str], *names: str) -> None:
 
 
 def verify_form(claim: FormClaim, secret_key: str, keys: SigningKeys) -> None:
-    """Raises: SignatureDoesNotMatch."""
+    """Verify the signature of the form's policy. Raises: SignatureDoesNotMatch."""
     if claim.scope is None:
         expected = sigv2.sign(secret_key, claim.policy)
     else:

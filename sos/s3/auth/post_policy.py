@@ -1,6 +1,7 @@
-"""The policy of a browser form: what the one who signed it allows the one who sends it. Pure.
+"""Parses and enforces the signed policy that limits a browser form upload. Pure.
 
-Source: s3.md 3.5 (SigV4: sigv4-HTTPPOSTConstructPolicy). Every field needs a condition, but for those named here.
+Each form field must be covered by a condition, except for the exempt fields listed below. Source:
+S3 API, POST Policy.
 """
 
 from __future__ import annotations
@@ -34,7 +35,11 @@ _EXTRA_ESCAPES: Final = {"\\$": "$", "\\v": "\\u000b"}
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PostPolicy:
-    """``conditions``: (operator, field, value). ``length``: least and greatest size of the file in bytes, None: any."""
+    """A parsed POST policy.
+
+    Each condition is (operator, field, value). ``length`` is the minimum and maximum file size in
+    bytes, or None if any size is allowed.
+    """
 
     expires_ms: int
     conditions: tuple[tuple[str, str, str], ...]
@@ -42,11 +47,12 @@ class PostPolicy:
 
 
 def parse_policy(text: str) -> PostPolicy:
-    """A policy field. Raises: InvalidPolicyDocument."""
+    """Parse the base64 ``policy`` field. Raises: InvalidPolicyDocument."""
     try:
         data = b64decode("".join(text.split()), validate=True)  # Some encoders wrap lines.
         document = json.loads(_as_json(data.decode("utf-8-sig")), object_pairs_hook=_unique_names)
-        json.dumps(document, ensure_ascii=False).encode()  # half a character fits in no answer
+        # Reject lone surrogates, which no response could encode.
+        json.dumps(document, ensure_ascii=False).encode()
     except (binascii.Error, ValueError, RecursionError) as error:
         raise _invalid("Invalid JSON.") from error
     if not isinstance(document, dict):
@@ -98,7 +104,7 @@ def _parse_size(value: object) -> int:
 
 
 def _narrow(length: tuple[int, int] | None, least: int, greatest: int) -> tuple[int, int]:
-    """Every ``content-length-range`` of a policy applies."""
+    """Intersect two size ranges, because every ``content-length-range`` of a policy applies."""
     if length is None:
         return least, greatest
     return max(length[0], least), min(length[1], greatest)
@@ -142,7 +148,7 @@ def expand_file_name(
 def check_policy(
     policy: PostPolicy, fields: Mapping[str, str], *, bucket: str, now_ms: int
 ) -> None:
-    """Raises: AccessDenied, for a form that the policy does not allow. ``fields``: names in lower case."""
+    """Check ``fields``, whose names are in lower case, against the policy. Raises: AccessDenied."""
     if now_ms >= policy.expires_ms:
         raise AccessDenied(message="Invalid according to Policy: Policy expired.")
     values = {**fields, "bucket": bucket}
@@ -162,7 +168,7 @@ def check_policy(
 def _holds(operator: str, name: str, value: str, wanted: str) -> bool:
     if operator == "eq":
         return value == wanted
-    if name == "content-type":  # a list: each of its items
+    if name == "content-type":  # each item of a comma-separated list must match
         return all(item.strip().startswith(wanted) for item in value.split(","))
     return value.startswith(wanted)
 

@@ -1,8 +1,10 @@
-"""Proof of who sent a request: AWS Signature Version 4, in headers and presigned URLs. Pure.
+"""AWS Signature Version 4 in the ``Authorization`` header and in presigned URLs. Pure.
 
-Source: s3.md 3.1-3.4 (SigV4: sig-v4-header-based-auth, sigv4-query-string-auth). Two steps, so that the caller can look
-the secret up in between: ``parse_authorization`` judges form, region and date; ``verify`` the signature.
-Signatures, secrets and signing keys are never logged, and no error carries a secret.
+Verification has two steps, so that the caller can look up the secret key in between.
+``parse_authorization`` checks the syntax, the region and the date, and ``verify`` checks the
+signature. Signatures, secrets and signing keys are never logged, and no error contains a secret.
+
+Source: S3 API, Authenticating Requests (AWS Signature Version 4).
 """
 
 from __future__ import annotations
@@ -38,10 +40,10 @@ from sos.s3.protocol.dates import format_amz_date, format_iso, parse_amz_date, p
 ALGORITHM: Final = "AWS4-HMAC-SHA256"
 UNSIGNED_PAYLOAD: Final = "UNSIGNED-PAYLOAD"
 EMPTY_SHA256: Final = hashlib.sha256(b"").hexdigest()
-EXPIRES_S_MAX: Final = 604_800  # a week (SigV4: sigv4-query-string-auth)
+EXPIRES_S_MAX: Final = 604_800  # one week, which is AWS's limit for a presigned URL
 _CACHED_CHARS_MAX: Final = 512
 _NO_REGIONS: Final[frozenset[str]] = frozenset()
-SIGNING_KEYS_MAX: Final = 1024  # cached; one per access key, day and region
+SIGNING_KEYS_MAX: Final = 1024  # cache size; there is one per access key, day and region
 
 _SIGV4A: Final = "AWS4-ECDSA-P256-SHA256"
 _HEADER_PARTS: Final = ("Credential", "SignedHeaders", "Signature")
@@ -61,7 +63,7 @@ _WRONG_MECHANISM: Final = (
 
 
 class PayloadMode(Enum):
-    """How the body travels and what of it is signed (s3.md 3.2)."""
+    """How the body is framed, and which parts of it are signed."""
 
     SIGNED = "64 hex digits"
     UNSIGNED = UNSIGNED_PAYLOAD
@@ -72,7 +74,10 @@ class PayloadMode(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Payload:
-    """``x-amz-content-sha256``. ``text`` is what the canonical request holds; ``sha256`` only with SIGNED."""
+    """The parsed ``x-amz-content-sha256``.
+
+    ``text`` goes into the canonical request. ``sha256`` is set only in the mode SIGNED.
+    """
 
     mode: PayloadMode
     text: str
@@ -104,11 +109,11 @@ UNSIGNED: Final = _KNOWN_PAYLOADS[UNSIGNED_PAYLOAD]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Anonymous:
-    """Nothing was sent to say who asks."""
+    """Marks a request that carries no credentials."""
 
 
 class Claim(NamedTuple):
-    """Who a request says it is from; not yet proven. ``signed_headers``: lower case, in order of name."""
+    """A parsed but unverified signature. ``signed_headers`` are sorted and in lower case."""
 
     access_key: str
     date: str
@@ -122,7 +127,7 @@ class Claim(NamedTuple):
 
 
 class Verified(NamedTuple):
-    """A proven claim, with what the signatures of chunks and trailers continue from."""
+    """A verified signature, with the values needed to verify chunk and trailer signatures."""
 
     access_key: str
     presigned: bool
@@ -134,7 +139,7 @@ class Verified(NamedTuple):
 
 
 def as_anonymous(head: RequestHead) -> Verified:
-    """What a request without a signature comes with. Raises: InvalidArgument."""
+    """Return the authentication result for an unsigned request. Raises: InvalidArgument."""
     text = head.headers.get("x-amz-content-sha256")
     payload = parse_payload(text) if text else UNSIGNED
     return without_chunk_signatures(ANONYMOUS, payload, presigned=False)
@@ -155,7 +160,7 @@ def without_chunk_signatures(access_key: str, payload: Payload, *, presigned: bo
 
 
 class SigningKey:
-    """The key of one access key, day and region. Its set-up is done once: each signature starts from a copy."""
+    """The key for one access key, day and region. Each signature copies a prepared HMAC state."""
 
     __slots__ = ("_keyed",)
 
@@ -173,13 +178,13 @@ _NO_KEY: Final = SigningKey(b"")
 
 
 class SigningKeys:
-    """Cache of derived signing keys. One object per gateway; forgets all when full (a day's keys do not add up)."""
+    """A gateway's cache of signing keys. It is cleared when full, which drops past days' keys."""
 
     def __init__(self) -> None:
         self._keys: dict[tuple[str, str, str], SigningKey] = {}
 
     def derive(self, secret_key: str, date: str, region: str) -> SigningKey:
-        """The signing key for one day and region (SigV4: HMAC chain)."""
+        """Return the signing key for one day and region, derived with SigV4's HMAC chain."""
         wanted = (secret_key, date, region)
         signing_key = self._keys.get(wanted)
         if signing_key is None:
@@ -211,7 +216,7 @@ def has_sigv4_query(head: RequestHead) -> bool:
 def parse_authorization(
     head: RequestHead, *, region: str, now_ms: int, other_regions: Container[str] = _NO_REGIONS
 ) -> Claim | Anonymous:
-    """Read who the request says it is from. Checks the form, the region and service, then the date.
+    """Parse the request's credentials. Check the syntax, the region and service, and then the date.
 
     ``other_regions`` are accepted besides ``region``. The caller handles Signature Version 2 first.
 
@@ -231,7 +236,9 @@ def parse_authorization(
 
 
 class _Credential(NamedTuple):
-    """What an ``Authorization`` header says besides its signature: the same in most requests of a client's day."""
+    """An ``Authorization`` header without its signature. It rarely changes within a client's
+    day.
+    """
 
     access_key: str
     date: str
@@ -278,7 +285,10 @@ def _parse_header(
 
 @lru_cache(maxsize=1024)
 def _known_credential(beginning: str) -> _Credential | None:
-    """A header without its signature that is as it should be in itself; None: find out in full what is wrong."""
+    """Parse and cache a header up to its signature.
+
+    Returns None if it is malformed. The caller then uses ``_parse_credential`` to report the cause.
+    """
     scheme, _, rest = beginning.partition(" ")
     parts = dict(piece.strip().partition("=")[::2] for piece in rest.split(","))
     if scheme != ALGORITHM or not parts.get("Credential") or not parts.get("SignedHeaders"):
@@ -299,7 +309,7 @@ def _scope(date: str, region: str) -> str:
 
 
 def _parse_credential(header: str) -> tuple[_Credential, str]:
-    """The parts of a header, and its signature."""
+    """Parse a whole header into its credential and its signature, without the cache."""
     scheme, _, rest = header.partition(" ")
     if scheme != ALGORITHM:
         if scheme == _SIGV4A:
@@ -310,7 +320,8 @@ def _parse_credential(header: str) -> tuple[_Credential, str]:
     parts: dict[str, str] = {}
     for piece in rest.split(","):
         name, _, value = piece.strip().partition("=")
-        if name in parts or name not in _HEADER_PARTS:  # also a second header: repeats are joined
+        # This also rejects a second Authorization header, because repeated headers are joined.
+        if name in parts or name not in _HEADER_PARTS:
             raise AuthorizationHeaderMalformed(
                 message="The authorization header is malformed; it has an unknown or a repeated part."
             )
@@ -380,7 +391,9 @@ def _parse_query(
 
 
 def parse_scope(credential: str) -> tuple[str, str, str] | str:
-    """Access key, date and region of a credential; a text that says what is wrong with it otherwise."""
+    """Return the access key, date and region of a credential, or an error message if it is
+    invalid.
+    """
     fields = credential.rsplit("/", 4)
     if len(fields) != 5 or not fields[0]:
         return 'the Credential is mal-formed; expecting "<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request".'
@@ -407,7 +420,7 @@ def wrong_region(claimed: str, region: str) -> str:
 
 
 def _parse_signed_headers(text: str) -> tuple[str, ...]:
-    """The names in order. Strangers fill the cache, so long lists stay out of it."""
+    """Return the sorted names. Long lists are not cached, because the input is unauthenticated."""
     if len(text) > _CACHED_CHARS_MAX:
         return _parse_signed_headers_once.__wrapped__(text)
     return _parse_signed_headers_once(text)
@@ -425,13 +438,13 @@ def _refuse_session_token(head: RequestHead) -> None:
 
 
 def refuse_session_token(token: str | None) -> None:
-    """Raises: InvalidToken. An empty token, as from an empty ``AWS_SESSION_TOKEN``, is no token."""
+    """Raise InvalidToken for a session token. An empty ``AWS_SESSION_TOKEN`` counts as none."""
     if token:
         raise InvalidToken(printable(token))
 
 
 def header_timestamp(head: RequestHead) -> str:
-    """``x-amz-date``, else ``Date``, in the form that is signed. Raises: AccessDenied."""
+    """Return ``x-amz-date``, or else ``Date``, in SigV4's format. Raises: AccessDenied."""
     text = head.headers.get("x-amz-date") or head.headers.get("date", "")
     if parse_amz_date(text) is not None:
         return text
@@ -494,7 +507,9 @@ def _header_payload(head: RequestHead) -> Payload:
 
 
 def _presigned_payload(head: RequestHead, signed_headers: tuple[str, ...]) -> Payload:
-    """The signed header or parameter, else UNSIGNED-PAYLOAD: an unsigned header proves nothing (s3.md 3.1)."""
+    """Use the signed header or parameter, or else UNSIGNED-PAYLOAD. An unsigned header is
+    ignored.
+    """
     if "x-amz-content-sha256" in signed_headers:
         return parse_payload(head.headers.get("x-amz-content-sha256", ""))
     for name, value in head.query:
@@ -512,9 +527,9 @@ def verify(
     *,
     minio_compat: bool = False,
 ) -> Verified:
-    """Prove ``claim`` with the secret of its access key.
+    """Verify ``claim`` with the secret of its access key.
 
-    Raises: HeadersNotSigned, SignatureDoesNotMatch, InvalidAccessKeyId (an empty secret proves nothing).
+    Raises: HeadersNotSigned, SignatureDoesNotMatch, InvalidAccessKeyId (for an empty secret).
     """
     if not secret_key:
         raise InvalidAccessKeyId(claim.access_key)
@@ -545,7 +560,7 @@ def _candidates(claim: Claim, head: RequestHead, *, minio_compat: bool) -> Itera
 
 
 def string_to_sign(claim: Claim, canonical: bytes) -> str:
-    """What is signed: a digest of the canonical request, with time and scope (SigV4)."""
+    """Return SigV4's string to sign: the time, the scope and the canonical request's digest."""
     digest = hashlib.sha256(canonical).hexdigest()
     return f"{ALGORITHM}\n{claim.timestamp}\n{claim.scope}\n{digest}"
 
@@ -577,7 +592,9 @@ def _mismatch(claim: Claim, head: RequestHead, *, minio_compat: bool) -> Signatu
 
 
 def _check_all_signed(claim: Claim, head: RequestHead) -> None:
-    """``host`` and every ``x-amz-*`` header must be signed, or a stranger could add them (s3.md 3.1)."""
+    """Require ``host`` and all ``x-amz-*`` headers to be signed, so that nobody else can add
+    them.
+    """
     unsigned = head.headers.keys() - claim.signed_headers
     loose = [name for name in unsigned if name.startswith("x-amz-")]
     if "host" in claim.signed_headers and (not loose or loose == ["x-amz-content-sha256"]):

@@ -1,8 +1,13 @@
-"""One client connection: asyncio's byte stream in, requests in order to a handler, answers out.
+"""One client connection: reads requests from the stream, runs the handler, and writes responses.
 
-Promises: one request at a time in the order sent; a body is read only as fast as it is consumed; every
-wait on the client has a deadline; an answer reaches a client that is still sending (RFC 9112, 9.6:
-half-close, read a little, close); a kept connection always stands at the start of the next request.
+The connection guarantees the following:
+
+- Requests are handled one at a time, in the order in which they were sent.
+- A body is read only as fast as the handler consumes it.
+- Every wait for the client has a deadline.
+- A client that is still sending receives its response, because the server half-closes and reads
+  briefly before it closes (RFC 9112, 9.6).
+- A connection that stays open is always positioned at the start of the next request.
 """
 
 from __future__ import annotations
@@ -25,28 +30,28 @@ if TYPE_CHECKING:
 # A load balancer must close an idle connection first, or it may send a request into a closing one.
 # Some keep theirs for 600 s.
 KEEP_ALIVE_S_MAX: Final = 620.0
-LINGER_S_MAX: Final = 1.0  # after an answer that closes: let the client read it
-_RESTING_S: Final = 2.0  # a connection that is in use asks again sooner
-WRITE_QUEUE_BYTES_MAX: Final = 512 * KIB  # half a block on its way: time enough for the next one
-_PENDING_BYTES_MAX: Final = 128 * KIB  # above any head
+LINGER_S_MAX: Final = 1.0  # time for the client to read the last response before the close
+_RESTING_S: Final = 2.0  # a connection in active use sends its next request sooner
+WRITE_QUEUE_BYTES_MAX: Final = 512 * KIB  # half a block; sending it leaves time to read the next
+_PENDING_BYTES_MAX: Final = 128 * KIB  # larger than any request head
 _TLS_RECORD_BYTES: Final = 16 * KIB  # RFC 8446, 5.1
-_TLS_AHEAD_BYTES: Final = 4 * KIB  # TLS reads on behind a pause until it has this, or a look more
-_BLANK_LINES: Final = re.compile(rb"(?:\r\n)++")  # RFC 9112, 2.2: ignored before a request
+_TLS_AHEAD_BYTES: Final = 4 * KIB  # TLS reads ahead this much, plus one read, while paused
+_BLANK_LINES: Final = re.compile(rb"(?:\r\n)++")  # ignored before a request (RFC 9112, 2.2)
 _TCP_NOTSENT_LOWAT: Final = 25  # linux/tcp.h; the `socket` of conda's Python lacks the name
 
 
 class RequestHandler(Protocol):
-    """What a connection hands its requests to. Neither method raises."""
+    """Handles the requests of a connection. Neither method raises."""
 
     async def handle(self, head: WireHead, body: RequestBody, connection: Connection) -> None: ...
 
     def refuse(self, error: WireError | BodyIdle, connection: Connection) -> None:
-        """Write the answer to something that is no request; the connection closes afterwards."""
+        """Write the error response for an invalid or timed-out head. The connection then closes."""
         ...
 
 
 class Connection(asyncio.Protocol):
-    """An HTTP/1.1 server connection. ``on_close`` is called once, when it is gone."""
+    """An HTTP/1.1 server connection. ``on_close`` is called once, after the connection is lost."""
 
     __slots__ = (
         "_body",
@@ -92,12 +97,12 @@ class Connection(asyncio.Protocol):
         self._on_close = on_close
         self._transport: asyncio.Transport | None = None
         self._task: asyncio.Task[None] | None = None
-        self._pending = bytearray()  # bytes of the next head, and what was pipelined behind it
-        self._scanned = 0  # of _pending, known to hold no end of a head
+        self._pending = bytearray()  # the next head, and any bytes pipelined after it
+        self._scanned = 0  # this many bytes of _pending contain no end of a head
         self._head_started = False
         self._body: RequestBody | None = None
-        self._is_body_wanted = False  # somebody has begun to read it
-        self._waiter: asyncio.Future[None] | None = None  # waits for a head
+        self._is_body_wanted = False  # the handler has started to read the body
+        self._waiter: asyncio.Future[None] | None = None  # set while waiting for a head
         self._writable: asyncio.Future[None] | None = None  # set while the client reads too slowly
         self._delivery: DeliveryPeriod | None = None  # set while the deadline is for sending
         self._can_half_close = False
@@ -110,7 +115,7 @@ class Connection(asyncio.Protocol):
 
     # --- the transport calls ------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        transport = cast("asyncio.Transport", transport)  # uvloop's does not say so by its class
+        transport = cast("asyncio.Transport", transport)  # uvloop's transport is not a subclass
         self._transport = transport
         if peer := transport.get_extra_info("peername"):
             self.address = str(peer[0]).removeprefix("::ffff:")
@@ -144,10 +149,12 @@ class Connection(asyncio.Protocol):
                 or is_no_head(self._pending)
             ):
                 self._wake()
-                # With TLS all that is read costs thrice, and the request may yet be refused.
+                # With TLS, each byte read takes three times its size in memory, and the request may
+                # still be rejected.
                 if len(self._pending) >= _TLS_RECORD_BYTES and not self._can_half_close:
                     self._pause_reading()
-        # Also right behind a head: the loop reads up to 8 MiB of one socket before the request has its turn.
+        # This also applies directly after a head, because the event loop reads up to 8 MiB from one
+        # socket before the handler runs.
         if len(self._pending) > _PENDING_BYTES_MAX:
             self._pause_reading()
 
@@ -156,7 +163,7 @@ class Connection(asyncio.Protocol):
         if self._body is not None:
             self._body.fail(BodyCut("the client ended the stream"))
         self._wake()
-        # Stay half open while an answer is due; a TLS transport closes both ways whatever is returned.
+        # Stay half-open while a response is due. A TLS transport ignores the result and closes.
         return self._can_half_close and not self._lingering
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -170,7 +177,10 @@ class Connection(asyncio.Protocol):
             self._task.add_done_callback(self._let_go)
 
     def _let_go(self, _: object) -> None:
-        """Body and transport refer back to this one: their megabyte must not wait for the collector of cycles."""
+        """Break the reference cycles with the body and the transport.
+
+        Their buffers, about 1 MiB, would otherwise stay allocated until the cycle collector runs.
+        """
         self._transport = self._body = None
 
     def pause_writing(self) -> None:
@@ -189,14 +199,14 @@ class Connection(asyncio.Protocol):
         return self._lost
 
     def note_admitted(self) -> None:
-        """A request was signed or allowed: of interest to a server that makes strangers give way."""
+        """Record that a request was signed or allowed. A subclass uses this to prevent eviction."""
 
     def close_after_answer(self) -> None:
-        """The answer that is about to be written is the last one on this connection."""
+        """Make the next response the last one on this connection."""
         self._must_close = True
 
     def answer_closes(self) -> bool:
-        """Whether the answer must say ``Connection: close``; asked once, right before its head."""
+        """Whether the response needs ``Connection: close``. Call it once, just before the head."""
         body = self._body
         if body is not None and body.ends_connection:
             self._must_close = True
@@ -205,13 +215,13 @@ class Connection(asyncio.Protocol):
         return self._must_close
 
     def write(self, data: bytes | memoryview) -> None:
-        """Queue bytes for the client; silently dropped once it is gone."""
+        """Queue bytes for the client. They are dropped if the connection is lost."""
         self.written_bytes += len(data)
         if self._transport is not None and not self._lost:
             self._transport.write(data)
 
     async def drain(self) -> None:
-        """Wait until the client has taken enough of what was written. Raises: ClientGone."""
+        """Wait until the write buffer has room. Raises: ClientGone."""
         if self._writable is not None:
             assert self._transport is not None
             self._watch_delivery(self._transport, self.loop.time())
@@ -227,7 +237,7 @@ class Connection(asyncio.Protocol):
         self.deadline = now + self._delivery.length_s
 
     async def drain_within(self, seconds: float) -> bool:
-        """As ``drain``, but for ``seconds`` at most; whether the client has taken enough. Raises: ClientGone."""
+        """Like ``drain``, but return False if ``seconds`` pass first. Raises: ClientGone."""
         if self._writable is not None:
             await asyncio.wait((self._writable,), timeout=seconds)
         if self._lost:
@@ -240,18 +250,20 @@ class Connection(asyncio.Protocol):
         return self._writable is None
 
     def limit_queue(self, bytes_max: int) -> None:
-        """How much may wait for the client before ``drain`` does; half of it must be gone before it goes on."""
+        """Make ``drain`` block above ``bytes_max`` buffered bytes, and resume at half of that."""
         if self._transport is not None and not self._lost:
             self._transport.set_write_buffer_limits(high=bytes_max, low=bytes_max // 2)
 
     def limit_unsent(self, bytes_max: int) -> None:
-        """How much the kernel takes before it can send it; 0: as much as it likes, which may be megabytes."""
+        """Limit the unsent bytes in the kernel. 0 restores the default, which may be megabytes."""
         raw = None if self._transport is None else self._transport.get_extra_info("socket")
         if raw is not None and not self._lost:
             raw.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, bytes_max)
 
     def abort(self) -> None:
-        """Reset the connection: the only honest end of an answer that cannot be completed."""
+        """Reset the connection, so that the client cannot take a partial response for a whole
+        one.
+        """
         self._must_close = True
         if self._transport is not None:
             self._transport.abort()
@@ -264,12 +276,14 @@ class Connection(asyncio.Protocol):
 
     # --- what the server uses -----------------------------------------------------------------
     def wants_body(self) -> bool:
-        """Whether what comes next is a body that its request is reading, and does not hold back."""
+        """Whether the next bytes belong to a body that the handler is reading without
+        throttling.
+        """
         is_held_back = self._body is not None and self._body.is_held_back
         return self._is_body_wanted and self.is_reading_body and not is_held_back
 
     def on_deadline(self, now: float) -> None:
-        """The deadline passed: the client is too slow at whatever it is doing."""
+        """Handle an expired deadline: the client is too slow to send or to receive."""
         transport = self._transport
         if transport is not None and (self._writable is not None or transport.is_closing()):
             if self._delivery is not None and self._delivery.made_progress(transport):
@@ -287,13 +301,13 @@ class Connection(asyncio.Protocol):
             self._close()
 
     def start_draining(self) -> None:
-        """No further request: an idle connection closes now, a busy one after its answer."""
+        """Accept no more requests. Close now if idle, and otherwise after the current response."""
         self._draining = True
         if self._waiter is not None and not self._head_started:
             self._close()
 
     def is_resting(self, now: float) -> bool:
-        """Whether it has been waiting for a request for a while, and has nothing to send."""
+        """Whether the connection has waited a while for a request, and has no unsent bytes."""
         transport, deadline = self._transport, self.deadline
         if transport is None or transport.is_closing() or deadline is None:
             return False
@@ -301,18 +315,19 @@ class Connection(asyncio.Protocol):
             return False
         if now - (deadline - KEEP_ALIVE_S_MAX) < _RESTING_S or transport.get_write_buffer_size():
             return False
-        # TLS does not tell of the buffer below it, which holds bytes only while the kernel's does (tcp(7): SIOCOUTQ).
+        # A TLS transport does not report the buffer below it. That buffer holds bytes only while
+        # the kernel's send queue does, so check the queue (tcp(7), SIOCOUTQ).
         raw = transport.get_extra_info("socket")
         return raw is not None and not any(fcntl.ioctl(raw.fileno(), TIOCOUTQ, bytes(4)))
 
     @property
     def is_reading_head(self) -> bool:
-        """Whether a head began to arrive and has not ended."""
+        """Whether part of a request head has arrived."""
         return self._waiter is not None and self._head_started
 
     @property
     def is_reading_body(self) -> bool:
-        """Whether a request is under way whose body has not arrived whole."""
+        """Whether the body of the current request is still arriving."""
         return self._body is not None and not self._body.complete
 
     @property
@@ -338,10 +353,11 @@ class Connection(asyncio.Protocol):
                     body.fail(BodyCut("the client ended the stream"))
                 await self.handler.handle(head, body, self)
                 await self._finish_body(body)
-                if not self._must_close:  # else its end must know whether more of the body comes
+                if not self._must_close:  # otherwise ``_end`` needs to know if the body is complete
                     self._body = None
-                    del body  # what nobody read of it would stay until the next request
-                    # Pipelined: a refusal waits for nothing, and others need their turn.
+                    del body  # free its unread bytes now, not at the next request
+                    # Yield between pipelined requests. A rejected request never awaits, so a series
+                    # of them would starve other connections.
                     if self._pending:
                         await asyncio.sleep(0)
         except WireError as error:
@@ -359,7 +375,7 @@ class Connection(asyncio.Protocol):
             body.fail(BodyCut("the client ended the stream"))
 
     async def _next_head(self) -> WireHead | None:
-        """The next request's head; None when there will be none. Raises: WireError."""
+        """Return the next request's head, or None if no request will follow. Raises: WireError."""
         self._head_started = bool(self._pending)
         end = self._head_end() if self._head_started else -1
         may_end = not self._eof and len(self._pending) <= HEAD_BYTES_MAX
@@ -391,7 +407,7 @@ class Connection(asyncio.Protocol):
         return parse_head(head)
 
     def _head_end(self) -> int:
-        """Where the next head's final CRLF CRLF stands, or -1."""
+        """Return the offset of the CRLF CRLF that ends the next head, or -1."""
         pending = self._pending
         if not self._scanned and (blank := _BLANK_LINES.match(pending)):
             del pending[: blank.end()]
@@ -401,7 +417,7 @@ class Connection(asyncio.Protocol):
         return end
 
     async def _finish_body(self, body: RequestBody) -> None:
-        """Leave the connection at the next request, or decide to close it."""
+        """Discard the unread body to reach the next request, or mark the connection for closing."""
         if body.complete or self._must_close or self._lost:
             return
         try:
@@ -434,8 +450,10 @@ class Connection(asyncio.Protocol):
             self._close_when_sent(self._transport)
 
     def _close_when_sent(self, transport: asyncio.Transport) -> None:
-        """A transport waits for ever with what its client does not read."""
-        if not transport.is_closing():  # a second time, one with TLS forgets what it has to send
+        """Close with a deadline, because a transport waits forever for a client that does not
+        read.
+        """
+        if not transport.is_closing():  # a second close makes TLS drop its unsent bytes
             transport.close()
         self._watch_delivery(transport, self.loop.time())
 

@@ -1,4 +1,7 @@
-"""Long work of one request leaves the loop to the others now and then: a gateway that is silent is taken for down."""
+"""Lets a long-running request yield to the event loop.
+
+A gateway that blocks its loop stops responding, and is then considered down.
+"""
 
 from __future__ import annotations
 
@@ -11,14 +14,14 @@ _TURN_S: Final = 0.005
 
 
 class Turns:
-    """The first one begins now."""
+    """Divides CPU-bound work into time slices. The first slice starts at construction."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._ends_s = clock.monotonic() + _TURN_S
 
     async def go_on(self) -> None:
-        """Between two steps: at once, unless this turn is over."""
+        """Yield to the event loop if the current slice has ended. Call this between steps."""
         if self._clock.monotonic() >= self._ends_s:
             await asyncio.sleep(0)
             self._ends_s = self._clock.monotonic() + _TURN_S

@@ -1,7 +1,8 @@
-"""Tells a slow download from a stalled one, by the bytes that the client's kernel acknowledged.
+"""Distinguishes a slow download from a stalled one, by the bytes that the client acknowledged.
 
-The transport's own buffer does not show this. The kernel takes megabytes from it at once and asks
-for more only when a third of them is gone, and TLS hides another buffer below its own.
+The transport's write buffer does not show the difference. The kernel takes megabytes from it at
+once, and accepts more only after a third of them has been sent. TLS also hides a second buffer
+below its own.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The head of one request, read once: raw target, decoded query, headers by lower-case name. Pure.
+"""Decodes a request head for S3: the raw path, the decoded query and the headers. Pure.
 
-Works on the raw request target and raw header bytes only: an HTTP library's decoded path has lost ``%2F``,
-and signatures are made over what was sent (s3.md 2.2, 3.1).
+This module works on the raw request target and header bytes. A decoded path would lose ``%2F``, and
+signatures cover the bytes as they were sent.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _ABSOLUTE_FORM: Final = (
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 _TOKEN: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", re.ASCII)  # RFC 9110, 5.6.2
 _LINE_OVERHEAD_BYTES: Final = 4  # ": " and CRLF
-# Headers of most requests that ask for no feature of S3: loops over headers skip them by one look-up.
+# Common headers that request no S3 feature. Loops over the headers skip them with one lookup.
 PLAIN_NAMES: Final = frozenset(
     {
         *("accept", "accept-encoding", "amz-sdk-invocation-id", "amz-sdk-request"),
@@ -49,10 +49,11 @@ _CRCS_OF_NOTHING: Final = {"crc32": "AAAAAA==", "crc32c": "AAAAAA==", "crc64nvme
 
 
 class RequestHead(NamedTuple):
-    """What a client sent before the body. A named tuple: one per request, on the hot path.
+    """The request line and the headers. It is a named tuple because every request creates one.
 
-    ``path`` and ``raw_query`` are as sent; bytes that are not UTF-8 stand as surrogates. ``query`` holds every
-    pair, percent-decoded; ``params`` the first value of each name. ``headers``: trimmed, repeats joined by ``,``.
+    ``path`` and ``raw_query`` are as sent, with surrogates for bytes that are not UTF-8. ``query``
+    holds every percent-decoded pair, and ``params`` holds the first value of each name. ``headers``
+    has lower-case names and trimmed values, and repeated headers are joined with commas.
     """
 
     method: str
@@ -65,7 +66,7 @@ class RequestHead(NamedTuple):
 
 
 def parse_head(wire: WireHead) -> RequestHead:
-    """Read what HTTP left of a request head. Raises: RequestHeaderSectionTooLarge, InvalidURI."""
+    """Decode a head from the HTTP parser. Raises: RequestHeaderSectionTooLarge, InvalidURI."""
     _check_size(wire)
     target = wire.target.decode("utf-8", "surrogateescape")
     if not target.startswith("/"):
@@ -87,7 +88,7 @@ def parse_head(wire: WireHead) -> RequestHead:
 
 
 def _check_size(wire: WireHead) -> None:
-    """Raises: RequestHeaderSectionTooLarge. Nearly every head is small enough as a whole: no need to count."""
+    """Raise RequestHeaderSectionTooLarge if needed. The total size settles nearly every case."""
     pairs = wire.raw_headers
     if wire.head_bytes + _LINE_OVERHEAD_BYTES * len(pairs) <= HEADER_BYTES_MAX:
         return
@@ -117,7 +118,7 @@ def _origin_form(target: str, wire: WireHead) -> tuple[str, WireHead]:
 
 
 def parse_query(raw: str) -> tuple[tuple[str, str], ...]:
-    """All pairs in order: split at ``&``, then the first ``=``; ``+`` is a space (s3.md 2.3)."""
+    """Return all pairs in order. Split at ``&`` and then at the first ``=``. ``+`` is a space."""
     pairs = []
     for piece in raw.split("&"):
         if piece:
@@ -131,7 +132,7 @@ def _decode_parameter(text: str) -> str:
 
 
 def percent_decode(text: str) -> str:
-    """Decode ``%xx`` once, as UTF-8; ``+`` stays. Raises: InvalidURI."""
+    """Decode ``%xx`` once, as UTF-8, and leave ``+`` unchanged. Raises: InvalidURI."""
     if text.isascii():
         if "%" not in text:
             return text
@@ -151,16 +152,17 @@ def percent_decode(text: str) -> str:
 
 
 def printable(text: str) -> str:
-    """``text`` with undecodable bytes replaced, fit for an error document."""
+    """Replace the undecodable bytes in ``text``, so that an error document can quote it."""
     if text.isascii():
         return text
     return text.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
 
 
 def with_query_headers(head: RequestHead) -> RequestHead:
-    """The head of a **presigned** request, whose ``x-amz-*`` parameters act as headers (s3.md 2.3).
+    """Return the head of a presigned request with its ``x-amz-*`` parameters added as headers.
 
-    A header that is sent as well wins. Raises: InvalidArgument for control characters, which a header could not hold.
+    A real header takes precedence over a parameter. Raises: InvalidArgument for a parameter that is
+    not a valid header.
     """
     added = {
         name: value
@@ -197,13 +199,13 @@ def query_headers(head: RequestHead) -> dict[str, str]:
 
 
 def check_header(name: str, value: str) -> None:
-    """Refuse what did not come as a header and could be none. Raises: InvalidArgument."""
+    """Check that a parameter or form field is a valid header. Raises: InvalidArgument."""
     if not _TOKEN.fullmatch(name):
         raise InvalidArgument(name, message="This is no name of a header.")
     check_header_value(name, value)
 
 
 def check_header_value(name: str, value: str) -> None:
-    """Refuse a query value that would break the response header it is to become. Raises: InvalidArgument."""
+    """Reject a value that would corrupt a response header. Raises: InvalidArgument."""
     if _CONTROL.search(value):
         raise InvalidArgument(name, message="Header values cannot hold control characters.")

@@ -1,9 +1,11 @@
-"""HTTP/1.1 on the wire: strict request heads, transfer chunks, response heads. Pure: bytes in, values out.
+"""Parses HTTP/1.1 request heads and chunked transfers, and renders response heads. Pure.
 
-Written here and not taken from the HTTP library, because ``s3.md`` 2.6 and 11 fix the answer to every
-malformed request, signatures need header and target bytes exactly as sent, and a request costs a
-third of what it costs through the library (see docs/decisions). Rules: RFC 9112; where it leaves a
-choice, the strict one, so that no proxy in front can read a message differently.
+SOS does not use an HTTP library here, for three reasons. S3 prescribes the response to each
+malformed request. Signatures need the target and the headers exactly as they were sent. And a
+request takes about a third of the CPU time that it takes with the library.
+
+Where RFC 9112 leaves a choice, the parser is strict, so that no proxy can read a message
+differently.
 """
 
 from __future__ import annotations
@@ -13,23 +15,25 @@ from typing import Final, NamedTuple
 
 from sos.base.limits import HEADER_BYTES_MAX, KIB, REQUEST_LINE_BYTES_MAX
 
-# A head over HEADER_BYTES_MAX is still read to its end, so that the refusal leaves the connection
-# usable; beyond this it is not.
+# A head over HEADER_BYTES_MAX is still read to its end, so that the connection stays usable after
+# the error response. A head over this limit closes the connection.
 HEAD_BYTES_MAX: Final = REQUEST_LINE_BYTES_MAX + 8 * HEADER_BYTES_MAX
-CHUNK_LINE_BYTES_MAX: Final = 4 * KIB  # a size, or one line of the trailer, of a chunked transfer
+CHUNK_LINE_BYTES_MAX: Final = 4 * KIB  # one size line or trailer line of a chunked transfer
 TRAILER_BYTES_MAX: Final = 8 * KIB  # trailer section of a chunked transfer
-# A chunk costs microseconds, before anybody is known: beyond so many, each has to be paid for by bytes.
+# Each chunk costs microseconds of CPU time, even before authentication. Beyond this many chunks,
+# their mean size must reach the minimum below.
 _CHUNKS_FREE: Final = 4096
 _CHUNK_BYTES_MEAN_MIN: Final = 32
 _LENGTH_DIGITS_MAX: Final = 19  # below 2**63
 
 _TOKEN = re.compile(rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]+")
-_CONTROLS: Final = bytes(code for code in (*range(32), 127) if code != 9)  # every control but HTAB
+# All control characters except HTAB.
+_CONTROLS: Final = bytes(code for code in (*range(32), 127) if code != 9)
 _CONTROL_TEXT = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 _TARGET_FORBIDDEN: Final = bytes((*range(33), 127))
 _CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,15}")
-_NAMES_MAX: Final = 512  # bounded: a peer that invents names must not grow it
-_names: dict[bytes, str] = {}  # a header name as sent -> lower case; holds only valid names
+_NAMES_MAX: Final = 512  # bounds the cache below, because clients choose the names
+_names: dict[bytes, str] = {}  # caches the lower-case form of valid header names
 
 REASONS: Final = {
     100: "Continue",
@@ -54,7 +58,10 @@ CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 
 
 class WireError(Exception):
-    """The peer broke HTTP: answer 400 and close. ``too_large``: a size limit, else the syntax."""
+    """The client violated HTTP. The server responds with a 400 and closes the connection.
+
+    ``too_large`` distinguishes an exceeded size limit from a syntax error.
+    """
 
     def __init__(self, message: str, *, too_large: bool = False) -> None:
         super().__init__(message)
@@ -62,16 +69,17 @@ class WireError(Exception):
 
 
 class WireHead(NamedTuple):
-    """One request's line and headers; as bytes, too: signatures are made over what was sent."""
+    """A parsed request line and headers. The raw bytes are kept, because signatures cover them."""
 
     method: str
     target: bytes  # as sent, undecoded
-    headers: dict[str, str]  # names in lower case; UTF-8, else Latin-1 (s3.md 3.1); repeats joined
+    # Names are in lower case. Values are decoded as UTF-8, or else Latin-1. Repeats are joined.
+    headers: dict[str, str]
     raw_headers: list[tuple[str, bytes]]  # values trimmed, otherwise as sent, in order
     head_bytes: int
     content_length: int | None
     chunked: bool
-    keep_alive: bool  # never for HTTP/1.0: its clients gain nothing here
+    keep_alive: bool  # always False for HTTP/1.0
     expects_continue: bool
 
     @property
@@ -82,8 +90,9 @@ class WireHead(NamedTuple):
 def parse_head(head: bytes) -> WireHead:
     """Parse a head without its final blank line.
 
-    Raises: WireError for anything RFC 9112 does not allow, and for what it lets a server refuse:
-    obsolete folding, a bare CR or LF, blanks before the colon, both length headers, repeated lengths.
+    Raises: WireError for anything that RFC 9112 forbids or lets a server reject: obsolete line
+    folding, a bare CR or LF, whitespace before the colon, both length headers, or a repeated
+    length.
     """
     lines = head.split(b"\r\n")
     if len(head.translate(None, _CONTROLS)) != len(head) - 2 * (len(lines) - 1):
@@ -109,7 +118,8 @@ def parse_head(head: bytes) -> WireHead:
         headers[lower] = f"{headers[lower]},{text}" if lower in headers else text
         if lower not in _FRAMING:
             continue
-        # Framing is judged by the bytes: what only looks like a digit or a letter in Unicode is none.
+        # Check the framing headers as bytes, so that Unicode digits and letters cannot pass as
+        # ASCII.
         if lower == "host":
             host_count += 1
         elif lower == "content-length":
@@ -142,9 +152,9 @@ def parse_head(head: bytes) -> WireHead:
 
 
 def is_no_head(start: bytes | bytearray) -> bool:
-    """Whether what began to arrive can never become a head: another protocol, or lines that end in LF alone.
+    """Whether ``start`` cannot begin a valid head, as with another protocol or bare LF line ends.
 
-    Who sends such a thing waits for an answer to it, not for the deadline of an unfinished head.
+    Such a client is waiting for a response, and should get it before the head's deadline.
     """
     if not start or start.startswith(b"\r"):
         return False
@@ -156,7 +166,7 @@ _FRAMING: Final = frozenset({"host", "content-length", "transfer-encoding", "con
 
 
 def _parse_request_line(line: bytes) -> tuple[str, bytes, bool]:
-    """Method, target, whether it is 1.1, of ``METHOD SP target SP HTTP/1.x`` (RFC 9112, 3)."""
+    """Return the method, the target, and whether the version is 1.1 (RFC 9112, 3)."""
     if len(line) > REQUEST_LINE_BYTES_MAX:
         raise WireError("the request line is too long", too_large=True)
     parts = line.split(b" ")
@@ -194,22 +204,22 @@ def _asks_to_close(value: bytes) -> bool:
 
 
 class TransferDecoder:
-    """Peels ``Transfer-Encoding: chunked`` (RFC 9112, 7.1) from a stream fed in any pieces."""
+    """An incremental decoder for ``Transfer-Encoding: chunked`` (RFC 9112, 7.1)."""
 
     __slots__ = ("_credit_bytes", "_line", "_remaining", "_state", "_trailer_bytes", "finished")
 
     def __init__(self) -> None:
         self.finished = False
         self._state = "size"
-        self._line = b""  # a line that has not ended yet
+        self._line = b""  # the incomplete current line
         self._remaining = 0
         self._trailer_bytes = 0
         self._credit_bytes = _CHUNKS_FREE * _CHUNK_BYTES_MEAN_MIN
 
     def feed(self, data: bytes) -> tuple[list[bytes], bytes]:
-        """The body bytes in ``data``, and what follows the message (only when ``finished``).
+        """Return the body bytes in ``data`` and, once ``finished``, the bytes after the message.
 
-        Raises: WireError when the framing is broken.
+        Raises: WireError if the framing is invalid.
         """
         out: list[bytes] = []
         position = 0
@@ -241,7 +251,8 @@ class TransferDecoder:
 
     def _on_line(self, line: bytes) -> None:
         if self._state == "size":
-            # Extensions and blanks are refused, too: no client of S3 sends them, and proxies disagree where they end.
+            # Chunk extensions and whitespace are rejected too. No S3 client sends them, and proxies
+            # disagree about where they end.
             if _CHUNK_SIZE.fullmatch(line) is None:
                 raise WireError("a chunk size is not just a hexadecimal number")
             self._remaining = int(line, 16)
@@ -261,13 +272,14 @@ class TransferDecoder:
 
 
 def render_head(status: int, headers: list[tuple[str, str]], own_lines: str = "") -> bytes:
-    """A response head. Values are checked for line breaks: no stored header can split a response.
+    """Render a response head. Control characters are rejected to prevent response splitting.
 
-    ``own_lines``: headers that hold nothing from outside, as they go out, each with its CRLF.
+    ``own_lines`` are preformatted headers, each with its CRLF. They are not checked, and so must
+    contain no client input.
     """
     lines = [f"{name}: {value}" for name, value in headers]
     flat = "".join(lines)
-    # isprintable() is one fast pass and true for nearly every head; the exact test is for the rest.
+    # isprintable() is fast and true for nearly every head. The regular expression checks the rest.
     if not flat.isprintable() and _CONTROL_TEXT.search(flat) is not None:
         raise ValueError("a response header holds a control character")
     status_line = f"HTTP/1.1 {status} {REASONS.get(status, 'Unknown')}\r\n"

@@ -1,4 +1,4 @@
-"""A request's body on its way in: pieces as they arrived, transfer coding removed, never more than asked for."""
+"""Receives a request body, removes its transfer coding, and applies backpressure to the socket."""
 
 from __future__ import annotations
 
@@ -20,26 +20,30 @@ from sos.s3.http.parser import CONTINUE, TransferDecoder, WireError
 if TYPE_CHECKING:
     from sos.s3.http.parser import WireHead
 
-# Received, not yet consumed, by a body that nobody reads yet; then the socket is left alone.
+# The connection stops reading at this many queued bytes, until the handler sets its own limit.
 QUEUE_BYTES_MAX: Final = 128 * KIB
-# What a slow client sent goes on, so that members see that the body is alive.
+# A slow client's bytes are passed on after this time, so that peers see the upload make progress.
 _GATHER_S_MAX: Final = 5.0
 
 
 class BodyCut(Exception):
-    """The body ended early or its framing is broken; the client may still read an answer."""
+    """The body ended early or has invalid framing. The client may still read a response."""
 
 
 class BodyIdle(Exception):
-    """The client sent nothing for BODY_IDLE_S_MAX, too little for CLIENT_SLOW_S_MAX, or took longer than BODY_S_MAX."""
+    """The client is too slow.
+
+    It sent nothing for BODY_IDLE_S_MAX, sent too little for CLIENT_SLOW_S_MAX, or took longer than
+    BODY_S_MAX in total.
+    """
 
 
 class ClientGone(Exception):
-    """The connection is lost: nothing can be answered any more."""
+    """The connection is lost, so no response can be sent."""
 
 
 class BodySource(Protocol):
-    """What a body needs of the connection that feeds it."""
+    """The interface that a body needs from its connection."""
 
     loop: asyncio.AbstractEventLoop
     deadline: float | None
@@ -50,7 +54,7 @@ class BodySource(Protocol):
 
 
 class RequestBody:
-    """The bytes of one request's body, transfer coding removed, in the pieces that arrived."""
+    """One request's body without transfer coding, queued in the pieces in which it arrived."""
 
     __slots__ = (
         "_connection",
@@ -78,42 +82,45 @@ class RequestBody:
         self._remaining = head.content_length or 0
         self.complete = not head.has_body  # all bytes were received
         self.received_bytes = 0
-        self.is_held_back = False  # the socket is read only while somebody waits for the next piece
-        # Also before no bytes at all: botocore takes a final answer without the 100 for the end of the connection's
-        # good times, and reads the next answer on it wrongly.
+        self.is_held_back = False  # if set, the socket is read only while a reader is waiting
+        # An empty body needs its 100 Continue too. After a final response without one, botocore
+        # misreads the next response on the connection.
         self._continue_due = head.expects_continue and (
             not self.complete or head.content_length == 0
         )
-        # Two lists and no deque, which takes 600 bytes before there is anything in it: thousands may wait.
+        # Two lists replace a deque, which takes 600 bytes even when empty. Thousands of bodies may
+        # be waiting.
         self._queue: list[bytes] = []
-        self._next: list[bytes] = []  # before those, the last one first
+        self._next: list[bytes] = []  # read before _queue; in reverse order
         self._queued_bytes = 0
         self._queue_bytes_max = QUEUE_BYTES_MAX
         self._error: Exception | None = None
         self._waiter: asyncio.Future[None] | None = None
-        self._gathers_until = 0.0  # until then only a full queue wakes the reader
+        self._gathers_until = 0.0  # until this time, only a full queue wakes the reader
         self._expires = now + BODY_S_MAX
-        self._slow_s = 0.0  # spent waiting for the client, and what it sent meanwhile
+        self._slow_s = 0.0  # time spent waiting for the client; _slow_bytes arrived in that time
         self._slow_bytes = 0
 
     @property
     def coming_bytes(self) -> float:
-        """What the client has yet to send; infinite if it does not say."""
+        """The number of bytes still to be received, or infinity for an unfinished chunked body."""
         return inf if self._decoder is not None and not self.complete else self._remaining
 
     @property
     def drain_is_hopeless(self) -> bool:
-        """True if more is to come than is worth reading for the sake of the connection."""
+        """Whether the rest of the body is too large to discard, or may never arrive."""
         return self._continue_due or self._error is not None or self._remaining > DRAIN_BYTES_MAX
 
     @property
     def ends_connection(self) -> bool:
-        """Whether the answer that comes now has to be the last: what is unread is too much, or a 100 never came."""
+        """Whether a response must close the connection, because of unread bytes or an unsent
+        100.
+        """
         return self._continue_due if self.complete else self.drain_is_hopeless
 
     def feed(self, data: bytes) -> bytes:
-        """Take what belongs to this body; returns what follows it."""
-        self._continue_due = False  # who sends does not wait
+        """Queue the bytes that belong to this body, and return the bytes that follow it."""
+        self._continue_due = False  # a client that sends is not waiting for 100 Continue
         decoder = self._decoder
         rest = b""
         if decoder is not None:
@@ -139,7 +146,7 @@ class RequestBody:
         return rest
 
     def fail(self, error: Exception) -> None:
-        """Nothing more will come; pieces already received are still read first."""
+        """End the body with ``error``. The reader first gets the pieces that are already queued."""
         if not self.complete and self._error is None:
             self._error = error
             self._wake()
@@ -154,7 +161,7 @@ class RequestBody:
 
     @property
     def has_room(self) -> bool:
-        """Whether the socket may be read again: somebody waits for more, or enough of the queue is empty."""
+        """Whether to resume reading the socket: a reader is waiting, or the queue is half empty."""
         if self._waiter is not None:
             return True
         return not self.is_held_back and self._queued_bytes < self._queue_bytes_max // 2
@@ -165,14 +172,16 @@ class RequestBody:
         return bool(self._next or self._queue) or self.complete or self._error is not None
 
     async def gather(self, bytes_max: int) -> None:
-        """Until about ``bytes_max`` can be read without waiting, or there will be no more, or the client is slow.
+        """Wait until about ``bytes_max`` bytes are queued, the body ends, or the client proves
+        slow.
 
         Raises: BodyIdle.
         """
         self._queue_bytes_max = bytes_max
         if self.is_full or self.complete or self._error is not None:
             return
-        # Thousands who send a few bytes a second must not each have their turn on the loop for it.
+        # Batch the wake-ups, so that thousands of trickling clients do not each run a task per
+        # packet.
         self._gathers_until = self._connection.loop.time() + _GATHER_S_MAX
         try:
             await self._wait()
@@ -180,13 +189,13 @@ class RequestBody:
             self._gathers_until = 0.0
 
     async def read(self) -> bytes:
-        """The next piece, empty at the end. The first call tells a waiting client to go on.
+        """Return the next piece, or empty bytes at the end. Sends 100 Continue if it is due.
 
         Raises: BodyCut, BodyIdle, ClientGone.
         """
         while not (self._next or self._queue):
             if self._error is not None:
-                raise copy(self._error)  # the one that is kept must get no traceback: a cycle
+                raise copy(self._error)  # a traceback on the stored error would form a cycle
             if self.complete:
                 self._tell_to_go_on()
                 return b""
@@ -221,7 +230,9 @@ class RequestBody:
         self._judge_speed(loop.time() - began)
 
     def _judge_speed(self, waited_s: float) -> None:
-        """Raises: BodyIdle for a client that trickles: a byte now and then must not hold a request for hours."""
+        """Raise BodyIdle below the minimum rate, so that a trickle cannot hold a request for
+        hours.
+        """
         self._slow_s += waited_s
         if self._slow_s >= CLIENT_SLOW_S_MAX and not self.complete and self._error is None:
             if self._slow_bytes + self._queued_bytes < CLIENT_BYTES_S_MIN * self._slow_s:
@@ -230,7 +241,7 @@ class RequestBody:
             self._slow_s, self._slow_bytes = 0.0, 0
 
     async def discard(self) -> bool:
-        """Read and drop at most DRAIN_BYTES_MAX; True if the end was reached."""
+        """Read and drop up to DRAIN_BYTES_MAX bytes. Return whether the body ended."""
         dropped = 0
         while dropped <= DRAIN_BYTES_MAX:
             try:

@@ -1,4 +1,4 @@
-"""The listening end of the S3 port: inherited sockets, TLS, deadlines, bounded connections, graceful drain."""
+"""The S3 port's server: accepts connections, enforces limits and deadlines, and drains on close."""
 
 from __future__ import annotations
 
@@ -24,22 +24,26 @@ if TYPE_CHECKING:
 
     from sos.s3.http.connection import RequestHandler
 
-_SWEEP_S: Final = 0.5  # deadlines are seconds: one timer for all connections instead of one each
-_SWEPT_MAX: Final = 100  # at a time: thousands that came together also end together, and others have their turn between
+# One timer checks the deadlines of all connections. That is precise enough, because they are
+# seconds long.
+_SWEEP_S: Final = 0.5
+# The most connections closed in one sweep. Thousands that opened together also expire together, and
+# other work must run between the batches.
+_SWEPT_MAX: Final = 100
 _SWEPT_PAUSE_S: Final = 0.02
-# Of the descriptors one in two: the others are for blobs and links to nodes.
+# Clients get one in two file descriptors. The rest are for blobs and for connections to nodes.
 _CLIENTS_SHARE: Final = 2
-_CLIENTS_MAX: Final = 20_000  # an idle one costs 6 KiB, with TLS 48 to 600
-_TLS_CLIENT_BYTES: Final = 128 * KIB  # with what is read before its request can be refused
-_CLIENTS_MIN: Final = 16  # so few are not why memory is short
-_REFUSED_MAX: Final = 16  # refusals under way; beyond that a newcomer is closed without a word
+_CLIENTS_MAX: Final = 20_000  # an idle connection takes 6 KiB, or 48 to 600 KiB with TLS
+_TLS_CLIENT_BYTES: Final = 128 * KIB  # includes what is read before a request can be rejected
+_CLIENTS_MIN: Final = 16  # fewer connections cannot be the cause of a memory shortage
+_REFUSED_MAX: Final = 16  # concurrent 503 responses; further connections are just closed
 _LOG_S: Final = 10.0
 
 
 class _Client(Connection):
-    """Known to its server from the moment it is open: one whose TLS handshake fails never is.
+    """A connection that registers with its server when it opens, which is after any TLS handshake.
 
-    ``on_open`` may give a refusal, which takes its place.
+    If ``on_open`` returns a refusal, that protocol takes over the transport.
     """
 
     __slots__ = ("_on_open", "_strangers", "handshake")
@@ -55,7 +59,7 @@ class _Client(Connection):
         super().__init__(handler, loop, on_close)
         self._strangers = strangers
         self._on_open = on_open
-        self.handshake: asyncio.Task[None] | None = None  # while it is under way
+        self.handshake: asyncio.Task[None] | None = None  # set during the TLS handshake
 
     def data_received(self, data: bytes) -> None:
         super().data_received(data)
@@ -83,7 +87,7 @@ class _Client(Connection):
 
 
 class _Refusal(asyncio.Protocol):
-    """A newcomer for whom no descriptors or memory are left: 503, whatever it was going to ask."""
+    """Sends a 503 without reading the request, when no descriptors or memory are left."""
 
     def __init__(self, others: set[_Refusal]) -> None:
         self._others = others
@@ -95,7 +99,7 @@ class _Refusal(asyncio.Protocol):
             return
         self._others.add(self)
         transport.write(_crowded())
-        if transport.can_write_eof():  # then let it read the answer before the rest is torn down
+        if transport.can_write_eof():  # half-close, so that the client can read the response
             transport.write_eof()
             asyncio.get_running_loop().call_later(LINGER_S_MAX, transport.close)
         else:
@@ -119,7 +123,7 @@ def _crowded() -> bytes:
 
 
 class HttpServer:
-    """Accepts connections and hands their requests to ``handler`` until it is closed."""
+    """Accepts connections and passes their requests to ``handler`` until it is closed."""
 
     def __init__(
         self,
@@ -129,7 +133,11 @@ class HttpServer:
         on_refused: Callable[[], None] = lambda: None,
         tls_bytes_max: int = GIB,
     ) -> None:
-        """``tls_bytes_max``: for connections with TLS, should all begin a request in one moment; and for strangers."""
+        """Create a server that does not listen yet.
+
+        ``tls_bytes_max`` is the memory budget of the TLS connections if all of them start a request
+        at once. Unauthenticated connections have a budget of the same size.
+        """
         self._tls_clients_max = tls_bytes_max // _TLS_CLIENT_BYTES
         self._on_refused = on_refused
         self._handler = handler
@@ -147,15 +155,15 @@ class HttpServer:
         self._sweep_handle: asyncio.TimerHandle | None = None
 
     async def listen(self, listener: socket.socket, tls: ssl.SSLContext | None = None) -> None:
-        """Serve a listening socket that somebody else bound."""
+        """Serve a listening socket that the caller has already bound."""
         loop = asyncio.get_running_loop()
         if tls is None:
             server = await loop.create_server(
                 self._make_connection, sock=listener, backlog=LISTEN_BACKLOG
             )
             self._servers.append(server)
-        else:  # the loop's own server tells of nobody before the handshake is over
-            # One at a time: gateways that share the socket also share a burst.
+        else:  # the loop's own server hides a connection until its handshake is complete
+            # Accept one at a time, so that a burst spreads over the gateways sharing the socket.
             accepting = Listener(
                 listener, partial(self._accept_tls, tls), name="s3", accepts_per_turn=1
             )
@@ -165,7 +173,7 @@ class HttpServer:
             self._sweep_handle = loop.call_later(_SWEEP_S, self._sweep)
 
     async def close(self, drain_s: float = DRAIN_S_MAX) -> None:
-        """Accept nothing more, let requests under way be answered, cut off what is left after ``drain_s``."""
+        """Stop accepting, wait up to ``drain_s`` for running requests, and abort the rest."""
         for server in self._servers:
             server.close()
         for accepting, listener in self._tls_ports:
@@ -198,18 +206,20 @@ class HttpServer:
                 await self._shake_hands(tls, sock, protocol)
             else:
                 await self._refuse_tls(tls, sock, protocol)
-        except OSError:  # also of TLS, and its deadline
+        except OSError:  # includes TLS errors and the handshake timeout
             sock.close()
 
     async def _shake_hands(self, tls: ssl.SSLContext, sock: socket.socket, client: _Client) -> None:
-        """Who is still silent holds a descriptor and memory, too."""
+        """Run the TLS handshake. Even a silent client holds a descriptor and memory, so it
+        counts.
+        """
         client.handshake = asyncio.current_task()
         try:
             self._strangers.add_handshake(client, client.loop.time())
             on_read = partial(self._strangers.note_received, client)
             await accept_tls(sock, tls, client, client.wants_body, on_read)
         finally:
-            # Cancelled, it refers to this frame: a cycle, in which the buffers of TLS would stay.
+            # A cancelled task refers to this frame, and the cycle would keep the TLS buffers alive.
             client.handshake = None
             if client not in self._connections:
                 self._strangers.discard(client)
@@ -227,7 +237,9 @@ class HttpServer:
             self._refused_handshakes -= 1
 
     def _make_connection(self) -> _Client | _Refusal:
-        """After an error in here uvloop would accept nobody ever again."""
+        """Create the protocol for a new connection. After an exception here uvloop stops
+        accepting.
+        """
         try:
             return self._admit()
         except (MemoryError, OSError):
@@ -242,7 +254,9 @@ class HttpServer:
         return _Refusal(self._refused)
 
     def _find_descriptor(self, connections: int) -> bool:
-        """Whether one is left for a newcomer, if need be that of a stranger."""
+        """Whether a descriptor is available. May evict an unauthenticated connection to free
+        one.
+        """
         most = places(_CLIENTS_MAX, share=_CLIENTS_SHARE)
         if connections < most:
             return True
@@ -256,7 +270,7 @@ class HttpServer:
         return True
 
     def _find_memory(self, connections: int) -> bool:
-        """Whether some is left for a newcomer, if need be that of a stranger."""
+        """Whether memory is available. May evict an unauthenticated connection to free some."""
         if not self._lacks_memory(connections):
             return True
         if not self._strangers.hold_much():
@@ -265,24 +279,28 @@ class HttpServer:
         return True
 
     def _lacks_memory(self, connections: int) -> bool:
-        # Asked also of few: the question collects garbage, if need be.
+        # Call the memory check even with few connections, because it collects garbage when needed.
         return self._is_memory_short() and connections >= _CLIENTS_MIN
 
     def _is_tls_full(self) -> bool:
-        """Handshakes do not count: they can begin no request, and a stranger would hold a place by saying nothing."""
+        """Whether all TLS slots are taken.
+
+        Handshakes do not count. They cannot start a request, and a silent client would hold a slot.
+        """
         return bool(self._tls_ports) and len(self._connections) >= self._tls_clients_max
 
     def _has_tls_place(self) -> bool:
-        """Nobody gives way for it before the handshake is over."""
+        """Whether a TLS slot is free or can be freed. Eviction happens only after the handshake."""
         most = self._tls_clients_max
         return not self._is_tls_full() or self._strangers.are_many_connections_of(most)
 
     def _cut_off(self, stranger: _Client) -> None:
-        self._connections.discard(stranger)  # it tells of its end only in the next turn
+        # Its close callback runs only in the next loop iteration
+        self._connections.discard(stranger)
         stranger.abort()
 
     def _remember(self, client: _Client) -> _Refusal | None:
-        # Others may have come since its handshake began.
+        # Check again, because other connections may have opened during the handshake.
         if not self._has_tls_place():
             self._on_refused()
             return _Refusal(self._refused)
@@ -302,7 +320,8 @@ class HttpServer:
 
     def _sweep(self) -> None:
         loop = asyncio.get_running_loop()
-        self._sweep_handle = loop.call_later(_SWEEP_S, self._sweep)  # also if this one fails
+        # Schedule the next sweep first, in case this one raises.
+        self._sweep_handle = loop.call_later(_SWEEP_S, self._sweep)
         now = loop.time()
         late = [
             one for one in self._connections if one.deadline is not None and one.deadline <= now
@@ -310,9 +329,11 @@ class HttpServer:
         for connection in late[:_SWEPT_MAX]:
             connection.on_deadline(now)
         lacks_memory = self._lacks_memory(len(self._connections) + self._strangers.handshakes)
-        if lacks_memory:  # no more until the next sweep: what they free shows only within a second
+        # Evict only one batch per sweep, because freed memory takes up to a second to show.
+        if lacks_memory:
             self._strangers.end_stalled(now, most=_SWEPT_MAX)
-        # TLS keeps the buffers of the largest body that came; a client whose pool lost a connection makes another one.
+        # Close idle connections under pressure. TLS keeps buffers sized for the largest body so
+        # far, and a client's pool simply reconnects.
         is_short = lacks_memory or self._is_tls_full()
         resting = [one for one in self._connections if one.is_resting(now)] if is_short else []
         for connection in resting[:_SWEPT_MAX]:

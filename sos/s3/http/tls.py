@@ -1,7 +1,8 @@
-"""TLS that takes little from its socket until somebody wants a body (docs/decisions/0110).
+"""Accepts TLS connections, and limits their read size until a handler reads a body.
 
-The loop's own reads 256 KiB at a look, into buffers that never shrink, and looks at every socket before any request has
-its turn: each of a crowd of uploads held a megabyte before the first could be refused.
+The event loop's own TLS reads 256 KiB at a time into buffers that never shrink, and it reads every
+socket before any handler runs. In a burst of uploads, each connection would then hold 1 MiB before
+the first request could be rejected.
 """
 
 from __future__ import annotations
@@ -19,8 +20,8 @@ if TYPE_CHECKING:
     import ssl
     from collections.abc import Callable
 
-_SIP_BYTES: Final = 8 * KIB  # most heads, and small bodies with them
-# A client sends 2 KiB, for it has no certificate; TLS would gather 128 of it, and keep them twice.
+_SIP_BYTES: Final = 8 * KIB  # enough for most heads, together with a small body
+# A client without a certificate sends about 2 KiB. TLS would buffer up to 128 KiB, in two copies.
 _HANDSHAKE_BYTES_MAX: Final = 16 * KIB
 
 
@@ -31,9 +32,10 @@ async def accept_tls(
     wants_much: Callable[[], bool],
     on_read: Callable[[int], None],
 ) -> None:
-    """As ``connect_accepted_socket`` with ``ssl``: until the handshake is over, of whose bytes ``on_read`` is told.
+    """Run the server's handshake on ``sock``, like ``connect_accepted_socket`` with ``ssl``.
 
-    Raises: OSError, also of TLS and its deadline.
+    ``on_read`` receives the size of each read during the handshake. Reads are small unless
+    ``wants_body`` returns True. Raises: OSError, also for a TLS error or a handshake timeout.
     """
     loop = asyncio.get_running_loop()
     shaken = loop.create_future()
@@ -53,7 +55,7 @@ async def accept_tls(
             partial(_Sips, tls, shaken, wants_much, on_read), sock
         )
     except BaseException:
-        shaken.cancel()  # also if it has failed already: else the loop logs that
+        shaken.cancel()  # even if it has already failed, or the loop would log that error
         raise
     try:
         await shaken
@@ -63,7 +65,7 @@ async def accept_tls(
 
 
 class _Sips(asyncio.BufferedProtocol):
-    """Between a socket and its TLS; changes only how much one look takes, and how much a handshake."""
+    """Sits between the socket and TLS, and limits the size of each read and of the handshake."""
 
     __slots__ = ("_handshake_bytes", "_on_read", "_shaken", "_tls", "_transport", "_wants_much")
 

@@ -1,7 +1,8 @@
-"""Clients of the S3 port of which no request was signed or allowed: what each counts, and who gives way (docs/decisions/0115). Pure.
+"""Tracks the memory of unauthenticated connections, and chooses which to evict. Pure.
 
-Every client is a stranger at first. They give way to a newcomer only while they are many: were they few, each would
-push out the one before it, and none be served.
+A connection is unauthenticated until one of its requests is signed or allowed. Such connections are
+evicted for a new one only while they hold over a quarter of the slots or of their memory budget.
+Without that threshold, each new connection would evict the previous one, and none would be served.
 """
 
 from __future__ import annotations
@@ -17,13 +18,14 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# A connection counts this, and what it has sent: a crowd that asks little must not be cut off.
+# A connection is charged this amount plus the bytes that it has sent, so that a burst of small
+# requests is not evicted.
 _CONNECTION_BYTES: Final = 12 * KIB
-_CONNECTION_BYTES_MAX: Final = 32 * KIB  # a body comes along before its signature is looked at
-_HANDSHAKE_BYTES: Final = 48 * KIB  # also a silent one
-_HANDSHAKE_COPIES: Final = 2  # of what it has sent
-_MANY_SHARE: Final = 4  # they are many with over one part in four
-_STALLED_S: Final = 2.0  # a client has made itself known by then
+_CONNECTION_BYTES_MAX: Final = 32 * KIB  # a body can arrive before its signature is checked
+_HANDSHAKE_BYTES: Final = 48 * KIB  # charged even if the client sends nothing
+_HANDSHAKE_COPIES: Final = 2  # TLS keeps two copies of the handshake bytes
+_MANY_SHARE: Final = 4  # eviction starts above a quarter of a limit
+_STALLED_S: Final = 2.0  # a normal client has authenticated by then
 
 
 @dataclass(slots=True, kw_only=True)
@@ -33,13 +35,16 @@ class _Stay:
 
 
 class Strangers(Generic[T]):
-    """Connections and TLS handshakes that count ``bytes_max`` at most: beyond it the oldest are given to ``cut_off``."""
+    """The unauthenticated connections and TLS handshakes of a server.
+
+    While their estimated memory exceeds ``bytes_max``, the oldest is passed to ``evict``.
+    """
 
     def __init__(self, bytes_max: int, cut_off: Callable[[T], None]) -> None:
         self._bytes_max = bytes_max
         self._cut_off = cut_off
         self._size_bytes = 0
-        # Both the oldest first; the second has those of the first that are past their handshake.
+        # Both are ordered oldest first. ``_connections`` is the subset that is past the handshake.
         self._stays: OrderedDict[T, _Stay] = OrderedDict()
         self._connections: OrderedDict[T, None] = OrderedDict()
 
@@ -48,14 +53,14 @@ class Strangers(Generic[T]):
         self._count(client, _HANDSHAKE_BYTES)
 
     def add_connection(self, client: T, now_s: float) -> None:
-        """It is the youngest, also if it was a handshake before."""
+        """Add ``client`` as the newest entry, even if it was already tracked as a handshake."""
         self.discard(client)
         self._stays[client] = _Stay(since_s=now_s)
         self._connections[client] = None
         self._count(client, _CONNECTION_BYTES)
 
     def note_received(self, client: T, size_bytes: int) -> None:
-        """Of any client: who is no stranger counts nothing."""
+        """Charge received bytes to ``client``. Authenticated clients are ignored."""
         if client in self._connections:
             left_bytes = _CONNECTION_BYTES_MAX - self._stays[client].size_bytes
             self._count(client, min(size_bytes, left_bytes))
@@ -63,7 +68,7 @@ class Strangers(Generic[T]):
             self._count(client, _HANDSHAKE_COPIES * size_bytes)
 
     def discard(self, client: T) -> None:
-        """It is known now, or gone."""
+        """Stop tracking ``client``, because it has authenticated or closed."""
         if client in self._stays:
             self._size_bytes -= self._stays.pop(client).size_bytes
             self._connections.pop(client, None)
@@ -79,7 +84,7 @@ class Strangers(Generic[T]):
         return len(self._connections) * _MANY_SHARE > places
 
     def hold_much(self) -> bool:
-        """Whether they may be why memory is short: one can hold more than it counts."""
+        """Whether these connections may cause a memory shortage. They can exceed their estimate."""
         return self._size_bytes * _MANY_SHARE > self._bytes_max
 
     def end_oldest(self) -> None:
@@ -89,7 +94,9 @@ class Strangers(Generic[T]):
         self._end(next(iter(self._connections)))
 
     def end_stalled(self, now_s: float, *, most: int) -> None:
-        """The oldest, while they hold much; none that has only just come."""
+        """Evict up to ``most`` of the oldest clients while memory use is high. Spare recent
+        ones.
+        """
         for _ in range(most):
             if not self.hold_much():
                 return

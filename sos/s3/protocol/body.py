@@ -1,8 +1,9 @@
-"""Joins the request stream, the aws-chunked decoder and the digests: bytes out, verified when they end.
+"""Reads a request body: decodes aws-chunked framing, computes digests, and verifies them.
 
-Nothing that depends on a body may be committed before its iteration ended without an exception.
-Large blocks are hashed in a thread, because MD5 of 1 MiB would hold the loop for 2 ms; one block is hashed
-while the next one is received. Memory: at most two blocks and what the connection queues.
+Nothing that depends on a body may be committed until its iteration has ended without an exception.
+Large blocks are hashed in a thread, because the MD5 of 1 MiB would block the event loop for 2 ms.
+One block is hashed while the next is received, so an upload holds at most two blocks plus the
+connection's queue.
 """
 
 from __future__ import annotations
@@ -31,15 +32,16 @@ if TYPE_CHECKING:
     from sos.s3.http.upload_admission import Intake
     from sos.s3.routing.operations import BodyPlan
 
-_INLINE_HASH_BYTES_MAX: Final = 64 * KIB  # a hop to a thread costs as much as hashing this
-# Blocks end at multiples of these: then nothing waits for the next one.
+_INLINE_HASH_BYTES_MAX: Final = 64 * KIB  # handing work to a thread costs as much as hashing this
+# Blocks end at a multiple of one of these sizes, so that no bytes wait for the next block before
+# they are written.
 _UNITS: Final = (512 * KIB, 128 * KIB)
-_SMALL_DOCUMENT_BYTES: Final = 64 * KIB  # taken also while memory is short
+_SMALL_DOCUMENT_BYTES: Final = 64 * KIB  # accepted even while memory is short
 Buffer = bytes | memoryview
 
 
 async def read_piece(raw: RawBody) -> bytes:
-    """The next piece of a raw body, its failures told in S3's words.
+    """Return the next piece of a raw body, and translate its failures into S3 errors.
 
     Raises: IncompleteBody, RequestTimeout.
     """
@@ -52,7 +54,7 @@ async def read_piece(raw: RawBody) -> bytes:
 
 
 async def gather(raw: RawBody, bytes_max: int) -> None:
-    """Wait for more of a raw body, as ``read_piece`` does. Raises: RequestTimeout."""
+    """Wait until about ``bytes_max`` bytes of a raw body are queued. Raises: RequestTimeout."""
     try:
         await raw.gather(bytes_max)
     except BodyIdle as error:
@@ -60,7 +62,7 @@ async def gather(raw: RawBody, bytes_max: int) -> None:
 
 
 class Upload:
-    """The bytes of one upload; iterate once. ``expected_bytes``: what the client announced, if it did."""
+    """The body of one upload. Iterate it once. ``expected_bytes`` is the announced size, if any."""
 
     def __init__(
         self,
@@ -85,12 +87,14 @@ class Upload:
             )
 
     def digests(self) -> UploadDigests:
-        """What was computed; only after the iteration ended."""
+        """Return the computed digests. They are available only after the iteration has ended."""
         assert self._digests is not None, "the body was not read to its end"
         return self._digests
 
     async def __aiter__(self) -> AsyncGenerator[Buffer, None]:
-        """Blocks of BLOCK_BYTES; less of a small body, of a slow client, and while there are many uploads.
+        """Yield the body in blocks of BLOCK_BYTES.
+
+        Blocks are smaller for a small body, for a slow client, and during many concurrent uploads.
 
         Raises: IncompleteBody, RequestTimeout, ClientGone, EntityTooLarge, BadDigest,
         XAmzContentSHA256Mismatch and the errors of the chunk decoder.
@@ -114,7 +118,8 @@ class Upload:
                         hashing = loop.run_in_executor(intake.executor, running.update, block)
                     yield block
                     if hashing is not None and intake.turns.locked():
-                        await hashing  # others wait, and the block is to go with its turn
+                        # Other uploads are waiting, so free the block together with its slot.
+                        await hashing
                         hashing = None
                     del block
         finally:
@@ -123,7 +128,9 @@ class Upload:
         self._verify()
 
     async def read_whole(self) -> bytes:
-        """The bytes of a body that is known to be small: no generators, no threads. Raises: as iteration."""
+        """Read a body that is known to be small, without threads. Raises the errors of
+        iteration.
+        """
         pieces: list[bytes | memoryview] = []
         while piece := await read_piece(self._raw):
             if self._decoder is None:
@@ -141,7 +148,9 @@ class Upload:
         self._digests = UploadDigests(verified.md5, verified.checksum, verified.also)
 
     async def _blocks(self) -> AsyncGenerator[Buffer, None]:
-        """The decoded bytes, gathered so that a block costs one hop to a thread and one write."""
+        """Yield the decoded bytes in blocks, each of which costs one thread hand-off and one
+        write.
+        """
         raw, intake = self._raw, self._intake
         rest: Buffer = b""
         is_ended = False
@@ -159,7 +168,9 @@ class Upload:
                     del block
 
     async def _take(self, bytes_min: int) -> tuple[list[Buffer], bool]:
-        """What is there, decoded, until it is enough; whether that is the end."""
+        """Decode queued pieces until ``bytes_min`` is reached. Also return whether the body
+        ended.
+        """
         pieces: list[Buffer] = []
         size = 0
         while size < bytes_min and self._raw.is_ready:
@@ -173,7 +184,10 @@ class Upload:
 
 
 def _cut(data: bytes, *, is_ended: bool) -> tuple[Buffer, bytes]:
-    """``data`` up to where a piece on disk may end, and a copy of the rest; all of what a slow client sent."""
+    """Split ``data`` into an aligned block and a copy of the remainder.
+
+    The last block, and a slow client's block that is smaller than any unit, are not split.
+    """
     unit = next((unit for unit in _UNITS if len(data) >= unit), 1)
     rest = 0 if is_ended else len(data) % unit
     if not rest:
@@ -182,7 +196,10 @@ def _cut(data: bytes, *, is_ended: bool) -> tuple[Buffer, bytes]:
 
 
 async def read_document(exchange: Exchange, plan: BodyPlan) -> bytes:
-    """A whole request document, verified. Raises: MaxMessageLengthExceeded, SlowDown, and what ``Upload`` raises."""
+    """Read and verify a whole request document.
+
+    Raises: MaxMessageLengthExceeded, SlowDown, and the errors of iterating an upload.
+    """
     running = BodyDigests(plan.digests)
     pieces: list[bytes] = []
     size = 0

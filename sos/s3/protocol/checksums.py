@@ -1,6 +1,7 @@
-"""Digests of a body: which were promised, which must be computed, and whether they hold. Pure.
+"""Parses the digests that a client declares for a body, computes them, and compares them. Pure.
 
-Source: s3.md 8 and rows of 11 (UG: checking-object-integrity). Digests are raw bytes here, text only in headers.
+Digests are raw bytes everywhere except in headers. See docs/internals/s3-rules.md, Checksums, and
+S3 User Guide, Checking object integrity.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from sos.s3.http.head import PLAIN_NAMES
 HEADER_PREFIX: Final = "x-amz-checksum-"
 TYPE_HEADER: Final = "x-amz-checksum-type"
 FULL_OBJECT: Final = "FULL_OBJECT"
-COMPOSITE: Final = "COMPOSITE"  # of the checksums of the parts
+COMPOSITE: Final = "COMPOSITE"  # a checksum of the parts' checksums
 # Headers with the prefix that carry no digest.
 _NOT_DIGESTS: Final = frozenset(
     {"x-amz-checksum-algorithm", "x-amz-checksum-type", "x-amz-checksum-mode"}
@@ -45,7 +46,7 @@ _NOT_DIGESTS: Final = frozenset(
 
 
 class Hasher(Protocol):
-    """What ``hashlib`` objects offer; CRCs are dressed the same way."""
+    """The part of the ``hashlib`` interface that all checksum algorithms implement."""
 
     def update(self, data: Buffer, /) -> None: ...
 
@@ -70,12 +71,12 @@ class _Crc:
 
 
 def _md5() -> Hasher:
-    return hashlib.md5(usedforsecurity=False)  # S3's ETag; no security rests on it
+    return hashlib.md5(usedforsecurity=False)  # for the ETag, not for security
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Row:
-    """One algorithm. Adding an algorithm is adding a row."""
+    """The digest size and the constructor of one checksum algorithm."""
 
     digest_bytes: int
     new: Callable[[], Hasher]
@@ -97,10 +98,10 @@ _BY_HEADER: Final = {f"{HEADER_PREFIX}{algorithm.value}": algorithm for algorith
 
 
 class DigestPlan(NamedTuple):
-    """What the client promised about the body; a named tuple: one per upload. ``None``: not promised.
+    """The digests that the client declared. It is a named tuple because every upload creates one.
 
-    ``algorithm`` is computed and stored, with or without a promise. ``trailer``: the header name, announced by
-    ``x-amz-trailer``, whose value follows the body.
+    None means that a digest was not declared. The checksum for ``algorithm`` is always computed and
+    stored. ``trailer`` is the header name from ``x-amz-trailer``, whose value follows the body.
     """
 
     algorithm: ChecksumAlgorithm
@@ -108,16 +109,16 @@ class DigestPlan(NamedTuple):
     trailer: str | None = None
     md5: bytes | None = None
     sha256: bytes | None = None
-    also: ChecksumAlgorithm | None = None  # computed beside it
+    also: ChecksumAlgorithm | None = None  # a second checksum to compute
 
     @property
     def has_checksum(self) -> bool:
-        """Whether a checksum came along, in a header or as a trailer."""
+        """Whether the request has a checksum, in a header or in a trailer."""
         return self.checksum is not None or self.trailer is not None
 
     @property
     def is_promised(self) -> bool:
-        """Whether Content-MD5 or a checksum came along, as DeleteObjects demands."""
+        """Whether the request has Content-MD5 or a checksum, which DeleteObjects requires."""
         return self.has_checksum or self.md5 is not None
 
 
@@ -133,12 +134,12 @@ class Digests(NamedTuple):
 
     @property
     def etag(self) -> str:
-        """ETag of a body written in one piece, without quotes (S3 API: Object)."""
+        """The unquoted ETag of a single-part object (S3 API: Object)."""
         return self.md5.hex()
 
 
 def parse_digests(headers: Mapping[str, str], payload: Payload) -> DigestPlan:
-    """Read every promise about the body; one checksum at most (s3.md 8).
+    """Parse all digests that the request declares. At most one may be a checksum.
 
     Raises: InvalidRequest, InvalidDigest, MalformedTrailerError.
     """
@@ -182,7 +183,7 @@ def parse_digests(headers: Mapping[str, str], payload: Payload) -> DigestPlan:
 
 
 def parse_algorithm(text: str) -> ChecksumAlgorithm:
-    """An algorithm's name as in ``x-amz-checksum-algorithm``, in any case. Raises: InvalidRequest."""
+    """Parse a case-insensitive ``x-amz-checksum-algorithm`` value. Raises: InvalidRequest."""
     algorithm = _BY_HEADER.get(f"{HEADER_PREFIX}{text.lower()}")
     if algorithm is None:
         raise InvalidRequest(
@@ -193,7 +194,7 @@ def parse_algorithm(text: str) -> ChecksumAlgorithm:
 
 
 def _check_sdk_algorithm(text: str) -> None:
-    parse_algorithm(text)  # the value that is really sent decides which one counts (seen)
+    parse_algorithm(text)  # as on AWS, the checksum that is actually sent selects the algorithm
 
 
 def _parse_checksum(name: str, text: str) -> tuple[ChecksumAlgorithm, bytes]:
@@ -209,7 +210,7 @@ def _parse_checksum(name: str, text: str) -> tuple[ChecksumAlgorithm, bytes]:
 
 
 def _parse_trailer_name(headers: Mapping[str, str], payload: Payload) -> str | None:
-    """The trailer that will follow the body, if any (s3.md 3.2, 11)."""
+    """Return the name of the trailer that will follow the body, or None."""
     text = headers.get("x-amz-trailer")
     mode = payload.mode
     if not text:
@@ -222,7 +223,7 @@ def _parse_trailer_name(headers: Mapping[str, str], payload: Payload) -> str | N
             message="The value specified in the x-amz-trailer header is not supported"
         )
     if mode not in (PayloadMode.CHUNKED_SIGNED_TRAILER, PayloadMode.CHUNKED_UNSIGNED_TRAILER):
-        raise MalformedTrailerError()  # announced, and this kind of body cannot carry it
+        raise MalformedTrailerError()  # this payload mode cannot carry the announced trailer
     return name
 
 
@@ -238,9 +239,9 @@ def _decode(text: str, size_bytes: int) -> bytes | None:
     """Standard base64 of exactly ``size_bytes`` bytes, or ``None``."""
     try:
         digest = binascii.a2b_base64(text, strict_mode=True)
-    except ValueError:  # binascii.Error is one; so is text beyond ASCII
+    except ValueError:  # includes binascii.Error and non-ASCII text
         return None
-    # Re-encoding refuses what strict mode lets pass: bits behind the last byte that are not zero.
+    # Re-encoding rejects nonzero padding bits, which strict mode accepts.
     if len(digest) != size_bytes or binascii.b2a_base64(digest, newline=False).decode() != text:
         return None
     return digest
@@ -252,14 +253,14 @@ def new_hasher(algorithm: ChecksumAlgorithm) -> Hasher:
 
 
 def checksum_headers(checksum: Checksum, composite_parts: int = 0) -> tuple[tuple[str, str], ...]:
-    """The two response headers of an object's checksum. ``composite_parts``: of how many parts, if it is COMPOSITE."""
+    """Return the checksum and type headers. ``composite_parts`` is 0 for a full-object checksum."""
     name = f"{HEADER_PREFIX}{checksum.algorithm.value}"
     kind = COMPOSITE if composite_parts else FULL_OBJECT
     return ((name, checksum_text(checksum, composite_parts)), (TYPE_HEADER, kind))
 
 
 def checksum_text(checksum: Checksum, composite_parts: int = 0) -> str:
-    """The value of an object's checksum; of a COMPOSITE one with the number of parts (s3.md 8)."""
+    """Return an object's checksum in base64. A composite checksum ends with ``-<part count>``."""
     text = b64encode(checksum.digest).decode()
     return f"{text}-{composite_parts}" if composite_parts else text
 
@@ -270,9 +271,9 @@ def checksum_header(checksum: Checksum) -> tuple[str, str]:
 
 
 def parse_object_checksum(name: str, text: str) -> Checksum | None:
-    """The checksum in a header about a whole object; None for the headers that carry none. Raises: InvalidRequest.
+    """Parse a header with an object's checksum. Return None if the header carries no digest.
 
-    A COMPOSITE one may say of how many parts it is, as in answers.
+    A composite checksum may end with its part count, as in responses. Raises: InvalidRequest.
     """
     if name in _NOT_DIGESTS:
         return None
@@ -282,14 +283,14 @@ def parse_object_checksum(name: str, text: str) -> Checksum | None:
 
 
 def parse_checksum_element(name: str, text: str) -> Checksum:
-    """``<ChecksumCRC32>`` of a part, and the like. Raises: InvalidRequest."""
+    """Parse a part's checksum element, such as ``<ChecksumCRC32>``. Raises: InvalidRequest."""
     header = f"{HEADER_PREFIX}{name.removeprefix('Checksum').lower()}"
     algorithm, digest = _parse_checksum(header, text)
     return Checksum(algorithm=algorithm, digest=digest)
 
 
 class BodyDigests:
-    """Computes what a body needs and no more: MD5, the checksum to store, SHA-256 of a signed payload."""
+    """Computes a body's MD5, the checksum to store and, for a signed payload, its SHA-256."""
 
     __slots__ = ("_also", "_checksum", "_md5", "_plan", "_sha256")
 
@@ -304,7 +305,7 @@ class BodyDigests:
         self._also = None if plan.also is None else new_hasher(plan.also)
 
     def update(self, data: Buffer) -> None:
-        """Take the next bytes of the (decoded) body. Large buffers are hashed without the interpreter lock."""
+        """Hash the next decoded bytes. The GIL is released for large buffers."""
         self._md5.update(data)
         self._checksum.update(data)
         if self._sha256 is not None and self._sha256 is not self._checksum:
@@ -313,9 +314,10 @@ class BodyDigests:
             self._also.update(data)
 
     def finish(self, trailer_value: str | None = None) -> Digests:
-        """Compare every promise with what came. ``trailer_value``: from the chunk decoder.
+        """Compare each declared digest with the computed one.
 
-        Raises: XAmzContentSHA256Mismatch, BadDigest, InvalidRequest (a trailer that is no digest).
+        ``trailer_value`` comes from the chunk decoder. Raises: XAmzContentSHA256Mismatch,
+        BadDigest, InvalidRequest (malformed trailer value).
         """
         plan = self._plan
         if self._sha256 is not None and plan.sha256 is not None:

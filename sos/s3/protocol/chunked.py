@@ -1,8 +1,8 @@
-"""Decoder of aws-chunked bodies: signed, unsigned, with and without a trailer. Pure.
+"""Decodes aws-chunked bodies, signed or unsigned, with or without a trailer. Pure.
 
-Source: s3.md 3.2 (SigV4: sigv4-streaming, sigv4-streaming-trailers). A chunk is never buffered whole: its bytes go on
-as they come, and ``finish`` tells whether every signature held; until then nothing may be committed. Any split of the
-input gives the same bytes and the same verdict.
+Chunks are not buffered, so their bytes are passed on before their signature is verified. Nothing
+may be committed until ``finish`` has returned. The output and the errors do not depend on how the
+input is split. Source: S3 API, Signature Version 4 chunked uploads and trailing headers.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from sos.s3.errors import (
     SignatureDoesNotMatch,
 )
 
-CHUNK_BYTES_MIN: Final = 8192  # of every chunk but the last (SigV4: sigv4-streaming)
+CHUNK_BYTES_MIN: Final = 8192  # AWS's minimum for every chunk but the last
 # Where small chunks are allowed, these bound the CPU time that a byte of the object can cost.
 SMALL_CHUNKS_FREE: Final = 4096
 CHUNK_BYTES_MEAN_MIN: Final = 32  # of the chunks beyond SMALL_CHUNKS_FREE
@@ -38,7 +38,7 @@ _SIGNATURE_NAME: Final = "x-amz-trailer-signature"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChunkSigning:
-    """What signatures of chunks continue from: the request's own."""
+    """The values from the request's signature that seed the chain of chunk signatures."""
 
     signing_key: SigningKey
     timestamp: str
@@ -59,7 +59,7 @@ class ChunkSigning:
 
 
 class AwsChunkedDecoder:
-    """Feed it the body as it arrives; it hands the object's bytes on. Unusable after an error."""
+    """An incremental decoder from aws-chunked framing to object bytes. Unusable after an error."""
 
     def __init__(
         self,
@@ -69,7 +69,10 @@ class AwsChunkedDecoder:
         signing: ChunkSigning | None,
         allows_small_chunks: bool = False,
     ) -> None:
-        """``decoded_bytes``: ``x-amz-decoded-content-length``. ``trailer_name``: the one announced, lower case."""
+        """Prepare to decode ``decoded_bytes`` (``x-amz-decoded-content-length``) bytes.
+
+        ``trailer_name`` is the announced trailer, in lower case.
+        """
         self._decoded_bytes = decoded_bytes
         self._undecoded = decoded_bytes
         self._allows_small_chunks = allows_small_chunks
@@ -78,10 +81,10 @@ class AwsChunkedDecoder:
         self._previous = signing.seed_signature if signing else ""
         self._claimed = ""  # signature in the size line of the chunk being read
         self._hasher = hashlib.sha256()
-        # Of a size line, the CRLF after data, or the trailer; a few bytes.
+        # Holds the few bytes of an incomplete size line, the CRLF after data, or the trailer.
         self._buffer = bytearray()
-        self._remaining = 0  # of the data of this chunk
-        self._small_chunk = 0  # size of a chunk that only the last may have; 0 for none
+        self._remaining = 0  # data bytes left in the current chunk
+        self._small_chunk = 0  # the latest chunk's size if it is below the minimum, else 0
         self._chunk_count = 0
         self._state = self._read_size_line
 
@@ -108,7 +111,7 @@ class AwsChunkedDecoder:
         return pieces if len(pieces) <= _VIEWS_MAX else [memoryview(b"".join(pieces))]
 
     def finish(self) -> str | None:
-        """Judge the end of the body. Returns: the value of the announced trailer.
+        """Check that the body is complete, and return the value of the announced trailer.
 
         Raises: IncompleteBody, MalformedTrailerError, SignatureDoesNotMatch.
         """
@@ -199,7 +202,7 @@ class AwsChunkedDecoder:
         self._continue_chain(f"{EMPTY_SHA256}\n{digest}", "PAYLOAD", self._claimed)
 
     def _continue_chain(self, digests: str, kind: str, claimed: str) -> None:
-        """Compare a signature with ours; it becomes the previous one of the next. Raises: SignatureDoesNotMatch."""
+        """Verify a signature and make it the seed of the next. Raises: SignatureDoesNotMatch."""
         signing = self._signing
         assert signing is not None, "only signed bodies have a chain"
         text = f"AWS4-HMAC-SHA256-{kind}\n{signing.timestamp}\n{signing.scope}\n{self._previous}\n{digests}"
@@ -210,7 +213,10 @@ class AwsChunkedDecoder:
 
     # --- trailer ------------------------------------------------------------------------------------
     def _judge_trailer(self, raw: bytes) -> str | None:
-        """The announced trailer's value; it must be exactly that one, and signed if chunks are (s3.md 3.2)."""
+        """Return the value of the announced trailer.
+
+        No other trailer is allowed, and the trailer must be signed if the chunks are.
+        """
         lines = _parse_trailer(raw)
         signature = ""
         if lines and lines[-1][0] == _SIGNATURE_NAME:
@@ -233,7 +239,10 @@ class AwsChunkedDecoder:
 
 
 def _parse_trailer(raw: bytes) -> list[tuple[str, str]]:
-    """Lines end in CRLF or LF; the last line end may be missing. Raises: MalformedTrailerError, IncompleteBody."""
+    """Parse lines that end in CRLF or LF. The last line end may be missing.
+
+    Raises: MalformedTrailerError.
+    """
     lines = raw.replace(b"\r\n", b"\n").split(b"\n")
     while lines and not lines[-1]:
         lines.pop()

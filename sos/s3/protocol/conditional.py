@@ -1,7 +1,8 @@
-"""Conditions and ranges of a request, and what they decide about a read. Pure.
+"""Parses conditional and range headers, and evaluates them for reads. Pure.
 
-Reads are decided here (RFC 9110, 13.2.2; s3.md 4.1, 5), always against a record found after a read barrier. Conditions
-on writes and copy sources are only parsed here: the catalog decides them, at one place in the log (s3.md 4.2, 4.3).
+A read's conditions are evaluated here (RFC 9110, 13.2.2), against a record that was fetched after a
+read barrier. Conditions on writes and copy sources are only parsed here. The catalog evaluates them
+when it applies the log entry. See docs/internals/s3-rules.md, Conditional requests.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ _DIGITS_MAX: Final = 19
 # --- reads: what is asked ---------------------------------------------------------------------------
 @value()
 class RangeFrom:
-    """``bytes=first-last``, both included; ``last is None``: to the end."""
+    """The inclusive range ``bytes=first-last``. If ``last`` is None, it runs to the end."""
 
     text: str
     first: int
@@ -49,7 +50,7 @@ class RangeFrom:
 
 @value()
 class RangeSuffix:
-    """``bytes=-length``: the last bytes."""
+    """The range ``bytes=-length``, which selects the end of the object."""
 
     text: str
     length: int
@@ -57,9 +58,10 @@ class RangeSuffix:
 
 @value()
 class ReadConditions:
-    """The ``If-*``, ``Range`` and ``partNumber`` of a GET or HEAD. ETags without quotes; ``None``: not sent.
+    """The ``If-*``, ``Range`` and ``partNumber`` values of a GET or HEAD. None means not sent.
 
-    ``if_match`` leaves out weak ETags: they satisfy nothing. ``if_range``: an ETag, a time in seconds, or ``None``.
+    ETags are unquoted. ``if_match`` omits weak ETags, which never match. ``if_range`` is an ETag or
+    a time in seconds.
     """
 
     if_match: tuple[str, ...] | None = None
@@ -77,12 +79,15 @@ UNCONDITIONAL: Final = ReadConditions()
 # --- reads: what is answered ------------------------------------------------------------------------
 @value()
 class Full:
-    """200, the whole object."""
+    """A 200 response with the whole object."""
 
 
 @value()
 class Partial:
-    """206, bytes ``[start, stop)``. ``shows_checksum``: AWS sends the whole object's checksum with it (s3.md 5)."""
+    """A 206 response with the bytes ``[start, stop)``.
+
+    ``shows_checksum`` is set in the case where AWS also sends the whole object's checksum.
+    """
 
     start: int
     stop: int
@@ -91,7 +96,7 @@ class Partial:
 
 @value()
 class NotModified:
-    """304."""
+    """A 304 response."""
 
 
 FULL: Final = Full()
@@ -99,7 +104,7 @@ NOT_MODIFIED: Final = NotModified()
 
 
 def parse_read_conditions(headers: Mapping[str, str], params: Mapping[str, str]) -> ReadConditions:
-    """Read what a GET or HEAD depends on. Unreadable dates and ranges are ignored (s3.md 4.1, 5).
+    """Parse the conditions and the range of a GET or HEAD. Invalid dates and ranges are ignored.
 
     Raises: InvalidArgument (partNumber), InvalidRequest (partNumber with Range).
     """
@@ -136,7 +141,7 @@ def _parse_part_number(text: str) -> int:
 
 
 def _parse_range(text: str) -> RangeFrom | RangeSuffix | None:
-    """One range of bytes; ``None`` for every other form, which is ignored (seen)."""
+    """Parse a single byte range. Return None for any other form, which AWS ignores too."""
     found = _RANGE.fullmatch(text)
     if found is None:
         return None
@@ -149,7 +154,7 @@ def _parse_range(text: str) -> RangeFrom | RangeSuffix | None:
 
 
 def _position(digits: str) -> int | None:
-    """A long number costs nothing: whatever its digits are, it lies past the end of any object."""
+    """Parse an offset. A very long number is not converted, because it exceeds any object size."""
     if not digits:
         return None
     significant = digits.lstrip("0") or "0"
@@ -157,7 +162,7 @@ def _position(digits: str) -> int | None:
 
 
 def _etags(text: str | None, *, weak: bool) -> tuple[str, ...] | None:
-    """The ETags of a comma list, without quotes. ``weak``: keep weak ones too, as if they were strong."""
+    """Return the unquoted ETags of a list. With ``weak``, weak ETags are kept as if strong."""
     if text is None:
         return None
     etags = []
@@ -177,7 +182,9 @@ def _date(text: str | None) -> int | None:
 
 
 def _parse_if_range(text: str) -> str | int:
-    """An ETag or a time. An empty text, which equals no ETag, for a weak one, a list, or none."""
+    """Return a time or an ETag. A weak ETag, a list or an empty value gives "", which never
+    matches.
+    """
     seconds = parse_http_date(text)
     if seconds is not None:
         return seconds
@@ -196,10 +203,10 @@ def evaluate_read(
     part_count: int = 0,
     span: tuple[int, int] | None = None,
 ) -> Full | Partial | NotModified:
-    """Decide what a read of an existing object answers (RFC 9110, 13.2.2). ``etag`` without quotes.
+    """Choose the response to a read of an existing object (RFC 9110, 13.2.2).
 
-    ``part_count``: 0 for an object that was not uploaded in parts. ``span``: where the part that is asked for lies.
-    Raises: PreconditionFailed, InvalidRange, InvalidPartNumber.
+    ``etag`` is unquoted. ``part_count`` is 0 unless the object is multipart. ``span`` is the byte
+    range of the requested part. Raises: PreconditionFailed, InvalidRange, InvalidPartNumber.
     """
     if conditions is UNCONDITIONAL:
         return FULL
@@ -214,7 +221,7 @@ def evaluate_read(
             return NOT_MODIFIED
     else:
         since = conditions.if_modified_since_s
-        # A time in the future is no time at all (RFC 9110, 13.1.3).
+        # A date in the future is ignored as invalid.
         if since is not None and since <= now_ms // 1000 and modified_s <= since:
             return NOT_MODIFIED
     if conditions.part_number is not None:
@@ -248,7 +255,7 @@ def _part(part_number: int, part_count: int, span: tuple[int, int] | None) -> Fu
 
 
 def _whole_part(part_number: int, size_bytes: int) -> Full | Partial:
-    """An object written in one piece is its own only part."""
+    """Select a part of a single-part object, whose part 1 is the whole object."""
     if part_number != 1:
         raise InvalidPartNumber(str(part_number), "1")
     # An empty object has no first byte that a Content-Range could name.
@@ -272,9 +279,9 @@ def _satisfy(wanted: RangeFrom | RangeSuffix, size_bytes: int) -> Partial:
 def parse_write_condition(
     headers: Mapping[str, str], *, is_delete: bool, superset: bool = False
 ) -> WriteCondition:
-    """The condition of a Put, Copy or (``is_delete``) DeleteObject (s3.md 4.3).
+    """Parse the condition of a PutObject, a CopyObject or, with ``is_delete``, a DeleteObject.
 
-    Raises: NotImplemented for every condition that has no row there, naming its header.
+    Raises: NotImplemented, with the header's name, for a condition that S3 does not support.
     """
     if_match, if_none_match = headers.get("if-match"), headers.get("if-none-match")
     for name in headers:
@@ -293,7 +300,8 @@ def parse_write_condition(
     is_any = if_match == ANY
     if is_any and (is_delete or superset):
         return WriteCondition(if_match=ANY)
-    # Lists and weak ETags are legal HTTP, yet no row of S3's table: refused, never judged in part.
+    # Lists and weak ETags are valid HTTP, but S3 does not support them on writes. Reject them
+    # instead of evaluating a part of the condition.
     if is_any or not etags or len(etags) > 1 or if_match.startswith("W/"):
         raise FeatureNotImplemented(
             "If-Match", "We don't accept the provided value of If-Match header for this API"
@@ -306,7 +314,7 @@ def _title(name: str) -> str:
 
 
 def parse_source_condition(headers: Mapping[str, str]) -> CopySourceCondition:
-    """``x-amz-copy-source-if-*``, for the catalog to judge before the destination's (s3.md 4.2)."""
+    """Parse ``x-amz-copy-source-if-*``, which the catalog evaluates before the write condition."""
     match, none_match, modified, unmodified = (headers.get(name) for name in _SOURCE_HEADERS)
     if match is None and none_match is None and modified is None and unmodified is None:
         return SOURCE_ALWAYS
@@ -319,5 +327,5 @@ def parse_source_condition(headers: Mapping[str, str]) -> CopySourceCondition:
 
 
 def source_condition_names(headers: Mapping[str, str]) -> tuple[str, ...]:
-    """The ``x-amz-copy-source-if-*`` that were sent; where it is one alone, a 412 can name it."""
+    """Return the ``x-amz-copy-source-if-*`` names that were sent. A 412 names a single one."""
     return tuple([name for name in _SOURCE_HEADERS if name in headers])

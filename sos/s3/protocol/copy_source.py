@@ -1,9 +1,9 @@
 """Parses ``x-amz-copy-source`` in the encodings that clients send. Pure.
 
-The API reference asks for ``bucket/key``, percent-encoded, with an optional ``?versionId=``.
-Some clients do not encode the value. Others encode all of it as a form value, which turns a space
-into ``+`` and hides ``?versionId=``. Such a value has several readings, and the catalog decides
-among them (``Admission.source_access``).
+The API reference asks for ``bucket/key``, percent-encoded, with an optional ``?versionId=``. Some
+clients do not encode the value. Others encode all of it as a form value, which turns a space into
+``+`` and hides ``?versionId=``. Such a value has several readings, and the catalog decides among
+them (``RequestAuthorization.source_access``).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The three date forms of HTTP, and those of S3's XML and of SigV4. Whole seconds; pure. Pure."""
+"""Parses and formats the dates of HTTP, of S3's XML and of request signatures. Pure."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _HTTP_FORMS: Final = (  # RFC 9110, 5.6.7: IMF-fixdate, RFC 850, asctime
     ),
 )
 _AMZ_FORM: Final = re.compile(r"(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z", re.ASCII)
-# Caches hold what strangers send, so longer texts stay out of them.
+# Longer texts are rejected before they reach a cache, because the input is unauthenticated.
 _HTTP_DATE_CHARS_MAX: Final = 33  # Wednesday, 06-Nov-94 08:49:37 GMT
 _AMZ_DATE_CHARS: Final = 16
 _ISO_CHARS_MAX: Final = 40
@@ -36,7 +36,7 @@ _EPOCH_DAY: Final = date(1970, 1, 1).toordinal()
 
 
 def parse_http_date(text: str) -> int | None:
-    """Seconds since the epoch, or ``None`` if ``text`` is none of the three forms of RFC 9110, 5.6.7."""
+    """Parse a date of RFC 9110, 5.6.7 into seconds since the epoch. Return None if invalid."""
     return _parse_http_date(text) if len(text) <= _HTTP_DATE_CHARS_MAX else None
 
 
@@ -107,13 +107,13 @@ def format_http_date(seconds: int) -> str:
 
 @lru_cache(maxsize=4096)
 def format_iso(seconds: int) -> str:
-    """``2026-11-23T08:20:00.000Z``, as in XML: the same instant as the header shows."""
+    """Format ``2026-11-23T08:20:00.000Z`` for XML. Whole seconds keep it equal to the header."""
     day, rest = divmod(seconds, 86400)
     return f"{_iso_day(day)}T{rest // 3600:02d}:{rest // 60 % 60:02d}:{rest % 60:02d}.000Z"
 
 
 def format_iso_ms(time_ms: int) -> str:
-    """The same with milliseconds; at most the end of the year 9999."""
+    """Format like ``format_iso`` with milliseconds, capped at the end of the year 9999."""
     time_ms = min(time_ms, _LAST_MS)
     return f"{format_iso(time_ms // 1000)[:-4]}{time_ms % 1000:03d}Z"
 
@@ -124,7 +124,7 @@ def _iso_day(day: int) -> str:
 
 
 def parse_iso_ms(text: str) -> int | None:
-    """Milliseconds since the epoch of an ISO 8601 date, with or without a time; ``None`` for any other text."""
+    """Parse an ISO 8601 date, with or without a time, into epoch milliseconds, or return None."""
     if len(text) > _ISO_CHARS_MAX:
         return None
     try:

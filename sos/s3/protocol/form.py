@@ -1,7 +1,8 @@
-"""A browser form on its way in (``multipart/form-data``): its fields first, then the bytes of its file. Pure.
+"""An incremental parser for browser forms (``multipart/form-data``). Pure.
 
-Source: s3.md 3.5 (S3 API: RESTObjectPOST; RFC 7578; RFC 2046, 5.1.1). The file is the last field that counts; what
-follows it is read and ignored, unless it is another file. Fed with any split of the input, it gives the same fields and bytes.
+The fields come first, followed by the file. Parts after the file are read and ignored, but a second
+file is an error. The result does not depend on how the input is split. Sources: S3 API: POST
+Object; RFC 7578; RFC 2046, 5.1.1.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from sos.s3.errors import (
     MaxPostPreDataLengthExceededError,
 )
 
-FIELD_BYTES_MAX: Final = 20 * 1024  # of all fields before the file, with their headers
+FIELD_BYTES_MAX: Final = 20 * 1024  # all fields before the file together, with their headers
 _BOUNDARY: Final = re.compile(r'boundary=(?:"([^"]{1,70})"|([^\s";,]{1,70}))', re.IGNORECASE)
 _PARAMETER: Final = re.compile(r';\s*([\w*-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^";]*))')
 
@@ -30,7 +31,11 @@ def parse_boundary(content_type: str) -> bytes:
 
 
 class FormParser:
-    """``fields``: by name in lower case, whole once ``in_file`` is true; ``file_name``: as the browser says it."""
+    """Collects a form's fields, and streams the bytes of its file.
+
+    ``fields`` has lower-case names, and is complete once ``in_file`` is true. ``file_name`` is as
+    the browser sent it.
+    """
 
     def __init__(self, boundary: bytes) -> None:
         self.fields: dict[str, str] = {}
@@ -39,12 +44,12 @@ class FormParser:
         self.file_ended = False
         self._end = b"\r\n--" + boundary
         self._buffer = b"\r\n"  # so that a boundary at the very start looks like any other
-        self._taken = 0  # bytes of fields
+        self._taken = 0  # the size of the fields so far
         self._begun = False
-        self._part: tuple[str, str | None] | None = None  # of the field under way
+        self._part: tuple[str, str | None] | None = None  # the current field's name and file name
 
     def feed(self, data: bytes) -> list[bytes]:
-        """Take what arrived; the bytes of the file in it.
+        """Consume ``data``, and return the bytes in it that belong to the file.
 
         Raises: MalformedPOSTRequest, MaxPostPreDataLengthExceededError, InvalidArgument.
         """
@@ -60,7 +65,7 @@ class FormParser:
         return self._take_file()
 
     def finish(self) -> None:
-        """The body ended. Raises: InvalidArgument (no file), MalformedPOSTRequest (cut in the middle)."""
+        """Check the end of the body. Raises: InvalidArgument (no file), MalformedPOSTRequest."""
         if self.file_ended:
             return
         if self.in_file or not self._begun:
@@ -70,7 +75,7 @@ class FormParser:
         raise MalformedPOSTRequest
 
     def _take_field(self) -> bool:
-        """Whether one more part was read from the buffer."""
+        """Parse the next part in the buffer. Return False if there is no complete part."""
         if not self._begun:
             preamble, mark, rest = self._buffer.partition(self._end)
             if not mark:
@@ -108,7 +113,7 @@ class FormParser:
         return True
 
     def _take_file(self) -> list[bytes]:
-        """What is certainly of the file: the end may hide in the last bytes."""
+        """Return the buffered file bytes, except for a tail that may begin the boundary."""
         content, mark, rest = self._buffer.partition(self._end)
         if mark:
             self.file_ended = True
@@ -122,7 +127,10 @@ class FormParser:
         return [piece]
 
     def _skip(self, data: bytes) -> None:
-        """Look through what follows the file, of which a part's head is all that is kept. Raises: InvalidArgument."""
+        """Scan the parts after the file, buffering only their headers.
+
+        Raises: InvalidArgument for a second file.
+        """
         self._buffer += data
         while True:
             _, mark, after = self._buffer.partition(self._end)
@@ -155,12 +163,12 @@ def _is_file(head: bytes) -> bool:
 
 
 def _parse_disposition(head: bytes) -> tuple[str, str | None]:
-    """Name (in lower case) and file name of a part. Raises: MalformedPOSTRequest."""
+    """Return a part's lower-case name and its file name. Raises: MalformedPOSTRequest."""
     try:
         lines = head.decode().split("\r\n")
     except UnicodeDecodeError as error:
         raise MalformedPOSTRequest from error
-    if lines[0]:  # the boundary's line ends here
+    if lines[0]:  # nothing may follow the boundary on its line
         raise MalformedPOSTRequest
     for line in lines[1:]:
         name, colon, value = line.partition(":")

@@ -1,6 +1,6 @@
-"""Headers that are stored with an object and returned with it. Pure.
+"""Parses the headers that are stored with an object and returned with it. Pure.
 
-Source: s3.md 1.1.1 (S3 API: PutObject; UG: UsingMetadata).
+Sources: S3 API: PutObject; S3 User Guide, Working with object metadata.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ STORAGE_CLASS_HEADER: Final = "x-amz-storage-class"
 DEFAULT_CONTENT_TYPE: Final = "binary/octet-stream"
 
 _ENCODED_WORD: Final = re.compile(r"=\?[^?]+\?[BbQq]\?[^?]*\?=", re.ASCII)
-# Of UTF-8 in one encoded word: base64 makes 60 of them, a word has at most 75.
+# UTF-8 bytes per encoded word. Base64 turns them into 60 characters, and a word may have 75.
 _WORD_BYTES: Final = 45
 _PLAIN: Final = StoredHeaders()
 SYSTEM_NAMES: Final = frozenset(
@@ -51,7 +51,7 @@ def parse_storage_class(headers: Mapping[str, str]) -> str:
 
 
 def parse_stored_headers(headers: Mapping[str, str]) -> StoredHeaders:
-    """What of ``headers`` is stored. Raises: MetadataTooLarge, InvalidStorageClass."""
+    """Return the headers to store with an object. Raises: MetadataTooLarge, InvalidStorageClass."""
     user = _parse_user_metadata(headers)
     if not user and SYSTEM_NAMES.isdisjoint(headers):
         return _PLAIN
@@ -69,7 +69,7 @@ def parse_stored_headers(headers: Mapping[str, str]) -> StoredHeaders:
 
 
 def _without_aws_chunked(text: str) -> str | None:
-    """The encodings that are the object's own; aws-chunked belongs to the transfer."""
+    """Remove aws-chunked, which describes the transfer and not the object."""
     if "aws-chunked" not in text.lower():
         return text
     tokens = [token.strip() for token in text.split(",")]
@@ -99,7 +99,7 @@ def _parse_user_metadata(headers: Mapping[str, str]) -> tuple[tuple[str, str], .
 
 
 def normalise_value(value: str) -> str:
-    """An ASCII value with RFC 2047 words: decoded if that is ASCII too, else words again (seen)."""
+    """Decode RFC 2047 words as AWS does. A result that is not printable ASCII is encoded again."""
     if not _ENCODED_WORD.search(value):
         return value
     try:
@@ -109,7 +109,7 @@ def normalise_value(value: str) -> str:
             for piece, charset in pieces
         )
     except (HeaderParseError, LookupError, ValueError):
-        return value  # no charset that we know, or broken words: a text like any other
+        return value  # an unknown charset or a malformed word is stored as plain text
     return text if text.isascii() and text.isprintable() else encode_words(text)
 
 

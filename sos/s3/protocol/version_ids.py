@@ -1,7 +1,8 @@
-"""Version ids as clients see them: opaque, URL-safe, and told from what we never issued. Pure.
+"""Encodes and verifies the opaque, URL-safe version ids that clients see. Pure.
 
-Source: s3.md 1.3 (S3 API: versionId). The number of the command that wrote the version, and a keyed hash of it under
-the cluster's secret: 24 bytes, 32 characters, the same on every node.
+An id holds the number of the command that wrote the version, and a MAC of that number under the
+cluster's secret. The MAC lets SOS reject ids that it never issued. An id has 24 bytes, or 32
+characters, and is the same on every node.
 """
 
 from __future__ import annotations
@@ -26,12 +27,15 @@ _PLACE_DOMAIN: Final = b"sos null place"
 
 
 def version_id(secret: bytes, version: VersionNumber) -> str:
-    """The id of a version. ``secret``: 32 bytes, of the cluster."""
+    """Return the id of ``version``. ``secret`` is the cluster's 32-byte secret."""
     return _seal(secret, _VERSION_DOMAIN, version) if version else NULL_ID
 
 
 def version_ids(secret: bytes, versions: Sequence[VersionNumber]) -> list[str]:
-    """``version_id`` of each, for a page of a thousand: encoded all at once, for an id ends where a group of base64 does."""
+    """Return the ``version_id`` of each version on a listing page.
+
+    All ids are encoded in one call, which works because an id is a whole number of base64 groups.
+    """
     keyed = _keyed(secret, _VERSION_DOMAIN)
     sealed = []
     for version in versions:
@@ -47,7 +51,7 @@ def version_ids(secret: bytes, versions: Sequence[VersionNumber]) -> list[str]:
 
 
 def parse_version_id(secret: bytes, text: str, argument: str = "versionId") -> VersionNumber:
-    """The version that an id names. Raises: InvalidArgument, for what we never issued."""
+    """Return the version that an id names. Raises: InvalidArgument if SOS did not issue the id."""
     if text == NULL_ID:
         return NULL_VERSION
     number = _open(secret, _VERSION_DOMAIN, text)
@@ -57,12 +61,15 @@ def parse_version_id(secret: bytes, text: str, argument: str = "versionId") -> V
 
 
 def place_id(secret: bytes, order: int) -> str:
-    """A marker in a listing behind a null version that has older ones: it holds when that version is gone."""
+    """Return a listing marker for the position after a null version that has older versions.
+
+    The marker stays valid after that null version is deleted.
+    """
     return _seal(secret, _PLACE_DOMAIN, order)
 
 
 def parse_place_id(secret: bytes, text: str) -> int | None:
-    """The place in a marker of ``place_id``; None for anything else."""
+    """Return the position in a marker from ``place_id``, or None for any other text."""
     return _open(secret, _PLACE_DOMAIN, text)
 
 
@@ -72,7 +79,7 @@ def _seal(secret: bytes, domain: bytes, number: int) -> str:
 
 
 def _base64(data: bytes) -> str:
-    """Two thirds of the time of ``urlsafe_b64encode`` goes into its own work."""
+    """Encode like ``urlsafe_b64encode``, without its overhead of two thirds of the time."""
     return binascii.b2a_base64(data, newline=False).translate(_URL_SAFE).decode()
 
 
@@ -80,7 +87,8 @@ _URL_SAFE: Final = bytes.maketrans(b"+/", b"-_")
 
 
 def _open(secret: bytes, domain: bytes, text: str) -> int | None:
-    # The decoder takes "+" for "-": a second name of a version, of which policies know nothing.
+    # The decoder also accepts "+" for "-". That would give a version a second id, which could
+    # bypass a policy that names the first.
     if len(text) != _CHARACTERS or not text.isascii() or "+" in text or "/" in text:
         return None
     try:
@@ -101,5 +109,5 @@ def _mac(secret: bytes, domain: bytes, body: bytes) -> bytes:
 
 @lru_cache(maxsize=8)
 def _keyed(secret: bytes, domain: bytes) -> hashlib.blake2b:
-    """The state behind key and domain, from which each hash goes on."""
+    """Return the hash state after the key and the domain. Each MAC starts from a copy of it."""
     return hashlib.blake2b(domain, digest_size=_MAC_BYTES, key=secret)

@@ -1,7 +1,7 @@
-"""Documents: requests by lxml, answers by joining strings. Pure.
+"""Parses request documents with lxml, and renders response documents from strings. Pure.
 
-Source: s3.md 1.0, 2.5, 9 (S3 API, response elements). Answers are built by hand because AWS writes characters as
-``&#x1;`` that XML 1.0 forbids and lxml refuses, and because lists are on a hot path.
+Responses do not use lxml, for two reasons. AWS writes characters that XML 1.0 forbids as references
+such as ``&#x1;``, which lxml rejects. Listings are also on a hot path.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 XmlNode: TypeAlias = "etree._Element"  # noqa: SLF001 - the stubs have no public name
 DECLARATION: Final = '<?xml version="1.0" encoding="UTF-8"?>\n'
 NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
-_TAGS_OF_ENTRY_MAX: Final = 24  # of a key to delete, or a part: twice what clients send
+_TAGS_OF_ENTRY_MAX: Final = 24  # per key to delete, or per part; twice what clients send
 _TAGS_MAX: Final = _TAGS_OF_ENTRY_MAX * PARTS_MAX
 _ATTRIBUTE: Final = re.compile(rb"=\s*+[\"']")
 _BYTE_ORDER_MARKS: Final = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
@@ -50,8 +50,8 @@ _SINGLE_BYTE_ENCODINGS: Final = re.compile(
     rb"(?:us-)?ascii|(?:iso-8859-|latin-?|windows-)[0-9]{1,4}"
 )
 _UNICODE_ENCODINGS: Final = re.compile(rb"utf-?(?:8|16|32)(?:le|be)?")
-_EXCERPT_CHARS_MAX: Final = 120  # of a name or value from the document, in an error message
-# Of one field of an error: an ordinary canonical request fits in hexadecimal.
+_EXCERPT_CHARS_MAX: Final = 120  # limits a name or value that an error message quotes
+# Limits one field of an error document. An ordinary canonical request fits, even in hexadecimal.
 _QUOTED_CHARS_MAX: Final = 12_000
 
 # Markup, CR (a parser would turn it into LF), and what XML 1.0 forbids (2.2, Char).
@@ -62,7 +62,7 @@ find_special: Final = _SPECIAL.search
 
 
 def escape(text: str) -> str:
-    """``text`` as XML character data (s3.md 2.5)."""
+    """Escape ``text`` as XML character data."""
     return _SPECIAL.sub(_escape_one, text) if find_special(text) else text
 
 
@@ -77,7 +77,7 @@ def element(name: str, text: str) -> str:
 
 
 def document(root: str, *content: str) -> bytes:
-    """A whole answer with S3's namespace."""
+    """Return a complete response document in S3's namespace."""
     body = "".join(content)
     return f'{DECLARATION}<{root} xmlns="{NAMESPACE}">{body}</{root}>'.encode()
 
@@ -85,7 +85,7 @@ def document(root: str, *content: str) -> bytes:
 # --- requests ---------------------------------------------------------------------------------------
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeleteRequest:
-    """The document of a DeleteObjects; ``quiet`` answers only errors."""
+    """The body of a DeleteObjects. With ``quiet``, the response lists only errors."""
 
     quiet: bool
     entries: tuple[DeleteEntry, ...]
@@ -158,7 +158,10 @@ def _to_utf8(data: bytes) -> bytes:
 
 
 def _is_small(data: bytes, tags_max: int) -> bool:
-    """Whether its tree has at most so many elements, and as many attributes: each takes thirty times its bytes."""
+    """Whether the document has at most ``tags_max`` tags, and at most as many attributes.
+
+    In the parsed tree, each of them takes about 30 times its size in the text.
+    """
     if data.count(b"<") > tags_max:
         return False
     return next(islice(_ATTRIBUTE.finditer(data), tags_max, None), None) is None
@@ -258,7 +261,7 @@ def _malformed_document(cause: str) -> MalformedXML:
 
 
 def _position(node: XmlNode) -> str:
-    """``<Days> at line 7 (/LifecycleConfiguration/Rule[2]/Expiration/Days)``."""
+    """Describe ``node`` as in ``<Days> at line 7 (/LifecycleConfiguration/Rule[2]/.../Days)``."""
     path = "".join(reversed([f"/{_path_step(each)}" for each in (node, *node.iterancestors())]))
     return f"<{_excerpt(local_name(node))}> at line {node.sourceline} ({path})"
 
@@ -321,7 +324,7 @@ def _parse_entry(node: XmlNode) -> DeleteEntry:
 
 # --- answers ----------------------------------------------------------------------------------------
 def render_error(error: S3Error, *, resource: str, request_id: str, host_id: str) -> bytes:
-    """The ``<Error>`` document, which has no namespace (s3.md 9). ``resource``: ``/bucket/key``."""
+    """Render the ``<Error>`` document, which has no namespace. ``resource`` is ``/bucket/key``."""
     parts = [element("Code", error.code), _quoted("Message", error.message)]
     parts += [_quoted(name, value) for name, value in error.fields]
     names = {name for name, _ in error.fields}
@@ -332,19 +335,19 @@ def render_error(error: S3Error, *, resource: str, request_id: str, host_id: str
 
 
 def _quoted(name: str, text: str) -> str:
-    """An element with what a stranger may have written."""
+    """Render an element with untrusted text, which is truncated and made encodable."""
     return element(name, printable(text[:_QUOTED_CHARS_MAX]))
 
 
 def render_owner(owner_id: str) -> str:
-    """An ``Owner`` element. AWS sends no DisplayName any more (seen)."""
+    """Render an ``Owner`` element. AWS no longer sends its DisplayName."""
     return f"<Owner><ID>{owner_id}</ID></Owner>"
 
 
 def render_list_buckets(
     operation: ListBuckets, page: BucketPage, *, owner_id: str, region: str
 ) -> bytes:
-    """ListAllMyBucketsResult."""
+    """Render a ``ListAllMyBucketsResult`` document."""
     shown_region = element("BucketRegion", region) if operation.shows_region else ""
     parts = [render_owner(owner_id), "<Buckets>"]
     for bucket in page.buckets:
@@ -368,12 +371,12 @@ def bucket_arn(bucket: str) -> str:
 
 
 def render_location(region: str) -> bytes:
-    """LocationConstraint; the element is empty for us-east-1 (S3 API: GetBucketLocation)."""
+    """Render a ``LocationConstraint``, which is empty for us-east-1 (S3 API: GetBucketLocation)."""
     return document("LocationConstraint", "" if region == "us-east-1" else escape(region))
 
 
 def parse_versioning(data: bytes) -> Versioning:
-    """The state that a VersioningConfiguration asks for. Raises: MalformedXML, NotImplemented (MFA delete)."""
+    """Parse a ``VersioningConfiguration``. Raises: MalformedXML, NotImplemented (MFA delete)."""
     found = child_texts(parse_document(data, "VersioningConfiguration"))
     if found.get("MfaDelete") == "Enabled":
         raise FeatureNotImplemented("MfaDelete", "VersioningConfiguration")
@@ -384,13 +387,13 @@ _VERSIONING: Final = {"Enabled": Versioning.ENABLED, "Suspended": Versioning.SUS
 
 
 def render_versioning(state: Versioning) -> bytes:
-    """VersioningConfiguration; empty for a bucket that was never versioned (S3 API: GetBucketVersioning)."""
+    """Render a ``VersioningConfiguration``, which is empty if the bucket was never versioned."""
     status = "" if state is Versioning.NEVER else element("Status", state.name.capitalize())
     return document("VersioningConfiguration", status)
 
 
 def render_copy_result(*, etag: str, modified_ms: int, checksum: Checksum) -> bytes:
-    """CopyObjectResult."""
+    """Render a ``CopyObjectResult`` document."""
     digest = b64encode(checksum.digest).decode()
     return document(
         "CopyObjectResult",
@@ -406,7 +409,7 @@ def render_delete_result(
     outcomes: Sequence[Rejection | Deleted | S3Error | None],
     id_of: Callable[[VersionNumber], str],
 ) -> bytes:
-    """DeleteResult, in request order. ``outcomes``: per entry, ``None`` for deleted (or absent)."""
+    """Render a ``DeleteResult`` in request order. An outcome of None means deleted or absent."""
     parts = []
     for entry, outcome in zip(request.entries, outcomes, strict=True):
         named = element("Key", entry.key)

@@ -1,8 +1,8 @@
 """The schema of every XML document that a request can carry. Pure.
 
-``sos.s3.protocol.xml.parse_document`` checks each document against its schema, so a parser sees only the
-elements that are declared here, with canonical values. Sibling elements may come in any order.
-Rules that relate several elements, and ranges of numbers, are checked by the parsers.
+``xml.parse_document`` checks each document against its schema, so a parser sees only the elements
+that are declared here, with canonical values. Sibling elements may come in any order. The parsers
+check numeric ranges, and rules that relate several elements.
 
 Source: the request syntax of each operation in the S3 API reference.
 """
