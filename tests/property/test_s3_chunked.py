@@ -1,4 +1,4 @@
-"""The chunk decoder gives the same bytes and the same verdict for any split of the input."""
+"""The aws-chunked decoder gives the same bytes or the same error for any split of its input."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_any_split_gives_the_same(
     damage: tuple[int, int] | None,
     off_by: int,
 ) -> None:
-    """s3.md 3.2: the decoder gives the same events for any split, of good and of damaged bodies."""
+    """This holds for both valid and corrupted bodies."""
     parts = [*chunks, last] if last else chunks
     body = encode(parts, signed=signed, trailer=trailer)
     if damage is not None:
@@ -63,7 +63,7 @@ def test_any_split_gives_the_same(
 
 @given(junk=st.binary(max_size=300), cuts=st.lists(st.integers(0, 300), max_size=10))
 def test_junk_fails_the_same_way(junk: bytes, cuts: list[int]) -> None:
-    """Hostile bytes never give anything but bytes or an S3 error, however they arrive."""
+    """Arbitrary input gives either bytes or an S3 error, however it is split."""
     whole = verdict([junk], 5, signed=False, trailer_name=None)
     bytewise = [junk[i : i + 1] for i in range(len(junk))]
     assert verdict(split(junk, cuts), 5, signed=False, trailer_name=None) == whole

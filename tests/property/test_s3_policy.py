@@ -1,4 +1,4 @@
-"""Bucket policies against an evaluator that was written from the IAM pages alone, over the text of the policy."""
+"""Compares policy evaluation with a naive evaluator that follows the IAM documentation."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ NUMBERS = {ALICE: "111111111111", BOB: "222222222222"}
 
 # --- the naive evaluator --------------------------------------------------------------------------
 def fits(pattern: str, text: str) -> bool:
-    """``*`` and ``?``, by trying everything."""
+    """Match ``*`` and ``?`` by exhaustive search."""
     if not pattern:
         return not text
     if pattern[0] == "*":
@@ -51,7 +51,7 @@ def is_named(principal: Any, caller: str | None) -> bool:
 
 
 def one_holds(operator: str, value: str | None, wanted: str) -> bool:
-    """A single value under a positive operator."""
+    """Evaluate a non-negated operator against one value."""
     if operator == "Null":
         return (value is None) is (wanted == "true")
     if value is None:
@@ -80,7 +80,7 @@ def condition_holds(operator: str, key: str, wanted: Any, context: dict[str, str
 def naive(
     document: dict[str, Any], caller: str | None, action: str, path: str, context: dict[str, str]
 ) -> str | None:
-    """Allow, Deny or None."""
+    """Evaluate the policy's JSON directly, and return "Allow", "Deny" or None."""
     found = set()
     for statement in listed(document["Statement"]):
         who = is_named(statement.get("Principal") or statement["NotPrincipal"], caller)
@@ -149,7 +149,7 @@ conditions = st.fixed_dictionaries(
 
 @st.composite
 def statements(draw: st.DrawFn) -> dict[str, Any]:
-    """Any statement of the grammar; half of the elements that may be negated are."""
+    """Generate a statement in which any element may have its ``Not`` form."""
     found: dict[str, Any] = {"Effect": draw(st.sampled_from(["Allow", "Allow", "Deny"]))}
     for name, values in (("Principal", principals), ("Action", actions), ("Resource", resources)):
         found[draw(st.sampled_from([name, name, f"Not{name}"]))] = draw(values)
@@ -186,7 +186,7 @@ contexts = st.fixed_dictionaries(
 def test_policies_say_what_the_naive_evaluator_says(
     rows: list[dict[str, Any]], caller: str | None, action: str, key: str, context: dict[str, str]
 ) -> None:
-    """Deny beats allow; every element, negated or not; an absent key under each operator (IAM: evaluation logic)."""
+    """Covers Deny over Allow, negated elements, and absent keys under each operator."""
     document = {"Version": "2012-10-17", "Statement": rows}
     policy = parse_bucket_policy(json.dumps(document).encode(), BUCKET)
     names = frozenset() if caller is None else frozenset({caller, NUMBERS[caller]})
@@ -203,10 +203,10 @@ def test_policies_say_what_the_naive_evaluator_says(
     pattern=st.text(alphabet="ab*?.[\n", max_size=9), text=st.text(alphabet="ab.[\n", max_size=9)
 )
 def test_patterns_match_what_they_say(pattern: str, text: str) -> None:
-    """Against trying everything; a pattern of many stars over a long key stays quick."""
+    """The reference is an exhaustive search."""
     assert Pattern(pattern).matches(text) is fits(pattern, text)
 
 
 def test_many_stars_are_no_trap() -> None:
-    """A backtracking match of this takes longer than the universe has time."""
+    """A backtracking matcher would take exponential time on this input."""
     assert not Pattern("*a" * 500 + "b").matches("a" * 1024)

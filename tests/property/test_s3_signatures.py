@@ -1,4 +1,7 @@
-"""Whatever botocore signs verifies, and nothing else does (scenario 84); ``SOS_SIGNATURES=100000`` is the run before a release."""
+"""Requests signed by botocore verify, and modified requests do not.
+
+Run with ``SOS_SIGNATURES=100000`` before a release.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +44,7 @@ def _query(chance: random.Random) -> str:
 
 
 def _request(chance: random.Random) -> RequestHead:
-    """A request as botocore's clients send it: its key encoded once, its query encoded, odd values of headers."""
+    """Generate a request as botocore sends it, with unusual keys, parameters and header values."""
     path = "/bucket/" + quote(_text(chance, 8), safe="/~-_.")
     query = _query(chance)
     headers = {
@@ -63,7 +66,7 @@ def _prove(head: RequestHead) -> str:
 
 @pytest.mark.timeout(1800)
 def test_what_botocore_signs_verifies() -> None:
-    """Canonical forms (SigV4; s3.md 3.1) of generated requests, and each again with one thing changed."""
+    """Each generated request verifies, and fails after its path or method is changed."""
     chance = random.Random(SEED)
     for number in range(COUNT):
         head = _request(chance)

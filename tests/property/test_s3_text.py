@@ -1,4 +1,4 @@
-"""Names survive: paths, XML in both encodings, tokens (s3.md 2.2, 2.5, 6)."""
+"""Names survive round trips through paths, XML, URL encoding, tokens and metadata."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from sos.s3.routing.target import S3Settings, parse_target
 from tests.support.s3.requests import sent_head
 
 TEXT = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=60)
-XML_TEXT = st.text(  # what XML 1.0 can hold
+XML_TEXT = st.text(  # characters that XML 1.0 allows
     st.characters(exclude_categories=["Cs", "Cc"], include_characters="\t\n\r"),
     min_size=1,
     max_size=60,
@@ -35,14 +35,14 @@ def test_keys_come_back_as_sent(key: str) -> None:
         assert (target.bucket, target.key) == ("bucket", key)
 
 
-HEAD_BYTES = st.lists(  # bytes that HTTP lets through, and some that it does not
+HEAD_BYTES = st.lists(  # mostly bytes that HTTP allows, and some that it forbids
     st.one_of(st.integers(33, 126), st.integers(128, 255), st.integers(0, 255)), max_size=60
 ).map(bytes)
 
 
 @given(target=HEAD_BYTES, value=HEAD_BYTES)
 def test_hostile_heads(target: bytes, value: bytes) -> None:
-    """Any bytes give a target, an S3 error, or are no HTTP."""
+    """Arbitrary bytes give a target, an S3 error or an HTTP error."""
     with suppress(S3Error, WireError):
         head = sent_head("GET", b"/" + target, [(b"host", value), (b"x", value)])
         parse_target(head, S3Settings(domains=("d.example",)))
@@ -66,13 +66,13 @@ def test_url_encoding_is_reversible_and_safe(text: str) -> None:
 
 @given(text=TEXT, secret=st.binary(min_size=32, max_size=32))
 def test_tokens_are_reversible(text: str, secret: bytes) -> None:
-    """A token names its position on every node."""
+    """A continuation token decodes to its position on any node with the secret."""
     assert open_token(secret, seal_token(secret, text)).after == text
 
 
 @given(text=TEXT)
 def test_metadata_words_are_stable(text: str) -> None:
-    """A value that came back as words and is stored again comes back the same (1.1.1)."""
+    """A value that was returned as RFC 2047 words is unchanged when it is stored again."""
     words = encode_words(text)
     assert words.isascii()
     if not text.isascii():

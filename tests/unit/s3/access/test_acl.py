@@ -1,4 +1,4 @@
-"""ACLs: grants one by one and canned, in headers and documents (s3.md 1.3)."""
+"""Tests canned ACLs and explicit grants, in headers and in documents."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ ME, BUCKETS, OTHER = "0a" * 32, "0b" * 32, "0c" * 32
 
 
 def named(**grants: str) -> str:
-    """The ACL of a request with these grant headers, by an owner who is not the bucket's."""
+    """Parse these grant headers for an object whose owner does not own the bucket."""
     headers = {f"x-amz-grant-{name.replace('_', '-')}": value for name, value in grants.items()}
     return simplified(parse_acl(headers), owner_id=ME, bucket_owner_id=BUCKETS)
 
@@ -37,7 +37,7 @@ def named(**grants: str) -> str:
     ],
 )
 def test_grants_that_equal_a_canned_acl_are_that_one(acl: str, expected: str) -> None:
-    """So what means the same is judged the same, and stored as one word."""
+    """Equivalent ACLs are then evaluated identically, and stored as one name."""
     assert acl == expected
 
 
@@ -58,7 +58,7 @@ def test_grants_that_equal_a_canned_acl_are_that_one(acl: str, expected: str) ->
 def test_what_a_permission_opens(
     grants: dict[str, str], on_bucket: set[str], on_object: set[str]
 ) -> None:
-    """UG: acl-overview, mapping of ACL permissions; to the one who is named and nobody else."""
+    """The mapping is that of the S3 User Guide, ACL overview. It applies only to the grantee."""
     actions = [
         *("s3:listbucket", "s3:putobject", "s3:deleteobject", "s3:getbucketacl", "s3:putbucketacl"),
         *("s3:getobject", "s3:getobjectacl", "s3:putobjectacl"),
@@ -78,7 +78,7 @@ def test_what_a_permission_opens(
 
 
 def test_who_is_named() -> None:
-    """Accounts have to be there; groups of everybody make an ACL public."""
+    """Account grantees are reported for an existence check. A global group makes an ACL public."""
     acl = named(
         read=f"id={OTHER}, uri={SIGNED}", write="uri=http://acs.amazonaws.com/groups/s3/LogDelivery"
     )
@@ -89,7 +89,9 @@ def test_who_is_named() -> None:
 
 
 def test_a_document_says_what_was_stored() -> None:
-    """Clients read an ACL, change it and write it back; the owner may be left out, but not exchanged."""
+    """Clients read an ACL and write it back. The owner's grant may be dropped, but not the
+    owner.
+    """
     acl = named(read=f"id={OTHER}", full_control=f"id={ME}")
     written = render_acl(acl, owner_id=ME, bucket_owner_id=BUCKETS)
     assert parse_acl_document(written, owner_id=ME, bucket_owner_id=BUCKETS) == acl
@@ -116,5 +118,5 @@ def test_a_document_says_what_was_stored() -> None:
     ],
 )
 def test_grants_that_cannot_be(value: str, code: str) -> None:
-    """Refused by name; by e-mail as AWS does since 2025."""
+    """Each has a specific error. AWS has rejected e-mail grantees since 2025."""
     assert refusal(parse_acl, {"x-amz-grant-read": value}).code == code

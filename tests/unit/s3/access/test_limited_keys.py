@@ -92,9 +92,7 @@ def allows(key, operation):
 
 
 def test_no_operation_is_left_out() -> None:
-    """The table above checks each declaration's key limits independently, so it must be
-    complete.
-    """
+    """The table above checks each declaration's key limits, so it must be complete."""
     assert {each.operation for each in DECLARATIONS if each.parse} == set(REQUESTS)
 
 

@@ -1,4 +1,4 @@
-"""What is refused as a policy, and who may do what by policy, ACL, ownership and public access block (s3.md 1.3)."""
+"""Tests policy validation, and access under policies, ACLs, ownership and public access blocks."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def policy_of(*statements: dict[str, Any], **more: Any) -> bytes:
 
 
 def changed(**fields: Any) -> bytes:
-    """The good statement with other fields; None leaves one out."""
+    """Return a policy whose valid statement has ``fields`` replaced. None removes a field."""
     return policy_of({name: value for name, value in (STATEMENT | fields).items() if value})
 
 
@@ -86,12 +86,12 @@ BAD: dict[str, bytes] = {
 
 @pytest.mark.parametrize("name", BAD)
 def test_what_cannot_be_evaluated_is_no_policy(name: str) -> None:
-    """Never stored and ignored (s3.md 1.3, 11)."""
+    """SOS never stores a policy and then ignores a part of it."""
     assert refusal(parse_bucket_policy, BAD[name], "buk").code == "MalformedPolicy"
 
 
 def test_size_and_good_forms() -> None:
-    """20 KiB; one statement need not stand in a list; variables mean nothing in the old version."""
+    """The limit is 20 KiB. One statement needs no list. The 2008 version has no variables."""
     big = policy_of(STATEMENT, Id="x" * POLICY_BYTES_MAX)
     assert refusal(parse_bucket_policy, big, "buk").code == "PolicyTooLarge"
     alone = json.dumps({"Statement": STATEMENT | {"Resource": "arn:aws:s3:::buk/${x}"}})
@@ -112,7 +112,7 @@ def test_size_and_good_forms() -> None:
     ],
 )
 def test_the_meaning_of_public(condition: dict[str, Any], is_public: bool) -> None:
-    """Everybody, unless a fixed value leaves few (UG: access-control-block-public-access)."""
+    """An Allow for ``*`` is public unless a condition fixes a narrow value, as on AWS."""
     data = policy_of(STATEMENT | ({"Condition": condition} if condition else {}))
     assert parse_bucket_policy(data, "buk").is_public is is_public
     denied = policy_of(STATEMENT | {"Effect": "Deny"})
@@ -130,7 +130,7 @@ def test_the_meaning_of_public(condition: dict[str, Any], is_public: bool) -> No
     ],
 )
 def test_set_operators(operator: str, wanted: list[str], met_by: list[str]) -> None:
-    """All or any of the request's values; an absent key is a set of none (IAM: multivalued context keys)."""
+    """An absent key is the empty set (IAM User Guide, multivalued context keys)."""
     (condition,) = parse_conditions({operator: {"s3:RequestObjectTagKeys": wanted}})
     met = [
         keys
@@ -143,7 +143,7 @@ def test_set_operators(operator: str, wanted: list[str], met_by: list[str]) -> N
 # --- actions --------------------------------------------------------------------------------------
 @pytest.mark.parametrize("kind", REQUESTS, ids=lambda kind: kind.__name__)
 def test_every_operation_needs_actions_that_policies_can_name(kind: type) -> None:
-    """A route without an action could not be granted, or denied."""
+    """A policy could neither allow nor deny an operation that has no action."""
     method, target, headers, *_ = REQUESTS[kind]
     wants = wants_of(find_operation(method, target, headers))
     assert {want.action for want in wants} <= ACTIONS.keys()
@@ -160,7 +160,7 @@ WITH_ACLS = RULES._replace(ownership=Ownership.WRITER, block=OPEN)
 
 
 def allowed(rules: BucketRules, *wants: Want, record: Any = None) -> dict[str, str]:
-    """By name of the caller, which of ``wants`` it may: one digit each."""
+    """Map each caller to a string with one digit per permission, where 1 means allowed."""
     people = {"owner": ROOT, "alice": ALICE, "nobody": NOBODY}
     return {
         name: "".join(
@@ -172,12 +172,12 @@ def allowed(rules: BucketRules, *wants: Want, record: Any = None) -> dict[str, s
 
 
 def test_without_settings_only_the_owner_may() -> None:
-    """Between accounts nothing unless policy or ACL says so (s3.md 1.3)."""
+    """Other accounts have no access unless a policy or an ACL grants it."""
     assert allowed(RULES, GET, PUT, LIST) == {"owner": "111", "alice": "000", "nobody": "000"}
 
 
 def test_a_policy_denies_the_owner_everything_but_the_policy() -> None:
-    """Deny beats allow, and the way out of a mistake stays open (s3.md 1.3)."""
+    """Deny overrides Allow, but the owner can always correct the policy."""
     everything = {"Principal": "*", "Action": "s3:*", "Resource": ["arn:aws:s3:::buk*"]}
     policy = parse_bucket_policy(
         policy_of({"Effect": "Deny", **everything}, {"Effect": "Allow", **everything}), "buk"
@@ -187,7 +187,7 @@ def test_a_policy_denies_the_owner_everything_but_the_policy() -> None:
 
 
 def test_a_policy_grants_to_an_account_by_each_of_its_names() -> None:
-    """Canonical id, number, resource name."""
+    """The names are the canonical id, the account number and the ARN."""
     number = account_number(ALICE)
     for principal in (
         {"CanonicalUser": ALICE},
@@ -200,7 +200,7 @@ def test_a_policy_grants_to_an_account_by_each_of_its_names() -> None:
 
 
 def test_restricted_buckets_are_for_their_owner() -> None:
-    """RestrictPublicBuckets: a public policy counts for the owner's account alone."""
+    """With RestrictPublicBuckets, a public policy grants nothing to other accounts."""
     rules = RULES._replace(policy=parse_bucket_policy(policy_of(STATEMENT), "buk"))
     assert allowed(rules, GET) == {"owner": "1", "alice": "0", "nobody": "0"}
     assert allowed(rules._replace(block=OPEN), GET) == {"owner": "1", "alice": "1", "nobody": "1"}
@@ -216,7 +216,7 @@ def test_restricted_buckets_are_for_their_owner() -> None:
     ],
 )
 def test_acls_of_buckets(acl: str, alice: str, nobody: str) -> None:
-    """READ lists, WRITE puts; neither opens an object (UG: acl-overview)."""
+    """READ allows listing and WRITE allows puts. Neither allows reading an object."""
     expected = {"owner": "111", "alice": alice, "nobody": nobody}
     assert allowed(WITH_ACLS._replace(acl=acl), GET, PUT, LIST) == expected
     ignored = PublicAccessBlock(False, True, False, False)
@@ -225,7 +225,7 @@ def test_acls_of_buckets(acl: str, alice: str, nobody: str) -> None:
 
 
 def test_acls_of_objects() -> None:
-    """The writer owns an object where ACLs count; its ACL says who else may, also of the bucket's owner."""
+    """With ACLs enabled, the writer owns the object. Even the bucket's owner needs a grant."""
     acl = Want("s3:putobjectacl", "buk", "k")
     cases = {
         ("", ""): "11 00 00",
@@ -246,7 +246,7 @@ def test_acls_of_objects() -> None:
 
 
 def test_a_policy_does_not_open_what_others_own() -> None:
-    """It speaks of the owner's objects alone; a denial counts for all (UG: access-policy-language-overview)."""
+    """An Allow covers only the bucket owner's objects, but a Deny covers all objects."""
     theirs = replace(object_record(), acl="private", owner=ALICE)
     open_policy = parse_bucket_policy(policy_of(STATEMENT), "buk")
     closed = parse_bucket_policy(policy_of(STATEMENT | {"Effect": "Deny"}), "buk")
@@ -275,7 +275,7 @@ def test_a_policy_does_not_open_what_others_own() -> None:
 def test_what_an_object_is_stored_with(
     rules: BucketRules, account: AccountId, asked: str, stored: str
 ) -> None:
-    """An ACL is kept, means nothing, or is refused: never dropped (s3.md 1.3)."""
+    """An ACL is stored, has no effect, or is rejected. It is never silently dropped."""
     who = asker(account, ROOT_ID)
     if stored[:1].isupper():
         with pytest.raises(NotAllowed) as refused:

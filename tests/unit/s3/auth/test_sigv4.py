@@ -1,4 +1,4 @@
-"""SigV4: proof of who sent a request, judged against botocore's signer."""
+"""Tests SigV4 verification against botocore's signer."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def prove(head: RequestHead, secret: str = SECRET_KEY) -> Verified:
 
 
 def change(head: RequestHead, **headers: str | None) -> RequestHead:
-    """``head`` with some headers set or (``None``) removed; names with underscores."""
+    """Return ``head`` with headers set, or removed by None. Underscores stand for dashes."""
     new = dict(head.headers)
     for name, value in headers.items():
         if value is None:
@@ -102,21 +102,21 @@ ODD_HEADERS: list[dict[str, str]] = [
 @pytest.mark.parametrize("path", ODD_PATHS)
 @pytest.mark.parametrize("query", ["", "prefix=a%2Fb&x"])
 def test_header_signature_of_odd_paths(path: str, query: str) -> None:
-    """Whatever key a client can sign, verifies: the path is taken as sent (SigV4; s3.md 3.1)."""
+    """Any key that a client can sign verifies, because the path is used as sent."""
     head = sign("GET", f"{URL}{path}" + (f"?{query}" if query else ""))
     assert prove(head).access_key == ACCESS_KEY
 
 
 @pytest.mark.parametrize("query", ODD_QUERIES)
 def test_header_signature_of_odd_queries(query: str) -> None:
-    """Every pair of the query is signed, re-encoded and sorted (s3.md 3.1)."""
+    """Every query parameter is signed, re-encoded and sorted."""
     assert prove(sign("GET", f"{URL}/b?{query}")).access_key == ACCESS_KEY
 
 
 @pytest.mark.parametrize("headers", ODD_HEADERS)
 @pytest.mark.parametrize("expires", [None, 600])
 def test_signature_of_odd_headers(headers: dict[str, str], expires: int | None) -> None:
-    """Header values are trimmed and folded as the signer does (s3.md 3.1)."""
+    """Header values are trimmed and folded in the same way as by the signer."""
     assert prove(sign("PUT", f"{URL}/b/k", headers, expires=expires)).access_key == ACCESS_KEY
 
 
@@ -137,7 +137,7 @@ def test_presigned_signature_of_odd_queries(query: str) -> None:
 def sign_by_hand(
     canonical_path: str, sent_path: str, headers: list[tuple[bytes, bytes]], canonical_headers: str
 ) -> RequestHead:
-    """A GET signed over texts of the caller's choice."""
+    """Build a GET whose signature covers the given canonical path and headers."""
     stamp = "20261125T000000Z"
     names = sorted({name.decode() for name, _ in headers} | {"x-amz-date"})
     canonical = "\n".join(
@@ -172,7 +172,7 @@ MIDNIGHT_MS = 1_795_564_800_000  # 2026-11-25T00:00:00Z
     ],
 )
 def test_second_canonical_path(sent: str, signed: str) -> None:
-    """Clients that sign a stricter encoding than they send are accepted (JS SDK, DuckDB; s3.md 3.1, 10)."""
+    """The JavaScript SDK and DuckDB sign a stricter encoding than they send."""
     head = sign_by_hand(signed, sent, [(b"host", b"h")], "host:h\n")
     claim = claim_of(head, MIDNIGHT_MS)
     assert verify(claim, SECRET_KEY, head, SigningKeys()).access_key == ACCESS_KEY
@@ -188,14 +188,14 @@ def test_second_canonical_path(sent: str, signed: str) -> None:
     ],
 )
 def test_header_values_beyond_ascii(raw: bytes, signed: str) -> None:
-    """A value verifies whether the client signs what it sends or the text it meant (s3.md 3.1)."""
+    """A value verifies whether the client signs the bytes that it sends or their UTF-8 form."""
     headers = [(b"host", b"h"), (b"x-amz-aa", raw)]
     head = sign_by_hand("/b", "/b", headers, f"host:h\nx-amz-aa:{signed}\n")
     assert verify(claim_of(head, MIDNIGHT_MS), SECRET_KEY, head, SigningKeys())
 
 
 def test_listed_header_that_is_absent_has_an_empty_value() -> None:
-    """A proxy may have removed a listed header; it counts as empty (seen)."""
+    """A proxy may have removed a signed header. As on AWS, it counts as empty."""
     headers = [(b"host", b"h"), (b"connection", b"")]
     head = sign_by_hand("/b", "/b", headers, "connection:\nhost:h\n")
     head = change(head, connection=None)
@@ -210,7 +210,7 @@ def test_repeated_headers_are_joined_with_commas() -> None:
 
 
 def test_date_header_stands_in_for_x_amz_date() -> None:
-    """``Date`` counts where ``x-amz-date`` is missing (s3.md 3.1)."""
+    """``Date`` is used if ``x-amz-date`` is missing."""
     head = sign("GET", f"{URL}/b")
     stamp = "Wed, 25 Nov 2026 00:00:00 GMT"
     dated = change(head, x_amz_date=None, date=stamp)
@@ -232,7 +232,7 @@ def test_date_header_stands_in_for_x_amz_date() -> None:
     ],
 )
 def test_any_change_breaks_the_signature(expires: int | None, tamper: Any) -> None:
-    """Method, path, query, host and signed headers are bound together; a GET URL does not serve another method."""
+    """The signature covers the method, path, query, host and signed headers."""
     head = sign("PUT", f"{URL}/b/k", {"Content-Type": "text/plain"}, expires=expires)
     error = refusal(prove, tamper(head))
     assert (error.status, error.code) == (403, "SignatureDoesNotMatch")
@@ -244,14 +244,14 @@ def test_any_change_breaks_the_signature(expires: int | None, tamper: Any) -> No
 
 
 def test_wrong_or_empty_secret() -> None:
-    """Nobody gets in with another secret, nor with none (s3.md 3.1)."""
+    """Neither a wrong secret nor an empty one verifies."""
     head = sign("GET", f"{URL}/b")
     assert refusal(prove, head, "other").code == "SignatureDoesNotMatch"
     assert refusal(prove, head, "").code == "InvalidAccessKeyId"
 
 
 def test_no_error_carries_the_secret() -> None:
-    """Secrets and signing keys never leave (s3.md 3.1)."""
+    """The secret appears neither in an error's fields nor in its text."""
     head = sign("GET", f"{URL}/b")
     error = refusal(prove, head._replace(path="/c"))
     assert SECRET_KEY not in repr(error.fields) + str(error)
@@ -262,7 +262,7 @@ def test_no_error_carries_the_secret() -> None:
     "name", ["x-amz-copy-source", "x-amz-acl", "x-amz-meta-a", "x-amz-decoded-content-length"]
 )
 def test_unsigned_amz_headers_are_refused(name: str, expires: int | None) -> None:
-    """P20: A stranger cannot add ``x-amz-copy-source`` to somebody's presigned PUT (s3.md 3.1)."""
+    """P20: nobody can add ``x-amz-copy-source`` to another user's presigned PUT."""
     head = sign("PUT", f"{URL}/b/k", expires=expires)
     head.headers[name] = "v"
     error = refusal(prove, head)
@@ -271,7 +271,10 @@ def test_unsigned_amz_headers_are_refused(name: str, expires: int | None) -> Non
 
 
 def test_headers_that_may_stay_unsigned() -> None:
-    """``x-amzn-*`` and anything outside ``x-amz-*`` may be added by proxies; an unlisted payload hash is signed anyway."""
+    """Proxies may add any header outside ``x-amz-*``, including ``x-amzn-*``.
+
+    The payload hash need not be listed, because the canonical request always contains it.
+    """
     head = sign("GET", f"{URL}/b/k", expires=60)
     assert prove(change(head, x_amzn_trace_id="1", range="bytes=0-1", x_forwarded_for="::1"))
     # Does not list x-amz-content-sha256.
@@ -280,7 +283,7 @@ def test_headers_that_may_stay_unsigned() -> None:
 
 
 def test_host_must_be_signed() -> None:
-    """A signature that leaves the host open would serve any host (s3.md 3.1)."""
+    """A signature that omits the host would be valid for any host."""
     head = sign("GET", f"{URL}/b")
     authorization = head.headers["authorization"].replace("SignedHeaders=host;", "SignedHeaders=")
     error = refusal(prove, change(head, authorization=authorization))
@@ -300,7 +303,7 @@ def test_host_must_be_signed() -> None:
     ],
 )
 def test_payload_modes(text: str, mode: PayloadMode) -> None:
-    """Every mode of s3.md 3.2 verifies and arrives."""
+    """Each payload mode verifies and is reported to the caller."""
     payload = prove(sign("PUT", f"{URL}/b/k", payload=text)).payload
     assert payload.mode is mode
     assert payload.is_chunked == text.startswith("STREAMING")
@@ -312,14 +315,14 @@ def test_payload_modes(text: str, mode: PayloadMode) -> None:
     ["", "x", EMPTY_SHA256[:-1], "STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD", "unsigned-payload"],
 )
 def test_unknown_payload_mode(text: str) -> None:
-    """What is not in 3.2 is refused: 400 InvalidArgument."""
+    """An unknown mode is a 400 InvalidArgument."""
     error = refusal(parse_payload, text)
     assert (error.status, error.code) == (400, "InvalidArgument")
     assert error.fields[0] == ("ArgumentName", "x-amz-content-sha256")
 
 
 def test_presigned_payload_counts_only_if_signed() -> None:
-    """An unsigned ``x-amz-content-sha256`` on a presigned URL proves nothing (s3.md 3.1)."""
+    """An unsigned ``x-amz-content-sha256`` header on a presigned request is ignored."""
     head = change(sign("PUT", f"{URL}/b/k", expires=60), x_amz_content_sha256=EMPTY_SHA256)
     assert prove(head).payload.mode is PayloadMode.UNSIGNED
 
@@ -329,7 +332,7 @@ def header_head(**changes: str | None) -> RequestHead:
     return change(sign("GET", f"{URL}/b/k"), **changes)
 
 
-SIGNED_DAY = "DAY"  # stands for it: these tests also run over midnight
+SIGNED_DAY = "DAY"  # replaced by the signing date, so that tests can run across midnight
 
 
 def with_authorization(old: str, new: str) -> RequestHead:
@@ -419,7 +422,7 @@ HEADER_FAILURES: list[tuple[str, Any, int, str]] = [
     ids=[r[0] for r in HEADER_FAILURES],
 )
 def test_header_failures(make: Any, status: int, code: str) -> None:
-    """Each row of s3.md 3.4 about the header has its own answer."""
+    """Each defect in a header signature has AWS's status and error code."""
     error = refusal(claim_of, make())
     assert (error.status, error.code) == (status, code)
 
@@ -454,7 +457,7 @@ def test_query_failures(name: str, value: str | None) -> None:
 
 
 def test_wrong_region_names_the_right_one() -> None:
-    """SDKs retry with the region that the error names (s3.md 3.4)."""
+    """SDKs retry with the region that the error names."""
     header = refusal(claim_of, with_authorization("/us-east-1/", "/eu-west-1/"))
     query = refusal(
         claim_of,
@@ -464,7 +467,7 @@ def test_wrong_region_names_the_right_one() -> None:
 
 
 def test_clock_off_by_more_than_fifteen_minutes() -> None:
-    """Header signatures live 15 minutes either way; the answer tells both clocks (s3.md 3.4)."""
+    """A header signature allows 15 minutes of skew either way. The error shows both times."""
     head = sign("GET", f"{URL}/b")
     sent_ms = now_ms() // 1000 * 1000
     for skew_s in (-890, 890):
@@ -491,7 +494,7 @@ def test_clock_off_by_more_than_fifteen_minutes() -> None:
     ],
 )
 def test_presigned_lifetime(expires: int, after_s: int, message: str) -> None:
-    """Valid from Date - 15 min until Date + Expires, exclusive; 0 is always expired (s3.md 3.3)."""
+    """A URL is valid from Date - 15 min until just before Date + Expires. Expires=0 never is."""
     head = sign("GET", f"{URL}/b/k", expires=expires)
     start_ms = now_ms() // 1000 * 1000
     if not message:
@@ -503,7 +506,7 @@ def test_presigned_lifetime(expires: int, after_s: int, message: str) -> None:
 
 
 def test_two_mechanisms_at_once() -> None:
-    """Header and query together are ambiguous: 400 InvalidArgument (s3.md 3.4)."""
+    """A signature in both the header and the query is a 400 InvalidArgument."""
     head = sign("GET", f"{URL}/b/k", expires=60)
     error = refusal(claim_of, change(head, authorization="AWS4-HMAC-SHA256 Credential=x"))
     assert (error.status, error.code) == (400, "InvalidArgument")
@@ -511,14 +514,14 @@ def test_two_mechanisms_at_once() -> None:
 
 
 def test_anonymous() -> None:
-    """Nothing sent is told apart from something wrong; signed chunks need somebody who signs (s3.md 3.4)."""
+    """A request without credentials is anonymous, and may not use signed chunks."""
     assert parse_authorization(make_head("GET", "/b"), region=REGION, now_ms=0) == Anonymous()
     head = make_head("PUT", "/b/k", {"x-amz-content-sha256": "STREAMING-AWS4-HMAC-SHA256-PAYLOAD"})
     assert refusal(parse_authorization, head, region=REGION, now_ms=0).code == "InvalidRequest"
 
 
 def test_order_of_failures() -> None:
-    """Parse, region and service, date, (key), headers signed, signature (s3.md 3.4)."""
+    """The order is syntax, region and service, date, unsigned headers, and then the signature."""
     head = sign("GET", f"{URL}/b", secret="wrong")
     head.headers["x-amz-acl"] = "private"
     assert refusal(prove, head).fields == (("HeadersNotSigned", "x-amz-acl"),)
@@ -529,7 +532,7 @@ def test_order_of_failures() -> None:
 
 
 def test_signing_key_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A flood of access keys cannot grow the cache, and a forgotten key is derived again."""
+    """Many access keys cannot grow the cache, and an evicted key is derived again."""
     monkeypatch.setattr("sos.s3.auth.sigv4.SIGNING_KEYS_MAX", 4)
     keys = SigningKeys()
     first = keys.derive("s", "20261125", REGION)
@@ -540,7 +543,7 @@ def test_signing_key_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_errors_of_hostile_headers() -> None:
-    """No header value can make the gate fail in any way but an S3 error."""
+    """A malformed header causes an S3 error, and no other exception."""
     for text in ("AWS4-HMAC-SHA256", "AWS4-HMAC-SHA256 ", "AWS4-HMAC-SHA256 =,=,", "\u00e9", ","):
         assert isinstance(refusal(claim_of, header_head(authorization=text)), S3Error)
     head = header_head()

@@ -1,4 +1,4 @@
-"""One client's connection without a socket: its deadlines, and the bytes of its bodies."""
+"""Tests connections and the server: deadlines, body reads, connection limits and eviction."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ from tests.support.s3.tls import make_certificate
 
 
 class Handler:
-    """Reads each body as an upload does."""
+    """Reads each body like an upload. It also has a connection with a mock transport."""
 
     def __init__(self) -> None:
         self.bodies: asyncio.Queue[bytes] = asyncio.Queue()
@@ -67,7 +67,7 @@ class Handler:
 
 
 def test_a_compressed_body_stays_as_it_is() -> None:
-    """P7: Content-Encoding is the object's, not the connection's (RFC 9110 8.4)."""
+    """P7: Content-Encoding belongs to the object, not to the transfer (RFC 9110, 8.4)."""
     body = gzip.compress(bytes(1000))
     head = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Encoding: gzip\r\nContent-Length: %d\r\n\r\n"
 
@@ -80,7 +80,7 @@ def test_a_compressed_body_stays_as_it_is() -> None:
 
 
 def test_too_large_a_head_behind_a_request_is_refused_at_once() -> None:
-    """Scenario 44: it waited for one more byte, and was then called too slow."""
+    """The connection must not wait for another byte and then report a timeout."""
     first = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na"
 
     async def refused() -> list[Exception]:
@@ -95,7 +95,7 @@ def test_too_large_a_head_behind_a_request_is_refused_at_once() -> None:
 
 
 def test_a_body_right_behind_its_head_is_not_read_ahead() -> None:
-    """P18: before the request had its turn, all that the socket held was taken, megabytes for each of hundreds."""
+    """P18: otherwise hundreds of connections each buffer megabytes before their handlers run."""
     head = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % (MIB // 2)
 
     async def scenario() -> None:
@@ -115,7 +115,7 @@ def test_a_body_right_behind_its_head_is_not_read_ahead() -> None:
 
 @pytest.mark.parametrize("line", [b"POST /bucket", b"PUT /bucket/k"])
 def test_a_browsers_upload_is_not_read_ahead_while_its_origin_is_looked_up(line: bytes) -> None:
-    """Scenario 45: that waits for a barrier, and with TLS each took 174 KiB meanwhile that nobody counted."""
+    """The lookup waits for a read barrier. With TLS, read-ahead would hold 174 KiB uncounted."""
     head = (
         b" HTTP/1.1\r\nHost: h\r\nOrigin: http://a\r\nContent-Length: 8000000\r\n"
         b"Content-Type: multipart/form-data; boundary=b\r\n\r\n"
@@ -145,7 +145,7 @@ def test_a_browsers_upload_is_not_read_ahead_while_its_origin_is_looked_up(line:
 
 @pytest.mark.parametrize("is_awaited", [False, True])
 def test_a_head_has_its_time_from_the_first_byte(is_awaited: bool) -> None:
-    """P18: further bytes buy no more of it."""
+    """P18: later bytes do not extend the deadline."""
 
     async def trickle() -> None:
         handler = Handler()
@@ -167,7 +167,7 @@ def test_a_head_has_its_time_from_the_first_byte(is_awaited: bool) -> None:
 
 
 def test_a_closed_connection_whose_client_reads_nothing_is_dropped() -> None:
-    """P18: with bytes to send a transport waits for ever, and the client would keep its place."""
+    """P18: a transport with unsent bytes waits forever, so the client would keep its slot."""
 
     async def scenario() -> None:
         loop, handler = asyncio.get_running_loop(), Handler()
@@ -194,7 +194,7 @@ def test_a_closed_connection_whose_client_reads_nothing_is_dropped() -> None:
 def test_connections_that_rest_give_way_while_memory_is_short(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Scenario 45: with TLS each keeps the buffers of its largest body, and a pool of 200 shut newcomers out for minutes."""
+    """With TLS each keeps buffers for its largest body, so one pool could lock out new clients."""
     monkeypatch.setattr("sos.s3.http.server._CLIENTS_MIN", 1)
     head = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\n"
 
@@ -244,7 +244,7 @@ def tls(tmp_path: Path) -> Tls:
 
 
 def test_connections_with_tls_are_no_more_than_could_all_begin_a_request(tls: Tls) -> None:
-    """Scenario 45: 1,500 that had cost little each began an upload in one moment, and had the gateway killed."""
+    """Cheap idle connections could otherwise exhaust memory by all starting an upload at once."""
 
     async def scenario() -> None:
         handler, server, listener = await tls.serve(bytes_max=2 * 128 * KIB)
@@ -266,7 +266,7 @@ def test_connections_with_tls_are_no_more_than_could_all_begin_a_request(tls: Tl
 
 
 def test_newcomers_do_not_push_each_other_out_of_the_last_places(tls: Tls) -> None:
-    """Scenario 45: each was cut off by the next before it had asked, and of 300 only the last four were served."""
+    """Otherwise each connection in a burst is evicted by the next before it sends a request."""
     upload = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na"
 
     async def scenario() -> None:
@@ -276,7 +276,7 @@ def test_newcomers_do_not_push_each_other_out_of_the_last_places(tls: Tls) -> No
         async with asyncio.timeout(10):
             for _ in range(4):
                 clients.append((await connect())[1])
-                clients[-1].write(upload + b"PUT /")  # so it does not rest
+                clients[-1].write(upload + b"PUT /")  # so that the connection is not idle
                 await handler.bodies.get()
             _, first = await connect()
 
@@ -293,7 +293,7 @@ def test_newcomers_do_not_push_each_other_out_of_the_last_places(tls: Tls) -> No
 
 
 def test_who_shakes_no_hands_takes_no_place_of_those_with_tls(tls: Tls) -> None:
-    """Scenario 44: 512 sockets that said nothing kept every client out of a node with 256 MiB."""
+    """Otherwise 512 silent sockets lock every client out of a node with 256 MiB."""
 
     async def scenario() -> None:
         handler, server, listener = await tls.serve(bytes_max=128 * KIB)
@@ -315,7 +315,7 @@ def test_who_shakes_no_hands_takes_no_place_of_those_with_tls(tls: Tls) -> None:
 def test_unfinished_handshakes_give_way_to_newcomers(
     tls: Tls, monkeypatch: pytest.MonkeyPatch, short_of: str
 ) -> None:
-    """Scenario 44: sockets that said nothing took all of either, and came back as soon as their 10 s were over."""
+    """Otherwise silent sockets that reconnect after each timeout can exhaust either resource."""
     if short_of == "descriptors":
         monkeypatch.setattr("sos.s3.http.server._CLIENTS_MAX", 16)
 
@@ -341,7 +341,7 @@ def test_unfinished_handshakes_give_way_to_newcomers(
 
 
 def test_a_slow_handshake_outlasts_a_crowd_that_has_room(tls: Tls) -> None:
-    """Scenario 45: they were no more than the places of connections, and of 1,500 honest clients half were cut off."""
+    """Handshakes are limited by their memory, and not by the smaller number of TLS slots."""
 
     async def scenario() -> None:
         handler, server, listener = await tls.serve(bytes_max=16 * 128 * KIB)
@@ -349,7 +349,8 @@ def test_a_slow_handshake_outlasts_a_crowd_that_has_room(tls: Tls) -> None:
         crowd = [(await connect())[1] for _ in range(39)]
         try:
             async with asyncio.timeout(5):
-                crowd.append((await connect(ssl=tls.trust))[1])  # so all before it are accepted
+                # Once this connects, all earlier sockets have been accepted.
+                crowd.append((await connect(ssl=tls.trust))[1])
 
                 await crowd[0].start_tls(tls.trust, server_hostname="127.0.0.1")
 
@@ -364,7 +365,7 @@ def test_a_slow_handshake_outlasts_a_crowd_that_has_room(tls: Tls) -> None:
 
 
 def test_strangers_give_way_while_memory_is_short(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Scenario 44: 2,000 that stalled in a form held more than they counted, and kept every newcomer out."""
+    """Connections that stall in a form can hold more than their estimate, and lock out new ones."""
     request = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na"
 
     async def scenario() -> None:
@@ -375,7 +376,7 @@ def test_strangers_give_way_while_memory_is_short(monkeypatch: pytest.MonkeyPatc
         connect = partial(asyncio.open_connection, *listener.getsockname())
         clients = [await connect() for _ in range(20)]
         for _, stranger in clients[:-1]:
-            stranger.write(b"GET /")  # so it does not rest
+            stranger.write(b"GET /")  # so that the connection is not idle
         try:
             async with asyncio.timeout(5):
                 clients[-1][1].write(request)
@@ -387,7 +388,7 @@ def test_strangers_give_way_while_memory_is_short(monkeypatch: pytest.MonkeyPatc
                 clients[-1][1].write(request)
                 assert await handler.bodies.get() == b"a"
                 assert await clients[0][0].read() == b""
-                # Also when nobody comes.
+                # Eviction also happens without a new connection.
                 monkeypatch.setattr("sos.s3.http.unauthenticated._STALLED_S", 0.0)
                 assert await clients[1][0].read() == b""
         finally:
@@ -400,7 +401,7 @@ def test_strangers_give_way_while_memory_is_short(monkeypatch: pytest.MonkeyPatc
 
 @pytest.mark.parametrize(("sent_bytes", "left"), [(0, 40), (100, 40), (22 * KIB, 16)])
 def test_strangers_are_bounded_by_what_they_have_sent(sent_bytes: int, left: int) -> None:
-    """Scenario 44: 6,000 with half a head each left no memory for any newcomer; but a crowd that asks little has room."""
+    """Thousands of partial heads must not exhaust memory, but many small requests must fit."""
 
     async def scenario() -> None:
         handler = Handler()
@@ -426,7 +427,7 @@ def test_strangers_are_bounded_by_what_they_have_sent(sent_bytes: int, left: int
 
 
 def test_a_handshake_is_small(tmp_path: Path) -> None:
-    """Scenario 45: TLS waits for a first message of 128 KiB, and 500 of them took all memory of a node with 256 MiB."""
+    """TLS would buffer a first message of 128 KiB, and 500 of those exhaust a 256 MiB node."""
     tls = tls_context(*map(str, make_certificate(tmp_path)))
     record = b"\x16\x03\x01\x40\x00"  # RFC 8446, 5.1: 16 KiB of a handshake
 
@@ -446,13 +447,14 @@ def test_a_handshake_is_small(tmp_path: Path) -> None:
 
 
 def test_a_handshake_that_fails_as_the_server_closes_is_no_error(tmp_path: Path) -> None:
-    """Scenario 44: the loop told of an exception that nobody had retrieved."""
+    """The event loop must not report an exception that was never retrieved."""
     tls = tls_context(*map(str, make_certificate(tmp_path)))
     told: list[object] = []
 
     async def scenario() -> None:
         asyncio.get_running_loop().set_exception_handler(lambda _, what: told.append(what))
-        handler = Handler()  # kept: the loop would tell of its task, were that collected
+        # Keep a reference, or the loop would report the handler's task when it is collected.
+        handler = Handler()
         for turns in range(8):
             server = HttpServer(handler)
             listener = socket.create_server(("127.0.0.1", 0))
@@ -468,7 +470,7 @@ def test_a_handshake_that_fails_as_the_server_closes_is_no_error(tmp_path: Path)
 
 
 def test_the_watch_over_deadlines_outlives_an_error() -> None:
-    """One failed look at the memory ended it, and no silent client was ever sent away again."""
+    """If a failed memory check stopped the sweep, no silent client would ever time out."""
 
     async def scenario() -> None:
         errors, asked_again = [MemoryError()], asyncio.Event()
@@ -490,7 +492,7 @@ def test_the_watch_over_deadlines_outlives_an_error() -> None:
 
 @pytest.mark.parametrize("error", [MemoryError(), OSError(errno.ENOMEM, "Cannot allocate memory")])
 def test_the_port_outlives_an_error_at_a_newcomer(error: Exception) -> None:
-    """Scenario 45: after one failed look at the memory nobody was accepted again, and the node stayed ready."""
+    """Otherwise one failed memory check stops all accepts while the node still reports ready."""
 
     async def scenario() -> None:
         handler, errors = Handler(), [error]
@@ -516,7 +518,7 @@ def test_the_port_outlives_an_error_at_a_newcomer(error: Exception) -> None:
 
 
 def test_a_connection_does_not_rest_while_the_kernel_has_some_of_its_answer() -> None:
-    """With TLS that is all that shows of a download to a slow client, which was cut off."""
+    """With TLS, the kernel's send queue is the only sign of a slow download in progress."""
 
     async def scenario() -> None:
         loop = asyncio.get_running_loop()

@@ -1,4 +1,4 @@
-"""HTTP/1.1 on the wire: what is read, and that everything else is refused (s3.md 2.6, 11)."""
+"""Tests what the HTTP/1.1 parser accepts, and that it rejects everything else."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def head(*lines: bytes, start: bytes = b"GET /b/k HTTP/1.1") -> bytes:
 
 
 def test_a_head_is_read_as_sent() -> None:
-    """Signatures are made over what was sent: target and values keep every byte (s3.md 2.2)."""
+    """Signatures cover the bytes as sent, so the target and the values keep every byte."""
     wire = parse_head(
         head(
             b"Host: h:9000",
@@ -80,13 +80,13 @@ def test_a_head_is_read_as_sent() -> None:
     ],
 )
 def test_what_rfc_9112_does_not_allow_is_refused(lines: list[bytes], start: bytes) -> None:
-    """No message is read in a way that a proxy in front could read differently (RFC 9112, 6.3, 11.2)."""
+    """The parser accepts no message that a proxy could read differently (RFC 9112, 6.3, 11.2)."""
     with pytest.raises(WireError):
         parse_head(head(*lines, start=start))
 
 
 def test_connection_and_expectation_are_understood() -> None:
-    """Keep-alive is the default of 1.1 alone; only 100-continue is an expectation (s3.md 2.6)."""
+    """Only HTTP/1.1 defaults to keep-alive, and only 100-continue is a known expectation."""
     assert not parse_head(head(b"Host: h", b"Connection: TE, Close")).keep_alive
     assert not parse_head(head(start=b"GET / HTTP/1.0")).keep_alive
     assert parse_head(head(b"Host: h", b"Expect: 100-Continue")).expects_continue
@@ -98,7 +98,7 @@ CHUNKED = b"4\r\nWiki\r\nA\r\n0123456789\r\n0\r\nTrailer: t\r\n\r\nGET /next"
 
 @given(st.lists(st.integers(min_value=0, max_value=len(CHUNKED)), max_size=8))
 def test_transfer_chunks_decode_alike_for_any_split(cuts: list[int]) -> None:
-    """TCP splits a stream where it likes: body and rest are the same for every split."""
+    """TCP may split a stream anywhere, and the body and the remainder must not change."""
     decoder = TransferDecoder()
     edges = [0, *sorted(cuts), len(CHUNKED)]
     body, rest = b"", b""
@@ -141,7 +141,7 @@ def test_broken_transfer_chunks_are_refused(stream: bytes) -> None:
 
 
 def test_a_response_header_cannot_split_the_response() -> None:
-    """A stored value with a line break is our bug, never a second header (CWE-113)."""
+    """A stored value with a line break raises, and never becomes a second header (CWE-113)."""
     for value in ("a\r\nb: c", "a\nb", "\x00"):
         with pytest.raises(ValueError, match="control"):
             render_head(200, [("x", value)])

@@ -1,4 +1,4 @@
-"""Which client the forwarding headers of a request name."""
+"""Tests how the client's address and scheme are read from forwarding headers."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Streamed answers under a budget of memory: every byte in order, at full speed or by turns."""
+"""Streamed responses deliver every byte in order, with or without a share of the memory budget."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from sos.s3.http.response import AnswerSender
 
 
 class Client:
-    """Stands for a ``Connection``: takes ``takes_bytes`` at a time, then not before somebody waits for it to drain."""
+    """A fake ``Connection`` that accepts ``takes_bytes``, and then blocks until it is drained."""
 
     def __init__(self, takes_bytes: int) -> None:
         self.received = bytearray()
@@ -54,7 +54,7 @@ class Client:
 
 
 class Stream:
-    """Blocks of known bytes."""
+    """A restartable stream of blocks with known content."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data
@@ -98,7 +98,7 @@ def send(sender: AnswerSender, *clients: Client) -> list[Stream]:
 
 
 def test_with_budget_blocks_go_out_whole() -> None:
-    """P7: a client that keeps up costs no copies and no second read."""
+    """P7: a client that keeps up needs no copying and no second read."""
     client = Client(takes_bytes=0)
 
     (stream,) = send(AnswerSender(), client)
@@ -109,7 +109,7 @@ def test_with_budget_blocks_go_out_whole() -> None:
 
 @pytest.mark.parametrize("takes_bytes", [0, 64 * KIB, 300 * KIB, 100 * MIB])
 def test_without_budget_every_byte_comes_once_and_in_order(takes_bytes: int) -> None:
-    """P7, P18: by turns, from wherever the client stopped; it holds no more than it takes and one piece."""
+    """P7, P18: sending resumes where the client stopped, and queues at most one extra piece."""
     client = Client(takes_bytes)
 
     (stream,) = send(AnswerSender(budget_bytes=0), client)
@@ -120,7 +120,7 @@ def test_without_budget_every_byte_comes_once_and_in_order(takes_bytes: int) -> 
 
 
 def test_more_streams_than_turns_all_end() -> None:
-    """P17: no stream waits for ever for one whose client does not read: each gets its turn."""
+    """P17: no stream waits forever behind a stream whose client does not read."""
     clients = [Client(takes_bytes=64 * KIB) for _ in range(50)]
 
     send(AnswerSender(budget_bytes=0), *clients)
@@ -129,14 +129,14 @@ def test_more_streams_than_turns_all_end() -> None:
 
 
 class Silent(Client):
-    """Never reads."""
+    """A client that never reads."""
 
     async def drain(self) -> None:
         await asyncio.Event().wait()
 
 
 def test_thousands_that_do_not_read_hold_little_together() -> None:
-    """P18, scenario 65: what each may leave unread shrinks with their number."""
+    """P18: the unread bytes allowed per client shrink as the number of clients grows."""
     clients = [Silent(takes_bytes=0) for _ in range(2000)]
 
     async def run() -> None:
@@ -159,7 +159,7 @@ def test_thousands_that_do_not_read_hold_little_together() -> None:
 
 
 def test_whoever_came_first_does_not_hold_the_more() -> None:
-    """P18, scenario 65: one after the other, thousands that do not read are bounded as those that come together."""
+    """P18: the bound also holds if the clients arrive one after the other."""
     clients = [Silent(takes_bytes=0) for _ in range(2000)]
 
     async def run() -> None:
@@ -180,7 +180,7 @@ def test_whoever_came_first_does_not_hold_the_more() -> None:
 
 
 def test_a_share_comes_back_also_from_a_client_that_left() -> None:
-    """P17, P18: the budget never shrinks: after lost clients the next one goes at full speed."""
+    """P17, P18: lost clients leak no budget, so the next client runs at full speed."""
     sender = AnswerSender(budget_bytes=5 * MIB)
     gone = Client(takes_bytes=0)
     gone.is_gone = True

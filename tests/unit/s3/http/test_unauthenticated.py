@@ -1,4 +1,4 @@
-"""What strangers at the S3 port count, and who of them gives way (scenario 44)."""
+"""Tests the memory accounting and the eviction order of unauthenticated connections."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ import pytest
 from sos.base.limits import KIB, MIB
 from sos.s3.http.unauthenticated import Strangers
 
-_BYTES_MAX = 64 * MIB  # of a node with 256
+_BYTES_MAX = 64 * MIB  # the budget on a node with 256 MiB
 
 
 @pytest.mark.parametrize(("sent_bytes", "left"), [(0, 1365), (2 * KIB, 1260), (16 * KIB, 819)])
 def test_handshakes_are_bounded_by_what_they_have_sent(sent_bytes: int, left: int) -> None:
-    """Each counted as much as a connection that uploads, so an honest crowd was cut down to 512."""
+    """A handshake is charged less than an uploading connection, so a normal burst fits."""
     cut: list[int] = []
     strangers = Strangers(_BYTES_MAX, cut.append)
 
@@ -25,7 +25,7 @@ def test_handshakes_are_bounded_by_what_they_have_sent(sent_bytes: int, left: in
 
 
 def test_who_has_shaken_hands_is_the_youngest() -> None:
-    """Else it would give way before it could ask. For a place of a connection no handshake does."""
+    """Otherwise it is evicted before its first request. Freeing a slot evicts no handshake."""
     cut: list[str] = []
     strangers = Strangers(_BYTES_MAX, cut.append)
     for client in "abc":
@@ -42,7 +42,7 @@ def test_who_has_shaken_hands_is_the_youngest() -> None:
     ("old", "new", "ended"), [(0, 2000, 0), (30, 1970, 30), (2000, 0, 100), (520, 0, 8)]
 )
 def test_only_those_have_stalled_that_are_old_and_many(old: int, new: int, ended: int) -> None:
-    """A burst is not cut off for memory that others hold, nor are a few slow clients."""
+    """Neither a fresh burst nor a few slow clients are evicted for memory that others hold."""
     cut: list[int] = []
     strangers = Strangers(_BYTES_MAX, cut.append)
     for client, since_s in enumerate([0.0] * old + [9.0] * new):

@@ -1,4 +1,4 @@
-"""Digests of bodies: what was promised, what is computed, whether it holds (s3.md 8, 11)."""
+"""Tests how a body's digests are declared, computed and verified."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from sos.s3.protocol.checksums import (
 from tests.support.s3.requests import refusal
 
 DATA = b"123456789"
-CHECK = {  # of "123456789": the catalogue of CRCs, and hashlib
+CHECK = {  # digests of "123456789", from the CRC catalogue and hashlib
     ChecksumAlgorithm.CRC32: (0xCBF43926).to_bytes(4, "big"),
     ChecksumAlgorithm.CRC32C: (0xE3069283).to_bytes(4, "big"),
     ChecksumAlgorithm.CRC64NVME: (0xAE8B14860A799888).to_bytes(8, "big"),
@@ -60,7 +60,7 @@ def judge(
 
 @pytest.mark.parametrize("algorithm", list(ChecksumAlgorithm))
 def test_each_algorithm(algorithm: ChecksumAlgorithm) -> None:
-    """Values are standard base64 of big-endian bytes; the one promised is verified and stored."""
+    """Values are big-endian bytes in base64. The declared checksum is verified and stored."""
     header = f"x-amz-checksum-{algorithm.value}"
     digests = judge({header: b64(CHECK[algorithm])})
     assert digests.checksum == Checksum(algorithm=algorithm, digest=CHECK[algorithm])
@@ -82,7 +82,7 @@ def test_crc32_is_zlibs() -> None:
 
 @pytest.mark.parametrize("payload", [UNSIGNED, UNSIGNED_TRAILER, SIGNED_CHUNKS])
 def test_none_sent(payload: Payload) -> None:
-    """Every object has a checksum: CRC64NVME if none was sent (UG: checking-object-integrity)."""
+    """Every object has a checksum (S3 User Guide, Checking object integrity)."""
     digests = judge({}, payload)
     assert digests.checksum.algorithm is ChecksumAlgorithm.CRC64NVME
     assert digests.checksum.digest == CHECK[ChecksumAlgorithm.CRC64NVME]
@@ -97,7 +97,7 @@ def test_empty_body() -> None:
 
 
 def test_content_md5() -> None:
-    """Section 11: not base64 of 16 bytes, or empty: InvalidDigest; right form, wrong value: BadDigest."""
+    """A value that is not 16 bytes in base64 is InvalidDigest. A wrong value is BadDigest."""
     judge({"content-md5": b64(hashlib.md5(DATA).digest())})
     error = refusal(judge, {"content-md5": b64(bytes(16))})
     assert (error.status, error.code) == (400, "BadDigest")
@@ -108,7 +108,7 @@ def test_content_md5() -> None:
 
 
 def test_signed_sha256() -> None:
-    """Section 11: body and signed SHA-256 differ -> 400 XAmzContentSHA256Mismatch."""
+    """A body that differs from its signed SHA-256 is a 400 XAmzContentSHA256Mismatch."""
     judge({}, parse_payload(hashlib.sha256(DATA).hexdigest()))
     both = {"x-amz-checksum-sha256": b64(hashlib.sha256(DATA).digest())}
     judge(both, parse_payload(hashlib.sha256(DATA).hexdigest()))
@@ -138,13 +138,13 @@ def test_signed_sha256() -> None:
     ],
 )
 def test_bad_checksum_headers(headers: dict[str, str]) -> None:
-    """Section 11: not base64, wrong length, two headers (even empty), unknown algorithm -> 400 InvalidRequest."""
+    """Invalid base64, a wrong length, two headers or an unknown algorithm is InvalidRequest."""
     error = refusal(parse_digests, headers, UNSIGNED)
     assert (error.status, error.code) == (400, "InvalidRequest")
 
 
 def test_header_and_trailer() -> None:
-    """Section 11: a header and a trailer -> 400 InvalidRequest; an unknown trailer name too."""
+    """A header together with a trailer is InvalidRequest, and so is an unknown trailer name."""
     both = {"x-amz-checksum-crc32": "AAAAAA==", "x-amz-trailer": "x-amz-checksum-crc32c"}
     assert refusal(parse_digests, both, UNSIGNED_TRAILER).code == "InvalidRequest"
     unknown = {"x-amz-trailer": "x-custom"}
@@ -152,19 +152,19 @@ def test_header_and_trailer() -> None:
 
 
 def test_trailers_and_modes() -> None:
-    """Section 11: ``x-amz-trailer`` missing with the signed trailer token, or announced where none can follow."""
+    """The signed trailer mode requires ``x-amz-trailer``, and modes without a trailer forbid it."""
     assert refusal(parse_digests, {}, SIGNED_TRAILER).code == "MalformedTrailerError"
     announced = {"x-amz-trailer": "x-amz-checksum-crc32"}
     for payload in (UNSIGNED, SIGNED_CHUNKS):
         assert refusal(parse_digests, announced, payload).code == "MalformedTrailerError"
     sdk = announced | {"x-amz-sdk-checksum-algorithm": "CRC64NVME"}
-    plan = parse_digests(sdk, SIGNED_TRAILER)  # the value really sent decides (seen)
+    plan = parse_digests(sdk, SIGNED_TRAILER)  # as on AWS, the trailer selects the algorithm
     assert (plan.algorithm, plan.trailer) == (ChecksumAlgorithm.CRC32, "x-amz-checksum-crc32")
     assert plan.is_promised
 
 
 def test_trailer_that_is_no_digest() -> None:
-    """A trailer's value is judged like a header's."""
+    """A trailer's value is validated like a header's."""
     announced = {"x-amz-trailer": "x-amz-checksum-crc32"}
     assert refusal(judge, announced, UNSIGNED_TRAILER, "zz").code == "InvalidRequest"
 
@@ -178,7 +178,7 @@ def test_headers_that_are_no_digests() -> None:
 
 
 def test_response_headers() -> None:
-    """8: the checksum's header and its type."""
+    """A response has the checksum and its type."""
     checksum = Checksum(algorithm=ChecksumAlgorithm.CRC32, digest=bytes(4))
     assert checksum_headers(checksum) == (
         ("x-amz-checksum-crc32", "AAAAAA=="),

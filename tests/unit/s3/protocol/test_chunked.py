@@ -1,4 +1,4 @@
-"""aws-chunked bodies: framing, lengths, signatures, trailers (s3.md 3.2, 11)."""
+"""Tests the framing, lengths, signatures and trailers of aws-chunked bodies."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def test_whole_bodies(chunks: list[bytes], signed: bool, trailer: str | None) ->
 
 
 def test_example_of_the_aws_page() -> None:
-    """The worked example of SigV4: sigv4-streaming verifies to the letter."""
+    """The worked example in AWS's documentation of chunked uploads verifies."""
     import hmac
 
     key = b"AWS4wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"
@@ -60,7 +60,7 @@ def test_example_of_the_aws_page() -> None:
 
 
 def test_bytes_go_on_before_the_chunk_ends() -> None:
-    """A chunk is never buffered whole: what came goes on, as views into what was fed."""
+    """A chunk is not buffered. Its bytes are returned at once, as views into the input."""
     decoder = AwsChunkedDecoder(decoded_bytes=1 << 30, trailer_name=None, signing=None)
     data = b"40000000\r\n" + b"z" * 1000
     pieces = decoder.feed(data)
@@ -69,7 +69,7 @@ def test_bytes_go_on_before_the_chunk_ends() -> None:
 
 
 def test_the_chain_continues_from_the_request() -> None:
-    """The first previous signature is the request's; unsigned modes have no chain (s3.md 3.2)."""
+    """The request's signature seeds the chain. Unsigned modes have no chain."""
 
     def verified(payload: Payload) -> Verified:
         return Verified(
@@ -96,7 +96,7 @@ def flip(body: bytes, at: int) -> bytes:
     "where", ["data", "signature", "last signature", "trailer signature", "trailer"]
 )
 def test_broken_signatures(where: str) -> None:
-    """P20: 3.4: a chunk or trailer signature differs -> 403 SignatureDoesNotMatch, without fields."""
+    """P20: a wrong chunk or trailer signature is a 403 SignatureDoesNotMatch without fields."""
     body = encode(CHUNKS, signed=True, trailer="AAAAAA==")
     at = {
         "data": body.index(b"\r\n") + 10,
@@ -148,7 +148,7 @@ def test_chunks_cannot_be_reordered() -> None:
     ],
 )
 def test_broken_framing(body: bytes) -> None:
-    """Section 11: framing broken, size line too long or not hex, decoded length not met or exceeded -> 400 IncompleteBody."""
+    """Invalid framing, an invalid size line or a wrong decoded length is a 400 IncompleteBody."""
     for pieces in ([body], [body[i : i + 1] for i in range(len(body))]):
         error = refusal(decode, pieces, decoded_bytes=5, signed=False)
         assert (error.status, error.code) == (400, "IncompleteBody")
@@ -162,7 +162,7 @@ def test_signed_chunk_without_signature() -> None:
 
 @pytest.mark.parametrize("signed", [True, False])
 def test_small_chunks(signed: bool) -> None:
-    """Section 11: a chunk under 8 KiB that is not the last -> 403 InvalidChunkSizeError."""
+    """A chunk under 8 KiB that is not the last is a 403 InvalidChunkSizeError."""
     small = b"s" * (CHUNK_BYTES_MIN - 1)
     error = refusal(
         decode,
@@ -190,7 +190,7 @@ def end(trailer: bytes) -> bytes:
     ],
 )
 def test_forms_of_trailers(trailer: bytes) -> None:
-    """3.2: lines end in CRLF or LF, the last may be missing, names compare without case."""
+    """Lines end in CRLF or LF, the last line end is optional, and names are case-insensitive."""
     found = decode([end(trailer)], decoded_bytes=5, signed=False, trailer_name=TRAILER)
     assert found == (b"abcde", "AAAAAA==")
 
@@ -212,7 +212,7 @@ def test_forms_of_trailers(trailer: bytes) -> None:
     ],
 )
 def test_bad_trailers(name: str | None, trailer: bytes) -> None:
-    """Section 11: malformed, missing, not announced, another name -> 400 MalformedTrailerError."""
+    """A malformed, missing, unannounced or misnamed trailer is a 400 MalformedTrailerError."""
     body = end(trailer)
     for pieces in ([body], [body[i : i + 1] for i in range(len(body))]):
         error = refusal(decode, pieces, decoded_bytes=5, signed=False, trailer_name=name)
@@ -234,7 +234,7 @@ def test_signed_trailer_without_signature() -> None:
 
 
 def test_decoder_errors_are_s3_errors() -> None:
-    """Every prefix of a good body fails cleanly: a client that hangs up stores nothing."""
+    """A truncated body is an S3 error, so a client that disconnects stores nothing."""
     body = encode([BIG, b"x"], signed=True, trailer="AAAAAA==")
     for stop in range(0, len(body) - 4, 97):
         with pytest.raises(S3Error):

@@ -1,4 +1,4 @@
-"""Conditions and ranges (s3.md 4, 5; RFC 9110, 13 and 14)."""
+"""Tests conditions and ranges (RFC 9110, 13 and 14; docs/internals/s3-rules.md)."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ OK, NOT_MODIFIED, FAILED = 200, 304, 412
     ],
 )
 def test_read_conditions(headers: dict[str, str], status: int) -> None:
-    """4.1, step by step."""
+    """Each condition is checked alone, and then in combination with others."""
     if status == FAILED:
         error = refusal(read, headers)
         assert (error.status, error.code) == (412, "PreconditionFailed")
@@ -89,7 +89,7 @@ def test_read_conditions(headers: dict[str, str], status: int) -> None:
 
 
 def test_nothing_asked_costs_nothing() -> None:
-    """The common read shares one value."""
+    """The common case allocates nothing."""
     assert parse_read_conditions({"host": "h"}, {"x-id": "GetObject"}) is UNCONDITIONAL
 
 
@@ -109,7 +109,7 @@ def test_nothing_asked_costs_nothing() -> None:
     ],
 )
 def test_satisfiable_ranges(text: str, start: int, stop: int, shows_checksum: bool) -> None:
-    """5: the table for a 10-byte object."""
+    """The object has 10 bytes."""
     expected = Partial(start=start, stop=stop, shows_checksum=shows_checksum)
     assert read({"range": text}) == expected
 
@@ -125,7 +125,7 @@ def test_satisfiable_ranges(text: str, start: int, stop: int, shows_checksum: bo
     ],
 )
 def test_unsatisfiable_ranges(text: str) -> None:
-    """5: 416 InvalidRange with both fields and ``Content-Range: bytes */10``."""
+    """The error is a 416 InvalidRange with both fields and ``Content-Range: bytes */10``."""
     error = refusal(read, {"range": text})
     assert (error.status, error.code) == (416, "InvalidRange")
     assert error.fields == (("RangeRequested", text), ("ActualObjectSize", "10"))
@@ -134,7 +134,7 @@ def test_unsatisfiable_ranges(text: str) -> None:
 
 @pytest.mark.parametrize("text", ["bytes=0-", "bytes=0-0", "bytes=-1", "bytes=-0"])
 def test_ranges_of_an_empty_object(text: str) -> None:
-    """5: any bytes range on an empty object is 416."""
+    """Any byte range of an empty object is a 416."""
     assert refusal(read, {"range": text}, {}, 0).status == 416
 
 
@@ -146,12 +146,12 @@ def test_ranges_of_an_empty_object(text: str) -> None:
     ],
 )
 def test_other_ranges_are_ignored(text: str) -> None:
-    """5: every other form is ignored: 200, whole (seen)."""
+    """As on AWS, any other form gets a 200 with the whole object."""
     assert read({"range": text}) == Full()
 
 
 def test_part_number() -> None:
-    """5, 11: a plain object is one part; the rest is 416 or 400."""
+    """A single-part object has only part 1. Other part numbers are a 416 or a 400."""
     assert read({}, {"partNumber": "1"}) == Partial(start=0, stop=10)
     assert read({}, {"partNumber": "1"}, 0) == Full()
     error = refusal(read, {}, {"partNumber": "2"})
@@ -179,7 +179,7 @@ def test_part_number() -> None:
     ],
 )
 def test_if_range(if_range: str, applies: bool) -> None:
-    """5: an ``If-Range`` that does not match serves the whole object (RFC 9110, 13.1.5)."""
+    """An ``If-Range`` that does not match selects the whole object (RFC 9110, 13.1.5)."""
     answer = read({"range": "bytes=0-1", "if-range": if_range})
     assert answer == (Partial(start=0, stop=2) if applies else Full())
 
@@ -212,7 +212,7 @@ def test_if_range(if_range: str, applies: bool) -> None:
 def test_write_conditions(
     headers: dict[str, str], is_delete: bool, superset: bool, expected: WriteCondition | None
 ) -> None:
-    """4.3: what has a row is parsed; everything else is 501 with Header, never judged in part."""
+    """A supported condition is parsed. Any other is a 501 that names the header."""
     if expected is None:
         error = refusal(parse_write_condition, headers, is_delete=is_delete, superset=superset)
         assert (error.status, error.code) == (501, "NotImplemented")
@@ -223,7 +223,7 @@ def test_write_conditions(
 
 
 def test_source_conditions() -> None:
-    """4.2: the four headers, for the catalog to judge."""
+    """The four headers are parsed for the catalog to evaluate."""
     assert parse_source_condition({"if-match": '"x"'}) is SOURCE_ALWAYS
     headers = {
         "x-amz-copy-source-if-match": f'"{ETAG}", W/"w"',
@@ -254,5 +254,5 @@ def test_source_conditions() -> None:
     ],
 )
 def test_dates(text: str, seconds: int | None) -> None:
-    """2.6: the three forms of RFC 9110, 5.6.7, and nothing else."""
+    """Only the three forms of RFC 9110, 5.6.7 are accepted."""
     assert parse_http_date(text) == seconds

@@ -1,4 +1,4 @@
-"""A form in any pieces, and its limits (s3.md 3.5)."""
+"""Tests the form parser and its limits, with the input split at various sizes."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def read(data: bytes, step: int) -> tuple[dict[str, str], bytes]:
 
 @pytest.mark.parametrize("step", [1, 7, 100_000])
 def test_fields_then_the_file(step: int) -> None:
-    """Names without case; what follows the file is ignored, however long."""
+    """Names are case-insensitive. Parts after the file are ignored, however long they are."""
     late = part("late", b"\r\n--edg" * 4000)
     data = part("Key", b"k") + part("file", b"a\r\n--edgb") + late + b"--edge--\r\nafter"
     assert read(data, step) == ({"key": "k"}, b"a\r\n--edgb")
@@ -40,7 +40,7 @@ def test_fields_then_the_file(step: int) -> None:
 
 @pytest.mark.parametrize("step", [1, 7, 100_000])
 def test_a_second_file_is_refused(step: int) -> None:
-    """Also behind other fields."""
+    """The second file is found even after other fields."""
     data = part("file", b"a") + part("x", b"y") + part("file", b"b") + b"--edge--"
     with pytest.raises(InvalidArgument):
         read(data, step)
@@ -49,13 +49,13 @@ def test_a_second_file_is_refused(step: int) -> None:
 @pytest.mark.parametrize("step", [501, 100_000])
 @pytest.mark.parametrize("fields", [part("x", b"y" * FIELD_BYTES_MAX), part("x" * 21_000, b"")])
 def test_fields_are_capped(step: int, fields: bytes) -> None:
-    """A long value and a long head alike, in any pieces."""
+    """The limit covers both values and part headers, however the input is split."""
     with pytest.raises(MaxPostPreDataLengthExceededError):
         read(fields + part("file", b"a") + b"--edge--", step)
 
 
 @pytest.mark.parametrize("text", ["", "!", "e30=", "W10=", "W" * 4000])
 def test_what_is_no_policy(text: str) -> None:
-    """Refused by name."""
+    """The error is InvalidPolicyDocument."""
     with pytest.raises(InvalidPolicyDocument):
         parse_policy(text)

@@ -1,4 +1,4 @@
-"""Version ids: opaque, ours or not (s3.md 1.3)."""
+"""Version ids are opaque, and SOS recognizes the ids that it issued."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SECRET, OTHER = b"s" * 32, b"o" * 32
 
 @given(number=st.integers(1, (1 << 64) - 1))
 def test_an_id_is_read_back_by_whoever_knows_the_secret(number: int) -> None:
-    """The same on every node; of no use to another cluster, and no listing marker."""
+    """An id is valid on every node, but not in another cluster or as a position marker."""
     text = version_id(SECRET, VersionNumber(number))
     assert re.fullmatch(r"[A-Za-z0-9_-]{32}", text)
     assert parse_version_id(SECRET, text) == number
@@ -37,7 +37,7 @@ def test_an_id_is_read_back_by_whoever_knows_the_secret(number: int) -> None:
 
 @given(text=st.text(max_size=40))
 def test_what_we_never_issued_is_refused(text: str) -> None:
-    """Nothing but InvalidArgument, whatever is sent."""
+    """Arbitrary text causes InvalidArgument, and no other exception."""
     if text == "null":
         return
     with pytest.raises(InvalidArgument):
@@ -45,13 +45,13 @@ def test_what_we_never_issued_is_refused(text: str) -> None:
 
 
 def test_null() -> None:
-    """Written while the bucket was unversioned or suspended."""
+    """The null version is written while versioning is off or suspended."""
     assert version_id(SECRET, NULL_VERSION) == "null"
     assert parse_version_id(SECRET, "null") == NULL_VERSION
 
 
 def test_the_ids_of_a_page_are_those_of_its_versions() -> None:
-    """Many are made at once; null versions are among them anywhere."""
+    """Batch encoding matches single encoding, with null versions at any position."""
     versions = [VersionNumber(number) for number in (5, 0, 1 << 40, 0, (1 << 64) - 1, 6)]
     assert version_ids(SECRET, versions) == [version_id(SECRET, each) for each in versions]
     assert version_ids(SECRET, []) == []

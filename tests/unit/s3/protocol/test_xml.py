@@ -1,4 +1,4 @@
-"""Documents in and out (s3.md 2.5, 6.2, 9): answers are read back by botocore's own parser."""
+"""Tests request and response documents. Responses are read back with botocore's parser."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ DECLARATION = b'<?xml version="1.0" encoding="UTF-8"?>'
 
 
 def read(operation: str, body: bytes, status: int = 200) -> dict[str, Any]:
-    """What an SDK understands."""
+    """Parse a response as an SDK does."""
     assert body.startswith(DECLARATION)
     shape = MODEL.operation_model(operation).output_shape
     found: dict[str, Any] = RestXMLParser().parse(
@@ -77,7 +77,7 @@ def order(body: bytes) -> list[str]:
 
 # --- requests ---------------------------------------------------------------------------------------
 def test_delete_document() -> None:
-    """1.1.7, 2.5: keys are XML text, in any order of elements, with or without namespace."""
+    """Keys are XML text. The order of elements does not matter, and the namespace is optional."""
     body = (
         f'<?xml version="1.0"?><Delete xmlns="{NAMESPACE}"><Object><ETag>"e"</ETag><Key>a%2Fb</Key></Object>'
         "<!-- c --><Quiet>true</Quiet><Object><Key> c&#13;&amp;\n</Key><VersionId>v</VersionId></Object></Delete>"
@@ -118,19 +118,19 @@ OBJECT = "<Object><Key>k</Key></Object>"
     ],
 )
 def test_bad_delete_documents(body: str) -> None:
-    """Section 11: 0 or over 1,000 objects, an empty Key, a DOCTYPE, unclosed, another root -> 400 MalformedXML."""
+    """Each is a 400 MalformedXML: 0 or over 1,000 objects, an empty key, a DOCTYPE, or bad XML."""
     for data in (body.encode(), body.encode("utf-16")):
         error = refusal(parse_delete, data)
         assert (error.status, error.code) == (400, "MalformedXML")
 
 
 def test_a_thousand_keys_pass() -> None:
-    """1.1.7: up to 1,000."""
+    """The limit of a DeleteObjects is inclusive."""
     assert len(parse_delete(f"<Delete>{OBJECT * 1000}</Delete>".encode()).entries) == 1000
 
 
 def test_delete_conditions_that_are_not_done() -> None:
-    """4.3: deletes by size or time -> 501; a key over 1,024 bytes is too long here too."""
+    """A delete by size or time is a 501. A key over 1,024 bytes is KeyTooLongError."""
     for name in ("Size", "LastModifiedTime"):
         body = f"<Delete><Object><Key>k</Key><{name}>1</{name}></Object></Delete>"
         assert refusal(parse_delete, body.encode()).status == 501
@@ -151,7 +151,7 @@ def test_delete_conditions_that_are_not_done() -> None:
     ],
 )
 def test_escape(text: str, expected: str) -> None:
-    """2.5: ``& < > "``, CR, and what XML 1.0 forbids, as AWS writes it."""
+    """Markup, CR and the characters that XML 1.0 forbids are escaped as AWS escapes them."""
     assert escape(text) == expected
 
 
@@ -165,7 +165,7 @@ def test_escape(text: str, expected: str) -> None:
     ],
 )
 def test_encode_url(text: str, expected: str) -> None:
-    """6.1: UTF-8 percent, space as ``+``, ``+`` as ``%2B``; ``/ - _ . *`` kept."""
+    """UTF-8 is percent-encoded except for ``/ - _ . *``. A space becomes ``+``."""
     assert encode_url(text) == expected
 
 
@@ -177,7 +177,10 @@ def render(error: S3Error, resource: str = "/b/k") -> str:
 
 
 def test_error_documents() -> None:
-    """9: Code, Message, fields in order, Resource unless BucketName or Key say it, RequestId, HostId; no namespace."""
+    """The order is Code, Message, the fields, Resource, RequestId and HostId.
+
+    Resource is omitted if there is a BucketName or Key field. The document has no namespace.
+    """
     assert render(InvalidArgument("n", "<v>", message="m")) == (
         "<Error><Code>InvalidArgument</Code><Message>m</Message><ArgumentName>n</ArgumentName>"
         "<ArgumentValue>&lt;v&gt;</ArgumentValue><Resource>/b/k</Resource><RequestId>R</RequestId><HostId>H</HostId></Error>"
@@ -215,7 +218,7 @@ def v2(query: str) -> ListObjectsV2:
 
 
 def test_list_objects_v2() -> None:
-    """6.2: order and content of a V2 page."""
+    """A ListObjectsV2 page has AWS's elements in AWS's order."""
     operation = v2(
         "prefix=&delimiter=%20&start-after=s&continuation-token=t&encoding-type=url&fetch-owner=true"
     )
@@ -242,7 +245,7 @@ def test_list_objects_v2() -> None:
 
 
 def test_list_objects_v2_leaves_out_what_was_not_asked() -> None:
-    """6.1: Delimiter, StartAfter, tokens, EncodingType and Owner only if given; Prefix always."""
+    """Prefix is always present. The other optional elements appear only on request."""
     body = render_list_objects_v2(v2(""), LAST, owner_id=OWNER, next_token=None)
     assert order(body) == ["Name", "Prefix", "KeyCount", "MaxKeys", "IsTruncated", "Contents"]
     assert b"Owner" not in body
@@ -252,7 +255,7 @@ def test_list_objects_v2_leaves_out_what_was_not_asked() -> None:
 
 
 def test_page_of_nothing() -> None:
-    """6.1: ``max-keys=0`` -> 200, no entries, IsTruncated false."""
+    """``max-keys=0`` gives a page that has no entries and is not truncated."""
     nothing = KeyPage(objects=[], common_prefixes=[], last=None, truncated=False)
     body = render_list_objects_v2(v2("max-keys=0"), nothing, owner_id=OWNER, next_token=None)
     found = read("ListObjectsV2", body)
@@ -260,7 +263,7 @@ def test_page_of_nothing() -> None:
 
 
 def test_odd_keys_in_a_plain_list() -> None:
-    """2.5: without ``encoding-type`` characters that XML forbids are written as AWS does."""
+    """Without ``encoding-type``, characters that XML forbids are written as AWS writes them."""
     body = render_list_objects_v2(v2(""), PAGE, owner_id=OWNER, next_token="n")
     assert b"<Key>b&amp;&#xb;</Key>" in body
 
@@ -270,7 +273,7 @@ def test_odd_keys_in_a_plain_list() -> None:
     [("", PAGE, False), ("delimiter=/", PAGE, True), ("delimiter=/", LAST, False)],
 )
 def test_list_objects_v1(query: str, page: KeyPage, shown: bool) -> None:
-    """6.1, 6.2: Marker always; NextMarker only when truncated and a delimiter was given; Owner always."""
+    """Marker and Owner are always present. NextMarker needs a truncated page and a delimiter."""
     operation = find_operation("GET", f"/buk?encoding-type=url&{query}")
     assert isinstance(operation, ListObjects)
     body = render_list_objects(operation, page, owner_id=OWNER)
@@ -283,7 +286,7 @@ def test_list_objects_v1(query: str, page: KeyPage, shown: bool) -> None:
 
 
 def test_list_versions() -> None:
-    """1.4, 6.5: each key is its one version ``null``, the latest."""
+    """In an unversioned bucket, each key has one version, ``null``, which is the latest."""
     operation = find_operation(
         "GET", "/buk?versions&key-marker=a&version-id-marker=null&encoding-type=url"
     )
@@ -311,7 +314,7 @@ def test_list_versions() -> None:
 
 
 def test_list_multipart_uploads() -> None:
-    """Markers are always present (6.6)."""
+    """The markers are present even if they are empty."""
     operation = find_operation("GET", "/buk?uploads&prefix=p&delimiter=/&max-uploads=3")
     assert isinstance(operation, ListMultipartUploads)
     page = UploadPage(
@@ -332,7 +335,7 @@ def test_list_multipart_uploads() -> None:
 
 @pytest.mark.parametrize("shows_region", [True, False])
 def test_list_buckets(shows_region: bool) -> None:
-    """1.1.3: Name, CreationDate, BucketArn; region and Prefix when any parameter was given."""
+    """The region and Prefix appear only if the request had a parameter."""
     record = BucketRecord(
         name="buk", created_ms=1_760_000_000_000, object_count=0, size_bytes=0, bucket_id=1
     )
@@ -355,13 +358,13 @@ def test_list_buckets(shows_region: bool) -> None:
 
 
 def test_location() -> None:
-    """1.1: an empty element for us-east-1."""
+    """The element is empty for us-east-1."""
     assert read("GetBucketLocation", render_location("us-east-1")) == {}
     assert b">eu-x-1</LocationConstraint>" in render_location("eu-x-1")
 
 
 def test_copy_result() -> None:
-    """1.1: LastModified, ETag, checksum."""
+    """The result has LastModified, the ETag and the checksum."""
     checksum = Checksum(algorithm=ChecksumAlgorithm.CRC32, digest=bytes(4))
     body = render_copy_result(etag="e", modified_ms=1_760_000_000_000, checksum=checksum)
     found = read("CopyObject", body)["CopyObjectResult"]
@@ -372,7 +375,7 @@ def test_copy_result() -> None:
 
 @pytest.mark.parametrize("quiet", [True, False])
 def test_delete_result(quiet: bool) -> None:
-    """1.1.7: in request order; ``Quiet`` leaves only errors."""
+    """Entries are in request order, and ``Quiet`` leaves only the errors."""
     request = DeleteRequest(
         quiet=quiet,
         entries=(
@@ -392,7 +395,7 @@ def test_delete_result(quiet: bool) -> None:
 
 
 # --- configurations that are not there --------------------------------------------------------------
-TRUTH: dict[str, tuple[int, str]] = {  # s3.md 1.4
+TRUTH: dict[str, tuple[int, str]] = {  # AWS's response if the configuration is unset
     "accelerate": (200, "AccelerateConfiguration"),
     "analytics": (200, "ListBucketAnalyticsConfigurationResult"),
     "encryption": (404, "ServerSideEncryptionConfigurationNotFoundError"),
@@ -416,7 +419,7 @@ def subresource(target: str) -> GetSubresource:
 
 @pytest.mark.parametrize("selector", sorted(SUBRESOURCES))
 def test_truth_about_buckets(selector: str) -> None:
-    """1.4: what is not configured is told as AWS tells it."""
+    """An unset configuration gets the same response as on AWS."""
     status, name = TRUTH[selector]
     operation = subresource(f"/buk?{selector}")
     if status == 200:
@@ -428,7 +431,7 @@ def test_truth_about_buckets(selector: str) -> None:
 
 
 def test_contents_of_the_truth() -> None:
-    """1.4: fixed answers, read back by an SDK."""
+    """An SDK can parse the fixed responses."""
 
     def fetch(operation: str, target: str) -> dict[str, Any]:
         return read(operation, render_subresource(subresource(target)))
@@ -465,7 +468,7 @@ def test_contents_of_the_truth() -> None:
     ],
 )
 def test_the_truth_may_be_repeated(selector: str, document: str, is_true: bool) -> None:
-    """What asks for nothing is no refusal: terraform and consoles clear a configuration that way."""
+    """Terraform and consoles clear a configuration with a PUT of its default value."""
     assert is_in_force(selector, document.encode()) is is_true
 
 
