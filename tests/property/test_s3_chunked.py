@@ -36,7 +36,7 @@ def split(body: bytes, cuts: list[int]) -> list[bytes]:
     damage=st.none() | st.tuples(st.integers(0, 40_000), st.integers(1, 255)),
     off_by=st.sampled_from([0, 0, 0, 1, -1]),
 )
-def test_any_split_gives_the_same(
+def test_result_is_independent_of_the_split(
     chunks: list[bytes],
     last: bytes,
     signed: bool,
@@ -62,7 +62,7 @@ def test_any_split_gives_the_same(
 
 
 @given(junk=st.binary(max_size=300), cuts=st.lists(st.integers(0, 300), max_size=10))
-def test_junk_fails_the_same_way(junk: bytes, cuts: list[int]) -> None:
+def test_arbitrary_input_is_independent_of_the_split(junk: bytes, cuts: list[int]) -> None:
     """Arbitrary input gives either bytes or an S3 error, however it is split."""
     whole = verdict([junk], 5, signed=False, trailer_name=None)
     bytewise = [junk[i : i + 1] for i in range(len(junk))]

@@ -104,7 +104,7 @@ def naive(
     return "Deny" if "Deny" in found else "Allow" if found else None
 
 
-# --- what is drawn --------------------------------------------------------------------------------
+# --- strategies -----------------------------------------------------------------------------------
 def one_or_more(values: st.SearchStrategy[str]) -> st.SearchStrategy[Any]:
     return values | st.lists(values, min_size=1, max_size=3)
 
@@ -183,7 +183,7 @@ contexts = st.fixed_dictionaries(
     key="a",
     context={},
 )
-def test_policies_say_what_the_naive_evaluator_says(
+def test_policy_matches_the_naive_evaluator(
     rows: list[dict[str, Any]], caller: str | None, action: str, key: str, context: dict[str, str]
 ) -> None:
     """Covers Deny over Allow, negated elements, and absent keys under each operator."""
@@ -196,17 +196,17 @@ def test_policies_say_what_the_naive_evaluator_says(
     expected = naive(document, caller, action, f"{BUCKET}/{key}", context)
     assert (None if effect is None else effect.value) == expected
     if caller is None and effect is Effect.ALLOW and "Condition" not in str(rows):
-        assert policy.is_public, "what nobody needs to prove is public"
+        assert policy.is_public, "a policy that allows anonymous access is public"
 
 
 @given(
     pattern=st.text(alphabet="ab*?.[\n", max_size=9), text=st.text(alphabet="ab.[\n", max_size=9)
 )
-def test_patterns_match_what_they_say(pattern: str, text: str) -> None:
+def test_pattern_matches_the_naive_matcher(pattern: str, text: str) -> None:
     """The reference is an exhaustive search."""
     assert Pattern(pattern).matches(text) is fits(pattern, text)
 
 
-def test_many_stars_are_no_trap() -> None:
+def test_many_wildcards_do_not_backtrack() -> None:
     """A backtracking matcher would take exponential time on this input."""
     assert not Pattern("*a" * 500 + "b").matches("a" * 1024)

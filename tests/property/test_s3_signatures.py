@@ -21,56 +21,57 @@ from tests.support.s3.requests import ACCESS_KEY, HOST, REGION, SECRET_KEY, now_
 COUNT: Final = int(os.environ.get("SOS_SIGNATURES", "1000"))
 SEED: Final = int(os.environ.get("SOS_SIGNATURES_SEED", "1"))
 _TEXTS: Final = (
-    *("a", "B", "0", "-", "_", ".", "~", "/", "//", "../", "./", " ", "+", "%", "%2F", "&", "=", ";"),
-    *(":", "@", "$", ",", "!", "'", "(", ")", "*", "[", "]", "|", '"', "\\", "^", "`", "{", "}", "<"),
+    *("a", "B", "0", "-", "_", ".", "~", "/", "//", "../", "./", " ", "+", "%", "%2F", "&"),
+    *("=", ";", ":", "@", "$", ",", "!", "'", "(", ")", "*", "[", "]", "|", '"', "\\", "^", "`"),
+    *("{", "}", "<"),
     *("ä", "é", "e\u0301", "✓", "日本", "🙂", "\x01", "\x7f", "\u00a0"),
 )  # fmt: skip
 _VALUE: Final = string.ascii_letters + string.digits + "  \t,;:=\"'()/+-_.~%"
 _METHODS: Final = ("GET", "PUT", "DELETE", "HEAD", "POST")
 
 
-def _text(chance: random.Random, count_max: int) -> str:
-    return "".join(chance.choices(_TEXTS, k=chance.randint(0, count_max)))
+def _text(rng: random.Random, count_max: int) -> str:
+    return "".join(rng.choices(_TEXTS, k=rng.randint(0, count_max)))
 
 
-def _query(chance: random.Random) -> str:
+def _query(rng: random.Random) -> str:
     pairs = []
-    for _ in range(chance.choice((0, 0, 1, 2, 5))):
-        name = quote(_text(chance, 3), safe="-_.~") or "x"
-        sign_of_value = chance.choice(("=", "=", ""))
-        value = quote(_text(chance, 4), safe="-_.~") if sign_of_value else ""
+    for _ in range(rng.choice((0, 0, 1, 2, 5))):
+        name = quote(_text(rng, 3), safe="-_.~") or "x"
+        sign_of_value = rng.choice(("=", "=", ""))
+        value = quote(_text(rng, 4), safe="-_.~") if sign_of_value else ""
         pairs.append(name + sign_of_value + value)
     return "&".join(pairs)
 
 
-def _request(chance: random.Random) -> RequestHead:
+def _request(rng: random.Random) -> RequestHead:
     """Generate a request as botocore sends it, with unusual keys, parameters and header values."""
-    path = "/bucket/" + quote(_text(chance, 8), safe="/~-_.")
-    query = _query(chance)
+    path = "/bucket/" + quote(_text(rng, 8), safe="/~-_.")
+    query = _query(rng)
     headers = {
-        f"x-amz-meta-{chance.choice(string.ascii_letters)}{number}": "".join(
-            chance.choices(_VALUE, k=chance.randint(0, 12))
+        f"x-amz-meta-{rng.choice(string.ascii_letters)}{number}": "".join(
+            rng.choices(_VALUE, k=rng.randint(0, 12))
         )
-        for number in range(chance.randrange(4))
+        for number in range(rng.randrange(4))
     }
     url = f"http://{HOST}{path}" + (f"?{query}" if query else "")
-    expires = chance.choice((None, None, 600))
-    return sign(chance.choice(_METHODS), url, headers, expires=expires)
+    expires = rng.choice((None, None, 600))
+    return sign(rng.choice(_METHODS), url, headers, expires=expires)
 
 
-def _prove(head: RequestHead) -> str:
+def _authenticate(head: RequestHead) -> str:
     claim = parse_authorization(head, region=REGION, now_ms=now_ms())
     assert isinstance(claim, Claim)
     return verify(claim, SECRET_KEY, head, SigningKeys()).access_key
 
 
 @pytest.mark.timeout(1800)
-def test_what_botocore_signs_verifies() -> None:
+def test_botocore_signatures_verify() -> None:
     """Each generated request verifies, and fails after its path or method is changed."""
-    chance = random.Random(SEED)
+    rng = random.Random(SEED)
     for number in range(COUNT):
-        head = _request(chance)
-        assert _prove(head) == ACCESS_KEY, (number, head)
+        head = _request(rng)
+        assert _authenticate(head) == ACCESS_KEY, (number, head)
         other = head._replace(path=head.path + "x") if number % 2 else head._replace(method="PATCH")
         with pytest.raises(S3Error):
-            _prove(other)
+            _authenticate(other)

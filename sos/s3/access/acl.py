@@ -81,16 +81,16 @@ CANNED: Final[dict[str, tuple[Grant, ...]]] = {
         Grant(_LOG_DELIVERY, Permission.READ_ACP),
     ),
 }
-_REFUSED: Final = frozenset({"aws-exec-read"})
+_UNSUPPORTED_CANNED: Final = frozenset({"aws-exec-read"})
 # These ACLs change nothing if the bucket's owner owns every object, so a bucket accepts them even
 # with ACLs disabled.
-THAT_HOLD: Final = frozenset({"", PRIVATE, "bucket-owner-full-control"})
+NO_OP_ACLS: Final = frozenset({"", PRIVATE, "bucket-owner-full-control"})
 # These ACLs grant nothing to anyone but the bucket's owner.
-OF_BUCKET_OWNER: Final = THAT_HOLD | {"bucket-owner-read"}
+OF_BUCKET_OWNER: Final = NO_OP_ACLS | {"bucket-owner-read"}
 
 # The actions that each permission allows on a bucket and on an object (S3 User Guide, ACL
 # overview).
-_OF_BUCKETS: Final[dict[Permission, frozenset[str]]] = {
+_BUCKET_ACTIONS: Final[dict[Permission, frozenset[str]]] = {
     Permission.READ: frozenset(
         {"s3:listbucket", "s3:listbucketversions", "s3:listbucketmultipartuploads"}
     ),
@@ -98,7 +98,7 @@ _OF_BUCKETS: Final[dict[Permission, frozenset[str]]] = {
     Permission.READ_ACP: frozenset({"s3:getbucketacl"}),
     Permission.WRITE_ACP: frozenset({"s3:putbucketacl"}),
 }
-_OF_OBJECTS: Final[dict[Permission, frozenset[str]]] = {
+_OBJECT_ACTIONS: Final[dict[Permission, frozenset[str]]] = {
     Permission.READ: frozenset({"s3:getobject", "s3:getobjectversion"}),
     Permission.READ_ACP: frozenset({"s3:getobjectacl", "s3:getobjectversionacl"}),
     Permission.WRITE_ACP: frozenset({"s3:putobjectacl", "s3:putobjectversionacl"}),
@@ -125,7 +125,7 @@ def _stored(grants: Iterable[Grant]) -> str:
 
 def acl_allows(acl: str, action: str, grantees: frozenset[str], *, of_object: bool) -> bool:
     """Whether ``acl`` allows the lower-case ``action`` to any of ``grantees``."""
-    table = _OF_OBJECTS if of_object else _OF_BUCKETS
+    table = _OBJECT_ACTIONS if of_object else _BUCKET_ACTIONS
     for grantee, permission in _grants_of(acl):
         if grantee not in grantees:
             continue
@@ -149,14 +149,14 @@ def grants_nothing_but_to(grantees: Collection[str], acl: str) -> bool:
 
 def accounts_in(acl: str) -> frozenset[str]:
     """Return the canonical ids that ``acl`` names."""
-    if acl in THAT_HOLD or acl in CANNED:
+    if acl in NO_OP_ACLS or acl in CANNED:
         return frozenset()
     return frozenset([grantee for grantee, _ in _grants_of(acl)]) - _GROUP_URIS
 
 
 def simplified(acl: str, *, owner_id: str, bucket_owner_id: str) -> str:
     """Return the name of the canned ACL with the same grants, or ``acl`` if there is none."""
-    if acl in THAT_HOLD or acl in CANNED:
+    if acl in NO_OP_ACLS or acl in CANNED:
         return acl
     given = frozenset(_grants_of(acl))
     for name in CANNED:
@@ -221,7 +221,7 @@ def check_name(acl: str) -> str:
     """Return ``acl`` if it is a supported canned ACL. Raises: NotImplemented, InvalidArgument."""
     if acl in CANNED:
         return acl
-    if acl in _REFUSED:
+    if acl in _UNSUPPORTED_CANNED:
         raise FeatureNotImplemented("x-amz-acl")
     raise InvalidArgument("x-amz-acl", acl)
 

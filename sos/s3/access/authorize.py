@@ -22,7 +22,7 @@ from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, account_nu
 from sos.catalog.schema.results import Rejection
 from sos.s3.access.acl import (
     BUCKET_OWNER,
-    THAT_HOLD,
+    NO_OP_ACLS,
     accounts_in,
     grants_nothing_but_to,
     simplified,
@@ -57,14 +57,14 @@ from sos.s3.access.permissions import (
     stored_acl,
 )
 from sos.s3.access.policy_context import (
-    context_of_asker,
     context_of_object,
     context_of_operation,
+    context_of_principal,
     context_of_request,
     context_of_tags,
-    sees_objects_tags,
+    has_existing_tag_keys,
     with_entry,
-    with_want,
+    with_version,
 )
 from sos.s3.errors import AccessDenied, InvalidArgument
 from sos.s3.routing import operations as ops
@@ -156,8 +156,8 @@ class RequestAuthorization:
         """Whether more must be checked than bucket ownership, which apply checks by itself."""
         return (
             self._checks != ()
-            or getattr(self._operation, "acl", "") not in THAT_HOLD
-            or self._requested_acl not in THAT_HOLD
+            or getattr(self._operation, "acl", "") not in NO_OP_ACLS
+            or self._requested_acl not in NO_OP_ACLS
             or self._document_context is not None
         )
 
@@ -202,7 +202,7 @@ class RequestAuthorization:
 
     def fence(self, command: Command) -> Command:
         """Return ``command`` with the fencing token of the last ``authorize``."""
-        assert not self._awaits_document, "a policy may ask for what stands in the document"
+        assert not self._awaits_document, "fenced before the body's condition keys were read"
         if not (self._epoch or self._source_epoch):
             return command
         self._copies_any_version = (
@@ -236,7 +236,7 @@ class RequestAuthorization:
             return SourceAccess.MISSING
         rules = self._shared.rules.of(view, bucket)
         if is_denied(
-            self._principal, rules, permission, with_want(self._context_for(rules), permission)
+            self._principal, rules, permission, with_version(self._context_for(rules), permission)
         ):
             return SourceAccess.DENIED
         try:
@@ -258,7 +258,7 @@ class RequestAuthorization:
         principal, rules = self._principal, self._rules
         context = with_entry(self._context_for(rules), entry)
         grants = [
-            find_grant(principal, rules, permission, with_want(context, permission))
+            find_grant(principal, rules, permission, with_version(context, permission))
             for permission in wants_of_entry(self._operation, entry)
         ]
         if None in grants:
@@ -272,8 +272,8 @@ class RequestAuthorization:
         assert isinstance(self._operation, ops.ReadOperation)
         key, version_id = self._operation.key, self._operation.version_id
         permission = Want(action, self.bucket, key, version_id)
-        context = with_want(self._context_for(self._rules), permission)
-        if sees_objects_tags(permission):
+        context = with_version(self._context_for(self._rules), permission)
+        if has_existing_tag_keys(permission):
             context = {**context, **context_of_object(record.tags)}
         return may(self._principal, self._rules, permission, context, record)
 
@@ -399,12 +399,12 @@ class RequestAuthorization:
         """Check one permission. Return its object if the decision used it. Raises: NotAllowed."""
         rules, principal = self._shared.rules.of(view, bucket), self._principal
         policy = rules.policy
-        if self._awaits_document and policy is not None and policy.asks_for_documents:
+        if self._awaits_document and policy is not None and policy.uses_document_keys:
             return None  # checked after the body is read; ``fence`` asserts that
-        context = with_want(self._context_for(rules), permission)
+        context = with_version(self._context_for(rules), permission)
         reads = permission.key != "" and permission.action.startswith("s3:getobject")
         sees_tags = (
-            policy is not None and policy.asks_for_tags_of_objects and sees_objects_tags(permission)
+            policy is not None and policy.uses_object_tags and has_existing_tag_keys(permission)
         )
         record = None
         if reads or sees_tags or permission.action in CONTENT_ACTIONS:
@@ -469,7 +469,7 @@ class RequestAuthorization:
 
     def _context_for(self, rules: BucketRules) -> Mapping[str, str]:
         """Return the request's condition keys, or none if the policy has no conditions."""
-        if rules.policy is None or not rules.policy.asks_for:
+        if rules.policy is None or not rules.policy.condition_keys:
             return _NO_CONTEXT
         if self._context is None:
             self._context = self._read_context()
@@ -484,11 +484,11 @@ class RequestAuthorization:
             **context_of_request(
                 self._head,
                 self._client,
-                proof=self._auth_type,
+                auth_type=self._auth_type,
                 region=self._shared.cluster.constants.region,
                 now_ms=now_ms,
             ),
-            **context_of_asker(self._principal),
+            **context_of_principal(self._principal),
             **context_of_operation(self._operation, now_ms),
             **(self._document_context or _NO_CONTEXT),
         }

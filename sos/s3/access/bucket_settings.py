@@ -43,7 +43,7 @@ _FLAGS: Final = (
 )
 
 
-# --- refusals -------------------------------------------------------------------------------------
+# --- errors ---------------------------------------------------------------------------------------
 # These texts describe a bucket's configuration: use them only after the request is authorized.
 OPEN_NEW_BUCKETS_HINT: Final = (
     "Nodes started with --s3-new-bucket-acl open or --s3-compat minio create buckets with ACLs"
@@ -68,7 +68,7 @@ def acls_disabled() -> AccessControlListNotSupported:
     )
 
 
-# --- as they are stored ---------------------------------------------------------------------------
+# --- stored form ----------------------------------------------------------------------------------
 def ownership_of(stored: bytes | None) -> Ownership:
     """Decode the stored ownership setting. None means that the bucket has no such setting."""
     if stored is None:

@@ -15,10 +15,10 @@ from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, account_nu
 from sos.s3.access.acl import (
     BUCKET_OWNER,
     EVERYBODY,
+    NO_OP_ACLS,
     OF_BUCKET_OWNER,
     PRIVATE,
     SIGNED,
-    THAT_HOLD,
     acl_allows,
     is_public,
 )
@@ -137,7 +137,7 @@ def may_list_key(
 ) -> bool:
     """Whether ``principal`` may send a listing that would show ``key``."""
     permission = Want(LIST, rules.name)
-    if rules.policy is None or rules.policy.asks_for.isdisjoint(_LISTING_KEYS):
+    if rules.policy is None or rules.policy.condition_keys.isdisjoint(_LISTING_KEYS):
         return may(principal, rules, permission, context)
     # The request's own ?prefix= says nothing about the key.
     common = {name: value for name, value in context.items() if name not in _LISTING_KEYS}
@@ -230,7 +230,7 @@ def owner_of(record: ObjectRecord | ListedObject, rules: BucketRules) -> Account
 
 def check_acl(rules: BucketRules, acl: str) -> None:
     """Check that the bucket accepts ``acl``, for itself or for an object. Raises: NotAllowed."""
-    if not rules.has_acls and acl not in THAT_HOLD:
+    if not rules.has_acls and acl not in NO_OP_ACLS:
         raise NotAllowed(acls_disabled())
     if rules.block.block_acls and is_public(acl):
         raise NotAllowed(public_access_blocked("ACL", "BlockPublicAcls"))

@@ -19,9 +19,9 @@ from typing import Any, Final, NamedTuple
 from sos.catalog.schema.model import CANONICAL_ID
 from sos.s3.access.actions import ACTIONS, OBJECT
 from sos.s3.access.policy_conditions import (
-    OF_LOCKS,
-    OF_OBJECTS_TAG,
-    OF_REQUESTS_TAG,
+    EXISTING_TAG_PREFIX,
+    LOCK_KEY_PREFIX,
+    REQUEST_TAG_PREFIX,
     TAG_KEYS,
     Condition,
     Pattern,
@@ -82,16 +82,16 @@ class Statement:
     is_not_resources: bool
     conditions: tuple[Condition, ...]
 
-    def applies(self, question: Question) -> bool:
+    def applies(self, request: Question) -> bool:
         """Whether the principal, action, resource and all conditions match the request."""
-        is_named = self.principals is None or not self.principals.isdisjoint(question.names)
+        is_named = self.principals is None or not self.principals.isdisjoint(request.names)
         if is_named is self.is_not_principals:
             return False
-        if _any_matches(self.actions, question.action) is self.is_not_actions:
+        if _any_matches(self.actions, request.action) is self.is_not_actions:
             return False
-        if _any_matches(self.resources, question.resource) is self.is_not_resources:
+        if _any_matches(self.resources, request.resource) is self.is_not_resources:
             return False
-        return all(condition.holds(question.context) for condition in self.conditions)
+        return all(condition.holds(request.context) for condition in self.conditions)
 
     @property
     def is_public(self) -> bool:
@@ -110,13 +110,13 @@ class Policy:
     """A parsed bucket policy, with the set of condition keys that its statements use."""
 
     statements: tuple[Statement, ...]
-    asks_for: frozenset[str]
+    condition_keys: frozenset[str]
 
-    def evaluate(self, question: Question) -> Effect | None:
+    def evaluate(self, request: Question) -> Effect | None:
         """Return DENY if a matching statement denies, ALLOW if one allows, and None if none
         matches.
         """
-        effects = {each.effect for each in self.statements if each.applies(question)}
+        effects = {each.effect for each in self.statements if each.applies(request)}
         if Effect.DENY in effects:
             return Effect.DENY
         return Effect.ALLOW if effects else None
@@ -126,13 +126,16 @@ class Policy:
         return any(statement.is_public for statement in self.statements)
 
     @cached_property
-    def asks_for_tags_of_objects(self) -> bool:
-        return any(key.startswith(OF_OBJECTS_TAG) for key in self.asks_for)
+    def uses_object_tags(self) -> bool:
+        return any(key.startswith(EXISTING_TAG_PREFIX) for key in self.condition_keys)
 
     @cached_property
-    def asks_for_documents(self) -> bool:
+    def uses_document_keys(self) -> bool:
         """Whether a condition uses a key that may come from the request's XML body."""
-        return any(key.startswith((OF_REQUESTS_TAG, TAG_KEYS, OF_LOCKS)) for key in self.asks_for)
+        return any(
+            key.startswith((REQUEST_TAG_PREFIX, TAG_KEYS, LOCK_KEY_PREFIX))
+            for key in self.condition_keys
+        )
 
     @property
     def principals(self) -> frozenset[str]:
@@ -165,7 +168,7 @@ def parse_bucket_policy(data: bytes, bucket: str) -> Policy:
         raise MalformedPolicy(message="Policy variables are not supported")
     parsed = tuple([_parse_statement(row, bucket) for row in rows])
     keys = frozenset([condition.key for each in parsed for condition in each.conditions])
-    return Policy(statements=parsed, asks_for=keys)
+    return Policy(statements=parsed, condition_keys=keys)
 
 
 def load_policy_json(data: bytes) -> dict[str, Any]:
@@ -245,7 +248,9 @@ def _one_of(row: dict[str, Any], name: str) -> tuple[Any, bool]:
     given = [each for each in (name, f"Not{name}") if each in row]
     if len(given) != 1:
         raise MalformedPolicy(
-            message=f"Missing required field {name}" if not given else f"Two of {name}"
+            message=f"Missing required field {name}"
+            if not given
+            else f"A statement cannot have both {name} and Not{name}"
         )
     return row[given[0]], given[0] != name
 

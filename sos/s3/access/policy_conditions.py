@@ -94,10 +94,10 @@ KEYS: Final[dict[str, Kind]] = {
     "s3:dataaccesspointarn": Kind.TEXT,
 }
 # The two prefixes that end with a slash are followed by a tag key.
-OF_OBJECTS_TAG: Final = "s3:existingobjecttag/"
-OF_REQUESTS_TAG: Final = "s3:requestobjecttag/"
+EXISTING_TAG_PREFIX: Final = "s3:existingobjecttag/"
+REQUEST_TAG_PREFIX: Final = "s3:requestobjecttag/"
 TAG_KEYS: Final = "s3:requestobjecttagkeys"
-OF_LOCKS: Final = "s3:object-lock-"
+LOCK_KEY_PREFIX: Final = "s3:object-lock-"
 SEPARATOR: Final = "\n"  # joins the values of TAG_KEYS; a tag cannot contain it
 # A statement for the principal "*" is not public if it requires a fixed value for one of these keys
 # (S3 User Guide, Block Public Access).
@@ -109,7 +109,7 @@ _NARROWING: Final = frozenset(
     }
 )
 # By IP version. A network with a shorter prefix counts as public.
-_LEAST_PREFIX: Final = {4: 8, 6: 32}
+_PREFIX_BITS_MIN: Final = {4: 8, 6: 32}
 
 
 class Pattern:
@@ -126,9 +126,9 @@ class Pattern:
         self.text = text
         first, *others = re.sub(r"\*+", "*", text).split("*")
         self._star_count = len(others)
-        self._first = _Piece(first)
-        self._last = _Piece(others.pop() if others else "")
-        self._middle = tuple([_Piece(piece) for piece in others])
+        self._first = _Segment(first)
+        self._last = _Segment(others.pop() if others else "")
+        self._middle = tuple([_Segment(piece) for piece in others])
 
     def matches(self, subject: str) -> bool:
         """Whether all of ``subject`` matches. Each segment takes its leftmost possible position."""
@@ -146,7 +146,7 @@ class Pattern:
         return last >= end and self._last.is_at(subject, last)
 
 
-class _Piece:
+class _Segment:
     """The part of a pattern between two ``*``."""
 
     __slots__ = ("_compiled", "_text", "chars")
@@ -177,7 +177,7 @@ class Condition:
 
     ``when_absent`` is the result for a request without the key. ``narrows`` means that the
     condition keeps a statement for ``*`` from being public. For a key with several values,
-    ``of_all`` requires all of them to match instead of any.
+    ``requires_all`` requires all of them to match instead of any.
     """
 
     key: str
@@ -185,7 +185,7 @@ class Condition:
     is_negated: bool
     when_absent: bool
     narrows: bool
-    of_all: bool = False
+    requires_all: bool = False
     # Caches the last value and its result, because all keys of a DeleteObjects share one value.
     _last: dict[str, bool] = field(default_factory=dict, init=False, repr=False, compare=False)
 
@@ -196,7 +196,7 @@ class Condition:
             return self.when_absent
         if self.key != TAG_KEYS:
             return self._meets(value)
-        return (all if self.of_all else any)(map(self._meets, value.split(SEPARATOR)))
+        return (all if self.requires_all else any)(map(self._meets, value.split(SEPARATOR)))
 
     def _meets(self, value: str) -> bool:
         meets = self._last.get(value)
@@ -299,12 +299,12 @@ _NEGATED: Final = {
     "DateNotEquals": "DateEquals",
 }
 _IF_EXISTS: Final = "IfExists"
-_OF_ALL: Final = "ForAllValues"
+_FOR_ALL: Final = "ForAllValues"
 # The set operator prefixes. Each function takes whether the operator is negated, and returns the
 # result for a request without the key.
 _QUANTIFIERS: Final[dict[str, Callable[[bool], bool]]] = {
     "": lambda is_negated: is_negated,
-    _OF_ALL: lambda _: True,  # true for the empty set
+    _FOR_ALL: lambda _: True,  # true for the empty set
     "ForAnyValue": lambda _: False,
 }
 
@@ -324,7 +324,7 @@ def parse_conditions(block: object) -> tuple[Condition, ...]:
 
 def _parse_condition(operator: str, key: str, values: object) -> Condition:
     name = key.lower()
-    is_tag = name.startswith((OF_OBJECTS_TAG, OF_REQUESTS_TAG)) and not name.endswith("/")
+    is_tag = name.startswith((EXISTING_TAG_PREFIX, REQUEST_TAG_PREFIX)) and not name.endswith("/")
     kind = Kind.TEXT if is_tag else KEYS.get(name)
     if kind is None:
         raise MalformedPolicy(message=f"Policy has an invalid condition key: {key}")
@@ -346,7 +346,7 @@ def _parse_condition(operator: str, key: str, values: object) -> Condition:
         tests=tests,
         is_negated=is_negated,
         when_absent=single != plain or _QUANTIFIERS[quantifier](is_negated),
-        of_all=quantifier == _OF_ALL,
+        requires_all=quantifier == _FOR_ALL,
         narrows=(
             name in _NARROWING
             and operator == plain
@@ -374,7 +374,7 @@ def _is_narrow(kind: Kind, text: str) -> bool:
     if kind is not Kind.ADDRESS:
         return "*" not in text and "?" not in text
     network = ipaddress.ip_network(text, strict=False)
-    return network.prefixlen >= _LEAST_PREFIX[network.version]
+    return network.prefixlen >= _PREFIX_BITS_MIN[network.version]
 
 
 def _texts(values: object) -> list[str]:

@@ -10,14 +10,16 @@ from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.lifecycle import DAY_MS
 from sos.s3.access.policy_conditions import (
-    OF_LOCKS,
-    OF_OBJECTS_TAG,
-    OF_REQUESTS_TAG,
+    EXISTING_TAG_PREFIX,
+    LOCK_KEY_PREFIX,
+    REQUEST_TAG_PREFIX,
     SEPARATOR,
     TAG_KEYS,
 )
-from sos.s3.access.signature_context import context_of_signature
+from sos.s3.auth import sigv2
+from sos.s3.auth.sigv4 import ALGORITHM, has_sigv4_query
 from sos.s3.http.head import with_query_headers
+from sos.s3.protocol.dates import parse_request_date
 from sos.s3.routing import operations as ops
 
 if TYPE_CHECKING:
@@ -46,15 +48,15 @@ _CREATING: Final = (
     ops.CopyObject,
     ops.CompleteMultipartUpload,
 )
-_ON_THE_WAY: Final = (ops.CreateMultipartUpload, ops.UploadPart, ops.UploadPartCopy)
-_WITH_OBJECTS_TAGS: Final = ("s3:getobject", "s3:putobjectacl", "s3:putobjectversionacl")
+_MULTIPART_STEPS: Final = (ops.CreateMultipartUpload, ops.UploadPart, ops.UploadPartCopy)
+_ACTIONS_WITH_TAG_KEYS: Final = ("s3:getobject", "s3:putobjectacl", "s3:putobjectversionacl")
 
 
 def context_of_request(
-    head: RequestHead, client: Client, *, proof: str, region: str, now_ms: int
+    head: RequestHead, client: Client, *, auth_type: str, region: str, now_ms: int
 ) -> dict[str, str]:
     """Return the keys from the head and the connection. ``auth_type`` is empty if anonymous."""
-    if proof == PRESIGNED:
+    if auth_type == PRESIGNED:
         head = with_query_headers(head)
     now_s = str(now_ms / 1000)
     found = {
@@ -69,9 +71,9 @@ def context_of_request(
         found["aws:sourceip"] = client.address
     if client.tls_version:
         found["s3:tlsversion"] = client.tls_version
-    if proof:
-        found["s3:authtype"] = proof
-        found |= context_of_signature(head, is_form=proof == FORM, now_ms=now_ms)
+    if auth_type:
+        found["s3:authtype"] = auth_type
+        found |= context_of_signature(head, is_form=auth_type == FORM, now_ms=now_ms)
     found |= {key: head.headers[name] for name, key in _HEADERS.items() if name in head.headers}
     found |= {
         f"s3:{name.lower()}": head.params[name] for name in _PARAMETERS if name in head.params
@@ -81,17 +83,38 @@ def context_of_request(
     }
 
 
-def context_of_asker(who: Asker) -> dict[str, str]:
+def context_of_signature(head: RequestHead, *, is_form: bool, now_ms: int) -> dict[str, str]:
+    """``s3:signatureversion`` and ``s3:signatureAge``. A form's head has its fields as headers.
+
+    A Version 2 URL or form does not say when it was signed. Its age counts from the epoch, so
+    that it cannot bypass a policy that limits the age of signatures.
+    """
+    headers = head.headers
+    is_v2 = "x-amz-algorithm" not in headers if is_form else sigv2.is_used(head)
+    if is_v2 and not headers.get("authorization"):
+        date = ""
+    elif has_sigv4_query(head):
+        date = head.params["X-Amz-Date"]
+    else:
+        date = headers.get("x-amz-date") or headers.get("date", "")
+    signed_s = parse_request_date(date) or 0
+    return {
+        "s3:signatureversion": sigv2.SCHEME if is_v2 else ALGORITHM,
+        "s3:signatureage": str(now_ms - signed_s * 1000),
+    }
+
+
+def context_of_principal(principal: Asker) -> dict[str, str]:
     """Return the keys that describe the principal. Each access key acts as its account's root
     user.
     """
-    if not who.number:
+    if not principal.number:
         return {"aws:principaltype": "Anonymous"}
     return {
         "aws:principaltype": "Account",
-        "aws:principalaccount": who.number,
-        "aws:principalarn": f"arn:aws:iam::{who.number}:root",
-        "aws:userid": who.number,
+        "aws:principalaccount": principal.number,
+        "aws:principalarn": f"arn:aws:iam::{principal.number}:root",
+        "aws:userid": principal.number,
     }
 
 
@@ -106,19 +129,19 @@ def context_of_operation(operation: ops.BucketOperation, now_ms: int) -> dict[st
         found["s3:x-amz-copy-source"] = f"{operation.source.bucket}/{operation.source.key}"
     if isinstance(operation, _CREATING):
         found["s3:objectcreationoperation"] = "true"
-    elif isinstance(operation, _ON_THE_WAY):
+    elif isinstance(operation, _MULTIPART_STEPS):
         found["s3:objectcreationoperation"] = "false"
     return found
 
 
-def with_want(context: Mapping[str, str], want: Want) -> Mapping[str, str]:
+def with_version(context: Mapping[str, str], permission: Want) -> Mapping[str, str]:
     """Add ``s3:versionid`` if ``permission`` is for a specific version.
 
     The version may be that of a copy's source, of one key in a DeleteObjects, or of the request.
     """
-    if want.version_id is None:
+    if permission.version_id is None:
         return context
-    return {**context, "s3:versionid": want.version_id}
+    return {**context, "s3:versionid": permission.version_id}
 
 
 def with_entry(context: Mapping[str, str], entry: DeleteEntry) -> Mapping[str, str]:
@@ -138,7 +161,7 @@ def context_of_tags(tags: Tags) -> dict[str, str]:
         return {}
     return {
         TAG_KEYS: SEPARATOR.join([key for key, _ in tags]),
-        **{f"{OF_REQUESTS_TAG}{key.lower()}": value for key, value in tags},
+        **{f"{REQUEST_TAG_PREFIX}{key.lower()}": value for key, value in tags},
     }
 
 
@@ -146,22 +169,23 @@ def context_of_lock(lock: ObjectLock, now_ms: int) -> dict[str, str]:
     """Return the keys for the retention or legal hold that a request sets."""
     found = {}
     if lock.legal_hold is not None:
-        found[f"{OF_LOCKS}legal-hold"] = "ON" if lock.legal_hold else "OFF"
+        found[f"{LOCK_KEY_PREFIX}legal-hold"] = "ON" if lock.legal_hold else "OFF"
     if lock.mode is not None:
-        found[f"{OF_LOCKS}mode"] = lock.mode.name
-        found[f"{OF_LOCKS}retain-until-date"] = str(lock.until_ms / 1000)
+        found[f"{LOCK_KEY_PREFIX}mode"] = lock.mode.name
+        found[f"{LOCK_KEY_PREFIX}retain-until-date"] = str(lock.until_ms / 1000)
         days = (lock.until_ms - now_ms) / DAY_MS
-        found[f"{OF_LOCKS}remaining-retention-days"] = f"{days:.6f}"
+        found[f"{LOCK_KEY_PREFIX}remaining-retention-days"] = f"{days:.6f}"
     return found
 
 
 def context_of_object(tags: Tags) -> dict[str, str]:
     """Return the keys for the tags of an existing object."""
-    return {f"{OF_OBJECTS_TAG}{key.lower()}": value for key, value in tags}
+    return {f"{EXISTING_TAG_PREFIX}{key.lower()}": value for key, value in tags}
 
 
-def sees_objects_tags(want: Want) -> bool:
+def has_existing_tag_keys(permission: Want) -> bool:
     """Whether AWS defines ``s3:ExistingObjectTag`` for the action of ``permission``."""
-    return want.key != "" and (
-        want.action.startswith(_WITH_OBJECTS_TAGS) or want.action.endswith("tagging")
+    return permission.key != "" and (
+        permission.action.startswith(_ACTIONS_WITH_TAG_KEYS)
+        or permission.action.endswith("tagging")
     )

@@ -19,8 +19,8 @@ from typing import Any, Final
 from sos.s3.errors import AccessDenied, InvalidPolicyDocument, MaxPostPreDataLengthExceededError
 from sos.s3.protocol.form import FIELD_BYTES_MAX
 
-_FREE: Final = frozenset({"policy", "file", "x-amz-signature", "awsaccesskeyid", "signature"})
-_FREE_PREFIX: Final = "x-ignore-"
+_EXEMPT: Final = frozenset({"policy", "file", "x-amz-signature", "awsaccesskeyid", "signature"})
+_EXEMPT_PREFIX: Final = "x-ignore-"
 _LENGTH: Final = "content-length-range"
 _FILE_NAME: Final = "${filename}"
 _OPERATORS: Final = ("eq", "starts-with")
@@ -158,10 +158,11 @@ def check_policy(
         covered.add(name)
         if not _holds(operator, name, value, wanted):
             raise AccessDenied(
-                message=f'Invalid according to Policy: Policy Condition failed: ["{operator}", "${name}", "{wanted}"]'
+                message=f'Invalid according to Policy: Policy Condition failed: ["{operator}",'
+                f' "${name}", "{wanted}"]'
             )
     for name in values:
-        if name not in covered and name not in _FREE and not name.startswith(_FREE_PREFIX):
+        if name not in covered and name not in _EXEMPT and not name.startswith(_EXEMPT_PREFIX):
             raise AccessDenied(message=f"Invalid according to Policy: Extra input fields: {name}")
 
 

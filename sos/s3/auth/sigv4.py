@@ -54,7 +54,8 @@ _QUERY_NAMES: Final = (
 _HEX_64: Final = re.compile(r"[0-9a-fA-F]{64}", re.ASCII)
 _NUMBER: Final = re.compile(r"\d{1,9}", re.ASCII)
 _ONE_MECHANISM: Final = (
-    "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature query string parameter"
+    "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature query"
+    " string parameter"
     " or the Authorization header should be specified"
 )
 _WRONG_MECHANISM: Final = (
@@ -199,7 +200,7 @@ class SigningKeys:
         return signing_key
 
 
-# --- step one: what is claimed ----------------------------------------------------------------------
+# --- step 1: parse the credentials ----------------------------------------------------------------
 class _EveryRegion:
     def __contains__(self, region: object) -> bool:
         return True
@@ -266,7 +267,8 @@ def _parse_header(
     if timestamp[:8] != date:
         raise AuthorizationHeaderMalformed(
             message=_malformed(
-                f'Invalid credential date "{date}". This date is not the same as X-Amz-Date: "{timestamp[:8]}".'
+                f'Invalid credential date "{date}". This date is not the same as X-Amz-Date:'
+                f' "{timestamp[:8]}".'
             )
         )
     check_skew(timestamp, now_ms)
@@ -323,7 +325,8 @@ def _parse_credential(header: str) -> tuple[_Credential, str]:
         # This also rejects a second Authorization header, because repeated headers are joined.
         if name in parts or name not in _HEADER_PARTS:
             raise AuthorizationHeaderMalformed(
-                message="The authorization header is malformed; it has an unknown or a repeated part."
+                message="The authorization header is malformed; it has an unknown or a repeated"
+                " part."
             )
         parts[name] = value
     for needed in _HEADER_PARTS:
@@ -345,7 +348,8 @@ def _parse_query(
     for name in _QUERY_NAMES:
         if not params.get(name):
             raise AuthorizationQueryParametersError(
-                message="Query-string authentication version 4 requires the X-Amz-Algorithm, X-Amz-Credential,"
+                message="Query-string authentication version 4 requires the X-Amz-Algorithm,"
+                " X-Amz-Credential,"
                 " X-Amz-Signature, X-Amz-Date, X-Amz-SignedHeaders, and X-Amz-Expires parameters."
             )
     if params["X-Amz-Algorithm"] != ALGORITHM:
@@ -373,7 +377,8 @@ def _parse_query(
         )
     if timestamp[:8] != date:
         raise AuthorizationQueryParametersError(
-            message=f'Invalid credential date "{date}". This date is not the same as X-Amz-Date: "{timestamp[:8]}".'
+            message=f'Invalid credential date "{date}". This date is not the same as X-Amz-Date:'
+            f' "{timestamp[:8]}".'
         )
     _check_expiry(start_s, params["X-Amz-Expires"], now_ms)
     signed_headers = _parse_signed_headers(params["X-Amz-SignedHeaders"])
@@ -396,10 +401,16 @@ def parse_scope(credential: str) -> tuple[str, str, str] | str:
     """
     fields = credential.rsplit("/", 4)
     if len(fields) != 5 or not fields[0]:
-        return 'the Credential is mal-formed; expecting "<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request".'
+        return (
+            "the Credential is mal-formed; expecting"
+            ' "<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request".'
+        )
     access_key, date, region, service, terminator = fields
     if parse_amz_date(f"{date}T000000Z") is None:
-        return f'incorrect date format "{date}". This date in the credential must be in the format "yyyyMMdd".'
+        return (
+            f'incorrect date format "{date}". This date in the credential must be in the format'
+            ' "yyyyMMdd".'
+        )
     if service != "s3":
         return f'incorrect service "{service}". This endpoint belongs to "s3".'
     if terminator != "aws4_request":
@@ -471,7 +482,8 @@ def _check_expiry(start_s: int, expires: str, now_ms: int) -> None:
     expires_s = int(expires)
     if expires_s > EXPIRES_S_MAX:
         raise AuthorizationQueryParametersError(
-            message="X-Amz-Expires must be less than a week (in seconds); that is, the given X-Amz-Expires"
+            message="X-Amz-Expires must be less than a week (in seconds); that is, the given"
+            " X-Amz-Expires"
             " must be less than 604800 seconds"
         )
     values = (expires, format_iso(start_s + expires_s), format_iso(now_ms // 1000))
@@ -490,8 +502,10 @@ def parse_payload(text: str) -> Payload:
         raise InvalidArgument(
             "x-amz-content-sha256",
             printable(text),
-            message="x-amz-content-sha256 must be UNSIGNED-PAYLOAD, STREAMING-UNSIGNED-PAYLOAD-TRAILER,"
-            " STREAMING-AWS4-HMAC-SHA256-PAYLOAD, STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER or a valid sha256 value.",
+            message="x-amz-content-sha256 must be UNSIGNED-PAYLOAD,"
+            " STREAMING-UNSIGNED-PAYLOAD-TRAILER,"
+            " STREAMING-AWS4-HMAC-SHA256-PAYLOAD, STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER or a"
+            " valid sha256 value.",
         )
     return payload
 
@@ -518,7 +532,7 @@ def _presigned_payload(head: RequestHead, signed_headers: tuple[str, ...]) -> Pa
     return UNSIGNED
 
 
-# --- step two: whether it is true -------------------------------------------------------------------
+# --- step 2: verify the signature -----------------------------------------------------------------
 def verify(
     claim: Claim,
     secret_key: str,

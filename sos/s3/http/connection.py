@@ -21,8 +21,8 @@ from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from sos.base.limits import HEADERS_S_MAX, KIB
 from sos.s3.http.delivery import DeliveryPeriod
-from sos.s3.http.parser import HEAD_BYTES_MAX, WireError, WireHead, is_no_head, parse_head
-from sos.s3.http.request_body import BodyCut, BodyIdle, ClientGone, RequestBody
+from sos.s3.http.parser import HEAD_BYTES_MAX, WireError, WireHead, cannot_be_head, parse_head
+from sos.s3.http.request_body import BodyIdle, BodyTruncated, ClientGone, RequestBody
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 # Some keep theirs for 600 s.
 KEEP_ALIVE_S_MAX: Final = 620.0
 LINGER_S_MAX: Final = 1.0  # time for the client to read the last response before the close
-_RESTING_S: Final = 2.0  # a connection in active use sends its next request sooner
+_IDLE_AFTER_S: Final = 2.0  # a connection in active use sends its next request sooner
 WRITE_QUEUE_BYTES_MAX: Final = 512 * KIB  # half a block; sending it leaves time to read the next
 _PENDING_BYTES_MAX: Final = 128 * KIB  # larger than any request head
 _TLS_RECORD_BYTES: Final = 16 * KIB  # RFC 8446, 5.1
@@ -113,7 +113,7 @@ class Connection(asyncio.Protocol):
         self._must_close = False
         self._draining = False
 
-    # --- the transport calls ------------------------------------------------------------------
+    # --- called by the transport ------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         transport = cast("asyncio.Transport", transport)  # uvloop's transport is not a subclass
         self._transport = transport
@@ -146,7 +146,7 @@ class Connection(asyncio.Protocol):
             if (
                 self._head_end() >= 0
                 or len(self._pending) > HEAD_BYTES_MAX
-                or is_no_head(self._pending)
+                or cannot_be_head(self._pending)
             ):
                 self._wake()
                 # With TLS, each byte read takes three times its size in memory, and the request may
@@ -161,7 +161,7 @@ class Connection(asyncio.Protocol):
     def eof_received(self) -> bool:
         self._eof = True
         if self._body is not None:
-            self._body.fail(BodyCut("the client ended the stream"))
+            self._body.fail(BodyTruncated("the client ended the stream"))
         self._wake()
         # Stay half-open while a response is due. A TLS transport ignores the result and closes.
         return self._can_half_close and not self._lingering
@@ -174,9 +174,9 @@ class Connection(asyncio.Protocol):
         self.resume_writing()
         self._on_close(self)
         if self._task is not None:
-            self._task.add_done_callback(self._let_go)
+            self._task.add_done_callback(self._break_cycles)
 
-    def _let_go(self, _: object) -> None:
+    def _break_cycles(self, _: object) -> None:
         """Break the reference cycles with the body and the transport.
 
         Their buffers, about 1 MiB, would otherwise stay allocated until the cycle collector runs.
@@ -193,7 +193,7 @@ class Connection(asyncio.Protocol):
                 self._writable.set_result(None)
             self._writable = None
 
-    # --- what the handler uses ----------------------------------------------------------------
+    # --- called by the handler --------------------------------------------------------------------
     @property
     def is_lost(self) -> bool:
         return self._lost
@@ -274,7 +274,7 @@ class Connection(asyncio.Protocol):
         if self._paused_reading and self._body is not None and self._body.has_room:
             self._resume_reading()
 
-    # --- what the server uses -----------------------------------------------------------------
+    # --- called by the server ---------------------------------------------------------------------
     def wants_body(self) -> bool:
         """Whether the next bytes belong to a body that the handler is reading without
         throttling.
@@ -306,14 +306,14 @@ class Connection(asyncio.Protocol):
         if self._waiter is not None and not self._head_started:
             self._close()
 
-    def is_resting(self, now: float) -> bool:
+    def is_idle(self, now: float) -> bool:
         """Whether the connection has waited a while for a request, and has no unsent bytes."""
         transport, deadline = self._transport, self.deadline
         if transport is None or transport.is_closing() or deadline is None:
             return False
         if self._waiter is None or self._head_started:
             return False
-        if now - (deadline - KEEP_ALIVE_S_MAX) < _RESTING_S or transport.get_write_buffer_size():
+        if now - (deadline - KEEP_ALIVE_S_MAX) < _IDLE_AFTER_S or transport.get_write_buffer_size():
             return False
         # A TLS transport does not report the buffer below it. That buffer holds bytes only while
         # the kernel's send queue does, so check the queue (tcp(7), SIOCOUTQ).
@@ -334,7 +334,7 @@ class Connection(asyncio.Protocol):
     def task(self) -> asyncio.Task[None] | None:
         return self._task
 
-    # --- the requests, one after the other ------------------------------------------------------
+    # --- the request loop -------------------------------------------------------------------------
     async def _run(self) -> None:
         try:
             while not (self._must_close or self._lost):
@@ -350,7 +350,7 @@ class Connection(asyncio.Protocol):
                 elif self._pending:
                     self._feed_pending(body)
                 elif self._eof:
-                    body.fail(BodyCut("the client ended the stream"))
+                    body.fail(BodyTruncated("the client ended the stream"))
                 await self.handler.handle(head, body, self)
                 await self._finish_body(body)
                 if not self._must_close:  # otherwise ``_end`` needs to know if the body is complete
@@ -372,14 +372,14 @@ class Connection(asyncio.Protocol):
         rest = body.feed(received)
         self._pending += rest
         if self._eof:
-            body.fail(BodyCut("the client ended the stream"))
+            body.fail(BodyTruncated("the client ended the stream"))
 
     async def _next_head(self) -> WireHead | None:
         """Return the next request's head, or None if no request will follow. Raises: WireError."""
         self._head_started = bool(self._pending)
         end = self._head_end() if self._head_started else -1
         may_end = not self._eof and len(self._pending) <= HEAD_BYTES_MAX
-        if end < 0 and may_end and not is_no_head(self._pending):
+        if end < 0 and may_end and not cannot_be_head(self._pending):
             wait_s = HEADERS_S_MAX if self._head_started else KEEP_ALIVE_S_MAX
             self.deadline = self.loop.time() + wait_s
             if self._paused_reading:

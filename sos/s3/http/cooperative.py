@@ -10,7 +10,7 @@ from typing import Final
 
 from sos.base.clock import Clock
 
-_TURN_S: Final = 0.005
+_SLICE_S: Final = 0.005
 
 
 class Turns:
@@ -18,10 +18,10 @@ class Turns:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._ends_s = clock.monotonic() + _TURN_S
+        self._ends_s = clock.monotonic() + _SLICE_S
 
     async def go_on(self) -> None:
         """Yield to the event loop if the current slice has ended. Call this between steps."""
         if self._clock.monotonic() >= self._ends_s:
             await asyncio.sleep(0)
-            self._ends_s = self._clock.monotonic() + _TURN_S
+            self._ends_s = self._clock.monotonic() + _SLICE_S

@@ -21,7 +21,7 @@ _BYTES_ACKED: Final = struct.Struct("=120xQ")  # linux/tcp.h: tcp_info.tcpi_byte
 # steady reader acknowledges in bursts. That buffer grows with the traffic, and the period grows
 # with it: by BODY_IDLE_S_MAX for each of these steps.
 _STEP_BYTES: Final = 160 * KIB
-_STEPS_MAX: Final = 6
+_STEPS_MAX: Final = 6  # the longest period, in multiples of BODY_IDLE_S_MAX
 
 
 class DeliveryPeriod:

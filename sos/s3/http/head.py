@@ -201,7 +201,7 @@ def query_headers(head: RequestHead) -> dict[str, str]:
 def check_header(name: str, value: str) -> None:
     """Check that a parameter or form field is a valid header. Raises: InvalidArgument."""
     if not _TOKEN.fullmatch(name):
-        raise InvalidArgument(name, message="This is no name of a header.")
+        raise InvalidArgument(name, message="This is not a valid header name.")
     check_header_value(name, value)
 
 

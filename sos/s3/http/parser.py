@@ -151,7 +151,7 @@ def parse_head(head: bytes) -> WireHead:
     )
 
 
-def is_no_head(start: bytes | bytearray) -> bool:
+def cannot_be_head(start: bytes | bytearray) -> bool:
     """Whether ``start`` cannot begin a valid head, as with another protocol or bare LF line ends.
 
     Such a client is waiting for a response, and should get it before the head's deadline.

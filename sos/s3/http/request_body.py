@@ -26,7 +26,7 @@ QUEUE_BYTES_MAX: Final = 128 * KIB
 _GATHER_S_MAX: Final = 5.0
 
 
-class BodyCut(Exception):
+class BodyTruncated(Exception):
     """The body ended early or has invalid framing. The client may still read a response."""
 
 
@@ -107,7 +107,7 @@ class RequestBody:
         return inf if self._decoder is not None and not self.complete else self._remaining
 
     @property
-    def drain_is_hopeless(self) -> bool:
+    def cannot_be_drained(self) -> bool:
         """Whether the rest of the body is too large to discard, or may never arrive."""
         return self._continue_due or self._error is not None or self._remaining > DRAIN_BYTES_MAX
 
@@ -116,7 +116,7 @@ class RequestBody:
         """Whether a response must close the connection, because of unread bytes or an unsent
         100.
         """
-        return self._continue_due if self.complete else self.drain_is_hopeless
+        return self._continue_due if self.complete else self.cannot_be_drained
 
     def feed(self, data: bytes) -> bytes:
         """Queue the bytes that belong to this body, and return the bytes that follow it."""
@@ -127,7 +127,7 @@ class RequestBody:
             try:
                 pieces, rest = decoder.feed(data)
             except WireError as error:
-                self.fail(BodyCut(str(error)))
+                self.fail(BodyTruncated(str(error)))
                 return b""
             self._queue.extend(pieces)
             size_bytes = sum(map(len, pieces))
@@ -191,13 +191,13 @@ class RequestBody:
     async def read(self) -> bytes:
         """Return the next piece, or empty bytes at the end. Sends 100 Continue if it is due.
 
-        Raises: BodyCut, BodyIdle, ClientGone.
+        Raises: BodyTruncated, BodyIdle, ClientGone.
         """
         while not (self._next or self._queue):
             if self._error is not None:
                 raise copy(self._error)  # a traceback on the stored error would form a cycle
             if self.complete:
-                self._tell_to_go_on()
+                self._send_continue()
                 return b""
             await self._wait()
         if not self._next:
@@ -209,13 +209,13 @@ class RequestBody:
             self._connection.body_consumed()
         return piece
 
-    def _tell_to_go_on(self) -> None:
+    def _send_continue(self) -> None:
         if self._continue_due:
             self._continue_due = False
             self._connection.write(CONTINUE)
 
     async def _wait(self) -> None:
-        self._tell_to_go_on()
+        self._send_continue()
         connection = self._connection
         loop = connection.loop
         self._waiter = loop.create_future()
@@ -227,9 +227,9 @@ class RequestBody:
         finally:
             self._waiter = None
             connection.deadline = None
-        self._judge_speed(loop.time() - began)
+        self._check_rate(loop.time() - began)
 
-    def _judge_speed(self, waited_s: float) -> None:
+    def _check_rate(self, waited_s: float) -> None:
         """Raise BodyIdle below the minimum rate, so that a trickle cannot hold a request for
         hours.
         """
@@ -246,7 +246,7 @@ class RequestBody:
         while dropped <= DRAIN_BYTES_MAX:
             try:
                 piece = await self.read()
-            except (BodyCut, BodyIdle, ClientGone):
+            except (BodyTruncated, BodyIdle, ClientGone):
                 return False
             if not piece:
                 return True

@@ -14,7 +14,7 @@ from sos.s3.errors import SlowDown
 from sos.s3.http.connection import LINGER_S_MAX, Connection
 from sos.s3.http.parser import render_head
 from sos.s3.http.tls import accept_tls
-from sos.s3.http.unauthenticated import Strangers
+from sos.s3.http.unauthenticated import UnauthenticatedConnections
 from sos.s3.protocol.xml import DECLARATION, element
 
 if TYPE_CHECKING:
@@ -33,9 +33,11 @@ _SWEPT_MAX: Final = 100
 _SWEPT_PAUSE_S: Final = 0.02
 # Clients get one in two file descriptors. The rest are for blobs and for connections to nodes.
 _CLIENTS_SHARE: Final = 2
-_CLIENTS_MAX: Final = 20_000  # an idle connection takes 6 KiB, or 48 to 600 KiB with TLS
+# The connection limit. An idle connection takes 6 KiB, or 48 to 600 KiB with TLS.
+CLIENTS_MAX: Final = 20_000
 _TLS_CLIENT_BYTES: Final = 128 * KIB  # includes what is read before a request can be rejected
-_CLIENTS_MIN: Final = 16  # fewer connections cannot be the cause of a memory shortage
+# Below this many connections, a memory shortage refuses none: they cannot be its cause.
+CLIENTS_MIN: Final = 16
 _REFUSED_MAX: Final = 16  # concurrent 503 responses; further connections are just closed
 _LOG_S: Final = 10.0
 
@@ -46,30 +48,30 @@ class _Client(Connection):
     If ``on_open`` returns a refusal, that protocol takes over the transport.
     """
 
-    __slots__ = ("_on_open", "_strangers", "handshake")
+    __slots__ = ("_on_open", "_unauthenticated", "handshake")
 
     def __init__(
         self,
         handler: RequestHandler,
         loop: asyncio.AbstractEventLoop,
-        strangers: Strangers[_Client],
+        unauthenticated: UnauthenticatedConnections[_Client],
         on_open: Callable[[_Client], _Refusal | None],
         on_close: Callable[[Connection], None],
     ) -> None:
         super().__init__(handler, loop, on_close)
-        self._strangers = strangers
+        self._unauthenticated = unauthenticated
         self._on_open = on_open
         self.handshake: asyncio.Task[None] | None = None  # set during the TLS handshake
 
     def data_received(self, data: bytes) -> None:
         super().data_received(data)
-        self._strangers.note_received(self, len(data))
+        self._unauthenticated.note_received(self, len(data))
 
     def note_admitted(self) -> None:
-        self._strangers.discard(self)
+        self._unauthenticated.discard(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._strangers.discard(self)
+        self._unauthenticated.discard(self)
         super().connection_lost(exc)
 
     def abort(self) -> None:
@@ -98,7 +100,7 @@ class _Refusal(asyncio.Protocol):
             transport.abort()
             return
         self._others.add(self)
-        transport.write(_crowded())
+        transport.write(_overload_response())
         if transport.can_write_eof():  # half-close, so that the client can read the response
             transport.write_eof()
             asyncio.get_running_loop().call_later(LINGER_S_MAX, transport.close)
@@ -109,7 +111,7 @@ class _Refusal(asyncio.Protocol):
         self._others.discard(self)
 
 
-def _crowded() -> bytes:
+def _overload_response() -> bytes:
     error = SlowDown(message="Too many connections are open. Please try again later.")
     text = element("Code", error.code) + element("Message", error.message)
     body = f"{DECLARATION}<Error>{text}</Error>".encode()
@@ -143,10 +145,12 @@ class HttpServer:
         self._handler = handler
         self._is_memory_short = is_memory_short
         self._connections: set[Connection] = set()
-        self._strangers: Strangers[_Client] = Strangers(tls_bytes_max, self._cut_off)
+        self._unauthenticated: UnauthenticatedConnections[_Client] = UnauthenticatedConnections(
+            tls_bytes_max, self._evict
+        )
         self._refused: set[_Refusal] = set()
         self._refused_handshakes = 0
-        self._crowded_logged_s = float("-inf")
+        self._limit_logged_s = float("-inf")
         self._servers: list[asyncio.Server] = []
         self._tls_ports: list[tuple[Listener, socket.socket]] = []
         self._idle = asyncio.Event()
@@ -203,26 +207,28 @@ class HttpServer:
         protocol = self._make_connection()
         try:
             if isinstance(protocol, _Client):
-                await self._shake_hands(tls, sock, protocol)
+                await self._run_handshake(tls, sock, protocol)
             else:
                 await self._refuse_tls(tls, sock, protocol)
         except OSError:  # includes TLS errors and the handshake timeout
             sock.close()
 
-    async def _shake_hands(self, tls: ssl.SSLContext, sock: socket.socket, client: _Client) -> None:
+    async def _run_handshake(
+        self, tls: ssl.SSLContext, sock: socket.socket, client: _Client
+    ) -> None:
         """Run the TLS handshake. Even a silent client holds a descriptor and memory, so it
         counts.
         """
         client.handshake = asyncio.current_task()
         try:
-            self._strangers.add_handshake(client, client.loop.time())
-            on_read = partial(self._strangers.note_received, client)
+            self._unauthenticated.add_handshake(client, client.loop.time())
+            on_read = partial(self._unauthenticated.note_received, client)
             await accept_tls(sock, tls, client, client.wants_body, on_read)
         finally:
             # A cancelled task refers to this frame, and the cycle would keep the TLS buffers alive.
             client.handshake = None
             if client not in self._connections:
-                self._strangers.discard(client)
+                self._unauthenticated.discard(client)
 
     async def _refuse_tls(
         self, tls: ssl.SSLContext, sock: socket.socket, refusal: _Refusal
@@ -246,10 +252,12 @@ class HttpServer:
             return _Refusal(self._refused)
 
     def _admit(self) -> _Client | _Refusal:
-        count = len(self._connections) + self._strangers.handshakes
-        if self._find_descriptor(count) and self._has_tls_place() and self._find_memory(count):
+        count = len(self._connections) + self._unauthenticated.handshakes
+        if self._find_descriptor(count) and self._has_tls_slot() and self._find_memory(count):
             loop = asyncio.get_running_loop()
-            return _Client(self._handler, loop, self._strangers, self._remember, self._forget)
+            return _Client(
+                self._handler, loop, self._unauthenticated, self._register, self._unregister
+            )
         self._on_refused()
         return _Refusal(self._refused)
 
@@ -257,30 +265,30 @@ class HttpServer:
         """Whether a descriptor is available. May evict an unauthenticated connection to free
         one.
         """
-        most = places(_CLIENTS_MAX, share=_CLIENTS_SHARE)
+        most = places(CLIENTS_MAX, share=_CLIENTS_SHARE)
         if connections < most:
             return True
         now = asyncio.get_running_loop().time()
-        if now - self._crowded_logged_s >= _LOG_S:
-            self._crowded_logged_s = now
+        if now - self._limit_logged_s >= _LOG_S:
+            self._limit_logged_s = now
             log.warning("s3.crowded", connections=connections, descriptors_max=descriptors_max())
-        if not self._strangers.are_many_of(most):
+        if not self._unauthenticated.exceed_share_of(most):
             return False
-        self._strangers.end_oldest()
+        self._unauthenticated.evict_oldest()
         return True
 
     def _find_memory(self, connections: int) -> bool:
         """Whether memory is available. May evict an unauthenticated connection to free some."""
         if not self._lacks_memory(connections):
             return True
-        if not self._strangers.hold_much():
+        if not self._unauthenticated.exceed_memory_share():
             return False
-        self._strangers.end_oldest()
+        self._unauthenticated.evict_oldest()
         return True
 
     def _lacks_memory(self, connections: int) -> bool:
         # Call the memory check even with few connections, because it collects garbage when needed.
-        return self._is_memory_short() and connections >= _CLIENTS_MIN
+        return self._is_memory_short() and connections >= CLIENTS_MIN
 
     def _is_tls_full(self) -> bool:
         """Whether all TLS slots are taken.
@@ -289,31 +297,31 @@ class HttpServer:
         """
         return bool(self._tls_ports) and len(self._connections) >= self._tls_clients_max
 
-    def _has_tls_place(self) -> bool:
+    def _has_tls_slot(self) -> bool:
         """Whether a TLS slot is free or can be freed. Eviction happens only after the handshake."""
         most = self._tls_clients_max
-        return not self._is_tls_full() or self._strangers.are_many_connections_of(most)
+        return not self._is_tls_full() or self._unauthenticated.connections_exceed_share_of(most)
 
-    def _cut_off(self, stranger: _Client) -> None:
+    def _evict(self, connection: _Client) -> None:
         # Its close callback runs only in the next loop iteration
-        self._connections.discard(stranger)
-        stranger.abort()
+        self._connections.discard(connection)
+        connection.abort()
 
-    def _remember(self, client: _Client) -> _Refusal | None:
+    def _register(self, client: _Client) -> _Refusal | None:
         # Check again, because other connections may have opened during the handshake.
-        if not self._has_tls_place():
+        if not self._has_tls_slot():
             self._on_refused()
             return _Refusal(self._refused)
         if self._is_tls_full():
-            self._strangers.end_oldest_connection()
+            self._unauthenticated.evict_oldest_connection()
         self._connections.add(client)
-        self._strangers.add_connection(client, client.loop.time())
+        self._unauthenticated.add_connection(client, client.loop.time())
         self._idle.clear()
         if self._is_draining:
             client.start_draining()
         return None
 
-    def _forget(self, connection: Connection) -> None:
+    def _unregister(self, connection: Connection) -> None:
         self._connections.discard(connection)
         if not self._connections:
             self._idle.set()
@@ -328,16 +336,16 @@ class HttpServer:
         ]
         for connection in late[:_SWEPT_MAX]:
             connection.on_deadline(now)
-        lacks_memory = self._lacks_memory(len(self._connections) + self._strangers.handshakes)
+        lacks_memory = self._lacks_memory(len(self._connections) + self._unauthenticated.handshakes)
         # Evict only one batch per sweep, because freed memory takes up to a second to show.
         if lacks_memory:
-            self._strangers.end_stalled(now, most=_SWEPT_MAX)
+            self._unauthenticated.evict_stalled(now, most=_SWEPT_MAX)
         # Close idle connections under pressure. TLS keeps buffers sized for the largest body so
         # far, and a client's pool simply reconnects.
         is_short = lacks_memory or self._is_tls_full()
-        resting = [one for one in self._connections if one.is_resting(now)] if is_short else []
-        for connection in resting[:_SWEPT_MAX]:
+        idle = [one for one in self._connections if one.is_idle(now)] if is_short else []
+        for connection in idle[:_SWEPT_MAX]:
             connection.abort()
-        if max(len(late), len(resting)) > _SWEPT_MAX:
+        if max(len(late), len(idle)) > _SWEPT_MAX:
             self._sweep_handle.cancel()
             self._sweep_handle = loop.call_later(_SWEPT_PAUSE_S, self._sweep)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     import ssl
     from collections.abc import Callable
 
-_SIP_BYTES: Final = 8 * KIB  # enough for most heads, together with a small body
+_SMALL_READ_BYTES: Final = 8 * KIB  # enough for most heads, together with a small body
 # A client without a certificate sends about 2 KiB. TLS would buffer up to 128 KiB, in two copies.
 _HANDSHAKE_BYTES_MAX: Final = 16 * KIB
 
@@ -29,7 +29,7 @@ async def accept_tls(
     sock: socket.socket,
     context: ssl.SSLContext,
     protocol: asyncio.Protocol,
-    wants_much: Callable[[], bool],
+    wants_body: Callable[[], bool],
     on_read: Callable[[int], None],
 ) -> None:
     """Run the server's handshake on ``sock``, like ``connect_accepted_socket`` with ``ssl``.
@@ -38,12 +38,12 @@ async def accept_tls(
     ``wants_body`` returns True. Raises: OSError, also for a TLS error or a handshake timeout.
     """
     loop = asyncio.get_running_loop()
-    shaken = loop.create_future()
+    handshake = loop.create_future()
     tls = SSLProtocol(
         loop,
         protocol,
         context,
-        shaken,
+        handshake,
         server_side=True,
         ssl_handshake_timeout=HEADERS_S_MAX,
         # The default would drop the unsent end of a slow download 30 s after ``close``.
@@ -52,43 +52,43 @@ async def accept_tls(
     )
     try:
         transport, _ = await loop.connect_accepted_socket(
-            partial(_Sips, tls, shaken, wants_much, on_read), sock
+            partial(_BoundedReader, tls, handshake, wants_body, on_read), sock
         )
     except BaseException:
-        shaken.cancel()  # even if it has already failed, or the loop would log that error
+        handshake.cancel()  # even if it has already failed, or the loop would log that error
         raise
     try:
-        await shaken
+        await handshake
     except BaseException:
         transport.abort()
         raise
 
 
-class _Sips(asyncio.BufferedProtocol):
+class _BoundedReader(asyncio.BufferedProtocol):
     """Sits between the socket and TLS, and limits the size of each read and of the handshake."""
 
-    __slots__ = ("_handshake_bytes", "_on_read", "_shaken", "_tls", "_transport", "_wants_much")
+    __slots__ = ("_handshake", "_handshake_bytes", "_on_read", "_tls", "_transport", "_wants_body")
 
     def __init__(
         self,
         tls: asyncio.BufferedProtocol,
-        shaken: asyncio.Future[None],
-        wants_much: Callable[[], bool],
+        handshake: asyncio.Future[None],
+        wants_body: Callable[[], bool],
         on_read: Callable[[int], None],
     ) -> None:
         self._tls = tls
-        self._shaken = shaken
+        self._handshake = handshake
         self._handshake_bytes = 0
-        self._wants_much = wants_much
+        self._wants_body = wants_body
         self._on_read = on_read
 
     def get_buffer(self, sizehint: int) -> memoryview:
         buffer = memoryview(self._tls.get_buffer(sizehint))
-        return buffer if self._wants_much() else buffer[:_SIP_BYTES]
+        return buffer if self._wants_body() else buffer[:_SMALL_READ_BYTES]
 
     def buffer_updated(self, nbytes: int) -> None:
         self._tls.buffer_updated(nbytes)
-        if not self._shaken.done():
+        if not self._handshake.done():
             self._handshake_bytes += nbytes
             self._on_read(nbytes)
             if self._handshake_bytes > _HANDSHAKE_BYTES_MAX:

@@ -24,93 +24,93 @@ _CONNECTION_BYTES: Final = 12 * KIB
 _CONNECTION_BYTES_MAX: Final = 32 * KIB  # a body can arrive before its signature is checked
 _HANDSHAKE_BYTES: Final = 48 * KIB  # charged even if the client sends nothing
 _HANDSHAKE_COPIES: Final = 2  # TLS keeps two copies of the handshake bytes
-_MANY_SHARE: Final = 4  # eviction starts above a quarter of a limit
-_STALLED_S: Final = 2.0  # a normal client has authenticated by then
+_EVICTION_SHARE: Final = 4  # eviction starts above a quarter of a limit
+STALLED_AFTER_S: Final = 2.0  # a normal client has authenticated by then
 
 
 @dataclass(slots=True, kw_only=True)
-class _Stay:
+class _Entry:
     since_s: float
     size_bytes: int = 0
 
 
-class Strangers(Generic[T]):
+class UnauthenticatedConnections(Generic[T]):
     """The unauthenticated connections and TLS handshakes of a server.
 
     While their estimated memory exceeds ``bytes_max``, the oldest is passed to ``evict``.
     """
 
-    def __init__(self, bytes_max: int, cut_off: Callable[[T], None]) -> None:
+    def __init__(self, bytes_max: int, evict: Callable[[T], None]) -> None:
         self._bytes_max = bytes_max
-        self._cut_off = cut_off
+        self._on_evict = evict
         self._size_bytes = 0
         # Both are ordered oldest first. ``_connections`` is the subset that is past the handshake.
-        self._stays: OrderedDict[T, _Stay] = OrderedDict()
+        self._entries: OrderedDict[T, _Entry] = OrderedDict()
         self._connections: OrderedDict[T, None] = OrderedDict()
 
     def add_handshake(self, client: T, now_s: float) -> None:
-        self._stays[client] = _Stay(since_s=now_s)
+        self._entries[client] = _Entry(since_s=now_s)
         self._count(client, _HANDSHAKE_BYTES)
 
     def add_connection(self, client: T, now_s: float) -> None:
         """Add ``client`` as the newest entry, even if it was already tracked as a handshake."""
         self.discard(client)
-        self._stays[client] = _Stay(since_s=now_s)
+        self._entries[client] = _Entry(since_s=now_s)
         self._connections[client] = None
         self._count(client, _CONNECTION_BYTES)
 
     def note_received(self, client: T, size_bytes: int) -> None:
         """Charge received bytes to ``client``. Authenticated clients are ignored."""
         if client in self._connections:
-            left_bytes = _CONNECTION_BYTES_MAX - self._stays[client].size_bytes
+            left_bytes = _CONNECTION_BYTES_MAX - self._entries[client].size_bytes
             self._count(client, min(size_bytes, left_bytes))
-        elif client in self._stays:
+        elif client in self._entries:
             self._count(client, _HANDSHAKE_COPIES * size_bytes)
 
     def discard(self, client: T) -> None:
         """Stop tracking ``client``, because it has authenticated or closed."""
-        if client in self._stays:
-            self._size_bytes -= self._stays.pop(client).size_bytes
+        if client in self._entries:
+            self._size_bytes -= self._entries.pop(client).size_bytes
             self._connections.pop(client, None)
 
     @property
     def handshakes(self) -> int:
-        return len(self._stays) - len(self._connections)
+        return len(self._entries) - len(self._connections)
 
-    def are_many_of(self, places: int) -> bool:
-        return len(self._stays) * _MANY_SHARE > places
+    def exceed_share_of(self, slots: int) -> bool:
+        return len(self._entries) * _EVICTION_SHARE > slots
 
-    def are_many_connections_of(self, places: int) -> bool:
-        return len(self._connections) * _MANY_SHARE > places
+    def connections_exceed_share_of(self, slots: int) -> bool:
+        return len(self._connections) * _EVICTION_SHARE > slots
 
-    def hold_much(self) -> bool:
+    def exceed_memory_share(self) -> bool:
         """Whether these connections may cause a memory shortage. They can exceed their estimate."""
-        return self._size_bytes * _MANY_SHARE > self._bytes_max
+        return self._size_bytes * _EVICTION_SHARE > self._bytes_max
 
-    def end_oldest(self) -> None:
-        self._end(next(iter(self._stays)))
+    def evict_oldest(self) -> None:
+        self._evict(next(iter(self._entries)))
 
-    def end_oldest_connection(self) -> None:
-        self._end(next(iter(self._connections)))
+    def evict_oldest_connection(self) -> None:
+        self._evict(next(iter(self._connections)))
 
-    def end_stalled(self, now_s: float, *, most: int) -> None:
+    def evict_stalled(self, now_s: float, *, most: int) -> None:
         """Evict up to ``most`` of the oldest clients while memory use is high. Spare recent
         ones.
         """
         for _ in range(most):
-            if not self.hold_much():
+            if not self.exceed_memory_share():
                 return
-            client, stay = next(iter(self._stays.items()))
-            if now_s - stay.since_s < _STALLED_S:
+            client, entry = next(iter(self._entries.items()))
+            if now_s - entry.since_s < STALLED_AFTER_S:
                 return
-            self._end(client)
+            self._evict(client)
 
     def _count(self, client: T, size_bytes: int) -> None:
-        self._stays[client].size_bytes += size_bytes
+        self._entries[client].size_bytes += size_bytes
         self._size_bytes += size_bytes
         while self._size_bytes > self._bytes_max:
-            self.end_oldest()
+            self.evict_oldest()
 
-    def _end(self, client: T) -> None:
+    def _evict(self, client: T) -> None:
         self.discard(client)
-        self._cut_off(client)
+        self._on_evict(client)

@@ -20,7 +20,7 @@ from sos.s3.errors import (
     RequestTimeout,
     SlowDown,
 )
-from sos.s3.http.request_body import BodyCut, BodyIdle
+from sos.s3.http.request_body import BodyIdle, BodyTruncated
 from sos.s3.protocol.checksums import BodyDigests
 from sos.s3.protocol.chunked import AwsChunkedDecoder, ChunkSigning
 from sos.service.requests import UploadDigests
@@ -47,7 +47,7 @@ async def read_piece(raw: RawBody) -> bytes:
     """
     try:
         return await raw.read()
-    except BodyCut as error:
+    except BodyTruncated as error:
         raise IncompleteBody from error
     except BodyIdle as error:
         raise RequestTimeout(close=True) from error

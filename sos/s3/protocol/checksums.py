@@ -150,19 +150,22 @@ def parse_digests(headers: Mapping[str, str], payload: Payload) -> DigestPlan:
         if name.startswith(HEADER_PREFIX) and name not in _NOT_DIGESTS:
             if found is not None:
                 raise InvalidRequest(
-                    message="Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed."
+                    message="Expecting a single x-amz-checksum- header. Multiple checksum Types"
+                    " are not allowed."
                 )
             found = _parse_checksum(name, headers[name])
     trailer = _parse_trailer_name(headers, payload)
     if found is not None and trailer is not None:
         raise InvalidRequest(
-            message="Expecting a single x-amz-checksum- header. A header and a trailer are not allowed."
+            message="Expecting a single x-amz-checksum- header. A header and a trailer are not"
+            " allowed."
         )
     if headers.get("x-amz-sdk-checksum-algorithm"):
         _check_sdk_algorithm(headers["x-amz-sdk-checksum-algorithm"])
         if found is None and trailer is None:
             raise InvalidRequest(
-                message="x-amz-sdk-checksum-algorithm specified, but no corresponding x-amz-checksum-*"
+                message="x-amz-sdk-checksum-algorithm specified, but no corresponding"
+                " x-amz-checksum-*"
                 " or x-amz-trailer headers were found."
             )
     md5 = parse_content_md5(headers["content-md5"]) if "content-md5" in headers else None
@@ -187,7 +190,8 @@ def parse_algorithm(text: str) -> ChecksumAlgorithm:
     algorithm = _BY_HEADER.get(f"{HEADER_PREFIX}{text.lower()}")
     if algorithm is None:
         raise InvalidRequest(
-            message="Checksum algorithm provided is unsupported. Please try again with any of the valid types:"
+            message="Checksum algorithm provided is unsupported. Please try again with any of the"
+            " valid types:"
             f" [{', '.join(each.name for each in _TABLE)}]"
         )
     return algorithm
@@ -329,12 +333,13 @@ class BodyDigests:
             raise BadDigest(b64encode(plan.md5).decode(), b64encode(md5).decode())
         expected = plan.checksum
         if plan.trailer is not None:
-            assert trailer_value is not None, "the decoder insists on the announced trailer"
+            assert trailer_value is not None, "the decoder requires the announced trailer"
             expected = _parse_checksum(plan.trailer, trailer_value)[1]
         digest = self._checksum.digest()
         if expected is not None and expected != digest:
             raise BadDigest(
-                message=f"The {plan.algorithm.name} you specified did not match the calculated checksum."
+                message=f"The {plan.algorithm.name} you specified did not match the calculated"
+                " checksum."
             )
         also = None
         if self._also is not None and plan.also is not None:

@@ -121,7 +121,7 @@ class AwsChunkedDecoder:
             raise IncompleteBody()
         return self._judge_trailer(bytes(self._buffer))
 
-    # --- states: each consumes some of data and returns the new position ----------------------------
+    # --- states: each consumes some of data and returns the new position --------------------------
     def _read_size_line(self, data: bytes, position: int) -> int:
         end = data.find(b"\n", position, position + SIZE_LINE_BYTES_MAX + 2)
         stop = end + 1 if end >= 0 else min(len(data), position + SIZE_LINE_BYTES_MAX + 2)
@@ -152,7 +152,7 @@ class AwsChunkedDecoder:
             raise MalformedTrailerError()
         return len(data)
 
-    # --- chunks -------------------------------------------------------------------------------------
+    # --- chunks -----------------------------------------------------------------------------------
     def _begin_chunk(self, line: bytes) -> None:
         found = _SIZE_LINE.fullmatch(line)
         if found is None:
@@ -205,13 +205,16 @@ class AwsChunkedDecoder:
         """Verify a signature and make it the seed of the next. Raises: SignatureDoesNotMatch."""
         signing = self._signing
         assert signing is not None, "only signed bodies have a chain"
-        text = f"AWS4-HMAC-SHA256-{kind}\n{signing.timestamp}\n{signing.scope}\n{self._previous}\n{digests}"
+        text = (
+            f"AWS4-HMAC-SHA256-{kind}\n{signing.timestamp}\n{signing.scope}\n{self._previous}\n"
+            f"{digests}"
+        )
         expected = signing.signing_key.sign(text)
         if not hmac.compare_digest(expected, claimed):
             raise SignatureDoesNotMatch()
         self._previous = expected
 
-    # --- trailer ------------------------------------------------------------------------------------
+    # --- trailer ----------------------------------------------------------------------------------
     def _judge_trailer(self, raw: bytes) -> str | None:
         """Return the value of the announced trailer.
 

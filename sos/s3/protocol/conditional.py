@@ -38,7 +38,7 @@ _PAST_ANY_END: Final = 10**19
 _DIGITS_MAX: Final = 19
 
 
-# --- reads: what is asked ---------------------------------------------------------------------------
+# --- reads: request types -------------------------------------------------------------------------
 @value()
 class RangeFrom:
     """The inclusive range ``bytes=first-last``. If ``last`` is None, it runs to the end."""
@@ -76,7 +76,7 @@ class ReadConditions:
 UNCONDITIONAL: Final = ReadConditions()
 
 
-# --- reads: what is answered ------------------------------------------------------------------------
+# --- reads: result types --------------------------------------------------------------------------
 @value()
 class Full:
     """A 200 response with the whole object."""
@@ -192,7 +192,7 @@ def _parse_if_range(text: str) -> str | int:
     return strong[0] if strong and len(strong) == 1 else ""
 
 
-# --- reads: the decision ----------------------------------------------------------------------------
+# --- reads: evaluation ----------------------------------------------------------------------------
 def evaluate_read(
     conditions: ReadConditions,
     *,
@@ -275,7 +275,7 @@ def _satisfy(wanted: RangeFrom | RangeSuffix, size_bytes: int) -> Partial:
     )
 
 
-# --- writes and copies ------------------------------------------------------------------------------
+# --- writes and copies ----------------------------------------------------------------------------
 def parse_write_condition(
     headers: Mapping[str, str], *, is_delete: bool, superset: bool = False
 ) -> WriteCondition:

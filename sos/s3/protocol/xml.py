@@ -82,7 +82,7 @@ def document(root: str, *content: str) -> bytes:
     return f'{DECLARATION}<{root} xmlns="{NAMESPACE}">{body}</{root}>'.encode()
 
 
-# --- requests ---------------------------------------------------------------------------------------
+# --- requests -------------------------------------------------------------------------------------
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeleteRequest:
     """The body of a DeleteObjects. With ``quiet``, the response lists only errors."""
@@ -322,7 +322,7 @@ def _parse_entry(node: XmlNode) -> DeleteEntry:
     )
 
 
-# --- answers ----------------------------------------------------------------------------------------
+# --- responses ------------------------------------------------------------------------------------
 def render_error(error: S3Error, *, resource: str, request_id: str, host_id: str) -> bytes:
     """Render the ``<Error>`` document, which has no namespace. ``resource`` is ``/bucket/key``."""
     parts = [element("Code", error.code), _quoted("Message", error.message)]
@@ -426,6 +426,7 @@ def render_delete_result(
         subject = Subject(key=entry.key, version_id=entry.version_id or "")
         error = outcome if isinstance(outcome, S3Error) else s3_error_for(outcome, subject)
         parts.append(
-            f"<Error>{named}{element('Code', error.code)}{element('Message', error.message)}</Error>"
+            f"<Error>{named}{element('Code', error.code)}"
+            f"{element('Message', error.message)}</Error>"
         )
     return document("DeleteResult", *parts)

@@ -36,7 +36,7 @@ def named(**grants: str) -> str:
         (named(full_control=f"id={ME}", read=f"id={BUCKETS}"), "bucket-owner-read"),
     ],
 )
-def test_grants_that_equal_a_canned_acl_are_that_one(acl: str, expected: str) -> None:
+def test_equivalent_grants_become_a_canned_acl(acl: str, expected: str) -> None:
     """Equivalent ACLs are then evaluated identically, and stored as one name."""
     assert acl == expected
 
@@ -50,12 +50,13 @@ def test_grants_that_equal_a_canned_acl_are_that_one(acl: str, expected: str) ->
         ({"write_acp": f"id={OTHER}"}, {"s3:putbucketacl"}, {"s3:putobjectacl"}),
         (
             {"full_control": f"id={OTHER}"},
-            {*("s3:listbucket", "s3:putobject", "s3:deleteobject"), "s3:getbucketacl", "s3:putbucketacl"},
+            {"s3:listbucket", "s3:putobject", "s3:deleteobject"}
+            | {"s3:getbucketacl", "s3:putbucketacl"},
             {"s3:getobject", "s3:getobjectacl", "s3:putobjectacl"},
         ),
     ],
 )  # fmt: skip
-def test_what_a_permission_opens(
+def test_actions_allowed_by_each_permission(
     grants: dict[str, str], on_bucket: set[str], on_object: set[str]
 ) -> None:
     """The mapping is that of the S3 User Guide, ACL overview. It applies only to the grantee."""
@@ -71,13 +72,11 @@ def test_what_a_permission_opens(
             if acl_allows(acl, action, frozenset({OTHER}), of_object=of_object)
         }
         assert opened == expected
-        strangers = frozenset({ME, EVERYBODY, SIGNED, BUCKET_OWNER})
-        assert not any(
-            acl_allows(acl, action, strangers, of_object=of_object) for action in actions
-        )
+        others = frozenset({ME, EVERYBODY, SIGNED, BUCKET_OWNER})
+        assert not any(acl_allows(acl, action, others, of_object=of_object) for action in actions)
 
 
-def test_who_is_named() -> None:
+def test_account_and_group_grantees() -> None:
     """Account grantees are reported for an existence check. A global group makes an ACL public."""
     acl = named(
         read=f"id={OTHER}, uri={SIGNED}", write="uri=http://acs.amazonaws.com/groups/s3/LogDelivery"
@@ -88,7 +87,7 @@ def test_who_is_named() -> None:
     assert accounts_in("public-read") == frozenset()
 
 
-def test_a_document_says_what_was_stored() -> None:
+def test_acl_document_round_trips() -> None:
     """Clients read an ACL and write it back. The owner's grant may be dropped, but not the
     owner.
     """
@@ -100,7 +99,10 @@ def test_a_document_says_what_was_stored() -> None:
         refusal(parse_acl_document, written, owner_id=OTHER, bucket_owner_id=BUCKETS).code
         == "AccessDenied"
     )
-    empty = f"<AccessControlPolicy><Owner><ID>{ME}</ID></Owner><AccessControlList/></AccessControlPolicy>"
+    empty = (
+        f"<AccessControlPolicy><Owner><ID>{ME}</ID></Owner><AccessControlList/>"
+        "</AccessControlPolicy>"
+    )
     nothing = parse_acl_document(empty.encode(), owner_id=ME, bucket_owner_id=ME)
     assert b"<AccessControlList></AccessControlList>" in render_acl(
         nothing, owner_id=ME, bucket_owner_id=ME
@@ -117,6 +119,6 @@ def test_a_document_says_what_was_stored() -> None:
         (",".join([f"id={OTHER}"] * 101), "InvalidRequest"),
     ],
 )
-def test_grants_that_cannot_be(value: str, code: str) -> None:
+def test_invalid_grants_are_rejected(value: str, code: str) -> None:
     """Each has a specific error. AWS has rejected e-mail grantees since 2025."""
     assert refusal(parse_acl, {"x-amz-grant-read": value}).code == code

@@ -39,14 +39,14 @@ def changed(**fields: Any) -> bytes:
     return policy_of({name: value for name, value in (STATEMENT | fields).items() if value})
 
 
-# --- what is refused ------------------------------------------------------------------------------
+# --- invalid policies -----------------------------------------------------------------------------
 BAD: dict[str, bytes] = {
     "empty": b"",
     "not JSON": b"{",
     "no object": b"[]",
-    "half a character": b'{"Version": "2012-10-17", "Id": "\\ud800", "Statement": []}',
+    "lone surrogate": b'{"Version": "2012-10-17", "Id": "\\ud800", "Statement": []}',
     "deep": b'{"Statement":' + b"[" * 10_000,
-    "a name twice": b'{"Version": "2012-10-17", "Version": "2012-10-17", "Statement": []}',
+    "repeated name": b'{"Version": "2012-10-17", "Version": "2012-10-17", "Statement": []}',
     "no statement": policy_of(),
     "statement is a text": json.dumps({"Statement": "x"}).encode(),
     "version": policy_of(STATEMENT, Version="2013-01-01"),
@@ -59,8 +59,8 @@ BAD: dict[str, bytes] = {
     "no action": changed(Action=None),
     "two kinds of action": changed(NotAction="s3:PutObject"),
     "action that is a number": changed(Action=[1]),
-    "action of no resource": changed(Action="s3:ListBucket"),
-    "resource of no action": changed(Resource="arn:aws:s3:::buk"),
+    "bucket action on objects": changed(Action="s3:ListBucket"),
+    "object action on the bucket": changed(Resource="arn:aws:s3:::buk"),
     "resource": changed(Resource="buk/*"),
     "resource of another bucket": changed(Resource="arn:aws:s3:::other/*"),
     "no resource": changed(Resource=None),
@@ -79,18 +79,18 @@ BAD: dict[str, bytes] = {
     "number": changed(Condition={"NumericEquals": {"s3:max-keys": "nan"}}),
     "date": changed(Condition={"DateLessThan": {"aws:CurrentTime": "soon"}}),
     "no value": changed(Condition={"StringEquals": {"s3:prefix": []}}),
-    "wildcards without end": changed(Resource=[f"arn:aws:s3:::buk/?{n}*" for n in range(101)]),
-    "null of nothing": changed(Condition={"Null": {"s3:prefix": "x"}}),
+    "too many wildcards": changed(Resource=[f"arn:aws:s3:::buk/?{n}*" for n in range(101)]),
+    "invalid Null value": changed(Condition={"Null": {"s3:prefix": "x"}}),
 }
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_what_cannot_be_evaluated_is_no_policy(name: str) -> None:
+def test_invalid_policy_is_rejected(name: str) -> None:
     """SOS never stores a policy and then ignores a part of it."""
     assert refusal(parse_bucket_policy, BAD[name], "buk").code == "MalformedPolicy"
 
 
-def test_size_and_good_forms() -> None:
+def test_size_limit_and_accepted_forms() -> None:
     """The limit is 20 KiB. One statement needs no list. The 2008 version has no variables."""
     big = policy_of(STATEMENT, Id="x" * POLICY_BYTES_MAX)
     assert refusal(parse_bucket_policy, big, "buk").code == "PolicyTooLarge"
@@ -145,12 +145,12 @@ def test_set_operators(operator: str, wanted: list[str], met_by: list[str]) -> N
 def test_every_operation_needs_actions_that_policies_can_name(kind: type) -> None:
     """A policy could neither allow nor deny an operation that has no action."""
     method, target, headers, *_ = REQUESTS[kind]
-    wants = wants_of(find_operation(method, target, headers))
-    assert {want.action for want in wants} <= ACTIONS.keys()
-    assert wants or kind.__name__ in ("ListBuckets", "CreateBucket", "DeleteObjects")
+    permissions = wants_of(find_operation(method, target, headers))
+    assert {permission.action for permission in permissions} <= ACTIONS.keys()
+    assert permissions or kind.__name__ in ("ListBuckets", "CreateBucket", "DeleteObjects")
 
 
-# --- who may --------------------------------------------------------------------------------------
+# --- authorization --------------------------------------------------------------------------------
 GET, PUT = Want("s3:getobject", "buk", "k"), Want("s3:putobject", "buk", "k")
 LIST, SET_POLICY = Want("s3:listbucket", "buk"), Want("s3:putbucketpolicy", "buk")
 RULES = BucketRules(
@@ -159,19 +159,27 @@ RULES = BucketRules(
 WITH_ACLS = RULES._replace(ownership=Ownership.WRITER, block=OPEN)
 
 
-def allowed(rules: BucketRules, *wants: Want, record: Any = None) -> dict[str, str]:
+def allowed(rules: BucketRules, *permissions: Want, record: Any = None) -> dict[str, str]:
     """Map each caller to a string with one digit per permission, where 1 means allowed."""
     people = {"owner": ROOT, "alice": ALICE, "nobody": NOBODY}
     return {
         name: "".join(
-            "01"[may(asker(account, ROOT_ID), rules, want, {}, record if want.key else None)]
-            for want in wants
+            "01"[
+                may(
+                    asker(account, ROOT_ID),
+                    rules,
+                    permission,
+                    {},
+                    record if permission.key else None,
+                )
+            ]
+            for permission in permissions
         )
         for name, account in people.items()
     }
 
 
-def test_without_settings_only_the_owner_may() -> None:
+def test_only_the_owner_has_access_by_default() -> None:
     """Other accounts have no access unless a policy or an ACL grants it."""
     assert allowed(RULES, GET, PUT, LIST) == {"owner": "111", "alice": "000", "nobody": "000"}
 
@@ -199,7 +207,7 @@ def test_a_policy_grants_to_an_account_by_each_of_its_names() -> None:
         assert allowed(rules, GET, PUT) == {"owner": "11", "alice": "10", "nobody": "00"}
 
 
-def test_restricted_buckets_are_for_their_owner() -> None:
+def test_restricted_bucket_ignores_a_public_policy() -> None:
     """With RestrictPublicBuckets, a public policy grants nothing to other accounts."""
     rules = RULES._replace(policy=parse_bucket_policy(policy_of(STATEMENT), "buk"))
     assert allowed(rules, GET) == {"owner": "1", "alice": "0", "nobody": "0"}
@@ -245,7 +253,7 @@ def test_acls_of_objects() -> None:
         }
 
 
-def test_a_policy_does_not_open_what_others_own() -> None:
+def test_policy_does_not_grant_other_accounts_objects() -> None:
     """An Allow covers only the bucket owner's objects, but a Deny covers all objects."""
     theirs = replace(object_record(), acl="private", owner=ALICE)
     open_policy = parse_bucket_policy(policy_of(STATEMENT), "buk")
@@ -272,15 +280,15 @@ def test_a_policy_does_not_open_what_others_own() -> None:
         (WITH_ACLS._replace(block=BLOCKED), ROOT, "public-read", "AccessDenied"),
     ],
 )
-def test_what_an_object_is_stored_with(
+def test_stored_acl_of_a_new_object(
     rules: BucketRules, account: AccountId, asked: str, stored: str
 ) -> None:
     """An ACL is stored, has no effect, or is rejected. It is never silently dropped."""
-    who = asker(account, ROOT_ID)
+    principal = asker(account, ROOT_ID)
     if stored[:1].isupper():
         with pytest.raises(NotAllowed) as refused:
-            stored_acl(who, rules, asked)
+            stored_acl(principal, rules, asked)
         assert isinstance(refused.value.answer, S3Error)
         assert refused.value.answer.code == stored
     else:
-        assert stored_acl(who, rules, asked) == stored
+        assert stored_acl(principal, rules, asked) == stored

@@ -41,7 +41,7 @@ def claim_of(head: RequestHead, at_ms: int | None = None) -> Claim:
     return claim
 
 
-def prove(head: RequestHead, secret: str = SECRET_KEY) -> Verified:
+def authenticate(head: RequestHead, secret: str = SECRET_KEY) -> Verified:
     return verify(claim_of(head), secret, head, SigningKeys())
 
 
@@ -104,26 +104,28 @@ ODD_HEADERS: list[dict[str, str]] = [
 def test_header_signature_of_odd_paths(path: str, query: str) -> None:
     """Any key that a client can sign verifies, because the path is used as sent."""
     head = sign("GET", f"{URL}{path}" + (f"?{query}" if query else ""))
-    assert prove(head).access_key == ACCESS_KEY
+    assert authenticate(head).access_key == ACCESS_KEY
 
 
 @pytest.mark.parametrize("query", ODD_QUERIES)
 def test_header_signature_of_odd_queries(query: str) -> None:
     """Every query parameter is signed, re-encoded and sorted."""
-    assert prove(sign("GET", f"{URL}/b?{query}")).access_key == ACCESS_KEY
+    assert authenticate(sign("GET", f"{URL}/b?{query}")).access_key == ACCESS_KEY
 
 
 @pytest.mark.parametrize("headers", ODD_HEADERS)
 @pytest.mark.parametrize("expires", [None, 600])
 def test_signature_of_odd_headers(headers: dict[str, str], expires: int | None) -> None:
     """Header values are trimmed and folded in the same way as by the signer."""
-    assert prove(sign("PUT", f"{URL}/b/k", headers, expires=expires)).access_key == ACCESS_KEY
+    assert (
+        authenticate(sign("PUT", f"{URL}/b/k", headers, expires=expires)).access_key == ACCESS_KEY
+    )
 
 
 @pytest.mark.parametrize("path", ODD_PATHS)
 def test_presigned_signature_of_odd_paths(path: str) -> None:
     """Presigned URLs follow the same canonical path."""
-    verified = prove(sign("GET", f"{URL}{path}", expires=60))
+    verified = authenticate(sign("GET", f"{URL}{path}", expires=60))
     assert verified.presigned
     assert verified.payload.mode is PayloadMode.UNSIGNED
 
@@ -131,7 +133,7 @@ def test_presigned_signature_of_odd_paths(path: str) -> None:
 @pytest.mark.parametrize("query", ODD_QUERIES)
 def test_presigned_signature_of_odd_queries(query: str) -> None:
     """Custom parameters of a presigned URL are signed with it."""
-    assert prove(sign("GET", f"{URL}/b?{query}", expires=60)).presigned
+    assert authenticate(sign("GET", f"{URL}/b?{query}", expires=60)).presigned
 
 
 def sign_by_hand(
@@ -149,7 +151,10 @@ def sign_by_hand(
     key = SigningKeys().derive(SECRET_KEY, "20261125", REGION)
     text = f"AWS4-HMAC-SHA256\n{stamp}\n{scope}\n{digest}"
     signature = key.sign(text)
-    authorization = f"AWS4-HMAC-SHA256 Credential={ACCESS_KEY}/{scope},SignedHeaders={';'.join(names)},Signature={signature}"
+    authorization = (
+        f"AWS4-HMAC-SHA256 Credential={ACCESS_KEY}/{scope},SignedHeaders={';'.join(names)},"
+        f"Signature={signature}"
+    )
     pairs = [
         *headers,
         (b"x-amz-date", stamp.encode()),
@@ -234,7 +239,7 @@ def test_date_header_stands_in_for_x_amz_date() -> None:
 def test_any_change_breaks_the_signature(expires: int | None, tamper: Any) -> None:
     """The signature covers the method, path, query, host and signed headers."""
     head = sign("PUT", f"{URL}/b/k", {"Content-Type": "text/plain"}, expires=expires)
-    error = refusal(prove, tamper(head))
+    error = refusal(authenticate, tamper(head))
     assert (error.status, error.code) == (403, "SignatureDoesNotMatch")
     names = [name for name, _ in error.fields]
     assert names == [
@@ -246,14 +251,14 @@ def test_any_change_breaks_the_signature(expires: int | None, tamper: Any) -> No
 def test_wrong_or_empty_secret() -> None:
     """Neither a wrong secret nor an empty one verifies."""
     head = sign("GET", f"{URL}/b")
-    assert refusal(prove, head, "other").code == "SignatureDoesNotMatch"
-    assert refusal(prove, head, "").code == "InvalidAccessKeyId"
+    assert refusal(authenticate, head, "other").code == "SignatureDoesNotMatch"
+    assert refusal(authenticate, head, "").code == "InvalidAccessKeyId"
 
 
 def test_no_error_carries_the_secret() -> None:
     """The secret appears neither in an error's fields nor in its text."""
     head = sign("GET", f"{URL}/b")
-    error = refusal(prove, head._replace(path="/c"))
+    error = refusal(authenticate, head._replace(path="/c"))
     assert SECRET_KEY not in repr(error.fields) + str(error)
 
 
@@ -265,7 +270,7 @@ def test_unsigned_amz_headers_are_refused(name: str, expires: int | None) -> Non
     """P20: nobody can add ``x-amz-copy-source`` to another user's presigned PUT."""
     head = sign("PUT", f"{URL}/b/k", expires=expires)
     head.headers[name] = "v"
-    error = refusal(prove, head)
+    error = refusal(authenticate, head)
     assert (error.status, error.code) == (403, "AccessDenied")
     assert error.fields == (("HeadersNotSigned", name),)
 
@@ -276,7 +281,7 @@ def test_headers_that_may_stay_unsigned() -> None:
     The payload hash need not be listed, because the canonical request always contains it.
     """
     head = sign("GET", f"{URL}/b/k", expires=60)
-    assert prove(change(head, x_amzn_trace_id="1", range="bytes=0-1", x_forwarded_for="::1"))
+    assert authenticate(change(head, x_amzn_trace_id="1", range="bytes=0-1", x_forwarded_for="::1"))
     # Does not list x-amz-content-sha256.
     head = sign_by_hand("/b", "/b", [(b"host", b"h")], "host:h\n")
     assert verify(claim_of(head, MIDNIGHT_MS), SECRET_KEY, head, SigningKeys())
@@ -286,11 +291,11 @@ def test_host_must_be_signed() -> None:
     """A signature that omits the host would be valid for any host."""
     head = sign("GET", f"{URL}/b")
     authorization = head.headers["authorization"].replace("SignedHeaders=host;", "SignedHeaders=")
-    error = refusal(prove, change(head, authorization=authorization))
+    error = refusal(authenticate, change(head, authorization=authorization))
     assert error.fields == (("HeadersNotSigned", "host"),)
 
 
-# --- payload modes ----------------------------------------------------------------------------------
+# --- payload modes --------------------------------------------------------------------------------
 @pytest.mark.parametrize(
     ("text", "mode"),
     [
@@ -304,7 +309,7 @@ def test_host_must_be_signed() -> None:
 )
 def test_payload_modes(text: str, mode: PayloadMode) -> None:
     """Each payload mode verifies and is reported to the caller."""
-    payload = prove(sign("PUT", f"{URL}/b/k", payload=text)).payload
+    payload = authenticate(sign("PUT", f"{URL}/b/k", payload=text)).payload
     assert payload.mode is mode
     assert payload.is_chunked == text.startswith("STREAMING")
     assert payload.sha256 == (bytes.fromhex(EMPTY_SHA256) if mode is PayloadMode.SIGNED else None)
@@ -324,10 +329,10 @@ def test_unknown_payload_mode(text: str) -> None:
 def test_presigned_payload_counts_only_if_signed() -> None:
     """An unsigned ``x-amz-content-sha256`` header on a presigned request is ignored."""
     head = change(sign("PUT", f"{URL}/b/k", expires=60), x_amz_content_sha256=EMPTY_SHA256)
-    assert prove(head).payload.mode is PayloadMode.UNSIGNED
+    assert authenticate(head).payload.mode is PayloadMode.UNSIGNED
 
 
-# --- failures of 3.4, row by row --------------------------------------------------------------------
+# --- authentication failures ----------------------------------------------------------------------
 def header_head(**changes: str | None) -> RequestHead:
     return change(sign("GET", f"{URL}/b/k"), **changes)
 
@@ -451,7 +456,7 @@ QUERY_FAILURES: list[tuple[str, str, str | None]] = [
     ("name", "value"), [row[1:] for row in QUERY_FAILURES], ids=[row[0] for row in QUERY_FAILURES]
 )
 def test_query_failures(name: str, value: str | None) -> None:
-    """A presigned URL with a missing or malformed parameter: 400 AuthorizationQueryParametersError."""
+    """A missing or malformed parameter is a 400 AuthorizationQueryParametersError."""
     error = refusal(claim_of, with_parameter(name, value))
     assert (error.status, error.code) == (400, "AuthorizationQueryParametersError")
 
@@ -524,11 +529,11 @@ def test_order_of_failures() -> None:
     """The order is syntax, region and service, date, unsigned headers, and then the signature."""
     head = sign("GET", f"{URL}/b", secret="wrong")
     head.headers["x-amz-acl"] = "private"
-    assert refusal(prove, head).fields == (("HeadersNotSigned", "x-amz-acl"),)
+    assert refusal(authenticate, head).fields == (("HeadersNotSigned", "x-amz-acl"),)
     head.headers["x-amz-date"] = "20200101T000000Z"
-    assert refusal(prove, head).code == "AuthorizationHeaderMalformed"
+    assert refusal(authenticate, head).code == "AuthorizationHeaderMalformed"
     text = head.headers["authorization"].replace("us-east-1", "mars")
-    assert refusal(prove, change(head, authorization=text)).fields == (("Region", REGION),)
+    assert refusal(authenticate, change(head, authorization=text)).fields == (("Region", REGION),)
 
 
 def test_signing_key_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -548,4 +553,4 @@ def test_errors_of_hostile_headers() -> None:
         assert isinstance(refusal(claim_of, header_head(authorization=text)), S3Error)
     head = header_head()
     text = head.headers["authorization"].rpartition("=")[0] + "=é"
-    assert refusal(prove, change(head, authorization=text)).code == "SignatureDoesNotMatch"
+    assert refusal(authenticate, change(head, authorization=text)).code == "SignatureDoesNotMatch"

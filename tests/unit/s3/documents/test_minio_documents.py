@@ -107,7 +107,7 @@ def test_minio_policy_is_stored_in_aws_spelling(written, meant):
         (json.dumps(POLICY).replace('"Effect"', '"Effect": "Allow", "Effect"'), "'Effect' is rep"),
         (json.dumps(policy_with(Conditions={})), "Unknown field Conditions"),
         (json.dumps(policy_with(Condition=None)), "Conditions must be an object"),
-        (json.dumps(policy_with(Action=[], NotAction=[])), "Two of Action"),
+        (json.dumps(policy_with(Action=[], NotAction=[])), "both Action and NotAction"),
         (json.dumps(policy_with(Effect="Deny ")), "'Deny '"),
         (json.dumps(policy_with(Action="s3:GetObjects")), "'s3:GetObjects'"),
         (json.dumps(POLICY).replace("/*", "/\\u0024{aws:userid}"), "variables"),

@@ -79,7 +79,7 @@ def test_a_compressed_body_stays_as_it_is() -> None:
     assert asyncio.run(received()) == body
 
 
-def test_too_large_a_head_behind_a_request_is_refused_at_once() -> None:
+def test_oversized_pipelined_head_is_rejected_at_once() -> None:
     """The connection must not wait for another byte and then report a timeout."""
     first = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na"
 
@@ -94,7 +94,7 @@ def test_too_large_a_head_behind_a_request_is_refused_at_once() -> None:
     assert "too large" in str(error)
 
 
-def test_a_body_right_behind_its_head_is_not_read_ahead() -> None:
+def test_body_is_not_read_ahead_of_its_handler() -> None:
     """P18: otherwise hundreds of connections each buffer megabytes before their handlers run."""
     head = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % (MIB // 2)
 
@@ -114,7 +114,7 @@ def test_a_body_right_behind_its_head_is_not_read_ahead() -> None:
 
 
 @pytest.mark.parametrize("line", [b"POST /bucket", b"PUT /bucket/k"])
-def test_a_browsers_upload_is_not_read_ahead_while_its_origin_is_looked_up(line: bytes) -> None:
+def test_upload_is_not_read_ahead_during_the_cors_lookup(line: bytes) -> None:
     """The lookup waits for a read barrier. With TLS, read-ahead would hold 174 KiB uncounted."""
     head = (
         b" HTTP/1.1\r\nHost: h\r\nOrigin: http://a\r\nContent-Length: 8000000\r\n"
@@ -191,11 +191,11 @@ def test_a_closed_connection_whose_client_reads_nothing_is_dropped() -> None:
     uvloop.run(scenario())
 
 
-def test_connections_that_rest_give_way_while_memory_is_short(
+def test_idle_connections_are_closed_while_memory_is_short(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """With TLS each keeps buffers for its largest body, so one pool could lock out new clients."""
-    monkeypatch.setattr("sos.s3.http.server._CLIENTS_MIN", 1)
+    monkeypatch.setattr("sos.s3.http.server.CLIENTS_MIN", 1)
     head = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\n"
 
     async def scenario() -> None:
@@ -205,14 +205,14 @@ def test_connections_that_rest_give_way_while_memory_is_short(
         address = listener.getsockname()
         await server.listen(listener)
         clients = [await asyncio.open_connection(*address) for _ in range(3)]
-        *resting, (_, busy) = clients
+        *idle, (_, busy) = clients
         busy.write(head + b"ab" + head + b"c")
         assert await handler.bodies.get() == b"ab"
 
         is_short = True
 
         async with asyncio.timeout(20):
-            assert [await reader.read() for reader, _ in resting] == [b""] * 2
+            assert [await reader.read() for reader, _ in idle] == [b""] * 2
             busy.write(b"d")
             assert await handler.bodies.get() == b"cd"
         for _, writer in clients:
@@ -243,7 +243,7 @@ def tls(tmp_path: Path) -> Tls:
     return Tls(tmp_path)
 
 
-def test_connections_with_tls_are_no_more_than_could_all_begin_a_request(tls: Tls) -> None:
+def test_tls_connections_are_limited_by_the_memory_budget(tls: Tls) -> None:
     """Cheap idle connections could otherwise exhaust memory by all starting an upload at once."""
 
     async def scenario() -> None:
@@ -265,7 +265,7 @@ def test_connections_with_tls_are_no_more_than_could_all_begin_a_request(tls: Tl
     uvloop.run(scenario())
 
 
-def test_newcomers_do_not_push_each_other_out_of_the_last_places(tls: Tls) -> None:
+def test_new_connections_do_not_evict_each_other_from_the_last_slots(tls: Tls) -> None:
     """Otherwise each connection in a burst is evicted by the next before it sends a request."""
     upload = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na"
 
@@ -280,9 +280,9 @@ def test_newcomers_do_not_push_each_other_out_of_the_last_places(tls: Tls) -> No
                 await handler.bodies.get()
             _, first = await connect()
 
-            told, second = await connect()
+            refused, second = await connect()
 
-            assert await told.read(12) == b"HTTP/1.1 503"
+            assert await refused.read(12) == b"HTTP/1.1 503"
             first.write(upload)
             assert await handler.bodies.get() == b"a"
         for writer in (*clients, first, second):
@@ -292,7 +292,7 @@ def test_newcomers_do_not_push_each_other_out_of_the_last_places(tls: Tls) -> No
     uvloop.run(scenario())
 
 
-def test_who_shakes_no_hands_takes_no_place_of_those_with_tls(tls: Tls) -> None:
+def test_silent_socket_takes_no_tls_slot(tls: Tls) -> None:
     """Otherwise 512 silent sockets lock every client out of a node with 256 MiB."""
 
     async def scenario() -> None:
@@ -312,12 +312,12 @@ def test_who_shakes_no_hands_takes_no_place_of_those_with_tls(tls: Tls) -> None:
 
 
 @pytest.mark.parametrize("short_of", ["descriptors", "memory"])
-def test_unfinished_handshakes_give_way_to_newcomers(
+def test_unfinished_handshakes_are_evicted_for_new_connections(
     tls: Tls, monkeypatch: pytest.MonkeyPatch, short_of: str
 ) -> None:
     """Otherwise silent sockets that reconnect after each timeout can exhaust either resource."""
     if short_of == "descriptors":
-        monkeypatch.setattr("sos.s3.http.server._CLIENTS_MAX", 16)
+        monkeypatch.setattr("sos.s3.http.server.CLIENTS_MAX", 16)
 
     async def scenario() -> None:
         handler, server, listener = await tls.serve(
@@ -340,31 +340,31 @@ def test_unfinished_handshakes_give_way_to_newcomers(
     uvloop.run(scenario())
 
 
-def test_a_slow_handshake_outlasts_a_crowd_that_has_room(tls: Tls) -> None:
+def test_slow_handshake_survives_a_burst_within_the_budget(tls: Tls) -> None:
     """Handshakes are limited by their memory, and not by the smaller number of TLS slots."""
 
     async def scenario() -> None:
         handler, server, listener = await tls.serve(bytes_max=16 * 128 * KIB)
         connect = partial(asyncio.open_connection, *listener.getsockname())
-        crowd = [(await connect())[1] for _ in range(39)]
+        burst = [(await connect())[1] for _ in range(39)]
         try:
             async with asyncio.timeout(5):
                 # Once this connects, all earlier sockets have been accepted.
-                crowd.append((await connect(ssl=tls.trust))[1])
+                burst.append((await connect(ssl=tls.trust))[1])
 
-                await crowd[0].start_tls(tls.trust, server_hostname="127.0.0.1")
+                await burst[0].start_tls(tls.trust, server_hostname="127.0.0.1")
 
-                crowd[0].write(b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na")
+                burst[0].write(b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na")
                 assert await handler.bodies.get() == b"a"
         finally:
-            for writer in crowd:
+            for writer in burst:
                 writer.transport.abort()
             await server.close()
 
     uvloop.run(scenario())
 
 
-def test_strangers_give_way_while_memory_is_short(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unauthenticated_are_evicted_while_memory_is_short(monkeypatch: pytest.MonkeyPatch) -> None:
     """Connections that stall in a form can hold more than their estimate, and lock out new ones."""
     request = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na"
 
@@ -375,8 +375,8 @@ def test_strangers_give_way_while_memory_is_short(monkeypatch: pytest.MonkeyPatc
         await server.listen(listener)
         connect = partial(asyncio.open_connection, *listener.getsockname())
         clients = [await connect() for _ in range(20)]
-        for _, stranger in clients[:-1]:
-            stranger.write(b"GET /")  # so that the connection is not idle
+        for _, connection in clients[:-1]:
+            connection.write(b"GET /")  # so that the connection is not idle
         try:
             async with asyncio.timeout(5):
                 clients[-1][1].write(request)
@@ -389,7 +389,7 @@ def test_strangers_give_way_while_memory_is_short(monkeypatch: pytest.MonkeyPatc
                 assert await handler.bodies.get() == b"a"
                 assert await clients[0][0].read() == b""
                 # Eviction also happens without a new connection.
-                monkeypatch.setattr("sos.s3.http.unauthenticated._STALLED_S", 0.0)
+                monkeypatch.setattr("sos.s3.http.unauthenticated.STALLED_AFTER_S", 0.0)
                 assert await clients[1][0].read() == b""
         finally:
             for _, writer in clients:
@@ -400,7 +400,7 @@ def test_strangers_give_way_while_memory_is_short(monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.parametrize(("sent_bytes", "left"), [(0, 40), (100, 40), (22 * KIB, 16)])
-def test_strangers_are_bounded_by_what_they_have_sent(sent_bytes: int, left: int) -> None:
+def test_unauthenticated_are_limited_by_bytes_received(sent_bytes: int, left: int) -> None:
     """Thousands of partial heads must not exhaust memory, but many small requests must fit."""
 
     async def scenario() -> None:
@@ -413,8 +413,8 @@ def test_strangers_are_bounded_by_what_they_have_sent(sent_bytes: int, left: int
         clients[-1][1].write(request)
         await asyncio.wait_for(handler.bodies.get(), 5)
 
-        for stranger in server.connections():
-            stranger.data_received(b"GET /".ljust(sent_bytes, b"a")[:sent_bytes])
+        for connection in server.connections():
+            connection.data_received(b"GET /".ljust(sent_bytes, b"a")[:sent_bytes])
 
         assert len(server.connections()) == left + 1
         if left < 40:
@@ -426,7 +426,7 @@ def test_strangers_are_bounded_by_what_they_have_sent(sent_bytes: int, left: int
     asyncio.run(scenario())
 
 
-def test_a_handshake_is_small(tmp_path: Path) -> None:
+def test_oversized_handshake_is_aborted(tmp_path: Path) -> None:
     """TLS would buffer a first message of 128 KiB, and 500 of those exhaust a 256 MiB node."""
     tls = tls_context(*map(str, make_certificate(tmp_path)))
     record = b"\x16\x03\x01\x40\x00"  # RFC 8446, 5.1: 16 KiB of a handshake
@@ -449,10 +449,10 @@ def test_a_handshake_is_small(tmp_path: Path) -> None:
 def test_a_handshake_that_fails_as_the_server_closes_is_no_error(tmp_path: Path) -> None:
     """The event loop must not report an exception that was never retrieved."""
     tls = tls_context(*map(str, make_certificate(tmp_path)))
-    told: list[object] = []
+    reported: list[object] = []
 
     async def scenario() -> None:
-        asyncio.get_running_loop().set_exception_handler(lambda _, what: told.append(what))
+        asyncio.get_running_loop().set_exception_handler(lambda _, what: reported.append(what))
         # Keep a reference, or the loop would report the handler's task when it is collected.
         handler = Handler()
         for turns in range(8):
@@ -466,10 +466,10 @@ def test_a_handshake_that_fails_as_the_server_closes_is_no_error(tmp_path: Path)
 
     uvloop.run(scenario())
     gc.collect()
-    assert not told
+    assert not reported
 
 
-def test_the_watch_over_deadlines_outlives_an_error() -> None:
+def test_deadline_sweep_survives_an_error() -> None:
     """If a failed memory check stopped the sweep, no silent client would ever time out."""
 
     async def scenario() -> None:
@@ -491,7 +491,7 @@ def test_the_watch_over_deadlines_outlives_an_error() -> None:
 
 
 @pytest.mark.parametrize("error", [MemoryError(), OSError(errno.ENOMEM, "Cannot allocate memory")])
-def test_the_port_outlives_an_error_at_a_newcomer(error: Exception) -> None:
+def test_server_keeps_accepting_after_an_error(error: Exception) -> None:
     """Otherwise one failed memory check stops all accepts while the node still reports ready."""
 
     async def scenario() -> None:
@@ -517,7 +517,7 @@ def test_the_port_outlives_an_error_at_a_newcomer(error: Exception) -> None:
     uvloop.run(scenario())
 
 
-def test_a_connection_does_not_rest_while_the_kernel_has_some_of_its_answer() -> None:
+def test_connection_with_unsent_kernel_bytes_is_not_idle() -> None:
     """With TLS, the kernel's send queue is the only sign of a slow download in progress."""
 
     async def scenario() -> None:
@@ -528,9 +528,9 @@ def test_a_connection_does_not_rest_while_the_kernel_has_some_of_its_answer() ->
             await loop.connect_accepted_socket(lambda: connection, ours)
             connection.write(b"the end")
 
-            assert not connection.is_resting(loop.time() + 10)
+            assert not connection.is_idle(loop.time() + 10)
             assert theirs.recv(100) == b"the end"
-            assert connection.is_resting(loop.time() + 10)
+            assert connection.is_idle(loop.time() + 10)
             connection.abort()
             assert connection.task is not None
             await connection.task

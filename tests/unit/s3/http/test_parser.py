@@ -79,7 +79,7 @@ def test_a_head_is_read_as_sent() -> None:
         ),
     ],
 )
-def test_what_rfc_9112_does_not_allow_is_refused(lines: list[bytes], start: bytes) -> None:
+def test_invalid_head_is_rejected(lines: list[bytes], start: bytes) -> None:
     """The parser accepts no message that a proxy could read differently (RFC 9112, 6.3, 11.2)."""
     with pytest.raises(WireError):
         parse_head(head(*lines, start=start))

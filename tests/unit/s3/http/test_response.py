@@ -119,7 +119,7 @@ def test_without_budget_every_byte_comes_once_and_in_order(takes_bytes: int) -> 
     assert (stream.restarts == 0) == (takes_bytes == 100 * MIB)
 
 
-def test_more_streams_than_turns_all_end() -> None:
+def test_all_streams_finish_with_fewer_slots_than_streams() -> None:
     """P17: no stream waits forever behind a stream whose client does not read."""
     clients = [Client(takes_bytes=64 * KIB) for _ in range(50)]
 
@@ -135,7 +135,7 @@ class Silent(Client):
         await asyncio.Event().wait()
 
 
-def test_thousands_that_do_not_read_hold_little_together() -> None:
+def test_memory_of_many_stalled_clients_is_bounded() -> None:
     """P18: the unread bytes allowed per client shrink as the number of clients grows."""
     clients = [Silent(takes_bytes=0) for _ in range(2000)]
 
@@ -158,7 +158,7 @@ def test_thousands_that_do_not_read_hold_little_together() -> None:
     assert sum(client.most_queued for client in clients) < 64 * MIB
 
 
-def test_whoever_came_first_does_not_hold_the_more() -> None:
+def test_memory_of_sequential_stalled_clients_is_bounded() -> None:
     """P18: the bound also holds if the clients arrive one after the other."""
     clients = [Silent(takes_bytes=0) for _ in range(2000)]
 
@@ -179,7 +179,7 @@ def test_whoever_came_first_does_not_hold_the_more() -> None:
     assert sum(client.most_queued for client in clients) < 32 * MIB
 
 
-def test_a_share_comes_back_also_from_a_client_that_left() -> None:
+def test_budget_is_released_when_a_client_disconnects() -> None:
     """P17, P18: lost clients leak no budget, so the next client runs at full speed."""
     sender = AnswerSender(budget_bytes=5 * MIB)
     gone = Client(takes_bytes=0)

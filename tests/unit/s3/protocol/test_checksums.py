@@ -49,7 +49,7 @@ def compute(algorithm: ChecksumAlgorithm, data: bytes) -> bytes:
     return hasher.digest()
 
 
-def judge(
+def verify_body(
     headers: dict[str, str], payload: Payload = UNSIGNED, trailer: str | None = None
 ) -> Digests:
     digests = BodyDigests(parse_digests(headers, payload))
@@ -62,15 +62,17 @@ def judge(
 def test_each_algorithm(algorithm: ChecksumAlgorithm) -> None:
     """Values are big-endian bytes in base64. The declared checksum is verified and stored."""
     header = f"x-amz-checksum-{algorithm.value}"
-    digests = judge({header: b64(CHECK[algorithm])})
+    digests = verify_body({header: b64(CHECK[algorithm])})
     assert digests.checksum == Checksum(algorithm=algorithm, digest=CHECK[algorithm])
     assert compute(algorithm, DATA) == digests.checksum.digest
     wrong = bytes(len(CHECK[algorithm]))
-    error = refusal(judge, {header: b64(wrong)})
+    error = refusal(verify_body, {header: b64(wrong)})
     assert (error.status, error.code) == (400, "BadDigest")
-    by_trailer = judge({"x-amz-trailer": header.upper()}, UNSIGNED_TRAILER, b64(CHECK[algorithm]))
+    by_trailer = verify_body(
+        {"x-amz-trailer": header.upper()}, UNSIGNED_TRAILER, b64(CHECK[algorithm])
+    )
     assert by_trailer == digests
-    error = refusal(judge, {"x-amz-trailer": header}, UNSIGNED_TRAILER, b64(wrong))
+    error = refusal(verify_body, {"x-amz-trailer": header}, UNSIGNED_TRAILER, b64(wrong))
     assert error.code == "BadDigest"
     assert parse_algorithm(algorithm.name.lower()) is algorithm
 
@@ -81,9 +83,9 @@ def test_crc32_is_zlibs() -> None:
 
 
 @pytest.mark.parametrize("payload", [UNSIGNED, UNSIGNED_TRAILER, SIGNED_CHUNKS])
-def test_none_sent(payload: Payload) -> None:
+def test_default_checksum_is_crc64nvme(payload: Payload) -> None:
     """Every object has a checksum (S3 User Guide, Checking object integrity)."""
-    digests = judge({}, payload)
+    digests = verify_body({}, payload)
     assert digests.checksum.algorithm is ChecksumAlgorithm.CRC64NVME
     assert digests.checksum.digest == CHECK[ChecksumAlgorithm.CRC64NVME]
     assert digests.etag == hashlib.md5(DATA).hexdigest()
@@ -98,21 +100,21 @@ def test_empty_body() -> None:
 
 def test_content_md5() -> None:
     """A value that is not 16 bytes in base64 is InvalidDigest. A wrong value is BadDigest."""
-    judge({"content-md5": b64(hashlib.md5(DATA).digest())})
-    error = refusal(judge, {"content-md5": b64(bytes(16))})
+    verify_body({"content-md5": b64(hashlib.md5(DATA).digest())})
+    error = refusal(verify_body, {"content-md5": b64(bytes(16))})
     assert (error.status, error.code) == (400, "BadDigest")
     assert [name for name, _ in error.fields] == ["ExpectedDigest", "CalculatedDigest"]
     for text in ("", "x", b64(bytes(15)), hashlib.md5(DATA).hexdigest(), b64(bytes(16)) + "="):
-        error = refusal(judge, {"content-md5": text})
+        error = refusal(verify_body, {"content-md5": text})
         assert (error.status, error.code) == (400, "InvalidDigest")
 
 
 def test_signed_sha256() -> None:
     """A body that differs from its signed SHA-256 is a 400 XAmzContentSHA256Mismatch."""
-    judge({}, parse_payload(hashlib.sha256(DATA).hexdigest()))
+    verify_body({}, parse_payload(hashlib.sha256(DATA).hexdigest()))
     both = {"x-amz-checksum-sha256": b64(hashlib.sha256(DATA).digest())}
-    judge(both, parse_payload(hashlib.sha256(DATA).hexdigest()))
-    error = refusal(judge, {}, parse_payload("0" * 64))
+    verify_body(both, parse_payload(hashlib.sha256(DATA).hexdigest()))
+    error = refusal(verify_body, {}, parse_payload("0" * 64))
     assert (error.status, error.code) == (400, "XAmzContentSHA256Mismatch")
     assert error.fields == (
         ("ClientComputedContentSHA256", "0" * 64),
@@ -163,13 +165,13 @@ def test_trailers_and_modes() -> None:
     assert plan.is_promised
 
 
-def test_trailer_that_is_no_digest() -> None:
+def test_malformed_trailer_value_is_rejected() -> None:
     """A trailer's value is validated like a header's."""
     announced = {"x-amz-trailer": "x-amz-checksum-crc32"}
-    assert refusal(judge, announced, UNSIGNED_TRAILER, "zz").code == "InvalidRequest"
+    assert refusal(verify_body, announced, UNSIGNED_TRAILER, "zz").code == "InvalidRequest"
 
 
-def test_headers_that_are_no_digests() -> None:
+def test_checksum_option_headers_declare_no_digest() -> None:
     """``-algorithm``, ``-type`` and ``-mode`` share the prefix and carry no value."""
     headers = {"x-amz-checksum-algorithm": "SHA1", "x-amz-checksum-type": "FULL_OBJECT"}
     plan = parse_digests(headers | {"x-amz-checksum-mode": "ENABLED"}, UNSIGNED)

@@ -48,18 +48,25 @@ def test_example_of_the_aws_page() -> None:
         seed_signature="4f232c4386841ef735655705268965c44a0e4690baa4adea153f7db9fa80a0a9",
     )
     body = (
-        b"10000;chunk-signature=ad80c730a21e5b8d04586a2213dd63b9a0e99e0e2307b0ade35a65485a288648\r\n"
+        b"10000;chunk-signature="
+        b"ad80c730a21e5b8d04586a2213dd63b9a0e99e0e2307b0ade35a65485a288648\r\n"
         + b"a" * 65536
-        + b"\r\n400;chunk-signature=0055627c9e194cb4542bae2aa5492e3c1575bbb81b612b7d234b86a503ef5497\r\n"
+        + (
+            b"\r\n400;chunk-signature="
+            b"0055627c9e194cb4542bae2aa5492e3c1575bbb81b612b7d234b86a503ef5497\r\n"
+        )
         + b"a" * 1024
-        + b"\r\n0;chunk-signature=b6c6ea8a5354eaf15b3cb7646744f4275b71ea724fed81ceb9323e279d449df9\r\n\r\n"
+        + (
+            b"\r\n0;chunk-signature="
+            b"b6c6ea8a5354eaf15b3cb7646744f4275b71ea724fed81ceb9323e279d449df9\r\n\r\n"
+        )
     )
     decoder = AwsChunkedDecoder(decoded_bytes=66560, trailer_name=None, signing=signing)
     assert b"".join(decoder.feed(body)) == b"a" * 66560
     assert decoder.finish() is None
 
 
-def test_bytes_go_on_before_the_chunk_ends() -> None:
+def test_bytes_are_returned_before_the_chunk_ends() -> None:
     """A chunk is not buffered. Its bytes are returned at once, as views into the input."""
     decoder = AwsChunkedDecoder(decoded_bytes=1 << 30, trailer_name=None, signing=None)
     data = b"40000000\r\n" + b"z" * 1000

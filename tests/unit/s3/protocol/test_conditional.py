@@ -88,7 +88,7 @@ def test_read_conditions(headers: dict[str, str], status: int) -> None:
         assert read(headers) == (NotModified() if status == NOT_MODIFIED else Full())
 
 
-def test_nothing_asked_costs_nothing() -> None:
+def test_unconditional_reads_share_one_value() -> None:
     """The common case allocates nothing."""
     assert parse_read_conditions({"host": "h"}, {"x-id": "GetObject"}) is UNCONDITIONAL
 
@@ -184,7 +184,7 @@ def test_if_range(if_range: str, applies: bool) -> None:
     assert answer == (Partial(start=0, stop=2) if applies else Full())
 
 
-# --- writes -----------------------------------------------------------------------------------------
+# --- writes ---------------------------------------------------------------------------------------
 @pytest.mark.parametrize(
     ("headers", "is_delete", "superset", "expected"),
     [

@@ -55,7 +55,7 @@ def test_fields_are_capped(step: int, fields: bytes) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "!", "e30=", "W10=", "W" * 4000])
-def test_what_is_no_policy(text: str) -> None:
+def test_invalid_post_policy_is_rejected(text: str) -> None:
     """The error is InvalidPolicyDocument."""
     with pytest.raises(InvalidPolicyDocument):
         parse_policy(text)

@@ -22,7 +22,7 @@ SECRET, OTHER = b"s" * 32, b"o" * 32
 
 
 @given(number=st.integers(1, (1 << 64) - 1))
-def test_an_id_is_read_back_by_whoever_knows_the_secret(number: int) -> None:
+def test_id_decodes_only_with_its_secret(number: int) -> None:
     """An id is valid on every node, but not in another cluster or as a position marker."""
     text = version_id(SECRET, VersionNumber(number))
     assert re.fullmatch(r"[A-Za-z0-9_-]{32}", text)
@@ -36,7 +36,7 @@ def test_an_id_is_read_back_by_whoever_knows_the_secret(number: int) -> None:
 
 
 @given(text=st.text(max_size=40))
-def test_what_we_never_issued_is_refused(text: str) -> None:
+def test_unissued_id_is_rejected(text: str) -> None:
     """Arbitrary text causes InvalidArgument, and no other exception."""
     if text == "null":
         return
@@ -50,7 +50,7 @@ def test_null() -> None:
     assert parse_version_id(SECRET, "null") == NULL_VERSION
 
 
-def test_the_ids_of_a_page_are_those_of_its_versions() -> None:
+def test_batch_ids_equal_single_ids() -> None:
     """Batch encoding matches single encoding, with null versions at any position."""
     versions = [VersionNumber(number) for number in (5, 0, 1 << 40, 0, (1 << 64) - 1, 6)]
     assert version_ids(SECRET, versions) == [version_id(SECRET, each) for each in versions]

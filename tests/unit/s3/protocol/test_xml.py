@@ -75,12 +75,14 @@ def order(body: bytes) -> list[str]:
     return [etree.QName(child).localname for child in etree.fromstring(body)]
 
 
-# --- requests ---------------------------------------------------------------------------------------
+# --- requests -------------------------------------------------------------------------------------
 def test_delete_document() -> None:
     """Keys are XML text. The order of elements does not matter, and the namespace is optional."""
     body = (
-        f'<?xml version="1.0"?><Delete xmlns="{NAMESPACE}"><Object><ETag>"e"</ETag><Key>a%2Fb</Key></Object>'
-        "<!-- c --><Quiet>true</Quiet><Object><Key> c&#13;&amp;\n</Key><VersionId>v</VersionId></Object></Delete>"
+        f'<?xml version="1.0"?><Delete xmlns="{NAMESPACE}"><Object><ETag>"e"</ETag>'
+        "<Key>a%2Fb</Key></Object>"
+        "<!-- c --><Quiet>true</Quiet><Object><Key> c&#13;&amp;\n</Key><VersionId>v</VersionId>"
+        "</Object></Delete>"
     )
     assert parse_delete(body.encode()) == DeleteRequest(
         quiet=True,
@@ -129,7 +131,7 @@ def test_a_thousand_keys_pass() -> None:
     assert len(parse_delete(f"<Delete>{OBJECT * 1000}</Delete>".encode()).entries) == 1000
 
 
-def test_delete_conditions_that_are_not_done() -> None:
+def test_unsupported_delete_conditions_and_long_keys() -> None:
     """A delete by size or time is a 501. A key over 1,024 bytes is KeyTooLongError."""
     for name in ("Size", "LastModifiedTime"):
         body = f"<Delete><Object><Key>k</Key><{name}>1</{name}></Object></Delete>"
@@ -138,7 +140,7 @@ def test_delete_conditions_that_are_not_done() -> None:
     assert refusal(parse_delete, body.encode()).code == "KeyTooLongError"
 
 
-# --- text -------------------------------------------------------------------------------------------
+# --- text -----------------------------------------------------------------------------------------
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
@@ -169,7 +171,7 @@ def test_encode_url(text: str, expected: str) -> None:
     assert encode_url(text) == expected
 
 
-# --- errors -----------------------------------------------------------------------------------------
+# --- errors ---------------------------------------------------------------------------------------
 def render(error: S3Error, resource: str = "/b/k") -> str:
     body = render_error(error, resource=resource, request_id="R", host_id="H")
     assert body.startswith(DECLARATION)
@@ -183,10 +185,12 @@ def test_error_documents() -> None:
     """
     assert render(InvalidArgument("n", "<v>", message="m")) == (
         "<Error><Code>InvalidArgument</Code><Message>m</Message><ArgumentName>n</ArgumentName>"
-        "<ArgumentValue>&lt;v&gt;</ArgumentValue><Resource>/b/k</Resource><RequestId>R</RequestId><HostId>H</HostId></Error>"
+        "<ArgumentValue>&lt;v&gt;</ArgumentValue><Resource>/b/k</Resource><RequestId>R</RequestId>"
+        "<HostId>H</HostId></Error>"
     )
     assert render(NoSuchKey("k\x01")) == (
-        "<Error><Code>NoSuchKey</Code><Message>The specified key does not exist.</Message><Key>k&#x1;</Key>"
+        "<Error><Code>NoSuchKey</Code><Message>The specified key does not exist.</Message>"
+        "<Key>k&#x1;</Key>"
         "<RequestId>R</RequestId><HostId>H</HostId></Error>"
     )
 
@@ -196,7 +200,7 @@ def test_error_documents_hold_any_input() -> None:
     assert "\ufffd" in render(InvalidArgument("n", "\udcff"), "/b/\udcff")
 
 
-# --- answers ----------------------------------------------------------------------------------------
+# --- responses ------------------------------------------------------------------------------------
 def listed(*keys: str) -> list[ListedObject]:
     algorithms = list(ChecksumAlgorithm)
     return [
@@ -220,7 +224,8 @@ def v2(query: str) -> ListObjectsV2:
 def test_list_objects_v2() -> None:
     """A ListObjectsV2 page has AWS's elements in AWS's order."""
     operation = v2(
-        "prefix=&delimiter=%20&start-after=s&continuation-token=t&encoding-type=url&fetch-owner=true"
+        "prefix=&delimiter=%20&start-after=s&continuation-token=t&encoding-type=url&fetch-owner="
+        "true"
     )
     body = render_list_objects_v2(operation, PAGE, owner_id=OWNER, next_token="n")
     assert order(body) == [
@@ -254,7 +259,7 @@ def test_list_objects_v2_leaves_out_what_was_not_asked() -> None:
     )
 
 
-def test_page_of_nothing() -> None:
+def test_empty_page() -> None:
     """``max-keys=0`` gives a page that has no entries and is not truncated."""
     nothing = KeyPage(objects=[], common_prefixes=[], last=None, truncated=False)
     body = render_list_objects_v2(v2("max-keys=0"), nothing, owner_id=OWNER, next_token=None)
@@ -394,8 +399,8 @@ def test_delete_result(quiet: bool) -> None:
     assert found.get("Deleted") == (None if quiet else deleted)
 
 
-# --- configurations that are not there --------------------------------------------------------------
-TRUTH: dict[str, tuple[int, str]] = {  # AWS's response if the configuration is unset
+# --- unset configurations -------------------------------------------------------------------------
+UNSET_RESPONSES: dict[str, tuple[int, str]] = {  # AWS's response if the configuration is unset
     "accelerate": (200, "AccelerateConfiguration"),
     "analytics": (200, "ListBucketAnalyticsConfigurationResult"),
     "encryption": (404, "ServerSideEncryptionConfigurationNotFoundError"),
@@ -418,9 +423,9 @@ def subresource(target: str) -> GetSubresource:
 
 
 @pytest.mark.parametrize("selector", sorted(SUBRESOURCES))
-def test_truth_about_buckets(selector: str) -> None:
+def test_unset_configuration_response(selector: str) -> None:
     """An unset configuration gets the same response as on AWS."""
-    status, name = TRUTH[selector]
+    status, name = UNSET_RESPONSES[selector]
     operation = subresource(f"/buk?{selector}")
     if status == 200:
         body = render_subresource(operation)
@@ -430,7 +435,7 @@ def test_truth_about_buckets(selector: str) -> None:
         assert (error.status, error.code, error.fields) == (404, name, (("BucketName", "buk"),))
 
 
-def test_contents_of_the_truth() -> None:
+def test_contents_of_unset_configurations() -> None:
     """An SDK can parse the fixed responses."""
 
     def fetch(operation: str, target: str) -> dict[str, Any]:
@@ -441,7 +446,7 @@ def test_contents_of_the_truth() -> None:
 
 
 @pytest.mark.parametrize(
-    ("selector", "document", "is_true"),
+    ("selector", "document", "is_default"),
     [
         ("notification", f'<NotificationConfiguration xmlns="{NAMESPACE}"/>', True),
         ("logging", "<BucketLoggingStatus></BucketLoggingStatus>", True),
@@ -467,9 +472,11 @@ def test_contents_of_the_truth() -> None:
         ),
     ],
 )
-def test_the_truth_may_be_repeated(selector: str, document: str, is_true: bool) -> None:
+def test_put_of_the_default_configuration_is_recognized(
+    selector: str, document: str, is_default: bool
+) -> None:
     """Terraform and consoles clear a configuration with a PUT of its default value."""
-    assert is_in_force(selector, document.encode()) is is_true
+    assert is_in_force(selector, document.encode()) is is_default
 
 
 @pytest.mark.parametrize(
@@ -486,7 +493,7 @@ def test_logging_and_notifications_are_not_implemented(selector: str, document: 
     assert refusal(is_in_force, selector, document.encode()).status == 501
 
 
-def test_truth_about_one_configuration() -> None:
+def test_named_configuration_is_not_found() -> None:
     """A named configuration does not exist."""
     operation = subresource("/buk?inventory&id=x")
     error = refusal(render_subresource, operation)

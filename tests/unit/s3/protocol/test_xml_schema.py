@@ -114,7 +114,7 @@ def test_root_names_of_older_sdks(parse, root, old_root, content):
     assert parse(wrap(old_root, content)) == parse(wrap(root, content))
 
 
-# --- refusals ---
+# --- errors ---
 @pytest.mark.parametrize("root", SCHEMAS)
 @pytest.mark.parametrize(
     ("content", "problem"),
@@ -235,7 +235,7 @@ def test_mfa_delete_as_minio_py_spells_it():
     assert refusal(parse_versioning, versioning("Enabled")).status == 501
 
 
-# --- what stays valid ---
+# --- accepted variations ---
 def test_part_may_repeat_the_fields_of_a_listing():
     part = (
         "<Part><Size>5</Size><ETag>e</ETag><LastModified>2030-01-01T00:00:00Z</LastModified>"
