@@ -128,7 +128,7 @@ class RequestAuthorization:
     _requested_acl = ""  # for the bucket or for an existing object
     _document_context: Mapping[str, str] | None = None  # None until the body is read
     _context: Mapping[str, str] | None = None  # the condition keys, computed on first use
-    # Set if the decision used object tags or an upload, which change without a new access epoch.
+    # Set if the decision used an object or an upload, which change without a new access epoch.
     depends_on_object = False
 
     def __init__(
@@ -416,6 +416,9 @@ class RequestAuthorization:
         if permission.action in (PUT, DELETE):
             self._grant = grant
         is_allowed = grant is not None
+        if reads and record is not None and principal.account != bucket.owner:
+            # The key may be gone in a newer view, and only a caller who may list it may learn that.
+            self.depends_on_object = True
         if reads and record is None:
             # Exactly the callers who may list a key learn that it is missing (S3 API: GetObject). A
             # conditional delete still needs its grant, because the key may exist when it is
