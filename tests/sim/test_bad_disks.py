@@ -155,7 +155,7 @@ def test_scrub_retries_its_barrier_for_a_bounded_time(
     scrubs = machine.member.scrubs
     pairs = {(machine.name, other) for other in run.cluster.machines if other != machine.name}
     streams.cut |= pairs
-    run.cluster.world.at(away_s, lambda: streams.mend(pairs))
+    run.cluster.world.at(away_s, lambda: streams.heal_pairs(pairs))
 
     machine.loops()[0].call_soon(scrubs.start_here)
     run.until(lambda: scrubs.own()["request"] is not None and scrubs.own()["is_done"])

@@ -1,4 +1,4 @@
-"""Accounts and access keys in the core of a whole node. Times are virtual."""
+"""Accounts and access keys in the core of a simulated node."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def test_a_rotated_key_stays_in_its_account(run: Run) -> None:
 
 
 def test_lists_come_in_pages(run: Run) -> None:
-    """The leader sent no heartbeat while it listed thousands of keys, and was deposed."""
+    """Listing thousands of keys at once would delay heartbeats, and the leader would be deposed."""
 
     async def fill(keys: AccessKeys) -> None:
         accounts = await asyncio.gather(*(keys.create_account(f"a{n}") for n in range(101)))

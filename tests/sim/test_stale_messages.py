@@ -69,7 +69,7 @@ def test_leader_with_delayed_messages_is_not_taken_for_rolled_back(seed: int) ->
             for number in range(30):
                 _put(cluster, 1000 + number, new)
                 world.run_for(0.02)
-            cluster.streams.mend({lossy})  # the delayed messages arrive now
+            cluster.streams.heal_pairs({lossy})  # the delayed messages arrive now
 
             assert world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.standing()
             cluster.watch.check()

@@ -77,7 +77,9 @@ class Watch:
             return
         with machine.store.view() as view:
             if view.scan_digest() != view.digests().record_sum:
-                self.fail("P22", f"the rows of {machine.name} are not of {view.applied_index}")
+                self.fail(
+                    "P22", f"the rows of {machine.name} do not match index {view.applied_index}"
+                )
 
     def applied(
         self, machine: Machine, entry: Entry, results: list[bytes] | None, chain: bytes
@@ -111,7 +113,7 @@ class Watch:
             if first is not result:
                 self._world.count("deduplicated")
                 if first != result and decode_result(result) is not Rejection.TOO_OLD_TO_REMEMBER:
-                    self.fail("P4", f"a resend at {entry.index} got another answer")
+                    self.fail("P4", f"a resend at {entry.index} got a different result")
                 continue
             if isinstance(decode_result(result), Rejection):
                 continue
@@ -133,7 +135,7 @@ class Watch:
         holders = [one for one in self.machines.values() if has_blob(one, body)]
         if self.is_static and len(holders) < majority:
             names = [one.name for one in holders]
-            self.fail("P12", f"blob {body.blob.hex()} named at {index}, durable on {names}")
+            self.fail("P12", f"blob {body.blob.hex()} committed at {index}, durable on {names}")
         elif len(holders) < len(self.machines):
             self._world.count("blob_owed")
 
@@ -146,7 +148,7 @@ class Watch:
             for blob in report.gained:
                 path = blob_path(machine.blobs, blob)  # The replica may have been deleted since.
                 if path in machine.disk.names and path not in machine.disk.durable_names:
-                    self.fail("P12", f"{machine.name} reports {blob.hex()}, which it may lose")
+                    self.fail("P12", f"{machine.name} reports {blob.hex()}, which is not durable")
 
     def stopped(self, machine: Machine, code: int, why: str) -> None:
         """A process may exit only because of a fault that was injected into it."""
@@ -157,12 +159,12 @@ class Watch:
         elif code in (EXIT_DISK, EXIT_GATEWAY) and hit:
             machine.io_errors.remove(hit[0])
         elif code == EXIT_REMOVED and machine.node_id in self._removed:
-            self._world.count("removed_again")  # somebody started it once more
+            self._world.count("removed_again")  # a removed node was restarted
         elif code == EXIT_REMOVED and machine.is_leaving:
             machine.is_leaving = False
             self._removed.add(machine.node_id)
         elif code == EXIT_USAGE and any(map(self._had_wrong_clock, self.machines.values())):
-            self._world.count("refused_for_its_clock")  # a node that lost its disk is a new one
+            self._world.count("refused_for_its_clock")  # a wiped node is checked as a new node
         elif code == EXIT_DAMAGE and machine.may_be_damaged:
             machine.may_be_damaged = False
             machine.node_id = NodeId("")  # The node rebuilds as a new incarnation.
@@ -188,12 +190,12 @@ class Watch:
             return
         with store.view() as view:
             if view.blob(BlobId(bytes.fromhex(name))) is not None:
-                self.fail("P13", f"{machine.name} drops {name}, which its catalog names")
+                self.fail("P13", f"{machine.name} drops {name}, which its catalog references")
 
     def swept(self, name: str) -> None:
         """P13: an unreferenced blob above the GC watermark may belong to a command in flight."""
         if first_index_of(BlobId(bytes.fromhex(name))) >= self._sweep_floor:
-            self.fail("P13", f"{name} is swept above the floor {self._sweep_floor}")
+            self.fail("P13", f"{name} is swept above the GC watermark {self._sweep_floor}")
 
     def sent(self, machine: Machine, peer: str, frame: bytes) -> None:
         """P9: an incarnation sends at most one vote per term, across all restarts."""

@@ -189,7 +189,7 @@ class Cluster:
                     and machine.name not in self._starting
                 ):
                     self._starting.add(machine.name)
-                    self.world.at(pause_s(), lambda machine=machine: self._restart(machine))  # type: ignore[misc]
+                    self.world.at(pause_s(), lambda machine=machine: self._restart(machine))
                 member = machine.member
                 if member is not None and member.raft.is_leader:
                     self.watch.leads(machine.node_id, member.raft.term)
@@ -247,20 +247,20 @@ class Cluster:
 
     def standing(self) -> str:
         """Describe the progress of every node, for a failure report."""
-        told = []
+        lines = []
         for machine in self.machines.values():
             member = machine.member
             if member is None or machine.store is None:
-                told.append(f"{machine.name} has no member")
+                lines.append(f"{machine.name} has no member")
                 continue
             serving = sum(gateway.cases is not None for gateway in machine.gateways.values())
-            told.append(
+            lines.append(
                 f"{machine.name} applied {machine.store.applied()} of {member.raft.commit_index}, "
                 f"leader {member.raft.leader}, {serving} gateways"
             )
             if member.raft.is_leader:
-                told += [str(view) for view in member_views(member)]
-        return "; ".join(told)
+                lines += [str(view) for view in member_views(member)]
+        return "; ".join(lines)
 
     def loops(self) -> list[tuple[str, SimLoop]]:
         return [

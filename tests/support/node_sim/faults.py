@@ -1,4 +1,4 @@
-"""Faults on whole nodes: each is one value that can be told, run again and left out."""
+"""Faults for simulated nodes. Each is a value that can be printed, replayed or left out."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ SLOW_SYNC_S: Final = (0.02, 0.4)
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """``kind`` befalls ``target`` (and ``other``) at virtual second ``at``; ``amount`` is seconds, a rate or a count."""
+    """A fault of ``kind`` that hits ``target`` (and ``other``) at virtual second ``at``.
+
+    ``amount`` is a duration in seconds, a rate or a count, depending on the kind.
+    """
 
     at: float
     kind: str
@@ -29,18 +32,18 @@ class Fault:
 
 
 class Injector:
-    """Carries faults out. Every kind is a method; a hit is counted where it took effect."""
+    """Injects faults. Each kind is a method, and a fault is counted when it takes effect."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._world = cluster.world
         self._streams = cluster.streams
-        self.damaged: set[str] = set()  # blobs with a bad copy somewhere: one is enough
-        # Machines whose log was damaged: a second time they stay down.
+        self.damaged: set[str] = set()  # blobs with a bad replica; each gets at most one
+        # Machines whose log was damaged. After a second damage they would stay down.
         self._returned: set[str] = set()
 
     def inject(self, fault: Fault) -> None:
-        """Do it now. ``leader`` as a target is whoever leads."""
+        """Inject ``fault`` now. The target ``leader`` stands for the current leader."""
         target = fault.target
         if target == "leader":
             leader = self._cluster.leader()
@@ -53,11 +56,11 @@ class Injector:
         act(self._cluster.machines[target], fault)
 
     def _later(self, seconds: float, machine: Machine, action: Callable[[], None]) -> None:
-        """Unless the node has ended meanwhile."""
+        """Run ``action`` after ``seconds``, unless the node has stopped or restarted by then."""
         life = machine.life
         self._world.at(seconds, lambda: action() if machine.life == life else None)
 
-    # --- network --------------------------------------------------------------------------------------
+    # --- network ----------------------------------------------------------------------------------
     def _cut_one_way(self, machine: Machine, fault: Fault) -> None:
         self._cut({(machine.name, fault.other)}, fault.amount)
 
@@ -73,16 +76,16 @@ class Injector:
 
     def _cut(self, pairs: set[tuple[str, str]], seconds: float) -> None:
         self._streams.cut |= pairs
-        self._world.at(seconds, lambda: self._streams.mend(pairs))
+        self._world.at(seconds, lambda: self._streams.heal_pairs(pairs))
 
     def _reset(self, machine: Machine, fault: Fault) -> None:
         self._streams.reset(machine.name, fault.other)
 
     def _reset_link(self, machine: Machine, fault: Fault) -> None:
-        """The unix socket between core and gateways breaks, in the middle of a frame."""
+        """Break the Unix socket between core and gateways, possibly in the middle of a frame."""
         self._streams.reset(machine.name, machine.name)
 
-    # --- processes ------------------------------------------------------------------------------------
+    # --- processes --------------------------------------------------------------------------------
     def _pause_node(self, machine: Machine, fault: Fault) -> None:
         for loop in machine.loops():
             loop.pause()
@@ -117,7 +120,7 @@ class Injector:
             one.kill(power=True)
 
     def _crash_inside(self, machine: Machine, fault: Fault) -> None:
-        """Some process of the node, or the machine, dies after so many changes of its disk."""
+        """Crash one process or the whole machine after ``amount`` changes to its disk."""
         machine.crash_in = int(fault.amount)
 
     def _hand_over(self, machine: Machine, fault: Fault) -> None:
@@ -125,7 +128,7 @@ class Injector:
         if member is not None and member.raft.transfer_leadership():
             self._world.count("handover_started")
 
-    # --- disks, clocks ----------------------------------------------------------------------------------
+    # --- disks, clocks ----------------------------------------------------------------------------
     def _slow_disk(self, machine: Machine, fault: Fault) -> None:
         machine.sync_range_s = SLOW_SYNC_S
 
@@ -135,13 +138,13 @@ class Injector:
         self._world.at(fault.amount, fast)
 
     def _sync_fails(self, machine: Machine, fault: Fault) -> None:
-        """EIO from one of the next syncs: of a file, or of a directory."""
+        """Fail one of the next file or directory syncs with EIO."""
         operation = ("fsync", "fdatasync", "fsync_directory")[int(fault.amount) % 3]
         planned = machine.disk.fail(operation, 1 + int(fault.amount) // 3, "eio")
         machine.io_errors.append(planned)
 
     def _disk_full(self, machine: Machine, fault: Fault) -> None:
-        """Somebody else fills the disk, quicker than the node sees it coming, and frees it again."""
+        """Fill the disk from outside, too fast for the node to notice, and free it later."""
         machine.disk.is_full = machine.was_full = True
 
         def free() -> None:
@@ -150,10 +153,10 @@ class Injector:
         self._world.at(fault.amount, free)
 
     def _rot(self, machine: Machine, fault: Fault) -> None:
-        """A bit flips in one copy of a blob, or the copy is gone."""
+        """Flip a bit in one replica of a blob, or delete the replica."""
         store, disk = machine.store, machine.disk
         if store is None or not self._cluster.watch.is_static:
-            return  # in a run that loses disks the copies are needed
+            return  # a run that loses disks needs all replicas
         with store.view() as view:
             names = [record.blob.hex() for record in view.blobs()]
         whole = [
@@ -172,13 +175,13 @@ class Injector:
             disk.flip_bit(path, self._world.disk.randrange(8 * disk.size(path)))
 
     def _lose_disk(self, machine: Machine, fault: Fault) -> None:
-        """A node comes back under its name with nothing; one at a time, as is promised."""
+        """Wipe a node, which returns under its name. SOS promises to survive one at a time."""
         if self._may_lose(machine):
             self._world.count("disk_lost")
             machine.wipe()
 
     def _damage_log(self, machine: Machine, fault: Fault) -> None:
-        """A bit of the journal flips while the node is down: it finds out, and comes back as an empty one."""
+        """Stop a node and flip a bit of its journal. The node detects this and is rebuilt."""
         if not self._may_lose(machine) or machine.name in self._returned:
             return
         machine.kill()
@@ -201,12 +204,12 @@ class Injector:
         return not self._cluster.watch.is_static and self._cluster.is_complete()
 
     def _scrub(self, machine: Machine, fault: Fault) -> None:
-        """Every node reads all its replicas."""
+        """Start a scrub, in which every node reads all of its replicas."""
         if machine.member is not None:
             machine.member.scrubs.start_now()
 
     def _is_everywhere(self, name: str) -> bool:
-        """The damage budget: two sound copies stay."""
+        """Return whether every machine has the blob, so that two good replicas would remain."""
         machines = self._cluster.machines.values()
         paths = [(one.disk, f"{one.blobs}/{name[-2:]}/{name}") for one in machines]
         return all(path in disk.names and path in disk.durable_names for disk, path in paths)

@@ -71,7 +71,9 @@ def check_repaired(cluster: Cluster, damaged: set[str]) -> None:
         return
     leader.member.scrubs.start_now()
     if not cluster.world.wait_for(lambda: not _bad(cluster, damaged), _SCRUBBED_S, step_s=1.0):
-        cluster.watch.fail("P7", f"copies are still bad after a scrub: {_bad(cluster, damaged)}")
+        cluster.watch.fail(
+            "P7", f"replicas are still corrupt after a scrub: {_bad(cluster, damaged)}"
+        )
 
 
 def _bad(cluster: Cluster, damaged: set[str]) -> list[str]:
@@ -122,9 +124,9 @@ def _garbage_of(machine: Machine, *, with_begun: bool) -> str:
     files = {bytes(blob) for blob in found if blob is not None}
     problems = []
     if named - files:
-        problems.append(f"{len(named - files)} named blobs have no file")
+        problems.append(f"{len(named - files)} referenced blobs have no file")
     if files - named:
-        problems.append(f"{len(files - named)} files are named by nothing")
+        problems.append(f"{len(files - named)} files are unreferenced")
     temporary = [n for n in names if "/tmp/" in n and n.count("/") > machine.blobs.count("/") + 2]
     if temporary:
         problems.append(f"temporary files {temporary[:2]}")

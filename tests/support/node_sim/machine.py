@@ -40,7 +40,7 @@ class Watcher(Protocol):
     def applied(
         self, machine: Machine, entry: Entry, results: list[bytes] | None, chain: bytes
     ) -> None:
-        """An entry is in an open transaction of the catalog; ``chain`` is the digest after it."""
+        """An entry was applied in an open transaction. ``chain`` is the digest after it."""
 
     def stopped(self, machine: Machine, code: int, why: str) -> None:
         """A process has exited by itself."""

@@ -57,7 +57,7 @@ class LinkSocket:
     def connect(self) -> socket.socket:
         listener = self._machine.link_listener
         if listener is None or not listener.is_open:
-            raise ConnectionRefusedError("no core listens")
+            raise ConnectionRefusedError("no core is listening")
         return cast(socket.socket, self._machine.streams.pair(self._machine.name, listener))
 
     def remove(self) -> None:

@@ -287,9 +287,9 @@ class Streams:
 
     def heal(self, among: set[str]) -> None:
         """End the partitions between the machines in ``among``."""
-        self.mend({pair for pair in self.cut if set(pair) <= among})
+        self.heal_pairs({pair for pair in self.cut if set(pair) <= among})
 
-    def mend(self, pairs: set[tuple[str, str]]) -> None:
+    def heal_pairs(self, pairs: set[tuple[str, str]]) -> None:
         """End these partitions, and deliver the bytes that they held back."""
         self.cut -= pairs
         held, self._held = self._held, []
