@@ -68,13 +68,13 @@ class Upload:
         self,
         exchange: Exchange,
         plan: BodyPlan,
-        intake: Intake,
+        admission: Intake,
     ) -> None:
         self.expected_bytes = plan.size_bytes
         self._bytes_max = plan.bytes_max
         self._raw = exchange.raw_body
         self._running = BodyDigests(plan.digests)
-        self._intake = intake
+        self._admission = admission
         self._decoder: AwsChunkedDecoder | None = None
         self._digests: UploadDigests | None = None
         if plan.is_chunked:
@@ -99,7 +99,7 @@ class Upload:
         Raises: IncompleteBody, RequestTimeout, ClientGone, EntityTooLarge, BadDigest,
         XAmzContentSHA256Mismatch and the errors of the chunk decoder.
         """
-        running, intake = self._running, self._intake
+        running, admission = self._running, self._admission
         hashing: asyncio.Future[None] | None = None
         total = 0
         try:
@@ -115,9 +115,9 @@ class Upload:
                         running.update(block)
                     else:
                         loop = asyncio.get_running_loop()
-                        hashing = loop.run_in_executor(intake.executor, running.update, block)
+                        hashing = loop.run_in_executor(admission.executor, running.update, block)
                     yield block
-                    if hashing is not None and intake.turns.locked():
+                    if hashing is not None and admission.turns.locked():
                         # Other uploads are waiting, so free the block together with its slot.
                         await hashing
                         hashing = None
@@ -151,13 +151,13 @@ class Upload:
         """Yield the decoded bytes in blocks, each of which costs one thread hand-off and one
         write.
         """
-        raw, intake = self._raw, self._intake
+        raw, admission = self._raw, self._admission
         rest: Buffer = b""
         is_ended = False
-        with intake.upload():
+        with admission.upload():
             while not is_ended:
-                await gather(raw, intake.queue_bytes)
-                async with intake.turns:
+                await gather(raw, admission.queue_bytes)
+                async with admission.turns:
                     pieces, is_ended = await self._take(BLOCK_BYTES - len(rest))
                     if rest:
                         pieces.insert(0, rest)
