@@ -222,7 +222,7 @@ async def _open_files(
     """Open the blob directory. Gateway 0 creates any missing subdirectories."""
     if inheritance.gateway == 0:
         prepare_directories(directory, edges.disk)
-    while not edges.disk.is_directory(f"{directory}/{FAN_OUT[-1]}"):  # noqa: ASYNC110 - another process makes it
+    while not edges.disk.is_directory(f"{directory}/{FAN_OUT[-1]}"):  # noqa: ASYNC110 - another process
         await asyncio.sleep(_PREPARE_POLL_S)
     if inheritance.gateway != 0:
         edges.disk.fsync_directory(directory)  # Gateway 0 may not have synced the directory yet.

@@ -223,9 +223,8 @@ def test_progress_shows_in_the_middle_of_a_large_blob(run: Run) -> None:
     assert shown[-1][1] <= 16 * MIB
 
 
-@pytest.mark.parametrize("are_late", [False, True])
-def test_resync_slows_down_only_while_client_latency_is_high(run: Run, are_late: bool) -> None:
-    """Client latency controls the resync rate: the transfer takes 0.4 or 1.3 virtual seconds."""
+def test_resync_runs_at_its_rate_limit_beside_clients(run: Run) -> None:
+    """At the default of 128 MiB/s, 24 MiB take about 0.2 virtual seconds."""
     cluster, (leader, source, target) = run.cluster, run.roles()
     cluster.retire(target)
     cluster.streams.delay_s = (0.0001, 0.0001)
@@ -234,15 +233,14 @@ def test_resync_slows_down_only_while_client_latency_is_high(run: Run, are_late:
         run.put(f"missed-{number}", MIB)
     for holder in (leader, source):
         cluster.call(_keep_asking, holder.gateways[0])
-    cluster.world.wait_for(lambda: False, 0.3, step_s=0.1)  # baseline latency
     cluster.machines[target.name] = target
     assert cluster.world.wait_for(lambda: _replicas(target, leader) > 1, 30.0, step_s=0.002)
-    if are_late:
-        leader.sync_range_s = source.sync_range_s = (0.03, 0.03)
 
-    is_copied = cluster.world.wait_for(lambda: _replicas(target, leader) == 25, 0.8, step_s=0.05)
+    def is_copied() -> bool:
+        return _replicas(target, leader) == 25
 
-    assert is_copied != are_late
+    assert not cluster.world.wait_for(is_copied, 0.1, step_s=0.02)
+    assert cluster.world.wait_for(is_copied, 0.3, step_s=0.02)
 
 
 async def _keep_asking(cases: UseCases) -> None:
