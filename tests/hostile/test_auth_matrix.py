@@ -1,6 +1,6 @@
-"""One gate for every route: each route with each kind of false credential, and each way to change a signed request.
+"""Authentication on every route, with each kind of invalid credential and each kind of tampering.
 
-Nothing here may read, store, or even tell whether a bucket exists (P20; scenarios 74 to 84 of the fault plan).
+A refused request must not read or store anything, nor reveal whether a bucket exists (P20).
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ Query = tuple[tuple[str, str], ...]
 
 
 def routes(bucket: str) -> list[Route]:
-    """Every method on the service, a bucket, an object, and every sub-resource of both."""
+    """Return every method on the service, a bucket, an object and each of their sub-resources."""
     found = [Route(method=m, path="/", status=0) for m in METHODS]
     for path in (f"/{bucket}", f"/{bucket}/{KEY}"):
         for method in METHODS:
@@ -69,7 +69,7 @@ def routes(bucket: str) -> list[Route]:
 
 
 def one_of_each_kind(bucket: str) -> list[Route]:
-    """For what differs in its credentials alone: the sub-resources do not matter to it."""
+    """Return one route per operation, for cases where only the credentials matter."""
     return [
         replace(route, path=route.path.replace(BUCKET, bucket))
         for kind, route in ROUTES.items()
@@ -93,11 +93,11 @@ def client(endpoint: Endpoint) -> Iterator[RawClient]:
 
 
 def _state(endpoint: Endpoint) -> tuple[object, object]:
-    """Nothing proposed, nothing on disk."""
+    """Return the applied index and the blob files. A refused request changes neither."""
     return endpoint.store.applied(), sorted(endpoint.blob_files())
 
 
-# --- who asks -------------------------------------------------------------------------------------
+# --- senders --------------------------------------------------------------------------------------
 Send = Callable[[RawClient, Route], RawResponse]
 
 
@@ -149,12 +149,15 @@ def _invented(signature: str) -> Send:
 
 
 def _v2(send, credentials, code, ago_s=0.0):
-    """The other two codes answer an unsigned sub-resource, and the POST that has no form."""
+    """Return a SigV2 sender and its expected error codes.
+
+    An unsigned sub-resource gets AccessDenied, and a POST without a form gets MalformedPOSTRequest.
+    """
     codes = {code, "AccessDenied", "MalformedPOSTRequest"}
     return partial(send, credentials=credentials, ago_s=ago_s), codes
 
 
-STRANGERS: dict[str, tuple[Send, set[str]]] = {
+INVALID_CREDENTIALS: dict[str, tuple[Send, set[str]]] = {
     "nothing": (_plain, {"AccessDenied"}),
     "wrong secret": (_signed_by(GUESSED), {"SignatureDoesNotMatch"}),
     "empty secret": (_signed_by(replace(OWNER, secret_key="")), {"SignatureDoesNotMatch"}),
@@ -169,14 +172,17 @@ STRANGERS: dict[str, tuple[Send, set[str]]] = {
     "no signature": (_invented(""), {"AuthorizationHeaderMalformed"}),
     "invented signature": (_invented("0" * 64), {"SignatureDoesNotMatch"}),
     "short signature": (_invented("0" * 8), {"SignatureDoesNotMatch"}),
-    "presigned by a guess": (_presigned_by(GUESSED), {"SignatureDoesNotMatch"}),
+    "presigned with a wrong secret": (_presigned_by(GUESSED), {"SignatureDoesNotMatch"}),
     "presigned and expired": (_presigned_by(OWNER, "10", ago_s=60), {"AccessDenied"}),
-    "presigned for nothing": (_presigned_by(OWNER, "0"), {"AccessDenied"}),
-    "presigned for ever": (
+    "presigned for zero seconds": (_presigned_by(OWNER, "0"), {"AccessDenied"}),
+    "presigned for over a week": (
         _presigned_by(OWNER, "604801"),
         {"AuthorizationQueryParametersError"},
     ),
-    "presigned backwards": (_presigned_by(OWNER, "-1"), {"AuthorizationQueryParametersError"}),
+    "presigned with a negative expiry": (
+        _presigned_by(OWNER, "-1"),
+        {"AuthorizationQueryParametersError"},
+    ),
     "SigV2, wrong secret": _v2(signed_v2, GUESSED, "SignatureDoesNotMatch"),
     "SigV2, unknown key": _v2(signed_v2, UNKNOWN, "InvalidAccessKeyId"),
     "SigV2, late clock": _v2(signed_v2, OWNER, "RequestTimeTooSkewed", ago_s=1000),
@@ -185,18 +191,20 @@ STRANGERS: dict[str, tuple[Send, set[str]]] = {
     ),
     "SigV2 URL, expired": _v2(presigned_v2, OWNER, "AccessDenied", ago_s=301),
 }
-# Who tries every method on every sub-resource.
-THOROUGH = {"nothing", "wrong secret", "presigned by a guess"}
-# What a request is, is judged before who sent it (s3.md 1.0, step 2): these answers tell nothing of the catalog.
-BEFORE_THE_GATE = {"MethodNotAllowed", "PreconditionFailed", "InvalidArgument"}
+# These credentials are tried with every method on every sub-resource.
+THOROUGH = {"nothing", "wrong secret", "presigned with a wrong secret"}
+# Routing runs before authentication. Its errors reveal nothing about the catalog.
+BEFORE_AUTHENTICATION = {"MethodNotAllowed", "PreconditionFailed", "InvalidArgument"}
 
 
-@pytest.mark.parametrize("stranger", STRANGERS)
-def test_no_route_opens_to_a_stranger(endpoint: Endpoint, client: RawClient, stranger: str) -> None:
-    """P20: Scenarios 74, 75, 79 to 81: refused on every route, and alike whether the bucket exists or not."""
-    send, codes = STRANGERS[stranger]
+@pytest.mark.parametrize("case", INVALID_CREDENTIALS)
+def test_no_route_opens_to_a_stranger(endpoint: Endpoint, client: RawClient, case: str) -> None:
+    """P20: every route refuses the request, with the same status whether or not the bucket
+    exists.
+    """
+    send, codes = INVALID_CREDENTIALS[case]
     before = _state(endpoint)
-    every = routes if stranger in THOROUGH else one_of_each_kind
+    every = routes if case in THOROUGH else one_of_each_kind
     for there, absent in zip(every(BUCKET), every("no-such-bucket"), strict=True):
         answers = [send(client, route) for route in (there, absent)]
         statuses = [answer.status for answer in answers]
@@ -205,12 +213,15 @@ def test_no_route_opens_to_a_stranger(endpoint: Endpoint, client: RawClient, str
         for answer in answers:
             assert CONTENT not in answer.body
             assert SECRET_KEY.encode() not in answer.body
-            assert there.method == "HEAD" or answer.code in codes | BEFORE_THE_GATE, (there, answer)
+            assert there.method == "HEAD" or answer.code in codes | BEFORE_AUTHENTICATION, (
+                there,
+                answer,
+            )
     assert _state(endpoint) == before
 
 
-def test_the_gate_opens_to_the_owner(client: RawClient) -> None:
-    """The matrix above would also pass on a closed port: with the right key every reading route is past it."""
+def test_owner_is_authenticated_on_every_read_route(client: RawClient) -> None:
+    """Control case: the test above would also pass on a server that refuses every request."""
     for route in routes(BUCKET):
         if route.method in ("GET", "HEAD"):
             for send in (_signed_by(OWNER), _presigned_by(OWNER)):
@@ -221,13 +232,13 @@ def test_the_gate_opens_to_the_owner(client: RawClient) -> None:
                 )
 
 
-# --- the matrix: every kind of request, by every kind of credential ---------------------------------
+# --- the matrix: every kind of request, by every kind of credential -------------------------------
 def expected(kind: str, form: str) -> tuple[int, str]:
-    """What a request with right credentials of this form is answered."""
+    """Return the status and error code that valid credentials of this form get."""
     route = ROUTES[kind]
     owner = (route.status, route.code)
     if kind == PREFLIGHT:
-        return owner  # browsers ask without credentials
+        return owner  # Browsers send a preflight without credentials.
     if kind == "PostObject":
         return owner if form in POSTED else (400, "MalformedPOSTRequest")
     if form == "none" or form in POSTED:
@@ -242,7 +253,7 @@ def expected(kind: str, form: str) -> tuple[int, str]:
 
 
 def test_every_kind_of_request_is_in_the_matrix() -> None:
-    """A route that nobody thought of here may have a door of its own."""
+    """An operation that is missing from the matrix could bypass authentication unnoticed."""
     assert set(ROUTES) == {PREFLIGHT, UNSUPPORTED, *(each.label for each in DECLARATIONS)}
     for kind, route in ROUTES.items():
         found = find_target(route.method, route.target, dict(route.headers))
@@ -253,7 +264,7 @@ def test_every_kind_of_request_is_in_the_matrix() -> None:
 def test_right_and_wrong_credentials_on_every_route(
     endpoint: Endpoint, client: RawClient, form: str
 ) -> None:
-    """Scenarios 74 to 79: the right ones open what they should, the same with a guessed secret nothing."""
+    """Valid credentials get the expected response. The same request with a wrong secret fails."""
     send = FORMS[form]
     files = endpoint.blob_files()
     for kind, route in ROUTES.items():
@@ -271,7 +282,7 @@ def test_right_and_wrong_credentials_on_every_route(
             kind,
             right,
         )
-    assert endpoint.blob_files() == files, "small bodies live in the catalog"
+    assert endpoint.blob_files() == files, "small bodies must be stored inline"
 
 
 def test_sigv2_can_be_turned_off(tmp_path):
@@ -288,8 +299,8 @@ def test_sigv2_can_be_turned_off(tmp_path):
         assert _state(endpoint) == before
 
 
-def test_a_sigv2_url_opens_no_sub_resource(endpoint, client):
-    """The holder of a URL for an object or a bucket appends each selector in turn."""
+def test_sigv2_url_grants_no_sub_resource(endpoint, client):
+    """Appending a sub-resource selector to a presigned URL must not grant access to it."""
     before = _state(endpoint)
     for path in (f"/{BUCKET}", f"/{BUCKET}/{KEY}"):
         for method in ("GET", "PUT", "POST", "DELETE"):
@@ -307,10 +318,11 @@ def test_a_sigv2_url_opens_no_sub_resource(endpoint, client):
     assert _state(endpoint) == before
 
 
-# Who else has a key: what it is made with, and whether it may ask for what a route asks of ``guarded/secret``.
+# Restricted keys: the arguments that create each key, and which operations it may perform on
+# ``guarded/secret``.
 CALLERS: dict[str, tuple[dict[str, object], Callable[[str], bool]]] = {
     "another account": ({"account": OTHER_ACCOUNT}, lambda kind: kind == "ListBuckets"),
-    "key for reading": ({"read_only": True}, lambda kind: ROUTES[kind].reads),
+    "read-only key": ({"read_only": True}, lambda kind: ROUTES[kind].reads),
     "key of another bucket": ({"buckets": ("other",)}, lambda kind: kind == "ListBuckets"),
     "key of another prefix": (
         {"prefixes": ("in/",)},
@@ -320,8 +332,10 @@ CALLERS: dict[str, tuple[dict[str, object], Callable[[str], bool]]] = {
 
 
 @pytest.mark.parametrize("caller", CALLERS)
-def test_keys_that_may_less(endpoint: Endpoint, client: RawClient, caller: str) -> None:
-    """P20: what an account or the limits of a key do not cover is refused on every route (s3.md 1.3)."""
+def test_restricted_keys_are_enforced_on_every_route(
+    endpoint: Endpoint, client: RawClient, caller: str
+) -> None:
+    """P20: every route refuses a request that the account or the key's limits do not permit."""
     limits, may = CALLERS[caller]
     key = AccessKeyId(f"KEY{list(CALLERS).index(caller)}")
     create = CreateAccessKey(access_key=key, secret_key="s", created_ms=1, **limits)  # type: ignore[arg-type]
@@ -330,7 +344,9 @@ def test_keys_that_may_less(endpoint: Endpoint, client: RawClient, caller: str) 
     credentials = Credentials(access_key=key, secret_key="s")
     for kind, route in ROUTES.items():
         if kind in (PREFLIGHT, UNSUPPORTED):
-            continue  # the same for everybody: without credentials; refused before it is known what it is
+            # Neither depends on the caller: a preflight has no credentials, and an unsupported
+            # operation is refused before authorization.
+            continue
         answer = FORMS["form" if kind == "PostObject" else "header"](client, route, credentials)
         code = "" if route.method == "HEAD" else answer.code
         if may(kind):
@@ -338,13 +354,13 @@ def test_keys_that_may_less(endpoint: Endpoint, client: RawClient, caller: str) 
         elif kind == "CreateBucket" and caller == "another account":
             assert (answer.status, code) == (409, "BucketAlreadyExists")
         elif kind == "DeleteObjects" and answer.status == 200:
-            assert b"<Code>AccessDenied</Code>" in answer.body  # of each key
+            assert b"<Code>AccessDenied</Code>" in answer.body  # The error is reported per key.
         else:
             assert answer.status == 403, (kind, answer)
             assert code in ("", "AccessDenied"), (kind, answer)
 
 
-# --- a signed request that was changed on its way -------------------------------------------------
+# --- requests that were modified after signing ----------------------------------------------------
 def _swap(old: bytes, new: bytes) -> Callable[[bytes], bytes]:
     def change(head: bytes) -> bytes:
         assert head.count(old) == 1, (old, head)
@@ -395,7 +411,7 @@ CHANGES: dict[str, Callable[[bytes], bytes]] = {
 
 @pytest.mark.parametrize("change", CHANGES)
 def test_a_changed_request_is_refused(endpoint: Endpoint, client: RawClient, change: str) -> None:
-    """P20: Scenario 77: nothing that S3 acts on can be changed, added, dropped or doubled."""
+    """P20: nothing that S3 acts on can be changed, added, dropped or duplicated after signing."""
     before = _state(endpoint)
     headers = {"x-amz-meta-who": "me", "content-type": "a/b"}
     head, body = client.build("PUT", f"/{BUCKET}/{KEY}", headers=headers, body=b"new")
@@ -411,7 +427,7 @@ def test_a_changed_request_is_refused(endpoint: Endpoint, client: RawClient, cha
 
 @pytest.mark.parametrize("name", ["host", "x-amz-date", "x-amz-meta-who"])
 def test_what_must_be_signed_is(endpoint: Endpoint, client: RawClient, name: str) -> None:
-    """P20: Scenario 77: a valid signature that leaves the host or an x-amz-* header out proves nothing about it."""
+    """P20: a valid signature is refused if it does not cover the host or an x-amz-* header."""
     before = _state(endpoint)
     stamp = client.signer.stamp()
     headers = {
@@ -436,7 +452,7 @@ def test_what_must_be_signed_is(endpoint: Endpoint, client: RawClient, name: str
 
 
 def test_two_mechanisms_at_once_are_refused(endpoint: Endpoint, client: RawClient) -> None:
-    """Scenario 76: credentials in header and query, each valid by itself."""
+    """The request has credentials in the header and in the query, each valid on its own."""
     target = client.signer.presign("GET", client.authority, f"/{BUCKET}/{KEY}")
     head, _ = client.build("GET", f"/{BUCKET}/{KEY}")
     client.send(head.replace(f"/{BUCKET}/{KEY}".encode(), target.encode(), 1))
@@ -447,10 +463,10 @@ def test_two_mechanisms_at_once_are_refused(endpoint: Endpoint, client: RawClien
 
 
 @pytest.mark.parametrize("method", ["HEAD", "PUT", "DELETE", "POST"])
-def test_a_presigned_url_is_good_for_its_method_alone(
+def test_presigned_url_is_valid_only_for_its_method_and_key(
     endpoint: Endpoint, client: RawClient, method: str
 ) -> None:
-    """Scenario 81: a link to read is no licence to write, nor for another key."""
+    """A presigned GET permits no other method, key or version."""
     before = _state(endpoint)
     target = client.signer.presign("GET", client.authority, f"/{BUCKET}/{KEY}")
     for changed in (target, target.replace(KEY, "secreu"), target + "&versionId=null"):
@@ -463,7 +479,7 @@ def test_a_presigned_url_is_good_for_its_method_alone(
 
 # --- signed bodies --------------------------------------------------------------------------------
 def _chunks(body: bytes) -> list[bytes]:
-    """The signed chunks of an aws-chunked body, each with its size line; what ends it last."""
+    """Split an aws-chunked body into chunks with their size lines. The terminator comes last."""
     parts, rest = [], body
     while rest:
         size = int(rest.partition(b";")[0], 16)
@@ -477,7 +493,7 @@ def _flip(data: bytes, at: int) -> bytes:
     return data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
 
 
-SPOILS: dict[str, Callable[[list[bytes]], list[bytes]]] = {
+TAMPERINGS: dict[str, Callable[[list[bytes]], list[bytes]]] = {
     "a byte of the first chunk": lambda c: [_flip(c[0], 200), *c[1:]],
     "a byte of the last chunk": lambda c: [*c[:-2], _flip(c[-2], 200), c[-1]],
     "two chunks swapped": lambda c: [c[1], c[0], *c[2:]],
@@ -494,14 +510,14 @@ SPOILS: dict[str, Callable[[list[bytes]], list[bytes]]] = {
 
 
 @pytest.mark.parametrize("chunks", [2, 4])
-@pytest.mark.parametrize("spoil", SPOILS)
-def test_spoilt_signed_chunks_store_nothing(endpoint: Endpoint, spoil: str, chunks: int) -> None:
-    """P20: Scenario 78: every chunk is bound to its place and to the request."""
+@pytest.mark.parametrize("tamper", TAMPERINGS)
+def test_spoilt_signed_chunks_store_nothing(endpoint: Endpoint, tamper: str, chunks: int) -> None:
+    """P20: each chunk's signature binds it to its position and to the request."""
     before = _state(endpoint)
     with endpoint.client() as client:
         body = bytes(range(256)) * 256 * chunks
         head, sent = client.build("PUT", f"/{BUCKET}/chunks", body=body, mode=Mode.CHUNKED)
-        changed = b"".join(SPOILS[spoil](_chunks(sent)))
+        changed = b"".join(TAMPERINGS[tamper](_chunks(sent)))
         client.send(
             head.replace(
                 f"content-length: {len(sent)}".encode(), f"content-length: {len(changed)}".encode()
@@ -514,7 +530,7 @@ def test_spoilt_signed_chunks_store_nothing(endpoint: Endpoint, spoil: str, chun
 
 
 @pytest.mark.parametrize(
-    "spoil",
+    "tamper",
     [
         lambda sent: sent.replace(b"x-amz-checksum-crc32:", b"x-amz-checksum-crc32:A"),
         lambda sent: sent.replace(b"x-amz-checksum-crc32", b"x-amz-checksum-crc33"),
@@ -525,9 +541,9 @@ def test_spoilt_signed_chunks_store_nothing(endpoint: Endpoint, spoil: str, chun
     ids=["value", "name", "signature", "no signature", "no trailer"],
 )
 def test_spoilt_signed_trailers_store_nothing(
-    endpoint: Endpoint, client: RawClient, spoil: Callable[[bytes], bytes]
+    endpoint: Endpoint, client: RawClient, tamper: Callable[[bytes], bytes]
 ) -> None:
-    """P20: Scenario 78: the trailer is signed as well."""
+    """P20: the trailer is signed too."""
     before = _state(endpoint)
     head, sent = client.build(
         *("PUT", f"/{BUCKET}/trailer"),
@@ -535,7 +551,7 @@ def test_spoilt_signed_trailers_store_nothing(
         mode=Mode.CHUNKED_TRAILER,
         trailer=("x-amz-checksum-crc32", "jt9Hdw=="),
     )
-    changed = spoil(sent)
+    changed = tamper(sent)
     assert changed != sent
     length = f"content-length: {len(sent)}".encode()
     client.send(head.replace(length, f"content-length: {len(changed)}".encode()) + changed)
@@ -546,7 +562,7 @@ def test_spoilt_signed_trailers_store_nothing(
     assert _state(endpoint) == before
 
 
-# --- one path's signature opens no other ----------------------------------------------------------
+# --- a signature is bound to its path -------------------------------------------------------------
 ODD_PATHS = (
     *("a%2Fb", "a/b", "a//b", "a%252Fb", "a+b", "a%20b", "a%2Bb", "~", "%7E", "a/../b", "b", "a/./b"),
     *("%C3%BC", "u%CC%88", "a;b", "a%3Bb", "a=b", "a%26b", "a:b", "*", "%2A", "(a)", "a%3Fb"),
@@ -570,7 +586,7 @@ def _target_and_lines(path: str, *, presigned: bool) -> tuple[str, Sequence[str]
 
 @pytest.mark.parametrize("presigned", [False, True])
 def test_the_signature_of_one_path_opens_no_other(endpoint: Endpoint, *, presigned: bool) -> None:
-    """P20: Scenario 84: signed by botocore, sent for every other path; only the same key may pass."""
+    """P20: botocore signs one path, and the signature is valid only for the same object key."""
     for signed in ODD_PATHS:
         query, lines = _target_and_lines(signed, presigned=presigned)
         with endpoint.client() as client:

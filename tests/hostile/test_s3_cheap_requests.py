@@ -1,4 +1,4 @@
-"""What is small for a stranger to send is small for a gateway, too (scenario 66): work is counted here, not timed."""
+"""A request that is cheap to send must be cheap to process. The tests count work, not time."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.support.samples.catalog import with_calls
 
 
 def _counted(monkeypatch: pytest.MonkeyPatch, module: object, name: str) -> list[None]:
-    """Grows with each call of that function."""
+    """Wrap a function, and return a list that grows by one item with each call."""
     real, calls = getattr(module, name), list[None]()
 
     def counting(*arguments: Any) -> Any:
@@ -34,8 +34,8 @@ def _counted(monkeypatch: pytest.MonkeyPatch, module: object, name: str) -> list
     return calls
 
 
-def test_the_head_of_a_field_is_read_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A long one, and its value byte by byte: 70 KB held a gateway for 15 s."""
+def test_form_field_header_is_parsed_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Parsing a long header again for each byte of the value blocks a gateway for seconds."""
     calls, parser = _counted(monkeypatch, form, "_parse_disposition"), form.FormParser(b"b")
 
     parser.feed(b'--b\r\nContent-Disposition: form-data; name="a"\r\n\r\n')
@@ -46,20 +46,20 @@ def test_the_head_of_a_field_is_read_once(monkeypatch: pytest.MonkeyPatch) -> No
     assert (parser.fields, len(calls)) == ({"a": "v" * 100}, 1)
 
 
-def test_a_header_is_signed_once_however_often_it_is_named() -> None:
-    """24 KB became 1.6 GiB of memory, and an answer of 253 MB."""
+def test_signed_header_names_are_deduplicated() -> None:
+    """Without deduplication, a 24 KB request takes 1.6 GiB of memory and gets a 253 MB response."""
     assert _parse_signed_headers("host" + ";a" * 7900) == ("a", "host")
 
 
-def test_an_error_quotes_only_so_much() -> None:
+def test_error_response_truncates_quoted_input() -> None:
     long = "&" * 100_000
     error = SignatureDoesNotMatch("key", "", "", "", long, "")
 
     assert len(render_error(error, resource=long, request_id="", host_id="")) < 150_000
 
 
-def test_pipelined_requests_leave_the_loop_to_others() -> None:
-    """Those that are refused at once wait for nothing: 8 connections held everybody up for 8 s."""
+def test_pipelined_requests_yield_to_the_event_loop() -> None:
+    """A request that is refused at once awaits nothing, so the connection must yield explicitly."""
 
     class Refusing:
         count = 0
@@ -70,7 +70,7 @@ def test_pipelined_requests_leave_the_loop_to_others() -> None:
         def refuse(self, *_: object) -> None:
             raise AssertionError
 
-    async def handled_in_one_turn() -> int:
+    async def handled_in_one_iteration() -> int:
         handler = Refusing()
         connection = Connection(handler, asyncio.get_running_loop(), lambda _: None)
         connection.connection_made(create_autospec(asyncio.Transport, instance=True))
@@ -78,11 +78,11 @@ def test_pipelined_requests_leave_the_loop_to_others() -> None:
         await asyncio.sleep(0)
         return handler.count
 
-    assert asyncio.run(handled_in_one_turn()) == 1
+    assert asyncio.run(handled_in_one_iteration()) == 1
 
 
-def test_a_long_body_comes_in_chunks_worth_their_framing() -> None:
-    """Four connections with 4 MiB of single bytes held everybody up for 5 s."""
+def test_long_body_of_tiny_chunks_is_refused() -> None:
+    """A few connections that send megabytes in one-byte chunks would block the loop for seconds."""
     lines = b"20\r\n" + b"x" * 32 + b"\r\n"
     pieces, _ = TransferDecoder().feed(b"1\r\nx\r\n" * 4000 + lines * 10_000)
     assert sum(map(len, pieces)) == 4000 + 32 * 10_000
@@ -114,7 +114,7 @@ def test_a_preflight_does_not_cost_rules_times_names(
 
 @pytest.mark.parametrize("shape", ["H{}", "H{}*", "*H{}"])
 def test_a_preflight_does_not_cost_allowed_headers_times_names(shape: str) -> None:
-    """25,000 and 256 held a gateway for 2 s."""
+    """Matching 25,000 allowed headers against 256 names in pairs blocks a gateway for 2 s."""
     headers = (*map(shape.format, range(500)), "X*x")
     rules = [cors.CorsRule(origins=("*",), methods=("GET",), headers=headers)]
 
@@ -128,8 +128,8 @@ def test_a_preflight_does_not_cost_allowed_headers_times_names(shape: str) -> No
     assert [allows(name) for name in ("h7", "xx", "x", "h")] == [True, True, False, False]
 
 
-def test_no_tree_is_built_of_more_elements_than_a_request_can_have() -> None:
-    """Two million cost 2 s and 240 MiB. The largest of each kind is still read."""
+def test_xml_element_count_is_bounded() -> None:
+    """Two million elements would cost 2 s and 240 MiB. The largest valid documents still parse."""
     entry = b"<Object><Key>k</Key><VersionId>null</VersionId><ETag>e</ETag></Object>"
     assert len(parse_delete(b"<Delete>" + entry * 1000 + b"</Delete>").entries) == 1000
     part = b"<Part><PartNumber>%d</PartNumber><ETag>e</ETag><ChecksumCRC32>AAAAAA==</ChecksumCRC32></Part>"
@@ -151,14 +151,16 @@ def test_no_tree_is_built_of_more_elements_than_a_request_can_have() -> None:
     ],
     ids=["attributes", "another encoding"],
 )
-def test_nor_of_nodes_that_show_no_bracket(declaration: bytes, filling: bytes) -> None:
+def test_xml_bound_covers_attributes_and_other_encodings(
+    declaration: bytes, filling: bytes
+) -> None:
     entry = b"<Object><Key>k</Key></Object>"
     with pytest.raises(MalformedXML):
         parse_delete(declaration + b"<Delete>" + entry + filling * 1000 + b"</Delete>")
 
 
 def test_a_list_of_addresses_is_searched_once_for_all_keys() -> None:
-    """Each key of a DeleteObjects is held against the whole policy: 500 networks held a gateway for five seconds."""
+    """DeleteObjects evaluates the policy for each key, which takes seconds with 500 networks."""
     networks = [f"10.0.{number}.0/24" for number in range(200)]
     (condition,) = parse_conditions({"IpAddress": {"aws:SourceIp": networks}})
     outside, inside = {"aws:sourceip": "10.1.0.1"}, {"aws:sourceip": "10.0.9.1"}
@@ -170,8 +172,8 @@ def test_a_list_of_addresses_is_searched_once_for_all_keys() -> None:
     assert [condition.holds(one) for one in (inside, outside, inside)] == [True, False, True]
 
 
-def test_steps_that_take_long_leave_the_loop_to_others() -> None:
-    """As the keys of a DeleteObjects under 700 resources, which held a gateway for most of a second."""
+def test_long_computation_yields_to_the_event_loop() -> None:
+    """For example, authorizing a DeleteObjects against 700 resources takes most of a second."""
     clock, steps = ManualClock(), list[str]()
 
     async def work(name: str) -> None:

@@ -1,4 +1,4 @@
-"""Clients that go in the middle, and keys that look like paths: nothing stays, and no file is named by a client."""
+"""A client that disconnects leaves nothing behind, and a key never becomes a file name."""
 
 from __future__ import annotations
 
@@ -16,11 +16,12 @@ from tests.integration.test_s3_connection import eventually
 from tests.support.s3.endpoint import Endpoint, serve
 from tests.support.s3.raw_client import Mode, RawClient
 
-BUCKET = "leavers"
+BUCKET = "disconnects"
 KEPT = f"/{BUCKET}/kept"
 CONTENT = b"old" * 100_000
 NEW = bytes(1 * MIB)
-# As they stand in a request: our own names among them, and what file systems give a meaning.
+# Keys as they appear in a request: paths that are special to a file system, and the names of the
+# node's own files.
 PATHS = (
     "../x", "..%2f..%2fetc%2fpasswd", "%2e%2e/x", ".", "..", "a//b", "/", "%5c..%5cx", "a%00b", "~root", "x%0a%0dy",
     "identity", "journal/vote", "catalog/current", "blobs/tmp/x", "root-keys", "k" * 1024, "%E2%80%AEtxt.exe",
@@ -41,9 +42,9 @@ def endpoint(directory: Path) -> Iterator[Endpoint]:
         yield endpoint
 
 
-def _leave(client: RawClient, *, rudely: bool) -> None:
-    """Close the connection, or reset it."""
-    if rudely:
+def _disconnect(client: RawClient, *, reset: bool) -> None:
+    """Close the connection, or reset it if ``reset`` is true."""
+    if reset:
         linger = struct.pack("ii", 1, 0)
         client.connect().setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
     client.close()
@@ -53,13 +54,13 @@ def _leave(client: RawClient, *, rudely: bool) -> None:
 def test_who_leaves_a_put_anywhere_changes_nothing(
     endpoint: Endpoint, capfd: pytest.CaptureFixture[str], mode: Mode
 ) -> None:
-    """Scenario 63, P5, P14: after every 64 KiB of the body: the old object, no file more, no traceback."""
+    """P5, P14: a disconnect at any 64 KiB boundary keeps the old object and leaves no file."""
     files = endpoint.blob_files()
     for sent in range(0, len(NEW), 64 * KIB):
         with endpoint.client() as client:
             head, body = client.build("PUT", KEPT, body=NEW, mode=mode)
             client.send(head + body[:sent])
-            _leave(client, rudely=sent % (128 * KIB) == 0)
+            _disconnect(client, reset=sent % (128 * KIB) == 0)
 
     eventually(lambda: endpoint.blob_files() == files)
     with endpoint.client() as client:
@@ -67,10 +68,10 @@ def test_who_leaves_a_put_anywhere_changes_nothing(
     assert capfd.readouterr().err == ""
 
 
-def test_who_leaves_a_get_anywhere_costs_nothing(
+def test_disconnect_during_a_get_leaks_nothing(
     endpoint: Endpoint, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """Scenario 63, P18: no connection and no descriptor stays behind."""
+    """P18: no connection or file descriptor leaks."""
     with endpoint.client() as client:
         assert client.request("PUT", f"/{BUCKET}/large", body=bytes(8 * MIB)).status == 200
     descriptors = len(os.listdir("/proc/self/fd"))
@@ -80,7 +81,7 @@ def test_who_leaves_a_get_anywhere_costs_nothing(
             left = read
             while left > 0:
                 left -= len(client.connect().recv(min(left, 64 * KIB)))
-            _leave(client, rudely=read % MIB == 0)
+            _disconnect(client, reset=read % MIB == 0)
 
     eventually(lambda: len(os.listdir("/proc/self/fd")) <= descriptors)
     assert capfd.readouterr().err == ""
@@ -88,7 +89,7 @@ def test_who_leaves_a_get_anywhere_costs_nothing(
 
 @pytest.mark.parametrize("size", [10, INLINE_BYTES_MAX + 1], ids=["inline", "blob"])
 def test_no_file_is_named_by_a_key(endpoint: Endpoint, directory: Path, size: int) -> None:
-    """Scenario 71: bytes of a key never reach a path: the only new files are blobs, named by their ids."""
+    """The only new files are blobs, which are named by their ids."""
     before = set(directory.rglob("*"))
     with endpoint.client() as client:
         statuses = {path: _put(client, path, size) for path in PATHS}
@@ -101,7 +102,7 @@ def test_no_file_is_named_by_a_key(endpoint: Endpoint, directory: Path, size: in
 
 
 def _put(client: RawClient, path: str, size: int) -> int:
-    """The status; what is stored under such a key is read back by it."""
+    """Store an object and return the status. If it was stored, check that it reads back."""
     body = path[:10].encode().ljust(size, b".")
     stored = client.request("PUT", f"/{BUCKET}/{path}", body=body)
     if stored.status == 200:

@@ -1,4 +1,4 @@
-"""What clients can make a gateway hold: nothing of a request that is over, and no more than its share at a time (P18)."""
+"""P18: a gateway stays within its memory budget and frees the memory of finished requests."""
 
 from __future__ import annotations
 
@@ -45,15 +45,18 @@ def _connect(node: TestNode) -> socket.socket:
 
 
 def _tls(directory: Path) -> tuple[list[str], ssl.SSLContext]:
-    """Flags for a node, and the trust of its clients."""
+    """Return the TLS flags for a node, and a client context that trusts its certificate."""
     certificate, key = make_certificate(directory)
     flags = [f"--s3-tls-cert={certificate}", f"--s3-tls-key={key}"]
     return flags, ssl.create_default_context(cafile=str(certificate))
 
 
 @pytest.mark.parametrize("is_tls", [False, True], ids=["HTTP", "HTTPS"])
-def test_a_request_that_was_refused_leaves_nothing_behind(tmp_path: Path, is_tls: bool) -> None:
-    """Its bytes hung in cycles until a collection: without a key, 900 in turn had the kernel kill the gateway of a small node."""
+def test_refused_request_leaks_no_memory(tmp_path: Path, is_tls: bool) -> None:
+    """A reference cycle would keep each body in memory until the next garbage collection.
+
+    A few hundred unauthenticated requests in sequence could then exhaust a small node's memory.
+    """
     flags, trust = _tls(tmp_path)
     head = (
         b"PUT /bucket/k HTTP/1.1\r\nHost: h\r\nContent-Length: 500000\r\nConnection: close\r\n\r\n"
@@ -67,7 +70,8 @@ def test_a_request_that_was_refused_leaves_nothing_behind(tmp_path: Path, is_tls
         for _ in range(300):
             raw = _connect(node)
             client = trust.wrap_socket(raw, server_hostname=node.host) if is_tls else raw
-            # TLS cannot close half: who still sends may be reset before the answer is read.
+            # TLS has no half-close, so a client that is still sending may be reset before it reads
+            # the response.
             with client, suppress(OSError):
                 client.sendall(upload)
                 refused += client.recv(100).startswith(b"HTTP/1.1 40")
@@ -78,7 +82,7 @@ def test_a_request_that_was_refused_leaves_nothing_behind(tmp_path: Path, is_tls
 
 @pytest.fixture
 def small(tmp_path: Path) -> Iterator[TestNode]:
-    """A node whose gateway is short of memory at 96 MiB."""
+    """A node whose gateway is low on memory once it uses 96 MiB."""
     with Cluster(tmp_path, count=1, flags=[_SMALL]) as cluster:
         cluster.start()
         make_bucket(cluster.nodes[0])
@@ -86,7 +90,7 @@ def small(tmp_path: Path) -> Iterator[TestNode]:
 
 
 def _is_refused(client: socket.socket, data: bytes) -> bool:
-    """Send; whether a 503 has come by then."""
+    """Send ``data``, and return whether a 503 has already arrived."""
     with suppress(ConnectionError):
         client.sendall(data)
     client.setblocking(False)
@@ -96,7 +100,7 @@ def _is_refused(client: socket.socket, data: bytes) -> bool:
 
 
 def test_documents_get_503_while_memory_is_short(small: TestNode) -> None:
-    """Scenario 45: each could take 8 MiB that nobody counted. It is over by itself."""
+    """Each request document can take 8 MiB. The gateway recovers once the clients are gone."""
     head = signed_head(
         ROOT,
         method="POST",
@@ -109,7 +113,8 @@ def test_documents_get_503_while_memory_is_short(small: TestNode) -> None:
     )
     with ExitStack() as stack:
         clients = [stack.enter_context(_connect(small)) for _ in range(30)]
-        for client in clients:  # who has begun no request is closed once memory is short
+        # Send all heads first, because the gateway closes idle connections once memory is low.
+        for client in clients:
             client.sendall(head)
         for client in clients:
             _is_refused(client, bytes(7 * MIB))
@@ -117,14 +122,15 @@ def test_documents_get_503_while_memory_is_short(small: TestNode) -> None:
         assert _held_bytes(small) < 120 * MIB
         assert 10 < sum(_is_refused(client, b"") for client in clients) < 30
 
-    until(lambda: put(small, "k", bytes(MIB)) == 200, "uploads are taken again", 20.0)
+    until(lambda: put(small, "k", bytes(MIB)) == 200, "uploads are accepted again", 20.0)
 
 
 def test_connections_get_503_while_memory_is_short(small: TestNode) -> None:
-    """Scenario 45: only descriptors bounded them; 8,000 with half a head each had the gateway killed."""
+    """The descriptor limit is not enough: 8,000 unfinished request heads exhaust the memory."""
     raise_descriptor_limit()
     host = f"{small.host}:{small.s3_port}"
-    # Strangers would give way.
+    # Each connection first sends a signed request, because an unauthenticated connection would be
+    # evicted.
     begun = signed_head(
         ROOT, method="GET", host=host, path="/", payload="UNSIGNED-PAYLOAD", content_length=None
     )
@@ -132,10 +138,10 @@ def test_connections_get_503_while_memory_is_short(small: TestNode) -> None:
     with ExitStack() as stack:
         for count in range(4000):
             _is_refused(stack.enter_context(_connect(small)), begun)
-            if count % 100 == 0 and _is_crowded(small):
+            if count % 100 == 0 and _is_overloaded(small):
                 break
         else:
-            pytest.fail(f"nobody is refused at {_held_bytes(small) // MIB} MiB")
+            pytest.fail(f"no connection is refused at {_held_bytes(small) // MIB} MiB")
 
         assert _held_bytes(small) < 120 * MIB
 
@@ -143,8 +149,8 @@ def test_connections_get_503_while_memory_is_short(small: TestNode) -> None:
     assert 'operation="None",process="gateway-0",status="503"' in small.admin("/metrics")[1]
 
 
-def test_a_connection_that_rests_keeps_nothing_of_a_refused_body(small: TestNode) -> None:
-    """Without a key, 1,800 of them shut everybody else out."""
+def test_idle_connection_does_not_retain_a_refused_body(small: TestNode) -> None:
+    """Otherwise 1,800 unauthenticated connections would use up the memory for all other clients."""
     upload = b"PUT /bucket/k HTTP/1.1\r\nHost: h\r\nContent-Length: 60000\r\n\r\n" + bytes(60_000)
     before = _held_bytes(small)
     with ExitStack() as stack:
@@ -156,8 +162,8 @@ def test_a_connection_that_rests_keeps_nothing_of_a_refused_body(small: TestNode
         assert _held_bytes(small) - before < _GROWN_BYTES_MAX
 
 
-def test_reads_of_a_damaged_object_leave_nothing_behind(small: TestNode) -> None:
-    """Scenario 49: each kept 4 MiB in a cycle, and clients ask again after a 500: the 47th had the gateway killed."""
+def test_reads_of_a_corrupt_object_leak_no_memory(small: TestNode) -> None:
+    """Clients retry after a 500, so a 4 MiB leak per read would soon exhaust the memory."""
     put_ok(small, "k", bytes(6 * MIB))
     with blob_file(small, blob_of(small, "k")).open("r+b") as file:
         file.seek(3 * MIB)
@@ -165,14 +171,15 @@ def test_reads_of_a_damaged_object_leave_nothing_behind(small: TestNode) -> None
     before, peak = _held_bytes(small), 0
 
     for _ in range(15):
-        assert len(get(small, "k").body) < 6 * MIB  # the first is cut off, the others get 500
+        # The first response is cut off, and the others are 500.
+        assert len(get(small, "k").body) < 6 * MIB
         peak = max(peak, _held_bytes(small))
 
     assert peak - before < _GROWN_BYTES_MAX
 
 
-def test_copies_take_turns(small: TestNode) -> None:
-    """Scenario 45: each holds 4 MiB that nobody counted, and 50 at a time had the gateway killed."""
+def test_concurrent_copies_are_limited(small: TestNode) -> None:
+    """Each CopyObject holds 4 MiB, so 50 at once would exhaust the memory."""
     put_ok(small, "k", bytes(8 * MIB))
     headers = (("x-amz-copy-source", f"/{BUCKET}/k"), ("x-amz-checksum-algorithm", "SHA256"))
 
@@ -186,20 +193,24 @@ def test_copies_take_turns(small: TestNode) -> None:
 
 
 def _peak_bytes(node: TestNode) -> int:
-    """The most that its gateway ever had in memory, files included."""
+    """Return the gateway's peak resident memory, including mapped files."""
     status = Path(f"/proc/{node.children()['gateway-0']}/status").read_text()
     return int(status.partition("VmHWM:")[2].split()[0]) * KIB
 
 
-def _is_crowded(node: TestNode) -> bool:
+def _is_overloaded(node: TestNode) -> bool:
     try:
         return request(node, "GET", "/").status == 503
-    except ConnectionError:  # only some are told at a time
+    # The gateway sends only a limited number of 503s at a time, and closes the other connections.
+    except ConnectionError:
         return True
 
 
 def test_large_uploads_over_tls_are_counted_from_their_heads(tmp_path: Path) -> None:
-    """Scenario 45: TLS reads a megabyte of each ahead, and 80 at a time had the gateway killed. Each place comes back."""
+    """TLS reads a megabyte ahead for each upload, so 80 at once would exhaust the memory.
+
+    An upload's slot is released when its client disconnects.
+    """
     flags, trust = _tls(tmp_path)
     with Cluster(tmp_path / "cluster", count=1, flags=[*flags, _SMALL]) as cluster:
         cluster.start()
@@ -228,12 +239,12 @@ def test_large_uploads_over_tls_are_counted_from_their_heads(tmp_path: Path) -> 
         expected = [b"100"] * 16 + [b"503"] * 2 + [b"100"]
 
         assert statuses() == expected
-        until(lambda: statuses() == expected, "who went away has no place any more", 20.0)
-        until(lambda: set(statuses(200 * KIB)) == {b"100"}, "small ones count for less", 20.0)
+        until(lambda: statuses() == expected, "the slots are released", 20.0)
+        until(lambda: set(statuses(200 * KIB)) == {b"100"}, "small uploads count less", 20.0)
 
 
 class _TlsNode:
-    """A running cluster of one with little memory and HTTPS; its connections stay open until ``stack`` ends."""
+    """A single node with HTTPS and little memory. Connections stay open until ``stack`` closes."""
 
     def __init__(self, tmp_path: Path, stack: ExitStack) -> None:
         flags, self._trust = _tls(tmp_path)
@@ -250,17 +261,17 @@ class _TlsNode:
         return self._stack.enter_context(client)
 
     def send(self, data: bytes) -> ssl.SSLSocket:
-        """On a new connection."""
+        """Send ``data`` on a new connection."""
         client = self.connect()
         client.sendall(data)
         return client
 
     def begin(self, head: bytes) -> bytes:
-        """The first status that ``head`` gets on a new connection."""
+        """Send ``head`` on a new connection, and return the first status code."""
         return self.send(head).recv(100).split()[1]
 
     def open_for_uploads(self, path: str) -> None:
-        """Anybody may write there, and do nothing else in its bucket."""
+        """Allow anonymous writes to ``path``, and nothing else in its bucket."""
         allowed = {"Effect": "Allow", "Principal": "*", "Action": "s3:PutObject"}
         statement = allowed | {"Resource": f"arn:aws:s3:::{path[1:]}"}
         policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]}).encode()
@@ -285,10 +296,12 @@ def https(tmp_path: Path) -> Iterator[_TlsNode]:
 
 
 @pytest.mark.parametrize("is_form", [False, True], ids=["PUT", "form"])
-def test_uploads_over_tls_that_begin_in_one_moment_take_little_before_they_are_refused(
+def test_simultaneous_tls_uploads_use_little_memory_before_refusal(
     https: _TlsNode, is_form: bool
 ) -> None:
-    """Scenario 45: each took a megabyte before the first had its turn, and 400 had the gateway killed."""
+    """If TLS read a megabyte of each upload before any was handled, 400 would exhaust the
+    memory.
+    """
     head = b"PUT /bucket/k HTTP/1.1\r\nHost: h\r\nContent-Length: 8000000\r\n\r\n"
     upload = (_form(b"k" * 19_000) if is_form else head) + bytes(MIB)
     clients = [https.connect() for _ in range(100)]
@@ -306,7 +319,7 @@ def test_uploads_over_tls_that_begin_in_one_moment_take_little_before_they_are_r
 
 
 def _form(key: bytes) -> bytes:
-    """A large one without a signature, up to where its file begins."""
+    """Return the start of a large, unsigned form upload, up to the first byte of its file."""
     part = b'--b\r\nContent-Disposition: form-data; name="%s"\r\n\r\n'
     return (
         b"POST /bucket HTTP/1.1\r\nHost: h\r\nContent-Type: multipart/form-data; boundary=b\r\n"
@@ -314,8 +327,8 @@ def _form(key: bytes) -> bytes:
     )
 
 
-def test_forms_over_tls_count_as_uploads_once_they_have_proved_themselves(https: _TlsNode) -> None:
-    """Scenarios 44, 45: 16 without a key that stalled in their fields kept all large forms out."""
+def test_tls_form_counts_as_an_upload_only_once_authorized(https: _TlsNode) -> None:
+    """Otherwise 16 unauthenticated forms that stall in their fields would block all large forms."""
     upload = https.put_head("/bucket/k", 8 * MIB, ("expect", "100-continue"))
     denied = _form(b"k")
     assert https.begin(https.put_head("/bucket", 0)) == b"200"
@@ -330,8 +343,8 @@ def test_forms_over_tls_count_as_uploads_once_they_have_proved_themselves(https:
     assert https.begin(_form(b"open")) == https.begin(upload) == b"503"
 
 
-def test_strangers_with_tls_give_way_to_newcomers(https: _TlsNode) -> None:
-    """Scenario 44: with one byte each they held all places; and so they did after one request each that was denied."""
+def test_unauthenticated_tls_connections_are_evicted(https: _TlsNode) -> None:
+    """Connections that send one byte, or one denied request, must not occupy every slot."""
     upload = b"PUT /bucket/%s HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n%s\r\n"
     signed = https.send(https.put_head("/bucket", 0))
     assert signed.recv(4 * KIB).startswith(b"HTTP/1.1 200")

@@ -1,7 +1,7 @@
-"""An attacker with a socket at the S3 port: one request gets one answer, whatever a proxy might read in it.
+"""Hostile bytes on the S3 port. One request gets one response, however a proxy might parse it.
 
-Framing that two readers could understand differently is refused and the connection closed (scenario 67); who is
-slow, silent or endless holds little and not for long (65, 66); documents cost no more than their size (69).
+The server refuses ambiguous framing and closes the connection. Slow, idle and endless clients hold
+few resources, for a limited time. The cost of parsing a document is bounded by its size.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ def client(endpoint: Endpoint) -> Iterator[RawClient]:
 
 
 def answers(client: RawClient) -> list[RawResponse]:
-    """Every answer up to the end of the connection, which the server must bring about."""
+    """Read all responses until the server closes the connection."""
     connection = client.connect()
     received = b""
     while piece := connection.recv(64 * 1024):
@@ -79,7 +79,8 @@ def answers(client: RawClient) -> list[RawResponse]:
 
 
 # --- framing --------------------------------------------------------------------------------------
-# In place of the Content-Length of a valid, signed PUT of ten bytes; what follows the head may look like a request.
+# Each value replaces the Content-Length line of a valid, signed PUT of ten bytes. The bytes after
+# the head may look like another request.
 AMBIGUOUS = {
     "length and coding": LENGTH + b"\r\n" + CHUNKED,
     "coding and length": CHUNKED + b"\r\n" + LENGTH,
@@ -102,8 +103,8 @@ AMBIGUOUS = {
     "two numbers": b"content-length: 1 0",
     "arabic digits": "content-length: ١٠".encode(),
     "superscript": b"content-length: 1\xb2",
-    "beyond any number": b"content-length: " + b"9" * 30,
-    "beyond python's numbers": b"content-length: " + b"9" * 5000,
+    "30 digits": b"content-length: " + b"9" * 30,
+    "more digits than int() accepts": b"content-length: " + b"9" * 5000,
     "folded": LENGTH + b"\r\nx-a: b\r\n c",
     "bare line feed": LENGTH + b"\r\nx-a: b\nx-b: c",
     "bare carriage return": LENGTH + b"\r\nx-a: b\rx-b: c",
@@ -121,7 +122,7 @@ AMBIGUOUS = {
 def test_ambiguous_framing_is_refused_and_closed(
     endpoint: Endpoint, client: RawClient, lines: bytes, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """Scenario 67: 400, the end of the connection, one answer; nothing stored, no traceback."""
+    """The server sends a single 400 and closes. It stores nothing and logs no traceback."""
     before = endpoint.store.applied()
     head, body = client.build("PUT", f"/{BUCKET}/new", body=b"x" * 10)
     assert head.count(LENGTH) == 1
@@ -134,7 +135,7 @@ def test_ambiguous_framing_is_refused_and_closed(
     assert capfd.readouterr().err == ""
 
 
-NO_REQUESTS = {
+INVALID_REQUESTS = {
     "HTTP/0.9": b"GET /\r\n\r\n",
     "HTTP/0.9 by name": b"GET / HTTP/0.9\r\nHost: h\r\n\r\n",
     "HTTP/1.2": b"GET / HTTP/1.2\r\nHost: h\r\n\r\n",
@@ -149,7 +150,7 @@ NO_REQUESTS = {
     "NUL in the target": b"GET /a\0b HTTP/1.1\r\nHost: h\r\n\r\n",
     "method with a control character": b"G\x01T / HTTP/1.1\r\nHost: h\r\n\r\n",
     "coding in HTTP/1.0": b"PUT / HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
-    # These never end a head: no client waits ten seconds for that.
+    # These inputs never complete a head. The client must not have to wait for the 10 s timeout.
     "line feeds alone": b"GET / HTTP/1.1\nHost: h\n\n",
     "TLS": bytes.fromhex("16030100c8010000c40303") + bytes(190),
     "SSH": b"SSH-2.0-OpenSSH_9.2\r\n",
@@ -157,9 +158,9 @@ NO_REQUESTS = {
 }
 
 
-@pytest.mark.parametrize("data", NO_REQUESTS.values(), ids=NO_REQUESTS.keys())
-def test_what_is_no_request_is_refused_at_once(client: RawClient, data: bytes) -> None:
-    """Scenario 67: other versions and other protocols; not only when a deadline has passed."""
+@pytest.mark.parametrize("data", INVALID_REQUESTS.values(), ids=INVALID_REQUESTS.keys())
+def test_invalid_request_line_is_refused_at_once(client: RawClient, data: bytes) -> None:
+    """Other HTTP versions and other protocols are refused without waiting for a timeout."""
     client.timeout_s = 5.0
 
     client.send(data)
@@ -193,7 +194,7 @@ BROKEN_CHUNKS = {
 def test_broken_transfer_chunks_store_nothing_and_close(
     endpoint: Endpoint, client: RawClient, framing: bytes, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """Scenario 67: overflow, extensions, signs: 400 and the end of the connection."""
+    """An overflowing size, a chunk extension or a sign gets a 400, and the connection closes."""
     before = endpoint.store.applied()
     head, _ = client.build(
         *("PUT", f"/{BUCKET}/new"),
@@ -210,10 +211,8 @@ def test_broken_transfer_chunks_store_nothing_and_close(
     assert capfd.readouterr().err == ""
 
 
-def test_what_looks_like_a_request_inside_a_body_is_body(
-    endpoint: Endpoint, client: RawClient
-) -> None:
-    """One request, one answer: with either framing, on every method, also where the body is not wanted."""
+def test_request_inside_a_body_is_not_executed(endpoint: Endpoint, client: RawClient) -> None:
+    """This holds for both framings and every method, even if the operation ignores the body."""
     inner = unsigned_chunks(SMUGGLED, None)
     for method, status in (("PUT", 200), ("GET", 200), ("HEAD", 200), ("DELETE", 204)):
         head, body = client.build(method, f"/{BUCKET}/inside", body=SMUGGLED)
@@ -237,7 +236,7 @@ def test_what_looks_like_a_request_inside_a_body_is_body(
 
 
 def test_a_thousand_requests_at_once_get_a_thousand_answers(client: RawClient) -> None:
-    """Scenario 67: pipelining, in order, good and refused ones mixed."""
+    """Pipelined requests are answered in order, with successful and refused ones mixed."""
     good, _ = client.build("GET", VICTIM)
     absent, _ = client.build("GET", f"/{BUCKET}/absent")
     client.connect()
@@ -259,7 +258,7 @@ def test_a_thousand_requests_at_once_get_a_thousand_answers(client: RawClient) -
     ids=["ten thousand", "9 KiB", "1 MiB of metadata"],
 )
 def test_huge_headers(client: RawClient, lines: list[str], code: str, closes: bool) -> None:
-    """Scenario 66: the right 4xx, before anything is looked up."""
+    """The server answers with the right 4xx before it looks anything up."""
     head = "\r\n".join(["GET / HTTP/1.1", "Host: h", *lines]) + "\r\n\r\n"
 
     client.send(head.encode())
@@ -273,14 +272,14 @@ def test_huge_headers(client: RawClient, lines: list[str], code: str, closes: bo
     [(15_000, "KeyTooLongError"), (17_000, "RequestHeaderSectionTooLarge")],
 )
 def test_huge_targets(client: RawClient, target_bytes: int, code: str) -> None:
-    """Scenario 66: a URL that no key can need."""
+    """The URL is longer than any valid key requires."""
     client.send(f"GET /{BUCKET}/{'x' * target_bytes} HTTP/1.1\r\nHost: h\r\n\r\n".encode())
     answer = client.receive()
     assert (answer.status, answer.code) == (400, code)
 
 
-def test_a_thousand_silent_connections_hinder_nobody(endpoint: Endpoint) -> None:
-    """P18: Scenario 65: idle ones and half heads cost their sockets only, and go when their time is over."""
+def test_a_thousand_idle_connections_block_no_client(endpoint: Endpoint) -> None:
+    """P18: idle connections and unfinished heads cost only their sockets, and time out."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, max(soft, 8192)), hard))
     silent = [endpoint.client() for _ in range(1000)]
@@ -313,11 +312,11 @@ def _eventually(condition: object, seconds: float = 20.0) -> None:
 
 
 class _Source:
-    """A connection whose clock the test moves."""
+    """A fake connection with a clock that the test advances."""
 
     def __init__(self) -> None:
         self.now = 0.0
-        self.loop = self  # of an event loop, only these two are used
+        self.loop = self  # RequestBody uses only ``time`` and ``create_future`` of the loop.
         self.deadline: float | None = None
 
     def time(self) -> float:
@@ -341,7 +340,10 @@ async def _read_all(body: RequestBody) -> None:
 def _trickled(
     bytes_a_second: int, seconds: int, read: Callable[[RequestBody], Coroutine[None, None, None]]
 ) -> int:
-    """Seconds until ``read`` ended for a body to which so much came every second; ``seconds`` if it did not."""
+    """Feed a body at a fixed rate, and return the seconds until ``read`` ends.
+
+    Returns ``seconds`` if ``read`` is still running by then.
+    """
 
     async def trickle() -> int:
         source = _Source()
@@ -365,14 +367,14 @@ def _trickled(
     return asyncio.run(trickle())
 
 
-def test_a_body_that_trickles_is_given_up() -> None:
-    """Scenario 65: below 1 KiB/s for 30 s; a slow line that is faster goes on."""
+def test_trickling_body_times_out() -> None:
+    """A body times out after 30 s below 1 KiB/s. A slow client above that rate continues."""
     assert _trickled(10, 100, _read_all) <= CLIENT_SLOW_S_MAX + 1
     assert _trickled(CLIENT_BYTES_S_MIN * 2, 1000, _read_all) == 1000
 
 
 def test_what_a_slow_client_sent_goes_on() -> None:
-    """A member that gets nothing for 30 s takes the sender for dead: a block must not be waited for so long."""
+    """A peer drops a replica stream after 30 s of silence, so a full block cannot be awaited."""
     assert _trickled(20 * KIB, 100, lambda body: body.gather(MIB)) <= 6
 
 
@@ -382,7 +384,10 @@ def _resident_bytes() -> int:
 
 
 def test_clients_that_do_not_read_hold_little(endpoint: Endpoint) -> None:
-    """Scenario 65, P18, P17, P7: a hundred of them cost a budget, not some MiB each; who reads is served, late ones get right bytes."""
+    """P18, P17, P7: 100 clients that do not read share one budget instead of taking MiBs each.
+
+    Other clients are still served, and a client that reads late gets the right bytes.
+    """
     content = random.Random(65).randbytes(16 * MIB)
     with endpoint.client() as client:
         assert client.request("PUT", f"/{BUCKET}/large", body=content).status == 200
@@ -403,7 +408,8 @@ def test_clients_that_do_not_read_hold_little(endpoint: Endpoint) -> None:
     finally:
         for each in silent:
             each.close()
-    # the allocator keeps some of what the readers and this test itself used; without a budget it is 400 MiB
+    # The allocator retains some memory that the readers and this test used. Without a budget,
+    # memory grows by 400 MiB.
     assert grown < STREAMED_BYTES_MAX + 128 * MIB
 
 
@@ -437,7 +443,7 @@ BOMBS = {
     "one key too many": _objects(DELETE_KEYS_MAX + 1),
     "no key": b"<Delete><Object></Object></Delete>",
     "an unsupported encoding": b'<?xml version="1.0" encoding="Shift_JIS"?>' + _objects(1),
-    "bytes of no encoding": b"<Delete><Object><Key>\xff\xfe</Key></Object></Delete>",
+    "invalid UTF-8": b"<Delete><Object><Key>\xff\xfe</Key></Object></Delete>",
     "unclosed": b"<Delete><Object>",
     "nothing": b"",
     "XInclude": b'<Delete xmlns:i="http://www.w3.org/2001/XInclude"><i:include href="/etc/passwd"/></Delete>',
@@ -448,7 +454,7 @@ BOMBS = {
 def test_hostile_documents_are_refused_cheaply(
     endpoint: Endpoint, client: RawClient, document: bytes, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """Scenario 69: 4xx, time and memory of the document's own size, nothing fetched, nothing deleted."""
+    """The response is a 400, the cost is bounded by the size, and nothing is fetched or deleted."""
     assert len(document) <= XML_BYTES_MAX
     before = endpoint.store.applied(), resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
 
@@ -458,12 +464,12 @@ def test_hostile_documents_are_refused_cheaply(
     assert (answer.status, answer.code) == (400, "MalformedXML")
     assert b"root:" not in answer.body
     assert endpoint.store.applied() == before[0]
-    assert grown_kib < 128 * 1024  # the client's own copies of 4 MB documents are in it
+    assert grown_kib < 128 * 1024  # This includes the client's own copies of the 4 MB documents.
     assert capfd.readouterr().err == ""
 
 
 def test_compressed_bodies_are_stored_as_sent(client: RawClient) -> None:
-    """P7: Scenario 70: no one here inflates anything: what came is what is kept, counted and given back."""
+    """P7: the server never decompresses. It stores, counts and returns the bytes it received."""
     bomb = gzip.compress(bytes(16 * MIB))
     for name in ("gzip", "deflate", "br"):
         headers = {"content-encoding": name}
@@ -482,7 +488,7 @@ def test_compressed_bodies_are_stored_as_sent(client: RawClient) -> None:
 
 
 def test_errors_quote_nothing_unescaped(client: RawClient) -> None:
-    """Scenario 88: what a stranger wrote comes back as text, never as markup or as a header."""
+    """Client input is echoed as escaped text, never as markup or as a header."""
     client.send(b"GET /b/<script>&\"' HTTP/1.1\r\nHost: h\r\n\r\n")
     answer = client.receive()
     assert b"<script>" not in answer.body
@@ -495,7 +501,7 @@ def test_errors_quote_nothing_unescaped(client: RawClient) -> None:
 
 
 def test_keys_that_look_like_paths_or_escapes_are_keys_of_their_own(client: RawClient) -> None:
-    """P7: a target is decoded once and never tidied, or one key would overwrite another."""
+    """P7: a target is decoded once and never normalized, or one key would overwrite another."""
     keys = ("o/A", "o/%41", "o/%2541", "o%2FA", "o//A", "o/./A", "o/x/../A", "o/x/%2E%2E/A")
     paths = [f"/{BUCKET}/{key.replace('%', '%25')}" for key in keys]
     for path in paths:

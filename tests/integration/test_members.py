@@ -1,4 +1,4 @@
-"""Members come and go by command under load: one node grows to five and shrinks to one."""
+"""Membership changes under load: a cluster grows from one node to five and shrinks to one."""
 
 from __future__ import annotations
 
@@ -40,20 +40,20 @@ from tests.support.cluster.objects import (
 )
 
 
-@pytest.mark.timeout(300)  # ten changes, one after the other
+@pytest.mark.timeout(300)  # The test makes ten changes in sequence.
 def test_one_to_five_to_one_under_load(tmp_path: Path) -> None:
-    """Scenario 55 without faults; P1, P12, P16: no request fails, nothing acknowledged is lost, repeating is safe."""
+    """P1, P12, P16: no request fails, no acknowledged write is lost, and changes are idempotent."""
     with Cluster(tmp_path, count=1) as cluster:
         cluster.start()
         (first,) = cluster.nodes
         make_bucket(first)
         assert "the last member" in refused(first, "remove", "n1")
         assert "unknown member n9; members are n1" in refused(first, "remove", "n9")
-        _check_proof(first)
+        _check_authentication(first)
         with Load([first]) as load:
             second = join(cluster, "n2")
             assert member_done(second, "add", f"n2={address_of(second)}").startswith("already: ")
-            _add_by_hand(cluster, first)
+            _add_manually(cluster, first)
             load.use(cluster.nodes)
             replace(cluster, second, "n4")
             load.use(cluster.nodes)
@@ -65,7 +65,7 @@ def test_one_to_five_to_one_under_load(tmp_path: Path) -> None:
                 leader = cluster.leader()
                 load.use([node for node in cluster.nodes if node is not leader])
                 remove(cluster, leader, asked=leader)
-            # One of two goes, while its name is asked at the other.
+            # Remove one of the last two members through the other.
             survivor, leaving = cluster.nodes
             load.use([survivor])
             remove(cluster, leaving, asked=survivor)
@@ -74,28 +74,28 @@ def test_one_to_five_to_one_under_load(tmp_path: Path) -> None:
         assert len(load.stored) > 20
         listed = json.loads(member_done(survivor, "list", "--json"))
         assert [row["name"] for row in listed] == [survivor.name]
-        cluster.wait(lambda: (survivor.status() or {}).get("warnings") == [], "nobody is missing")
+        cluster.wait(lambda: (survivor.status() or {}).get("warnings") == [], "no warning remains")
         check_all(cluster, load.stored)
         check_disk(survivor)
 
 
-def _check_proof(node: TestNode) -> None:
-    """Design 11: who cannot prove the root secret key changes nothing."""
-    admin, wish = (
+def _check_authentication(node: TestNode) -> None:
+    """A request that is not signed with the root secret key changes nothing."""
+    admin, change = (
         Address(host="127.0.0.1", port=node.admin_port),
         {"action": "remove", "name": "n1"},
     )
-    assert ask(admin, "POST", "/member", body=wish).status == 403
-    assert ask(admin, "POST", "/member", body=wish, root_secret_key="another").status == 403
-    nonsense = ask(admin, "POST", "/member", body={}, root_secret_key=ROOT_SECRET_KEY)
-    assert (nonsense.status, nonsense.body) == (
+    assert ask(admin, "POST", "/member", body=change).status == 403
+    assert ask(admin, "POST", "/member", body=change, root_secret_key="another").status == 403
+    invalid = ask(admin, "POST", "/member", body={}, root_secret_key=ROOT_SECRET_KEY)
+    assert (invalid.status, invalid.body) == (
         400,
         {"error": "action is add, remove, replace or move"},
     )
 
 
-def _add_by_hand(cluster: Cluster, first: TestNode) -> None:
-    """It waits until somebody says so; a second change meanwhile is refused."""
+def _add_manually(cluster: Cluster, first: TestNode) -> None:
+    """Add a node that waits for manual admission. A concurrent second change is refused."""
     third = cluster.new_node("n3", join=cluster.nodes)
     third.origin += ("--membership-admit", "manual")
     follower = next(node for node in cluster.nodes[:2] if node is not cluster.leader())
@@ -114,7 +114,7 @@ def _add_by_hand(cluster: Cluster, first: TestNode) -> None:
 
 
 def test_a_member_that_restarts_takes_no_blobs_with_it(tmp_path: Path) -> None:
-    """protocols.md 3.6: who alone has a blob, and is away, goes only when a person names how much is lost."""
+    """An unreachable member with the only replica of a blob is removed only with ``--lost N``."""
     with Cluster(tmp_path) as cluster:
         cluster.start()
         first, asked, third = cluster.nodes
@@ -122,12 +122,12 @@ def test_a_member_that_restarts_takes_no_blobs_with_it(tmp_path: Path) -> None:
         stored = {"sole": content("sole", 3 * MIB)}
         put_ok(first, "sole", stored["sole"])
         cluster.wait_in_sync()
-        _leave_sole_copies(cluster, first, "sole")
+        _leave_sole_replica(cluster, first, "sole")
 
-        said = member(asked, "remove", first.name)
+        result = member(asked, "remove", first.name)
 
-        assert said.code == 1
-        assert "sos: 1 blobs are only on n1, which cannot be reached: start it;" in said.err
+        assert result.code == 1
+        assert "sos: 1 blobs are only on n1, which cannot be reached: start it;" in result.err
         cluster.start_node(first)
         cluster.wait_ready()
         remove(cluster, first, asked=asked)
@@ -135,12 +135,13 @@ def test_a_member_that_restarts_takes_no_blobs_with_it(tmp_path: Path) -> None:
 
         cluster.wait_in_sync()
         new = join(cluster, "n4")
-        _leave_sole_copies(cluster, third, "sole")
+        _leave_sole_replica(cluster, third, "sole")
         member_done(asked, "replace", third.name, f"n4={address_of(new)}", "--lost", "1")
         cluster.wait_in_sync()
         assert get(asked, "sole").status == 500
 
-        # Its disk was not lost after all: what is said to a removed node brings everything back.
+        # The disk was not lost after all. Following the advice in the removed node's log restores
+        # the blob.
         cluster.start_node(third)
         wait_removed(cluster, third)
         assert f"`sos rejoin {third.data}`, which keeps its blobs" in third.log_path.read_text()
@@ -156,8 +157,8 @@ def test_a_member_that_restarts_takes_no_blobs_with_it(tmp_path: Path) -> None:
         check_all(cluster, stored)
 
 
-def _leave_sole_copies(cluster: Cluster, node: TestNode, key: str) -> None:
-    """``node`` ends, and the others lose their copies and notice."""
+def _leave_sole_replica(cluster: Cluster, node: TestNode, key: str) -> None:
+    """Kill ``node``, delete the other replicas, and wait until the blob counts as unreachable."""
     blob = blob_of(node, key)
     others = [other for other in cluster.nodes if other is not node]
     node.kill()

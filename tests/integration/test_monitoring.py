@@ -1,4 +1,4 @@
-"""What an operator sees: metrics, alert rules and dashboard that fit each other, status and doctor."""
+"""Monitoring: metrics that match the alert rules and the dashboard, status, and doctor."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 def _exported(node: TestNode) -> set[str]:
-    """Families, as their HELP lines name them: one without a sample yet counts too."""
+    """Return the metric families from the HELP lines, including those without samples."""
     code, text = node.admin("/metrics")
     assert code == 200
     return {line.split(" ")[2] for line in text.splitlines() if line.startswith("# HELP ")}
@@ -41,7 +41,7 @@ def _exported(node: TestNode) -> set[str]:
     ids=lambda path: path.name,
 )  # fmt: skip
 def test_every_metric_that_the_documents_name_is_exported(cluster: Cluster, path: Path) -> None:
-    """An alert on a name that no node exports never fires."""
+    """An alert on a metric that no node exports never fires."""
     exported = _exported(cluster.leader())
 
     named = set(_NAME.findall(path.read_text()))
@@ -61,7 +61,7 @@ def _samples(node: TestNode, name: str, *labels: str) -> list[float]:
 
 
 def test_the_metrics_count_what_happened(cluster: Cluster) -> None:
-    """A family without samples, or with wrong ones, fires no alert either."""
+    """An alert does not fire either if its metric has no samples or wrong ones."""
     leader = cluster.leader()
     make_bucket(leader)
     for key in ("one", "two"):
@@ -83,8 +83,8 @@ def test_the_metrics_count_what_happened(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("name", ["catalog/*/data.mdb", "journal/*.seg"])
-def test_a_file_that_was_removed_under_a_running_node_is_told(cluster: Cluster, name: str) -> None:
-    """The node goes on with the open file, and all looked well until its next start."""
+def test_file_removed_under_a_running_node_is_reported(cluster: Cluster, name: str) -> None:
+    """The node keeps using the open file, so the loss would stay hidden until the next start."""
     node = cluster.nodes[0]
     *older, file = sorted(node.data.glob(name))
     assert not older or file.suffix == ".seg"
@@ -98,22 +98,22 @@ def test_a_file_that_was_removed_under_a_running_node_is_told(cluster: Cluster, 
 
 
 def test_the_dashboard_is_json_that_grafana_imports() -> None:
-    """Each panel asks something, and no two lie on each other."""
+    """Every panel has a query, and no two panels have the same position."""
     dashboard = json.loads((DEPLOY / "grafana.json").read_text())
 
-    places = [(panel["gridPos"]["x"], panel["gridPos"]["y"]) for panel in dashboard["panels"]]
-    assert len(set(places)) == len(places)
+    positions = [(panel["gridPos"]["x"], panel["gridPos"]["y"]) for panel in dashboard["panels"]]
+    assert len(set(positions)) == len(positions)
     assert all(target["expr"] for panel in dashboard["panels"] for target in panel["targets"])
 
 
-def test_doctor_finds_nothing_and_then_the_node_that_is_gone(cluster: Cluster) -> None:
-    """It says what is wrong and what to do, and its exit code tells a script."""
+def test_doctor_reports_a_healthy_cluster_and_then_a_dead_node(cluster: Cluster) -> None:
+    """Doctor prints the problem and the remedy, and its exit code reports it to scripts."""
     leader = cluster.leader()
     cluster.wait(
         lambda: (
             (status := leader.status()) and all(row["untried"] == [] for row in status["members"])
         ),
-        "the members have tried each other's ports",
+        "the members have probed each other's ports",
     )
     healthy = _sos("doctor", "--admin", f"127.0.0.1:{leader.admin_port}")
     assert (healthy.returncode, healthy.stderr) == (0, "")
@@ -123,37 +123,37 @@ def test_doctor_finds_nothing_and_then_the_node_that_is_gone(cluster: Cluster) -
     victim.kill()
     cluster.wait(
         lambda: _sos("doctor", "--admin", f"127.0.0.1:{leader.admin_port}").returncode == 1,
-        "the doctor sees the loss",
+        "doctor reports the dead node",
     )
-    told = _sos("doctor", "--admin", f"127.0.0.1:{leader.admin_port}", "--json")
-    (finding,) = [row for row in json.loads(told.stdout) if "may fail" in row["what"]]
+    degraded = _sos("doctor", "--admin", f"127.0.0.1:{leader.admin_port}", "--json")
+    (finding,) = [row for row in json.loads(degraded.stdout) if "may fail" in row["what"]]
     assert victim.name in finding["what"]
     assert finding["severity"] == "at risk"
     assert "no further node may fail" in finding["what"]
     assert "start it again" in finding["do"]
 
-    nobody = _sos("doctor", "--admin", f"127.0.0.1:{victim.admin_port}")
-    assert nobody.returncode == 1
-    assert "no answer from the admin listener" in nobody.stdout
+    unreachable = _sos("doctor", "--admin", f"127.0.0.1:{victim.admin_port}")
+    assert unreachable.returncode == 1
+    assert "no answer from the admin listener" in unreachable.stdout
 
     cluster.start_node(victim)
     cluster.wait_in_sync()
 
 
-def test_a_node_without_a_leader_tells_nothing_of_the_members(cluster: Cluster) -> None:
-    """Cut off, it sees nobody: an alert would wake a person for each healthy member."""
+def test_leaderless_node_exports_no_member_metrics(cluster: Cluster) -> None:
+    """An isolated node reaches no peer, so its member metrics would alert on healthy members."""
     last, *others = cluster.nodes
     assert "\nsos_member_reachable{" in last.admin("/metrics")[1]
     for node in others:
         node.kill()
-    cluster.wait(lambda: (last.status() or {"leader": 1})["leader"] is None, "nobody leads")
+    cluster.wait(lambda: (last.status() or {"leader": 1})["leader"] is None, "there is no leader")
 
     text = last.admin("/metrics")[1]
 
     assert "\nsos_raft_has_leader{" in text
     assert _samples(last, "sos_warnings") == [0]
     assert "\nsos_member_" not in text
-    # Full disks may be why nobody leads.
+    # The disk metrics must remain, because full disks may be why there is no leader.
     rules = (DEPLOY / "alerts.yml").read_text()
     low, full = re.findall(r"alert: SosDisk(?:Low|Full)\n +expr: .*?(sos_\w+)", rules)
     for name in (low, full):
@@ -163,8 +163,8 @@ def test_a_node_without_a_leader_tells_nothing_of_the_members(cluster: Cluster) 
     cluster.wait_in_sync()
 
 
-def test_status_watch_shows_again_and_ends_quietly_with_ctrl_c(cluster: Cluster) -> None:
-    """A live view; Ctrl-C is its normal end."""
+def test_status_watch_refreshes_and_exits_quietly_on_ctrl_c(cluster: Cluster) -> None:
+    """Ctrl-C is the normal way to end the live view."""
     node = cluster.nodes[0]
     admin = f"127.0.0.1:{node.admin_port}"
     watching = subprocess.Popen(
@@ -193,7 +193,7 @@ def test_status_watch_shows_again_and_ends_quietly_with_ctrl_c(cluster: Cluster)
     watching.send_signal(signal.SIGINT)
     _, errors = watching.communicate(timeout=20)
     assert watching.returncode == 130
-    assert errors.strip() == ""  # click ends the line of the ^C
+    assert errors.strip() == ""  # Click prints a newline after the ^C.
 
 
 def _sos(*arguments: str) -> subprocess.CompletedProcess[str]:

@@ -1,4 +1,4 @@
-"""An operator's bad days at the command line: one line that says what to do, nothing left behind."""
+"""Command-line failures print one line that says what to do, and leave nothing behind."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def _demo(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 def test_a_demo_on_a_taken_port_names_its_own_flag_and_leaves_nothing(tmp_path: Path) -> None:
-    """A taken port is a clear message; nothing written, not even for the nodes before it."""
+    """The message is clear, and no file is written, not even for the nodes whose ports are free."""
     s3, admin = free_demo_ports()
     with socket.create_server(("127.0.0.1", admin + 2)):
         done = _demo(
@@ -42,7 +42,7 @@ def test_a_demo_on_a_taken_port_names_its_own_flag_and_leaves_nothing(tmp_path: 
 
 
 def test_a_demo_keeps_all_its_files_private(tmp_path: Path) -> None:
-    """Faults 89: 0600 and 0700, the logs too, also in a directory that everybody may enter."""
+    """Modes are 0600 and 0700, including the logs, even inside a world-readable directory."""
     data = tmp_path / "demo"
     data.mkdir(mode=0o755)
     s3, admin = free_demo_ports()
@@ -67,8 +67,8 @@ def test_a_demo_keeps_all_its_files_private(tmp_path: Path) -> None:
     assert not any(modes.values()), [str(path) for path, mode in modes.items() if mode]
 
 
-def test_a_demo_over_a_file_or_without_its_memory_is_one_line(tmp_path: Path) -> None:
-    """An unusable directory: what to do, no traceback."""
+def test_demo_with_an_unusable_directory_prints_one_line(tmp_path: Path) -> None:
+    """The message says what to do, without a traceback."""
     (tmp_path / "file").write_text("")
     (tmp_path / "demo.json").write_text('{"cluster_key": "')
     over_a_file = _demo("--data", str(tmp_path / "file"))
@@ -80,8 +80,8 @@ def test_a_demo_over_a_file_or_without_its_memory_is_one_line(tmp_path: Path) ->
         assert len(done.stderr.splitlines()) == 1
 
 
-def test_a_node_of_another_region_does_not_take_part(tmp_path: Path) -> None:
-    """Its gateway would refuse every signature that the others take: refused before anything forms."""
+def test_node_with_another_region_is_refused(tmp_path: Path) -> None:
+    """Its gateway would refuse signatures that the others accept, so it exits before formation."""
     with Cluster(tmp_path) as cluster:
         odd = cluster.nodes[1]
         odd.flags = ["--region", "eu-west-1"]
@@ -100,7 +100,7 @@ def test_a_node_of_another_region_does_not_take_part(tmp_path: Path) -> None:
 
 
 def test_a_stopped_node_leaves_files_and_no_sockets(tmp_path: Path) -> None:
-    """Its directory can be copied and archived as it is; no process, no port and no socket stays behind."""
+    """No process, port or socket remains, so the directory can be copied or archived as it is."""
     with Cluster(tmp_path, count=1) as cluster:
         cluster.start()
         node = cluster.nodes[0]
@@ -113,8 +113,8 @@ def test_a_stopped_node_leaves_files_and_no_sockets(tmp_path: Path) -> None:
                 continue
 
 
-def test_ctrl_c_while_the_environment_is_made_is_no_traceback(tmp_path: Path) -> None:
-    """The first minute of `python3 scripts/demo.py` is an installation: it can be stopped like the rest."""
+def test_ctrl_c_during_installation_prints_no_traceback(tmp_path: Path) -> None:
+    """The first run of `python3 scripts/demo.py` installs packages, and Ctrl-C stops that too."""
     for name in ("pyproject.toml", "requirements.lock", "requirements-dev.lock"):
         shutil.copy(REPOSITORY / name, tmp_path)
     shutil.copytree(REPOSITORY / "scripts", tmp_path / "scripts")

@@ -23,7 +23,7 @@ from tests.support.s3.raw_client import RawClient
 
 DEPLOY = REPOSITORY / "docs" / "deploy"
 
-# Libraries choose their code by the real platform, so they are imported before the change.
+# Libraries select their code by platform, so they are imported before the platform is faked.
 _AS_ON_MACOS = """
 import asyncio, ctypes, errno, fcntl, os, socket, ssl, sys, urllib.request, uuid
 socket.TCP_KEEPALIVE = socket.TCP_KEEPIDLE
@@ -61,7 +61,7 @@ def test_macos_runs_the_help_and_the_admin_commands(node):
     admin = ("--admin", f"127.0.0.1:{node.admin_port}")
     data = ("--data", node.data)
     for arguments, expected in (
-        (("--help",), "verify"),  # imports every command
+        (("--help",), "verify"),  # This imports every command.
         (("serve", "--help"), "--seeds"),
         (("config", "check", *data, "--name", "n1"), "n1"),
         (("status", *admin), "n1"),
@@ -78,7 +78,7 @@ def test_macos_proves_an_endpoint(node):
     done = _on_macos("prove", node.endpoint, *keys, "--minutes", "0.05", "--rate", "50")
 
     assert done.stderr == ""
-    assert done.returncode in (0, 2)  # so short a run may be inconclusive
+    assert done.returncode in (0, 2)  # Such a short run may be inconclusive.
     assert "held" in done.stdout
 
 
@@ -121,7 +121,7 @@ def test_catalog_outgrows_its_first_map_under_a_limit_while_clients_read(tmp_pat
         put_ok(node, "old", body)
         assert cluster.stop_node(node) == 0
         file = node.data / "catalog" / "1" / "data.mdb"
-        with file.open("rb") as opened:  # as in every directory of release 0.2.0
+        with file.open("rb") as opened:  # Every directory of release 0.2.0 records this map size.
             assert struct.unpack("=32xQ", opened.read(40)) == (1 << 40,)
         node.prefix = ("prlimit", f"--as={2 * GIB}")
         cluster.start()
@@ -149,7 +149,8 @@ def test_catalog_outgrows_its_first_map_under_a_limit_while_clients_read(tmp_pat
             reading.result()
             list(pool.map(lambda _: put_ok(node, "blob", blob), range(8)))
 
-        for pid in processes.values():  # the threads' arenas leave room for the map
+        # The threads' malloc arenas leave enough address space for the map.
+        for pid in processes.values():
             assert int(Path(f"/proc/{pid}/statm").read_text().split()[0]) * mmap.PAGESIZE < GIB // 2
         assert file.stat().st_size > max(first_maps.values())
         assert node.children() == processes
@@ -162,7 +163,7 @@ def test_catalog_outgrows_its_first_map_under_a_limit_while_clients_read(tmp_pat
 
 
 def test_default_command_of_the_image_serves_as_its_user(tmp_path):
-    """Paths and ports are replaced by the test's own; everything else is the Dockerfile's."""
+    """The test replaces paths and ports. Everything else comes from the Dockerfile."""
     dockerfile = (DEPLOY / "Dockerfile").read_text()
     (command,) = map(json.loads, re.findall(r"^CMD (.+)$", dockerfile, re.MULTILINE))
     (user,) = map(int, re.findall(r"^USER (.+)$", dockerfile, re.MULTILINE))

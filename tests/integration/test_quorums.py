@@ -1,4 +1,8 @@
-"""Real nodes at the moment when a short cut would show: no lease, no lagging view, no single copy, no sweep above the floor."""
+"""Real nodes in the situations where an unsafe shortcut would be visible.
+
+The shortcuts are a leader lease, a read from a stale view, a write with a single replica, and
+garbage collection above the GC watermark.
+"""
 
 from __future__ import annotations
 
@@ -44,12 +48,14 @@ def _roles(cluster: Cluster) -> tuple[TestNode, list[TestNode]]:
 
 
 def _stop(stack: ExitStack, nodes: list[TestNode], process: str) -> None:
-    """Until ``stack`` ends. A signal takes a moment, so this waits for its effect."""
+    """Stop a process of each node until ``stack`` closes, and wait for the signal to take
+    effect.
+    """
     for node in nodes:
         pid = node.children()[process]
         os.kill(pid, signal.SIGSTOP)
         stack.callback(os.kill, pid, signal.SIGCONT)
-        until(partial(_is_stopped, pid), f"{process} of {node.name} stands still", 10)
+        until(partial(_is_stopped, pid), f"{process} of {node.name} is stopped", 10)
 
 
 def _is_stopped(pid: int) -> bool:
@@ -57,7 +63,7 @@ def _is_stopped(pid: int) -> bool:
 
 
 def test_a_follower_shows_at_once_what_the_leader_acknowledged(cluster: Cluster) -> None:
-    """P8: it applies lazily, so its view is behind whenever a read arrives."""
+    """P8: a follower applies lazily, so its view is stale whenever a read arrives."""
     leader, followers = _roles(cluster)
     for number in range(40):
         put_ok(leader, "fresh", b"%d" % number)
@@ -65,7 +71,7 @@ def test_a_follower_shows_at_once_what_the_leader_acknowledged(cluster: Cluster)
 
 
 def test_one_copy_is_no_write(cluster: Cluster) -> None:
-    """P12; scenario 6: the log has its majority, and the blob has none."""
+    """P12: the log has a quorum, but the blob does not."""
     leader, followers = _roles(cluster)
     with ExitStack() as stack:
         _stop(stack, followers, "gateway-0")
@@ -74,7 +80,7 @@ def test_one_copy_is_no_write(cluster: Cluster) -> None:
 
 
 def test_one_log_is_no_write(cluster: Cluster) -> None:
-    """P1, P12: a small body needs no copies of a blob, and its entry still needs a majority."""
+    """P1, P12: an inline body needs no blob replicas, but its log entry still needs a quorum."""
     leader, followers = _roles(cluster)
     with ExitStack() as stack:
         _stop(stack, followers, "core")
@@ -83,7 +89,7 @@ def test_one_log_is_no_write(cluster: Cluster) -> None:
 
 
 def test_a_leader_that_has_just_heard_its_majority_asks_again(cluster: Cluster) -> None:
-    """P8, P15: the others may have elected somebody, for all that it knows."""
+    """P8, P15: the leader has no lease, because the others may have elected a new leader."""
     leader, followers = _roles(cluster)
     put_ok(leader, "lease", b"old")
     with ExitStack() as stack:
@@ -93,7 +99,10 @@ def test_a_leader_that_has_just_heard_its_majority_asks_again(cluster: Cluster) 
 
 
 def test_the_sweep_takes_neither_the_named_nor_the_young(tmp_path: Path) -> None:
-    """P13: of files with equal bytes only those go whose upload began below the floor, and that nothing names."""
+    """P13: GC removes only unreferenced blobs whose upload began below the watermark.
+
+    All three files have the same content.
+    """
     quick = {"SOS_TEST_ORPHAN_AGE_S": "1", "SOS_TEST_SWEEP_PERIOD_S": "0.05"}
     with Cluster(tmp_path, count=1, environment=quick) as alone:
         alone.start()
@@ -106,7 +115,7 @@ def test_the_sweep_takes_neither_the_named_nor_the_young(tmp_path: Path) -> None
         stored = named.read_bytes()
         young.write_bytes(stored)
 
-        for _ in range(2):  # then the first sweep has ended
+        for _ in range(2):  # The second round proves that the first sweep has finished.
             old.write_bytes(stored)
             until(lambda: put(node, "log", b"") and not old.exists(), "the orphan is swept", 30)
 

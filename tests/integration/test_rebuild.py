@@ -1,4 +1,4 @@
-"""A node whose directory is damaged comes back as an empty member by itself, and keeps its blobs."""
+"""A node with a damaged directory rejoins automatically as an empty member and keeps its blobs."""
 
 from __future__ import annotations
 
@@ -38,11 +38,12 @@ from tests.support.samples.catalog import formation
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """One running cluster with objects inline and in files."""
+    """A running cluster with inline objects and blobs."""
     environment = {"SOS_TEST_WIPED_AWAY_S": "1"}
-    with Cluster(tmp_path_factory.mktemp("returning"), environment=environment) as running:
+    with Cluster(tmp_path_factory.mktemp("rebuild"), environment=environment) as running:
         first = running.nodes[0]
-        running.start_node(first)  # the first of two starts, which it is put back to later
+        # An extra start, so that a test can roll the node back to an earlier boot number.
+        running.start_node(first)
         running.wait(lambda: first.answers_admin(timeout_s=5.0), "n1 has started once")
         assert running.stop_node(first) == 0
         running.start()
@@ -69,7 +70,7 @@ def _flip(path: Path, offset: int) -> None:
 
 
 def _damage_journal(node: TestNode) -> None:
-    """In the body of an object: nothing but its checksum tells."""
+    """Flip a bit in an object's body in the log, where only the checksum detects it."""
     segment = min((node.data / "journal").glob("*.seg"))
     _flip(segment, segment.read_bytes().index(_OBJECTS["k0"]))
 
@@ -79,8 +80,8 @@ def _damage_catalog(node: TestNode) -> None:
     os.truncate(node.data / "catalog" / current / "data.mdb", 8192)
 
 
-def _put_back(node: TestNode) -> None:
-    """As a block-level snapshot would: the same file, of an earlier start."""
+def _roll_back(node: TestNode) -> None:
+    """Reset the boot number in place, as restoring a block-level snapshot would."""
     disk = SystemDisk()
     found = read_identity(disk, str(node.data))
     assert found is not None
@@ -88,29 +89,35 @@ def _put_back(node: TestNode) -> None:
 
 
 def _wait_three_voters(cluster: Cluster) -> None:
-    """Every node counts three members again: between the removal of a lost incarnation and the admission of the new one
-    there are two, and a second loss then is one of a majority (protocols.md 3.3)."""
+    """Wait until every node sees three voters that are in sync.
 
-    def is_whole(node: TestNode) -> bool:
+    The cluster has two members between the removal of a lost incarnation and the promotion of the
+    new one. A second loss during that time would break the quorum.
+    """
+
+    def sees_three_voters(node: TestNode) -> bool:
         members = (node.status() or {}).get("members", [])
         return len(members) == 3 and all(m["voter"] and m["in_sync"] for m in members)
 
-    cluster.wait(lambda: all(map(is_whole, cluster.nodes)), "three voters", deadline_s=60)
+    cluster.wait(lambda: all(map(sees_three_voters, cluster.nodes)), "three voters", deadline_s=60)
 
 
 @pytest.mark.parametrize(
-    ("number", "damage", "word"),
+    ("number", "damage", "fragment"),
     [
         (1, _damage_journal, "journal"),
         (2, _damage_catalog, "catalog"),
-        (0, _put_back, "older state"),
+        (0, _roll_back, "older state"),
     ],
-    ids=["journal", "catalog", "put back"],
+    ids=["journal", "catalog", "rolled back"],
 )
 def test_a_damaged_part_is_put_aside_and_healed(
-    cluster: Cluster, number: int, damage: Callable[[TestNode], None], word: str
+    cluster: Cluster, number: int, damage: Callable[[TestNode], None], fragment: str
 ) -> None:
-    """Scenarios 50 to 53, 61; P7, P16: a new incarnation, the damage in quarantine and told, blobs kept, all objects back."""
+    """P7, P16: the node gets a new incarnation, keeps its blobs and serves all objects again.
+
+    The damaged files move to quarantine, and the status reports them.
+    """
     node = cluster.nodes[number]
     _wait_three_voters(cluster)
     old, blobs = _incarnation(node), blobs_on_disk(node)
@@ -122,33 +129,33 @@ def test_a_damaged_part_is_put_aside_and_healed(
 
     cluster.wait(
         lambda: (s := node.status()) is not None and (s["ready"] or not s["node"].endswith(old)),
-        "it serves, or is somebody else",
-        deadline_s=60,  # two starts
+        "the node is ready or has a new incarnation",
+        deadline_s=60,  # The node starts twice.
     )
     assert _incarnation(node) != old
     assert blobs <= blobs_on_disk(node)
-    asides = list((node.data / "quarantine").iterdir())
-    assert len(asides) == 1
-    assert asides[0].name.endswith(old)
-    assert sorted(path.name for path in asides[0].iterdir()) == ["catalog", "journal", "why"]
-    assert word in (asides[0] / "why").read_text()
+    quarantined = list((node.data / "quarantine").iterdir())
+    assert len(quarantined) == 1
+    assert quarantined[0].name.endswith(old)
+    assert sorted(path.name for path in quarantined[0].iterdir()) == ["catalog", "journal", "why"]
+    assert fragment in (quarantined[0] / "why").read_text()
     status = node.status()
     assert status is not None
-    assert any(word in line and str(asides[0]) in line for line in status["warnings"])
+    assert any(fragment in line and str(quarantined[0]) in line for line in status["warnings"])
     wait_in_sync(cluster, node)
     for key, body in _OBJECTS.items():
         assert get(node, key).body == body
 
 
 def _sees_others(node: TestNode) -> bool:
-    """Whether it had a connection to each of the two others since it waits."""
+    """Return whether the node has connected to n2 and n3 since it began to wait."""
     lines = node.log_path.read_text().rpartition('"core.damaged.waits"')[2].splitlines()
     mine = [line for line in lines if '"transport.connected"' in line]
     return all(any(f'"peer": "{name}@' in line for line in mine) for name in ("n2", "n3"))
 
 
 def _refuses_damage(cluster: Cluster, node: TestNode) -> None:
-    """It ends with one line that says what a person can do, and nothing was moved."""
+    """Check that the node exits with one line of advice and moves nothing to quarantine."""
     cluster.start_node(node)
     assert node.process is not None
     assert node.process.wait(timeout=20) == EXIT_DAMAGE
@@ -163,9 +170,9 @@ def _has_recovered(node: TestNode) -> bool:
 
 
 def test_the_last_one_of_three_members_is_never_emptied(tmp_path: Path) -> None:
-    """P1, protocols.md 1.2: who is a member now decides whether others can heal a node, not who was one once.
+    """P1: the current member list, not a past one, decides whether peers can rebuild a node.
 
-    What is left of it is used when a person asks for that.
+    The node's remaining data is used once the operator runs `sos recover`.
     """
     with Cluster(tmp_path) as shrunk:
         shrunk.start()
@@ -182,22 +189,23 @@ def test_the_last_one_of_three_members_is_never_emptied(tmp_path: Path) -> None:
             )
         _flip(first.data / "identity", 20)
         _refuses_damage(shrunk, first)
-        (said,) = _recover([first])
-        assert "MAY BE LOST" in said  # nothing tells whether it is a copy
+        (output,) = _recover([first])
+        # Without a readable identity, the directory could be a stale copy.
+        assert "MAY BE LOST" in output
         shrunk.start_node(first)
-        shrunk.wait(lambda: _has_recovered(first), "its log holds the survivors' list")
+        shrunk.wait(lambda: _has_recovered(first), "the survivors' list is in the log")
         assert shrunk.stop_node(first) == 0
         _damage_catalog(first)
         _refuses_damage(shrunk, first)
-        (said,) = _recover([first])
-        assert "MAY BE LOST" not in said
+        (output,) = _recover([first])
+        assert "MAY BE LOST" not in output
         shrunk.start_node(first)
         shrunk.wait_ready()
         assert get(first, "k").body == b"only here"
 
 
 def test_a_member_that_is_damaged_again_is_not_taken_for_the_only_one(tmp_path: Path) -> None:
-    """Obeying that, where the others are out of reach, would make a second cluster."""
+    """Following the advice for a sole member would split a cluster whose peers are unreachable."""
     cores = Cores(tmp_path, count=1)
     (node,), disk, ids = cores.nodes, SystemDisk(), SystemIds()
     path, now_ms = str(node.data), SystemClock().wall_ms()
@@ -208,44 +216,47 @@ def test_a_member_that_is_damaged_again_is_not_taken_for_the_only_one(tmp_path: 
         assert node.process is not None
         assert node.process.wait(timeout=20) == EXIT_DAMAGE
         node.process = None
-    (said,) = (line for line in node.log_path.read_text().splitlines() if "the second" in line)
-    assert said.endswith(f"`sos rejoin {node.data}` does at once")
+    (output,) = (line for line in node.log_path.read_text().splitlines() if "the second" in line)
+    assert output.endswith(f"`sos rejoin {node.data}` does at once")
 
 
 def _content(node: TestNode) -> dict[str, bytes]:
-    """What nobody may touch before the others run without this node."""
+    """Return the log and catalog files, which must not change until a quorum runs without the
+    node.
+    """
     paths = [path for part in ("journal", "catalog") for path in (node.data / part).rglob("*")]
     return {
         str(path): path.read_bytes()
         for path in paths
-        if path.is_file() and path.name != "lock.mdb"  # who looks into a catalog is noted there
+        # Any reader of the catalog writes to lock.mdb.
+        if path.is_file() and path.name != "lock.mdb"
     }
 
 
 def _recover(nodes: list[TestNode]) -> list[str]:
-    """All go on with what is left of their directories; what the command said on each."""
-    options, said = ["--only", ",".join(node.name for node in nodes)], []
+    """Run `sos recover` on each node's directory, and return the output of each run."""
+    options, output = ["--only", ",".join(node.name for node in nodes)], []
     for node in nodes:
         done = run_sos("recover", str(node.data), *options, "--yes")
         assert done.returncode == 0, done.stderr
-        said.append(done.stdout)
-        printed = (line.split()[3:] for line in said[0].splitlines() if "--only" in line)
+        output.append(done.stdout)
+        printed = (line.split()[3:] for line in output[0].splitlines() if "--only" in line)
         options = next(printed, options)
-    return said
+    return output
 
 
 def _wait_damaged(cluster: Cluster, node: TestNode) -> str:
-    """Until it says that it waits; what for."""
+    """Wait until the node reports damage, and return what it is waiting for."""
 
     def waits() -> str:
         status = node.status() or {}
         return " ".join(status["waiting"]) if status.get("is_damaged") else ""
 
-    return cluster.wait(waits, f"{node.name} waits with its damage", deadline_s=60)
+    return cluster.wait(waits, f"{node.name} reports its damage", deadline_s=60)
 
 
 def test_a_damaged_majority_waits_and_loses_nothing(tmp_path: Path) -> None:
-    """P1; protocols.md 1.2, 3.7: what two of three hold alone is still there when a person decides."""
+    """P1: writes that only the two damaged nodes hold survive until the operator recovers them."""
     with Cluster(tmp_path) as cluster:
         cluster.start()
         first, second, third = cluster.nodes
@@ -268,17 +279,17 @@ def test_a_damaged_majority_waits_and_loses_nothing(tmp_path: Path) -> None:
             lambda: (
                 (third.status() or {}).get("without_data") == {"n1": "damaged", "n2": "damaged"}
             ),
-            "n3 knows why nobody leads",
+            "n3 reports why there is no leader",
         )
         for node in cluster.nodes:
             assert put(node, "k0", b"x") == 503
             assert cluster.stop_node(node) == 0
         assert {node.name: _content(node) for node in (first, second)} == before
 
-        said = _recover(cluster.nodes)
-        for text in said:
+        output = _recover(cluster.nodes)
+        for text in output:
             assert "MAY BE LOST" not in text
-        assert ["made again from its journal" in text for text in said] == [True, True, False]
+        assert ["made again from its journal" in text for text in output] == [True, True, False]
         for node in cluster.nodes:
             cluster.start_node(node)
         cluster.wait_ready()
@@ -289,18 +300,22 @@ def test_a_damaged_majority_waits_and_loses_nothing(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("missed", [1, 20])
 def test_who_has_only_its_catalog_brings_the_others_up_to_date(tmp_path: Path, missed: int) -> None:
-    """Protocols.md 3.7: its log is made anew, and whoever lacks what came before gets a copy of the catalog."""
+    """The node's log is recreated, and a peer that lacks earlier entries gets a catalog
+    snapshot.
+    """
     with Cluster(tmp_path) as cluster:
         cluster.start()
         first, second, third = cluster.nodes
         make_bucket(first)
-        put_ok(first, "before", _OBJECTS["k0"])  # all have it; the damage is in these bytes
+        # All nodes have this object, and the test later corrupts its bytes in the log.
+        put_ok(first, "before", _OBJECTS["k0"])
         cluster.wait_in_sync()
-        cluster.wait(lambda: _knows_committed(second), "it noted how far it is", deadline_s=10)
+        cluster.wait(lambda: _knows_committed(second), "n2 saved its progress", deadline_s=10)
         assert cluster.stop_node(second) == 0
         for number in range(missed):
             put_ok(first, f"k{number}", b"not on n2")
-        assert get(first, f"k{missed - 1}").body == b"not on n2"  # so it is in its catalog
+        # The read proves that the entry is applied to n1's catalog.
+        assert get(first, f"k{missed - 1}").body == b"not on n2"
         for node in (first, third):
             assert cluster.stop_node(node) == 0
         _damage_journal(first)
@@ -308,8 +323,9 @@ def test_who_has_only_its_catalog_brings_the_others_up_to_date(tmp_path: Path, m
         _recover([first, second])
         cluster.start_node(first)
 
-        status = cluster.wait(first.status, "it runs", deadline_s=20)
-        assert status["quorum_impossible"] == ["n2"]  # all survivors are needed, not a majority
+        status = cluster.wait(first.status, "n1 is running", deadline_s=20)
+        # Recovery needs all survivors, not just a majority.
+        assert status["quorum_impossible"] == ["n2"]
         cluster.start_node(second)
 
         cluster.wait_ready([first, second])
@@ -317,7 +333,7 @@ def test_who_has_only_its_catalog_brings_the_others_up_to_date(tmp_path: Path, m
 
 
 def _knows_committed(node: TestNode) -> bool:
-    """What stands in the hint that a start begins with, which is written once a second."""
+    """Return whether the progress hint, written once a second, has the current commit index."""
     status = node.status()
     assert status is not None
     data = (node.data / "journal" / "progress").read_bytes()
@@ -325,15 +341,17 @@ def _knows_committed(node: TestNode) -> bool:
     return progress is not None and progress.commit_index == status["commit_index"]
 
 
-def test_members_that_are_all_damaged_keep_what_they_have(cluster: Cluster) -> None:
-    """P1, protocols.md 2.5, 3.7: after a power cut nobody makes a new cluster, and catalogs without journals go on.
+def test_members_that_are_all_damaged_keep_their_data(cluster: Cluster) -> None:
+    """P1: nodes that are all damaged form no new cluster, and recover from their catalogs alone.
 
-    The last test: it leaves a cluster in another epoch behind.
+    A power loss can cause this. The test must be the last user of the shared cluster, because it
+    leaves the cluster in a new epoch.
     """
     _wait_three_voters(cluster)
     for node in cluster.nodes:
         assert cluster.stop_node(node) == 0
-        # As if the damage before it were long ago: a second one within minutes is that of the disk.
+        # Remove the record of earlier damage. A second case within minutes would be attributed to a
+        # failing disk.
         shutil.rmtree(node.data / "quarantine")
         _damage_journal(node)
     for node in cluster.nodes:
@@ -366,10 +384,12 @@ def test_members_that_are_all_damaged_keep_what_they_have(cluster: Cluster) -> N
     ("name", "calls", "error"),
     [("only-member", "%%stat", "ENOMEM"), ("damaged.tmp", "openat", "EMFILE")],
 )
-def test_no_memory_while_damage_is_noted_is_a_shortage(
+def test_resource_shortage_while_recording_damage_allows_a_restart(
     tmp_path: Path, name: str, calls: str, error: str
 ) -> None:
-    """It was a traceback. Not 76, after which nobody starts the node: the next start finds the damage again."""
+    """Exit code 76 would prevent a restart. That is unnecessary: the next start finds the
+    damage.
+    """
     with Cluster(tmp_path, count=1) as cluster:
         (node,) = cluster.nodes
         node.data.mkdir()

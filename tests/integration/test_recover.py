@@ -1,4 +1,4 @@
-"""A majority is lost for good: `sos recover` goes on with the survivors, and with nothing else (protocols.md 3.7)."""
+"""After the permanent loss of a majority, `sos recover` continues with only the survivors."""
 
 from __future__ import annotations
 
@@ -24,45 +24,47 @@ from tests.support.cluster.objects import (
     wait_in_sync,
 )
 
-_USER = 12345  # anybody but root
+_USER = 12345  # Any user other than root.
 OBJECTS = {f"k{n}": content(f"k{n}", size) for n, size in enumerate((100, 20 * KIB) * 3)}
 
 
 def _sos(*arguments: str) -> tuple[int, str]:
-    """Run a command; its exit code and all that it said."""
+    """Run a command, and return its exit code and its combined output."""
     done = run_sos(*arguments)
     return done.returncode, done.stdout + done.stderr
 
 
 def _sos_by_root(node: TestNode, command: str, *arguments: str) -> tuple[int, str]:
-    """The same on a directory of another user, as `sudo` runs it: all in it is still that user's afterwards."""
+    """Run a command on another user's directory, as with `sudo`. File ownership must not change."""
     paths = [node.data, *node.data.rglob("*")]
     if os.geteuid() == 0:
         for path in paths:
             os.chown(path, _USER, _USER)
-    said = _sos(command, str(node.data), *arguments)
+    result = _sos(command, str(node.data), *arguments)
     assert {path.stat().st_uid for path in node.data.rglob("*")} == {node.data.stat().st_uid}
-    return said
+    return result
 
 
-def _goes_on_alone(cluster: Cluster, node: TestNode) -> None:
-    """Recover a stopped node as the only survivor, and wait until it serves."""
+def _recover_alone(cluster: Cluster, node: TestNode) -> None:
+    """Recover a stopped node as the only survivor, and wait until it is ready."""
     code, text = _sos("recover", str(node.data), "--only", node.name, "--yes")
     assert code == 0, text
     cluster.start_node(node)
     cluster.wait_ready([node])
 
 
-def _ends(node: TestNode) -> str:
-    """Wait until a node ends because the cluster goes on without it; its last line."""
+def _wait_excluded(node: TestNode) -> str:
+    """Wait until a node exits because the cluster excluded it, and return its last log line."""
     assert node.process is not None
     assert node.process.wait(timeout=20) == EXIT_REMOVED, node.log_tail()
     node.process = None
     return node.log_tail(1)
 
 
-def _takes_nothing(node: TestNode) -> None:
-    """Until it ends no write is acknowledged: the cluster would not have it."""
+def _check_accepts_no_write(node: TestNode) -> None:
+    """Check that the node acknowledges no write before it exits. The cluster would lose that
+    write.
+    """
     process, answers = node.process, set[int | None]()
     assert process is not None
 
@@ -70,14 +72,15 @@ def _takes_nothing(node: TestNode) -> None:
         answers.add(put(node, "lost", b"x"))
         return process.poll() is not None
 
-    until(has_ended, f"{node.name} ends", 40.0)
+    until(has_ended, f"{node.name} exits", 40.0)
     assert 200 not in answers
 
 
 def test_who_was_left_out_never_serves_again(tmp_path: Path) -> None:
-    """3.7, P10: a majority of old directories ends when it hears of the recovery, and stays ended without the survivor.
+    """P10: a majority from the old epoch exits on learning of the recovery.
 
-    Only a person who says that the recovery was the mistake gets it back.
+    These nodes also refuse to start while the survivor is down. They serve again only after the
+    operator declares the recovery a mistake.
     """
     with Cluster(tmp_path) as cluster:
         cluster.start()
@@ -87,21 +90,22 @@ def test_who_was_left_out_never_serves_again(tmp_path: Path) -> None:
         cluster.wait_in_sync()
         for node in cluster.nodes:
             assert cluster.stop_node(node) == 0
-        _goes_on_alone(cluster, first)
+        _recover_alone(cluster, first)
         put_ok(first, "k", b"after")
-        assert '"epoch": 1}' in first.log_path.read_text()  # the number that the command printed
+        # The log shows the same epoch number that the command printed.
+        assert '"epoch": 1}' in first.log_path.read_text()
 
         for node in others:
             cluster.start_node(node)
-        _takes_nothing(others[0])
+        _check_accepts_no_write(others[0])
         for node in others:
-            _ends(node)
+            _wait_excluded(node)
         assert get(first, "k").body == b"after"
         assert cluster.stop_node(first) == 0
         for node in others:
             cluster.start_node(node)
         for node in others:
-            assert f"`sos rejoin {node.data}`" in _ends(node)
+            assert f"`sos rejoin {node.data}`" in _wait_excluded(node)
 
         code, text = _sos("recover", str(others[0].data), "--only", "n2,n3", "--yes")
         assert (code, text.count("\n")) == (EXIT_USAGE, 1), text
@@ -119,8 +123,10 @@ def _put_versions(node: TestNode, body: bytes) -> list[str]:
     return [reply.headers["x-amz-version-id"] for reply in replies]
 
 
-def test_the_id_of_a_version_that_was_lost_is_not_given_again(tmp_path: Path) -> None:
-    """P1: the log has those indexes a second time, and a client that deleted its old versions deleted the new ones."""
+def test_id_of_a_lost_version_is_not_reused(tmp_path: Path) -> None:
+    """P1: recovery reuses log indexes. With a reused id, deleting a lost version deletes a new
+    one.
+    """
     with Cluster(tmp_path) as cluster:
         cluster.start()
         first, second, survivor = cluster.nodes
@@ -134,7 +140,7 @@ def test_the_id_of_a_version_that_was_lost_is_not_given_again(tmp_path: Path) ->
         first.kill()
         second.kill()
 
-        _goes_on_alone(cluster, survivor)
+        _recover_alone(cluster, survivor)
         new = _put_versions(survivor, b"new")
 
         for version in lost:
@@ -144,10 +150,10 @@ def test_the_id_of_a_version_that_was_lost_is_not_given_again(tmp_path: Path) ->
         assert re.findall("<VersionId>(.*?)<", listed) == [*kept, *new][::-1]
 
 
-def test_survivors_go_on_and_others_join_them_again(tmp_path: Path) -> None:
-    """3.7; P1: two of three lose nothing and wait for each other; the last one serves all that it holds.
+def test_survivors_recover_and_other_nodes_rejoin(tmp_path: Path) -> None:
+    """P1: two survivors of three wait for each other and lose nothing. One serves all that it has.
 
-    Who stayed behind ends, and comes back by `sos rejoin` alone.
+    A node that missed a recovery exits, and only `sos rejoin` brings it back.
     """
     with Cluster(tmp_path) as cluster:
         cluster.start()
@@ -175,7 +181,7 @@ def test_survivors_go_on_and_others_join_them_again(tmp_path: Path) -> None:
         command = next(line.split() for line in text.splitlines() if "sos recover DIR" in line)
         cluster.start_node(first)
         cluster.start_node(second)
-        _ends(second)
+        _wait_excluded(second)
         code, text = _sos("recover", str(second.data), "--yes", *command[3:])
         assert code == 0, text
         cluster.start_node(second)
@@ -188,10 +194,10 @@ def test_survivors_go_on_and_others_join_them_again(tmp_path: Path) -> None:
         code, text = _sos("recover", str(first.data), *command[3:])
         assert (code, "is already in epoch 1" in text) == (0, True), text
         assert cluster.stop_node(second) == 0
-        _goes_on_alone(cluster, second)
+        _recover_alone(cluster, second)
         put_ok(second, "after", b"recovered")
         cluster.start_node(first)
-        _ends(first)
+        _wait_excluded(first)
         code, text = _sos_by_root(first, "rejoin", "--yes")
         assert (code, text.count("\n")) == (0, 1), text
         cluster.start_node(first)

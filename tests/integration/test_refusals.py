@@ -1,4 +1,4 @@
-"""What a real cluster answers when it cannot take a request: in time, truthfully, and only as long as it must."""
+"""A cluster that cannot serve a request refuses it promptly and accurately, and later recovers."""
 
 from __future__ import annotations
 
@@ -45,12 +45,12 @@ from tests.support.s3.raw_client import Credentials, RawClient
 from tests.support.s3.tls import make_certificate
 
 SMALL, LARGE = content("small", 2 * KIB), content("large", 2 * MIB)
-SLACK_S = 5.0  # eight test runs may share two cores
+SLACK_S = 5.0  # Eight test runs may share two cores.
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """One running cluster with two objects; every test leaves it whole."""
+    """A running cluster with two objects. Every test leaves it healthy."""
     with Cluster(tmp_path_factory.mktemp("refusals")) as running:
         running.start()
         make_bucket(running.nodes[0])
@@ -60,7 +60,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 def _refused(node: TestNode, method: str, path: str, body: bytes, within_s: float) -> Reply:
-    """A request that gets a definite or an unknown answer in time."""
+    """Send a request that must get a timely 503 (not applied) or 500 (outcome unknown)."""
     started = time.monotonic()
     reply = request(node, method, path, body=body, timeout_s=within_s + SLACK_S)
     took_s = time.monotonic() - started
@@ -77,7 +77,7 @@ def _refused(node: TestNode, method: str, path: str, body: bytes, within_s: floa
 def test_without_a_majority_every_request_is_answered_in_time(
     cluster: Cluster, survivor: str
 ) -> None:
-    """P15: two of three nodes stand still: 503, or 500 where the outcome is unknown; never a hang."""
+    """P15: with two of three nodes paused, a request gets 503, or 500 if its outcome is unknown."""
     leader = cluster.leader()
     node = leader if survivor == "leader" else next(n for n in cluster.nodes if n is not leader)
     with ExitStack() as stack:
@@ -111,8 +111,8 @@ def test_without_a_majority_every_request_is_answered_in_time(
             answer.result()
         status = node.status()
         assert status is not None
-        assert status["leader"] is None, "it is paused, or lost its majority"
-        # A write that was refused for certain before it began leaves nothing to be unknown.
+        assert status["leader"] is None, "a node without a quorum must report no leader"
+        # A write that is refused before it is proposed has a definite outcome.
         assert _refused(node, "PUT", "/no-such-bucket/k", SMALL, READ_BARRIER_S_MAX).status == 503
 
     cluster.wait_ready()
@@ -142,33 +142,36 @@ def _check_refuses_writes_only(node: TestNode) -> None:
     assert request(node, "DELETE", f"/{BUCKET}/refused").status == 204
 
 
-def _check_heals(cluster: Cluster, node: TestNode) -> None:
-    """A node that lost a copy gets it from the others, though these take no new writes."""
+def _check_repairs(cluster: Cluster, node: TestNode) -> None:
+    """Check that a node repairs a lost replica from peers that accept no new writes."""
     wait_in_sync(cluster, node)
     copy = blob_file(node, blob_of(node, "large"))
     assert cluster.stop_node(node) == 0
     copy.unlink()
     cluster.start_node(node)
-    until(copy.exists, "the copy is made again", 40)
+    until(copy.exists, "the replica is repaired", 40)
 
 
 def test_a_nearly_full_disk_refuses_writes_and_nothing_else(cluster: Cluster) -> None:
-    """Design 11: one low disk refuses at its own node; a majority of them at every node; then all is well again."""
+    """One low disk blocks writes through its own node. A majority blocks them through every node.
+
+    Writes resume once space is available.
+    """
     low, other = cluster.nodes[0], cluster.nodes[1]
-    whole = cluster.nodes[2]
+    healthy = cluster.nodes[2]
     _restart_with_reserve(cluster, low, 1 << 60)
 
     _check_refuses_writes_only(low)
-    put_ok(whole, "on-two-disks", LARGE)  # a write quorum has room
-    put_ok(whole, "inline", SMALL)
-    # the leader hears of it with the node's next report
-    until(lambda: (member_row(cluster, low.name) or {}).get("disk_low"), "status shows it", 20)
+    put_ok(healthy, "on-two-disks", LARGE)  # A write quorum still has space.
+    put_ok(healthy, "inline", SMALL)
+    # The leader learns of the low disk from the node's next report.
+    until(lambda: (member_row(cluster, low.name) or {}).get("disk_low"), "disk_low is set", 20)
 
     _restart_with_reserve(cluster, other, 1 << 60)
     for node in cluster.nodes:
         until(lambda n=node: put(n, "refused", SMALL) == 503, f"{node.name} refuses", 20)  # type: ignore[misc]
         _check_refuses_writes_only(node)
-    _check_heals(cluster, whole)
+    _check_repairs(cluster, healthy)
 
     for node in (low, other):
         _restart_with_reserve(cluster, node, None)
@@ -177,12 +180,13 @@ def test_a_nearly_full_disk_refuses_writes_and_nothing_else(cluster: Cluster) ->
         put_ok(node, f"from-{node.name}", LARGE)
         expected[f"from-{node.name}"] = LARGE
     for node in cluster.nodes:
-        wait_in_sync(cluster, node)  # what had no room is made up for
+        # Resync creates the replicas that were refused for lack of space.
+        wait_in_sync(cluster, node)
     check_all(cluster, expected)
 
 
 def _begin_upload(node: TestNode, key: str, stack: ExitStack) -> socket.socket:
-    """A client that sends half of ``LARGE`` and then waits."""
+    """Start an upload that sends half of ``LARGE`` and then waits."""
     connection = socket.create_connection(("127.0.0.1", node.s3_port), timeout=20.0)
     stack.callback(connection.close)
     head = signed_head(
@@ -198,10 +202,12 @@ def _begin_upload(node: TestNode, key: str, stack: ExitStack) -> socket.socket:
 
 
 def test_without_memory_newcomers_are_refused_and_uploads_go_on(cluster: Cluster) -> None:
-    """Scenario 45: SlowDown long before the system kills a process; replicas of other nodes are taken all the while."""
+    """Clients get SlowDown long before the kernel kills a process. Peers can still send
+    replicas.
+    """
     node, other = cluster.nodes[0], cluster.nodes[1]
     assert cluster.stop_node(node) == 0
-    node.environment["SOS_MEMORY_BYTES"] = "1"  # the least: 32 MiB for uploads
+    node.environment["SOS_MEMORY_BYTES"] = "1"  # This gives the minimum budget: 32 MiB for uploads.
     cluster.start_node(node)
     cluster.wait_ready([node])
     gateway = node.children()["gateway-0"]
@@ -209,7 +215,7 @@ def test_without_memory_newcomers_are_refused_and_uploads_go_on(cluster: Cluster
         clients = {f"upload-{n}": _begin_upload(node, f"upload-{n}", stack) for n in range(120)}
 
         def refused() -> int:
-            """Take them out of ``clients``."""
+            """Remove refused uploads from ``clients``, and return how many were refused so far."""
             answered, _, _ = select.select(clients.values(), [], [], 0.0)
             for key in [key for key, client in clients.items() if client in answered]:
                 text = clients.pop(key).recv(4096)
@@ -217,10 +223,13 @@ def test_without_memory_newcomers_are_refused_and_uploads_go_on(cluster: Cluster
                 assert b"<Code>SlowDown</Code>" in text
             return 120 - len(clients)
 
-        # The last one cannot have room, and when it was told so all others were judged, too.
-        until(lambda: refused() and "upload-119" not in clients, "newcomers are refused", 20.0)
+        # The last upload cannot fit. Once it is refused, all earlier ones have been admitted or
+        # refused.
+        until(lambda: refused() and "upload-119" not in clients, "uploads are refused", 20.0)
         put_ok(other, "while-short", LARGE)
-        until(lambda: blob_file(node, blob_of(node, "while-short")).exists(), "its replica", 10.0)
+        until(
+            lambda: blob_file(node, blob_of(node, "while-short")).exists(), "it is replicated", 10.0
+        )
         kept = {"while-short": LARGE}
         assert refused() <= 90
         for key, client in clients.items():
@@ -233,27 +242,31 @@ def test_without_memory_newcomers_are_refused_and_uploads_go_on(cluster: Cluster
     check_all(cluster, kept)
 
 
-def _newcomers(node: TestNode, count: int, stack: ExitStack) -> list[bytes]:
-    """Open ``count`` connections that stay; what each was told within a moment (b"": nothing, it was let in)."""
+def _open_connections(node: TestNode, count: int, stack: ExitStack) -> list[bytes]:
+    """Open ``count`` connections that stay open, and return what each one receives at first.
+
+    An empty result means that the connection was accepted.
+    """
     sockets = []
     for _ in range(count):
         connection = socket.create_connection(("127.0.0.1", node.s3_port), timeout=5.0)
         stack.callback(connection.close)
         sockets.append(connection)
-    told: list[bytes] = []
+    received: list[bytes] = []
     for connection in sockets:
-        ready, _, _ = select.select([connection], [], [], 0.0 if told else 1.0)
+        ready, _, _ = select.select([connection], [], [], 0.0 if received else 1.0)
         try:
-            told.append(connection.recv(4096) or b"closed" if ready else b"")
+            received.append(connection.recv(4096) or b"closed" if ready else b"")
         except ConnectionError:
-            told.append(b"closed")
-    return told
+            received.append(b"closed")
+    return received
 
 
-def test_without_descriptors_newcomers_are_refused_and_the_node_goes_on(cluster: Cluster) -> None:
-    """Scenario 44: 503 for newcomers; links to nodes and requests under way go on; over by itself, no restart.
+def test_descriptor_shortage_refuses_only_new_connections(cluster: Cluster) -> None:
+    """New connections get 503. Peer links and running requests continue, and no restart is needed.
 
-    Strangers give way first: by saying nothing they kept everybody out for five minutes.
+    Unauthenticated connections are evicted first. Otherwise idle ones could block all clients for
+    five minutes.
     """
     credentials = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
     node, other = cluster.nodes[0], cluster.nodes[1]
@@ -262,26 +275,26 @@ def test_without_descriptors_newcomers_are_refused_and_the_node_goes_on(cluster:
     try:
         resource.prlimit(gateway, resource.RLIMIT_NOFILE, (200, before[1]))
         with ExitStack() as stack:
-            _newcomers(node, 100, stack)
+            _open_connections(node, 100, stack)
             for served in range(100):
                 client = stack.enter_context(RawClient("127.0.0.1", node.s3_port, credentials))
                 if client.request("GET", "/").status == 503:
                     assert 70 <= served <= 75
                     break
-            told = _newcomers(node, 100, stack)
-            refused = [text for text in told if text.startswith(b"HTTP/1.1 503 ")]
+            received = _open_connections(node, 100, stack)
+            refused = [text for text in received if text.startswith(b"HTTP/1.1 503 ")]
             assert refused
             assert all(b"<Code>SlowDown</Code>" in text for text in refused)
             put_ok(other, "while-crowded", LARGE)
-            until(lambda: blob_of(node, "while-crowded"), "its catalog goes on", 10.0)
+            until(lambda: blob_of(node, "while-crowded"), "the entry is applied", 10.0)
         put_ok(node, "after-crowd", LARGE)
 
         used = len(os.listdir(f"/proc/{gateway}/fd"))
         resource.prlimit(gateway, resource.RLIMIT_NOFILE, (used + 2, before[1]))
         with ExitStack() as stack:
-            _newcomers(node, 40, stack)  # accept itself fails
+            _open_connections(node, 40, stack)  # Now accept() itself fails.
             put_ok(other, "while-exhausted", LARGE)
-            until(lambda: blob_of(node, "while-exhausted"), "its catalog goes on", 10.0)
+            until(lambda: blob_of(node, "while-exhausted"), "the entry is applied", 10.0)
     finally:
         resource.prlimit(gateway, resource.RLIMIT_NOFILE, before)
     put_ok(node, "after-exhaustion", LARGE)
@@ -292,8 +305,8 @@ def test_without_descriptors_newcomers_are_refused_and_the_node_goes_on(cluster:
     check_all(cluster, dict.fromkeys(keys, LARGE))
 
 
-def test_handshakes_that_never_come_leave_descriptors_for_blobs(tmp_path: Path) -> None:
-    """Scenario 44 with TLS: a client counted only once it had shaken hands, and silent ones took every descriptor."""
+def test_stalled_tls_handshakes_leave_descriptors_for_blobs(tmp_path: Path) -> None:
+    """A connection counts before its TLS handshake, or idle ones would take every descriptor."""
     certificate, key = make_certificate(tmp_path)
     flags = ["--s3-tls-cert", str(certificate), "--s3-tls-key", str(key)]
     with Cluster(tmp_path / "cluster", count=1, flags=flags) as alone, ExitStack() as stack:
@@ -306,18 +319,22 @@ def test_handshakes_that_never_come_leave_descriptors_for_blobs(tmp_path: Path) 
         gateway = node.children()["gateway-0"]
         resource.prlimit(gateway, resource.RLIMIT_NOFILE, (200, 200))
 
-        with ExitStack() as crowd:
-            _newcomers(node, 300, crowd)
-            until(lambda: "s3.crowded" in node.log_path.read_text(), "it says so", 5.0)
+        with ExitStack() as flood:
+            _open_connections(node, 300, flood)
+            until(lambda: "s3.crowded" in node.log_path.read_text(), "it is logged", 5.0)
             assert client.request("PUT", "/bucket/blob", body=LARGE).status == 200
 
-        until(lambda: len(os.listdir(f"/proc/{gateway}/fd")) < 60, "they are gone", 5.0)
+        until(lambda: len(os.listdir(f"/proc/{gateway}/fd")) < 60, "the sockets close", 5.0)
         with RawClient("127.0.0.1", node.s3_port, credentials, tls=trusted) as later:
             assert later.request("GET", "/bucket/blob").body == LARGE
 
 
-def test_a_core_without_descriptors_comes_back_and_does_not_blame_its_disk(tmp_path: Path) -> None:
-    """Scenario 44: strangers leave it some for its vote. Without any it ends with 75, not 74, and is started again."""
+def test_core_without_descriptors_restarts_without_a_disk_error(tmp_path: Path) -> None:
+    """Unauthenticated connections leave the core enough descriptors to persist its vote.
+
+    With no descriptors at all, the core exits with 75 (resource shortage) instead of 74 (disk
+    error), and is restarted.
+    """
     with Cluster(tmp_path) as three:
         three.start()
         leader = three.leader()
@@ -326,17 +343,17 @@ def test_a_core_without_descriptors_comes_back_and_does_not_blame_its_disk(tmp_p
         resource.prlimit(core, resource.RLIMIT_NOFILE, (64, 64))
         with ExitStack() as stack:
             for port in (node.node_port, node.admin_port):
-                crowd = [
+                flood = [
                     stack.enter_context(socket.create_connection(("127.0.0.1", port), timeout=5.0))
                     for _ in range(70)
                 ]
-                until(partial(_are_closed, crowd, 60), "all but a few give way", 3.0)
+                until(partial(_are_closed, flood, 60), "most connections are evicted", 3.0)
             assert len(os.listdir(f"/proc/{core}/fd")) < 56
         resource.prlimit(core, resource.RLIMIT_NOFILE, (3, 3))
 
         leader.kill()
 
-        until(lambda: '"exit_code": 75' in node.log_path.read_text(), "it ends", 30.0)
+        until(lambda: '"exit_code": 75' in node.log_path.read_text(), "the core exits", 30.0)
         three.wait_ready([node, other])
         assert node.children()["core"] != core
         assert not (node.data / "blobs" / "disk-errors").exists()
@@ -347,7 +364,7 @@ def _are_closed(silent: list[socket.socket], count: int) -> bool:
 
 
 def test_a_gateway_that_cannot_be_started_now_is_started_later(tmp_path: Path) -> None:
-    """Scenarios 44, 90: the supervisor ended, and took a sound core along."""
+    """The supervisor must retry instead of exiting, which would also stop a healthy core."""
     with Cluster(tmp_path, count=1) as alone:
         alone.start()
         (node,) = alone.nodes
@@ -358,14 +375,14 @@ def test_a_gateway_that_cannot_be_started_now_is_started_later(tmp_path: Path) -
 
         os.kill(before["gateway-0"], signal.SIGKILL)
 
-        until(lambda: "cannot start a gateway" in node.log_path.read_text(), "it says so", 10.0)
+        until(lambda: "cannot start a gateway" in node.log_path.read_text(), "it is logged", 10.0)
         resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
         make_bucket(node)
         assert node.children()["core"] == before["core"]
 
 
 def _stopped_with_an_object(alone: Cluster) -> TestNode:
-    """The only node, after it has stored "kept"."""
+    """Start the single node, store the object "kept", and stop the node."""
     alone.start()
     (node,) = alone.nodes
     make_bucket(node)
@@ -377,8 +394,8 @@ def _stopped_with_an_object(alone: Cluster) -> TestNode:
 @pytest.mark.parametrize(
     "shortage", ["address space", pytest.param("killed", marks=needs("strace"))]
 )
-def test_a_start_without_memory_takes_no_catalog_for_damaged(tmp_path: Path, shortage: str) -> None:
-    """Scenario 45: the catalog cannot be mapped, or the kernel kills the child that reads it first."""
+def test_start_without_memory_does_not_report_catalog_damage(tmp_path: Path, shortage: str) -> None:
+    """The catalog cannot be mapped, or the kernel kills the child process that checks it."""
     with Cluster(tmp_path, count=1) as alone:
         node = _stopped_with_an_object(alone)
         node.prefix = ("prlimit", f"--as={256 << 20}")
@@ -397,8 +414,10 @@ def test_a_start_without_memory_takes_no_catalog_for_damaged(tmp_path: Path, sho
         check_all(alone, {"kept": LARGE})
 
 
-def test_a_start_takes_nothing_for_lost_that_it_may_not_read(tmp_path: Path) -> None:
-    """As after a restore that left a part to another owner: a member would have come back empty for it."""
+def test_start_does_not_treat_unreadable_files_as_lost(tmp_path: Path) -> None:
+    """A restore can leave files with another owner. A member must not be rebuilt because of
+    that.
+    """
     with Cluster(tmp_path, count=1) as alone:
         node = _stopped_with_an_object(alone)
         if os.geteuid() == 0:
@@ -419,8 +438,11 @@ def test_a_start_takes_nothing_for_lost_that_it_may_not_read(tmp_path: Path) -> 
 
 
 @needs("strace")
-def test_a_start_blames_the_disk_for_a_rotten_inode(tmp_path: Path) -> None:
-    """A name that cannot be looked at was taken for absent; what ext4 and XFS say of it, for a bug or for a reason to try for ever."""
+def test_start_reports_a_corrupt_inode_as_a_disk_error(tmp_path: Path) -> None:
+    """A failed lookup is not a missing file, a bug, or a reason to retry forever.
+
+    EBADMSG and EUCLEAN are the errors that ext4 and XFS return for a corrupt inode.
+    """
     with Cluster(tmp_path, count=1) as alone:
         node = _stopped_with_an_object(alone)
 
@@ -443,8 +465,8 @@ def test_a_start_blames_the_disk_for_a_rotten_inode(tmp_path: Path) -> None:
         check_all(alone, {"kept": LARGE})
 
 
-def test_a_start_names_what_is_a_file_for_a_directory_or_the_reverse(tmp_path: Path) -> None:
-    """Wherever it is met: no traceback, no gateway that is started for ever, and no disk that is blamed."""
+def test_start_reports_a_path_of_the_wrong_file_type(tmp_path: Path) -> None:
+    """No such path causes a traceback, an endless gateway restart, or a reported disk error."""
     files = ("blobs/tmp", "catalog/7", "catalog/outgoing")
     directories = ("lock", "identity", "root-keys", "catalog/1/lock.mdb", "journal/vote.spare")
     with Cluster(tmp_path, count=1) as alone:
@@ -469,8 +491,8 @@ def test_a_start_names_what_is_a_file_for_a_directory_or_the_reverse(tmp_path: P
         check_all(alone, {"kept": LARGE})
 
 
-def test_who_is_refused_before_its_body_may_send_it_and_read_why(tmp_path: Path) -> None:
-    """RFC 9112, 9.6: the connection was closed under the rest of the body, and the client saw a reset, not the answer."""
+def test_client_refused_early_can_send_its_body_and_read_the_error(tmp_path: Path) -> None:
+    """Closing with unread data would send a reset instead of the response (RFC 9112, 9.6)."""
     with Cluster(tmp_path, count=1) as alone:
         alone.start()
 

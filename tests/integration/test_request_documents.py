@@ -1,4 +1,4 @@
-"""Request documents over HTTP: a refused document changes nothing, a converted one takes effect."""
+"""Request documents over HTTP: a refused one changes nothing, and a converted one takes effect."""
 
 import base64
 import hashlib

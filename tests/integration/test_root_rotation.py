@@ -40,10 +40,10 @@ def give(node, pair):
 
 
 def wait_for_file(cluster, nodes, pair):
-    def all_have_it():
+    def all_match():
         return all(root_keys_file.read_file(str(node.data)) == pair for node in nodes)
 
-    cluster.wait(all_have_it, "root-keys to be rewritten")
+    cluster.wait(all_match, "root-keys to be rewritten")
 
 
 def test_single_node_recovers_from_a_revoked_root(tmp_path):

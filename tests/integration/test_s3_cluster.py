@@ -1,4 +1,4 @@
-"""S3 through three real nodes: each shows what the others acknowledged, also when bytes or nodes are lost."""
+"""S3 on three real nodes: each serves all acknowledged writes, even after losing data or a peer."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ def client_of(node: TestNode) -> RawClient:
     return RawClient("127.0.0.1", node.s3_port, credentials)
 
 
-def ask(node: TestNode, method: str, path: str, **more: object) -> RawResponse:
+def send(node: TestNode, method: str, path: str, **more: object) -> RawResponse:
     with client_of(node) as client:
         return client.request(method, path, **more)  # type: ignore[arg-type]
 
 
 def blob_files(node: TestNode) -> list[Path]:
-    """The replicas on a node's disk."""
+    """Return the replica files on a node's disk."""
     return [path for path in node.data.glob("blobs/??/*") if path.is_file()]
 
 
@@ -36,12 +36,12 @@ def blob_files(node: TestNode) -> list[Path]:
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
         cluster.start()
-        assert ask(cluster.nodes[0], "PUT", f"/{BUCKET}").status == 200
+        assert send(cluster.nodes[0], "PUT", f"/{BUCKET}").status == 200
         yield cluster
 
 
-def test_each_node_shows_what_another_acknowledged(cluster: Cluster) -> None:
-    """A write through one node is at once read, listed and deleted through the others (design 1)."""
+def test_write_is_immediately_visible_on_every_node(cluster: Cluster) -> None:
+    """A write through one node can immediately be read, listed and deleted through the others."""
     nodes = cluster.nodes
     clients = [client_of(node) for node in nodes]
 
@@ -59,17 +59,17 @@ def test_each_node_shows_what_another_acknowledged(cluster: Cluster) -> None:
 
 
 def test_blobs_are_read_through_every_node(cluster: Cluster) -> None:
-    """A large body lies on a write quorum at least, and comes back through each node, in ranges too."""
-    assert ask(cluster.nodes[0], "PUT", f"/{BUCKET}/large", body=LARGE).status == 200
+    """A blob is stored on at least a write quorum, and every node serves it, including ranges."""
+    assert send(cluster.nodes[0], "PUT", f"/{BUCKET}/large", body=LARGE).status == 200
 
     for node in cluster.nodes:
-        assert ask(node, "GET", f"/{BUCKET}/large").body == LARGE
-        part = ask(node, "GET", f"/{BUCKET}/large", headers={"range": "bytes=1048575-1048576"})
+        assert send(node, "GET", f"/{BUCKET}/large").body == LARGE
+        part = send(node, "GET", f"/{BUCKET}/large", headers={"range": "bytes=1048575-1048576"})
         assert part.body == LARGE[1048575:1048577]
 
 
 def test_one_of_many_racing_creators_wins(cluster: Cluster) -> None:
-    """N writers with If-None-Match through all nodes: one 200, the rest 412 (s3.md 4.3)."""
+    """Of several If-None-Match writers across all nodes, one gets 200 and the rest get 412."""
     for race in range(5):
         barrier = threading.Barrier(9)
         outcomes: list[tuple[int, int]] = []
@@ -100,46 +100,46 @@ def test_one_of_many_racing_creators_wins(cluster: Cluster) -> None:
         assert sorted(status for status, _ in outcomes) == [200] + [412] * 8
         (winner,) = [number for status, number in outcomes if status == 200]
         for node in cluster.nodes:
-            assert ask(node, "GET", f"/{BUCKET}/race{race}").body == b"%d" % winner
+            assert send(node, "GET", f"/{BUCKET}/race{race}").body == b"%d" % winner
 
 
-@pytest.mark.parametrize("harm", ["flipped bit", "cut short", "missing"])
-def test_a_bad_local_replica_is_answered_from_another_member(cluster: Cluster, harm: str) -> None:
-    """A GET never returns wrong bytes: the other members serve within the same response (issue, item 9)."""
-    # By name: the replica that was harmed before may come back only now.
+@pytest.mark.parametrize("damage", ["flipped bit", "truncated", "missing"])
+def test_bad_local_replica_falls_back_to_a_peer(cluster: Cluster, damage: str) -> None:
+    """A GET never returns wrong bytes. It falls back to a peer within the same response."""
+    # Compare by name, because the replica that the previous case damaged may be repaired only now.
     before = {path.name for node in cluster.nodes for path in blob_files(node)}
-    key = harm.replace(" ", "-")
-    assert ask(cluster.nodes[0], "PUT", f"/{BUCKET}/{key}", body=LARGE).status == 200
+    key = damage.replace(" ", "-")
+    assert send(cluster.nodes[0], "PUT", f"/{BUCKET}/{key}", body=LARGE).status == 200
     node = cluster.nodes[1]
     (path,) = cluster.wait(
         lambda: [path for path in blob_files(node) if path.name not in before],
         "node 2 holds the new blob",
     )
-    if harm == "missing":
+    if damage == "missing":
         path.unlink()
     else:
         content = bytearray(path.read_bytes())
         content[3 * MIB] ^= 1
-        path.write_bytes(content if harm == "flipped bit" else content[: 2 * MIB])
+        path.write_bytes(content if damage == "flipped bit" else content[: 2 * MIB])
 
-    answers = [ask(node, "GET", f"/{BUCKET}/{key}") for _ in range(2)]
+    answers = [send(node, "GET", f"/{BUCKET}/{key}") for _ in range(2)]
 
     assert [answer.body == LARGE for answer in answers] == [True, True]
 
 
-def test_writes_go_on_when_a_node_dies_and_none_is_lost(tmp_path: Path) -> None:
-    """kill -9 of the leader: the survivors take writes again, every acknowledged key is there (design 1)."""
+def test_leader_crash_loses_no_acknowledged_write(tmp_path: Path) -> None:
+    """After kill -9 of the leader, the survivors accept writes and have every acknowledged key."""
     with Cluster(tmp_path) as cluster:
         cluster.start()
         leader = cluster.leader()
         survivors = [node for node in cluster.nodes if node is not leader]
-        assert ask(survivors[0], "PUT", f"/{BUCKET}").status == 200
+        assert send(survivors[0], "PUT", f"/{BUCKET}").status == 200
         acknowledged: dict[str, bytes] = {}
 
         def write(number: int, node: TestNode) -> bool:
             body = b"%d " % number * (1 if number % 2 else 40_000)
             try:
-                answer = ask(node, "PUT", f"/{BUCKET}/k{number}", body=body)
+                answer = send(node, "PUT", f"/{BUCKET}/k{number}", body=body)
             except (EOFError, OSError):
                 return False
             if answer.status == 200:
@@ -150,15 +150,15 @@ def test_writes_go_on_when_a_node_dies_and_none_is_lost(tmp_path: Path) -> None:
             assert write(number, cluster.nodes[number % 3])
         leader.kill()
         cluster.wait(
-            lambda: write(len(acknowledged), survivors[0]), "the survivors take writes again"
+            lambda: write(len(acknowledged), survivors[0]), "the survivors accept writes again"
         )
         for number in range(100, 120):
             assert write(number, survivors[number % 2])
 
         for node in survivors:
             for key, body in acknowledged.items():
-                assert ask(node, "GET", f"/{BUCKET}/{key}").body == body
+                assert send(node, "GET", f"/{BUCKET}/{key}").body == body
         cluster.start_node(leader)
         cluster.wait_ready([leader])
         for key, body in acknowledged.items():
-            assert ask(leader, "GET", f"/{BUCKET}/{key}").body == body
+            assert send(leader, "GET", f"/{BUCKET}/{key}").body == body

@@ -1,4 +1,4 @@
-"""What a client meets on the S3 port besides the operations: framing, waiting, closing (s3.md 2.6)."""
+"""HTTP behaviour of the S3 port: framing, 100-continue, timeouts and closing."""
 
 from __future__ import annotations
 
@@ -41,7 +41,10 @@ def eventually(condition: Callable[[], bool], seconds: float = 10.0) -> None:
 
 
 def test_continue_is_sent_only_when_nothing_stands_against_the_body(client: RawClient) -> None:
-    """100 comes after every check that needs no body; a refusal comes at once, and closes (RFC 9110, 10.1.1)."""
+    """100 follows all checks that need no body. A refusal comes at once and closes the connection.
+
+    See RFC 9110, 10.1.1.
+    """
     expect = {"expect": "100-continue"}
     head, body = client.build("PUT", f"/{BUCKET}/k", body=b"x" * 100_000, headers=expect)
 
@@ -59,8 +62,11 @@ def test_continue_is_sent_only_when_nothing_stands_against_the_body(client: RawC
 
 
 def test_continue_comes_before_an_empty_body_too(client: RawClient) -> None:
-    """The AWS CLI sends Expect with empty files; a final answer without the 100 made it read the next one wrongly, and
-    wait a minute for it. So either the 100 comes, or the connection ends."""
+    """The server either sends the 100 or closes the connection.
+
+    The AWS CLI sends Expect even for an empty file. After a final response without a 100, it
+    misreads the next response and waits for a minute.
+    """
     expect = {"expect": "100-continue"}
     for _ in range(2):
         head, _ = client.build("PUT", f"/{BUCKET}/empty", headers=expect)
@@ -72,8 +78,8 @@ def test_continue_comes_before_an_empty_body_too(client: RawClient) -> None:
     assert (refused.status, refused.closes) == (404, True)
 
 
-def test_who_does_not_wait_keeps_the_connection(client: RawClient) -> None:
-    """A body that came at once needs no 100 (RFC 9110, 10.1.1), and the connection goes on."""
+def test_client_that_does_not_wait_for_continue_keeps_its_connection(client: RawClient) -> None:
+    """A body that has already arrived needs no 100 (RFC 9110, 10.1.1)."""
     head, body = client.build(
         "PUT", f"/{BUCKET}/k", body=b"x" * 10, headers={"expect": "100-continue"}
     )
@@ -85,8 +91,8 @@ def test_who_does_not_wait_keeps_the_connection(client: RawClient) -> None:
         assert (answers[-1].status, answers[-1].closes) == (200, False)
 
 
-def test_early_conditions_are_judged_before_the_body(client: RawClient) -> None:
-    """A write whose condition fails now is refused before a byte is read (s3.md 4.3)."""
+def test_preconditions_are_checked_before_the_body(client: RawClient) -> None:
+    """A write whose precondition already fails is refused before its body is read."""
     head, _ = client.build(
         "PUT",
         f"/{BUCKET}/there",
@@ -100,7 +106,7 @@ def test_early_conditions_are_judged_before_the_body(client: RawClient) -> None:
 
 
 def test_pipelined_requests_are_answered_in_order(client: RawClient) -> None:
-    """Requests sent at once are answered one after the other (RFC 9112, 9.3.2)."""
+    """RFC 9112, 9.3.2 requires responses in the order of the requests."""
     parts = []
     for number in range(50):
         head, body = client.build("PUT", f"/{BUCKET}/p{number % 3}", body=b"%d" % number)
@@ -115,7 +121,7 @@ def test_pipelined_requests_are_answered_in_order(client: RawClient) -> None:
 
 
 def test_a_request_may_arrive_byte_by_byte(client: RawClient) -> None:
-    """TCP splits a stream where it likes."""
+    """TCP may split a stream at any byte."""
     head, body = client.build("PUT", f"/{BUCKET}/slow", body=b"slowly", mode=Mode.CHUNKED)
 
     for byte in head + body:
@@ -126,7 +132,7 @@ def test_a_request_may_arrive_byte_by_byte(client: RawClient) -> None:
 
 
 def test_a_refused_body_is_drained_and_the_connection_kept(client: RawClient) -> None:
-    """A small unread body is read and dropped: the next request works (s3.md 2.6)."""
+    """The server reads and discards a small unread body, so the next request works."""
     refused = client.request("PUT", "/no-such-bucket-here/k", body=b"x" * (DRAIN_BYTES_MAX // 2))
     kept = client.connect()
 
@@ -138,7 +144,7 @@ def test_a_refused_body_is_drained_and_the_connection_kept(client: RawClient) ->
 
 
 def test_a_large_refused_body_gets_its_answer_before_the_close(client: RawClient) -> None:
-    """The client can read the refusal although it is still sending (RFC 9112, 9.6)."""
+    """The client can read the error while it is still sending (RFC 9112, 9.6)."""
     body = b"x" * (8 * DRAIN_BYTES_MAX)
     head, _ = client.build("PUT", "/no-such-bucket-here/k", body=body)
     client.send(head + body[:100_000])
@@ -148,10 +154,10 @@ def test_a_large_refused_body_gets_its_answer_before_the_close(client: RawClient
     assert (refused.status, refused.closes) == (404, True)
 
 
-def test_a_client_that_goes_away_in_mid_body_leaves_nothing(
+def test_disconnect_in_mid_body_leaves_nothing(
     endpoint: Endpoint, client: RawClient, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """No object, no temporary file, no traceback (issue: bad days)."""
+    """No object or temporary file remains, and no traceback is logged."""
     before = endpoint.blob_files()
     head, _ = client.build("PUT", f"/{BUCKET}/gone", body=b"x" * 5_000_000, mode=Mode.UNSIGNED)
     client.send(head + b"x" * 2_000_000)
@@ -166,7 +172,7 @@ def test_a_client_that_goes_away_in_mid_body_leaves_nothing(
 
 
 def test_a_silent_body_times_out(endpoint: Endpoint, client: RawClient) -> None:
-    """A client that stops sending gets 400 RequestTimeout, and the connection closes (s3.md 2.6)."""
+    """A client that stops sending gets 400 RequestTimeout, and the connection closes."""
     head, _ = client.build("PUT", f"/{BUCKET}/silent", body=b"x" * 1000, mode=Mode.UNSIGNED)
     client.send(head + b"x" * 10)
     eventually(endpoint.waits_for_a_body)
@@ -178,7 +184,7 @@ def test_a_silent_body_times_out(endpoint: Endpoint, client: RawClient) -> None:
 
 
 def test_a_slow_head_times_out(endpoint: Endpoint, client: RawClient) -> None:
-    """A head that never ends holds a connection for ten seconds only (slowloris)."""
+    """An unfinished request head holds a connection for only ten seconds (slowloris)."""
     client.send(b"GET / HTTP/1.1\r\nHost: h\r\n")
     eventually(
         lambda: any(each.is_reading_head for each in endpoint.server.connections()),
@@ -190,8 +196,10 @@ def test_a_slow_head_times_out(endpoint: Endpoint, client: RawClient) -> None:
     assert (answer.status, answer.code) == (400, "RequestTimeout")
 
 
-def test_an_idle_connection_is_closed_without_a_word(endpoint: Endpoint, client: RawClient) -> None:
-    """Nobody is told about a deadline of a request that was never begun."""
+def test_idle_connection_is_closed_without_a_response(
+    endpoint: Endpoint, client: RawClient
+) -> None:
+    """The server sends no timeout error if no request has begun."""
     assert client.request("GET", f"/{BUCKET}/there").status == 200
 
     endpoint.expire_deadlines()
@@ -219,7 +227,7 @@ def test_absolute_form_targets(client: RawClient) -> None:
 
 
 def test_http_1_0_is_answered_and_closed(client: RawClient) -> None:
-    """An old client gets its answer and the end of the connection."""
+    """An HTTP/1.0 client gets its response, and then the connection closes."""
     head, _ = client.build("GET", f"/{BUCKET}/there")
 
     client.send(head.replace(b"HTTP/1.1", b"HTTP/1.0"))
@@ -239,8 +247,8 @@ def test_a_client_that_stops_sending_still_reads_its_answer(client: RawClient) -
     assert client.is_closed_by_server()
 
 
-def test_garbage_behind_a_request_does_not_reach_the_next_one(client: RawClient) -> None:
-    """A HEAD has no body: what follows is the next request, and refused as such."""
+def test_garbage_after_a_request_is_refused_separately(client: RawClient) -> None:
+    """A HEAD has no body, so the following bytes are parsed as the next request and refused."""
     head, _ = client.build("HEAD", f"/{BUCKET}/there")
 
     client.send(head + b"\x16\x03\x01\x02\x00\r\n\r\n")
@@ -249,8 +257,8 @@ def test_garbage_behind_a_request_does_not_reach_the_next_one(client: RawClient)
     assert client.receive().status == 400
 
 
-def test_drain_answers_what_is_under_way(tmp_path: Path) -> None:
-    """On SIGTERM a request under way is answered, idle connections close, new ones are refused."""
+def test_drain_finishes_running_requests(tmp_path: Path) -> None:
+    """A drain answers running requests, closes idle connections and refuses new ones."""
     with serve(tmp_path) as endpoint, endpoint.client() as busy, endpoint.client() as idle:
         assert busy.request("PUT", f"/{BUCKET}").status == 200
         assert idle.request("HEAD", f"/{BUCKET}").status == 200
@@ -270,7 +278,7 @@ def test_drain_answers_what_is_under_way(tmp_path: Path) -> None:
 
 
 def test_a_port_before_formation_answers_503(tmp_path: Path) -> None:
-    """Until the cluster is formed: 503 with Retry-After, never a hang (issue: bad days)."""
+    """Until the cluster is formed, a request gets 503 with Retry-After and never hangs."""
     with serve(tmp_path, is_open=False) as endpoint, endpoint.client() as client:
         answer = client.request("GET", "/b/k")
 

@@ -1,4 +1,4 @@
-"""The S3 answers when the cluster cannot, or does not know, or finds damage (s3.md 1.0, 11; design 5, 6)."""
+"""S3 responses when the cluster is unavailable, an outcome is unknown, or data is corrupt."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.integration.test_s3_connection import eventually
 from tests.support.s3.endpoint import Endpoint, serve
 from tests.support.s3.raw_client import Credentials, Mode, RawClient, Signer
 
-BUCKET = "bad-days"
+BUCKET = "failures"
 LARGE = hashlib.sha256(b"large").digest() * (3 * MIB // 32)
 
 
@@ -40,7 +40,7 @@ def client(endpoint: Endpoint) -> Iterator[RawClient]:
 def test_without_majority_nothing_is_answered_from_a_stale_view(
     endpoint: Endpoint, client: RawClient
 ) -> None:
-    """No barrier: 503 SlowDown with Retry-After, for reads, listings and refusals alike (s3.md 1.0)."""
+    """If the read barrier fails, reads, listings and would-be 404s get 503 with Retry-After."""
     endpoint.link.fail_barriers = True
 
     for method, path in (
@@ -60,7 +60,7 @@ def test_without_majority_nothing_is_answered_from_a_stale_view(
 def test_a_write_that_was_certainly_not_applied_is_503(
     endpoint: Endpoint, client: RawClient
 ) -> None:
-    """No leader: 503, and the blob that was written for it is gone again (design 5.6)."""
+    """Without a leader, the write gets 503 and its blob is deleted."""
     files = endpoint.blob_files()
     endpoint.link.proposal_error = Unavailable("no leader")
 
@@ -75,7 +75,7 @@ def test_a_write_that_was_certainly_not_applied_is_503(
 def test_a_write_of_unknown_outcome_is_500_and_keeps_its_blob(
     endpoint: Endpoint, client: RawClient
 ) -> None:
-    """Perhaps applied: 500, never 503, and nothing is dropped (design 5)."""
+    """The write may have been applied, so the status is never 503 and the blob is kept."""
     files = endpoint.blob_files()
     endpoint.link.proposal_error = OutcomeUnknown("deadline")
 
@@ -86,7 +86,7 @@ def test_a_write_of_unknown_outcome_is_500_and_keeps_its_blob(
 
 
 def test_a_refused_write_drops_its_blob(endpoint: Endpoint, client: RawClient) -> None:
-    """After a definite refusal by apply the holders drop the blob at once (design 5.6)."""
+    """When the catalog rejects a write, its replicas are deleted at once."""
     files = endpoint.blob_files()
     head, body = client.build("PUT", f"/{BUCKET}/race", body=LARGE, headers={"if-none-match": "*"})
     client.send(head + body[:1000])
@@ -103,7 +103,7 @@ def test_a_refused_write_drops_its_blob(endpoint: Endpoint, client: RawClient) -
 
 
 def test_a_bucket_deleted_while_the_body_arrives(endpoint: Endpoint, client: RawClient) -> None:
-    """404 NoSuchBucket, decided in apply (s3.md 11)."""
+    """The catalog rejects the write with NoSuchBucket when it applies the command."""
     with endpoint.client() as other:
         assert other.request("PUT", "/short-lived").status == 200
         head, body = client.build("PUT", "/short-lived/k", body=b"x" * 1000)
@@ -118,7 +118,7 @@ def test_a_bucket_deleted_while_the_body_arrives(endpoint: Endpoint, client: Raw
 
 
 def test_a_nearly_full_disk_refuses_new_writes_only(endpoint: Endpoint, client: RawClient) -> None:
-    """503 for new objects; reads and deletes go on (design 11)."""
+    """New objects get 503, while reads and deletes continue."""
     endpoint.link.state = replace(endpoint.link.state, is_disk_low=True)
 
     refused = client.request("PUT", f"/{BUCKET}/k", body=b"x")
@@ -135,7 +135,7 @@ def test_a_nearly_full_disk_refuses_new_writes_only(endpoint: Endpoint, client: 
 def test_damage_in_the_catalog_is_reported_and_not_served(
     endpoint: Endpoint, client: RawClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A record that fails its checksum: 503 on this node, and the core is told (issue, item 6)."""
+    """A record that fails its checksum gives a 503 on this node, and is reported to the core."""
 
     def damaged(*_: object, **__: object) -> None:
         raise Corruption("table inline, key 00")
@@ -149,7 +149,7 @@ def test_damage_in_the_catalog_is_reported_and_not_served(
 
 
 def test_a_damaged_only_replica_is_never_served(endpoint: Endpoint, client: RawClient) -> None:
-    """Wrong bytes never leave: 500 before the first byte, a cut connection after it (s3.md 1.1.5)."""
+    """Corruption gives a 500 before the first byte is sent, and a closed connection after it."""
     (path,) = [path for path in endpoint.blob_files() if path.stat().st_size > MIB]
     content = bytearray(path.read_bytes())
     content[len(content) // 2] ^= 1
@@ -157,7 +157,7 @@ def test_a_damaged_only_replica_is_never_served(endpoint: Endpoint, client: RawC
 
     with pytest.raises(EOFError):
         client.request("GET", f"/{BUCKET}/large")
-    # In quarantine: until then another reader is cut off as well.
+    # Wait for the replica to be quarantined. Until then, another reader is cut off too.
     eventually(lambda: not path.exists())
     with endpoint.client() as other:
         answer = other.request("GET", f"/{BUCKET}/large")
@@ -168,7 +168,7 @@ def test_a_damaged_only_replica_is_never_served(endpoint: Endpoint, client: RawC
 def test_a_missing_only_replica_is_an_error_not_a_404(
     endpoint: Endpoint, client: RawClient
 ) -> None:
-    """The key still names the blob: it is damage, never 'no such key' (design 6)."""
+    """The key still references the blob, so the error is corruption and never NoSuchKey."""
     for path in endpoint.blob_files():
         if path.stat().st_size > MIB:
             path.unlink()
@@ -180,7 +180,9 @@ def test_a_missing_only_replica_is_an_error_not_a_404(
 
 
 def test_a_revoked_key_reads_and_writes_nothing(endpoint: Endpoint, client: RawClient) -> None:
-    """A key that this node still remembers is refused by the view or by apply (design 5.1)."""
+    """An access key that this node has cached is rejected by the view or when the write is
+    applied.
+    """
     key = AccessKeyId(client.credentials.access_key)
     endpoint.start(endpoint.link.propose(RevokeAccessKey(access_key=key))).result(10)
 
@@ -199,10 +201,10 @@ def test_a_revoked_key_reads_and_writes_nothing(endpoint: Endpoint, client: RawC
         assert (answer.status, answer.code) == (403, "InvalidAccessKeyId"), path
 
 
-def test_refusals_come_after_a_barrier_and_successes_of_writes_need_none(
+def test_refusals_need_a_barrier_and_successful_writes_do_not(
     endpoint: Endpoint, client: RawClient
 ) -> None:
-    """A node's own view may let a request go on, never refuse it (design 5.1)."""
+    """A node's local view may let a request proceed, but a refusal needs a read barrier first."""
 
     def barriers(method: str, path: str, body: bytes = b"", **headers: str) -> int:
         before = endpoint.link.barrier_count
@@ -220,7 +222,7 @@ def test_refusals_come_after_a_barrier_and_successes_of_writes_need_none(
 
 @pytest.mark.parametrize("size", [INLINE_BYTES_MAX, INLINE_BYTES_MAX + 1])
 def test_a_wrong_digest_stores_nothing(endpoint: Endpoint, client: RawClient, size: int) -> None:
-    """A body that fails its digest leaves no object and no file, inline or blob (s3.md 8)."""
+    """A body that fails its digest leaves no object and no file, whether inline or a blob."""
     files = endpoint.blob_files()
 
     answer = client.request(

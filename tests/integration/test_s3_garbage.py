@@ -1,4 +1,4 @@
-"""Bytes that no client would send: the port answers or closes, logs no error, and goes on (s3.md 11)."""
+"""Fuzzed input on the S3 port: the server responds or closes, logs no error, and keeps serving."""
 
 from __future__ import annotations
 
@@ -37,33 +37,33 @@ def valid_requests(client: RawClient) -> list[bytes]:
     return [head + sent for head, sent in parts]
 
 
-def spoil(data: bytes, chance: random.Random) -> bytes:
-    """One of the ways in which bytes go wrong."""
-    at = chance.randrange(len(data))
-    match chance.randrange(5):
+def mutate(data: bytes, rng: random.Random) -> bytes:
+    """Apply one random mutation: replace, truncate, repeat, insert or delete bytes."""
+    at = rng.randrange(len(data))
+    match rng.randrange(5):
         case 0:
-            return data[:at] + bytes([chance.randrange(256)]) + data[at + 1 :]
+            return data[:at] + bytes([rng.randrange(256)]) + data[at + 1 :]
         case 1:
             return data[:at]
         case 2:
-            return data[:at] + data[at : at + chance.randrange(1, 50)] * 3 + data[at:]
+            return data[:at] + data[at : at + rng.randrange(1, 50)] * 3 + data[at:]
         case 3:
-            return data[:at] + chance.randbytes(chance.randrange(1, 100)) + data[at:]
+            return data[:at] + rng.randbytes(rng.randrange(1, 100)) + data[at:]
         case _:
-            return data[:at] + data[at + chance.randrange(1, 50) :]
+            return data[:at] + data[at + rng.randrange(1, 50) :]
 
 
-def test_spoilt_requests_end_in_an_answer_or_a_closed_connection(
+def test_mutated_requests_get_a_response_or_a_closed_connection(
     endpoint: Endpoint, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """Nothing a stranger sends crashes, hangs, or fills the log of an operator (s3.md 11)."""
-    chance = random.Random(4)
+    """No input makes the server crash, hang or flood its log."""
+    rng = random.Random(4)
     with endpoint.client() as template:
         requests = valid_requests(template)
 
     for _ in range(ROUNDS):
         with endpoint.client() as client:
-            client.send(spoil(chance.choice(requests), chance))
+            client.send(mutate(rng.choice(requests), rng))
             client.end_sending()
             with contextlib.suppress(EOFError):
                 answer = client.receive()
@@ -75,12 +75,12 @@ def test_spoilt_requests_end_in_an_answer_or_a_closed_connection(
 
 
 def test_random_bytes(endpoint: Endpoint, capfd: pytest.CaptureFixture[str]) -> None:
-    """TLS on the plain port, binary protocols, noise: 400 and the end of the connection."""
-    chance = random.Random(5)
+    """Noise, such as TLS on the plain port, gets a 400, and the connection closes."""
+    rng = random.Random(5)
 
     for _ in range(50):
         with endpoint.client() as client:
-            client.send(chance.randbytes(chance.randrange(1, 2000)) + b"\r\n\r\n")
+            client.send(rng.randbytes(rng.randrange(1, 2000)) + b"\r\n\r\n")
             answer = client.receive()
             assert (answer.status, answer.closes) == (400, True)
 

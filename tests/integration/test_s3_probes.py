@@ -1,4 +1,4 @@
-"""Unsigned health probes on the S3 port, and what a client meets while a node starts."""
+"""Unsigned health probes on the S3 port, and the responses of a node that is starting."""
 
 import time
 from contextlib import closing

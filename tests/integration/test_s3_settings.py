@@ -1,4 +1,4 @@
-"""Settings that change what is answered: virtual hosts, regions, the superset (s3.md 0, 1.1.2, 2.1)."""
+"""Settings that change S3 responses: virtual hosts, regions, the superset, ACLs and TLS."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ from tests.support.s3.tls import make_certificate
 
 
 def test_virtual_host_style(tmp_path: Path) -> None:
-    """``<bucket>.<domain>`` names the bucket, the path is the key; other hosts are path style (s3.md 2.1)."""
+    """``<bucket>.<domain>`` names the bucket, and the path is the key. Other hosts use path
+    style.
+    """
     settings = S3Settings(domains=("s3.test",))
     with serve(tmp_path, settings=settings) as endpoint, endpoint.client() as client:
         host = {"host": f"my.bucket.s3.test:{endpoint.port}"}
@@ -41,7 +43,9 @@ def test_virtual_host_style(tmp_path: Path) -> None:
 
 
 def test_a_node_without_the_domain_of_the_others_refuses_its_hosts(tmp_path: Path) -> None:
-    """P7: read as path style, a PUT of ``logs/a`` into ``data`` would overwrite ``a`` in ``logs``."""
+    """P7: in path style, a PUT of ``logs/a`` to bucket ``data`` would overwrite ``a`` in
+    ``logs``.
+    """
     with Cluster(tmp_path) as cluster:
         *others, odd = cluster.nodes
         for node in others:
@@ -63,10 +67,10 @@ def test_a_node_without_the_domain_of_the_others_refuses_its_hosts(tmp_path: Pat
             with cluster.paused(others[0]), cluster.paused(others[1]):
                 cluster.start_node(odd)
                 cluster.wait(
-                    lambda: odd.log_path.read_text().count("gateway.ready") > 1, "it is open"
+                    lambda: odd.log_path.read_text().count("gateway.ready") > 1, "the port is open"
                 )
                 head, _ = early.build("PUT", "/logs/a", headers={"host": "data.s3.test"})
-                early.send(head)  # before it has heard anybody
+                early.send(head)  # The node has not heard from any peer yet.
             cluster.wait_ready()
             assert early.receive().status == 503
 
@@ -79,7 +83,7 @@ def test_a_node_without_the_domain_of_the_others_refuses_its_hosts(tmp_path: Pat
 
 
 def test_another_region(tmp_path: Path) -> None:
-    """Outside us-east-1 the constraint must name the region, and re-creation is a 409 (s3.md 1.1.2)."""
+    """Outside us-east-1, the constraint must name the region, and re-creating a bucket gets 409."""
     settings = S3Settings(region="eu-west-1")
     document = (
         b"<CreateBucketConfiguration><LocationConstraint>%s</LocationConstraint>"
@@ -104,7 +108,7 @@ def test_another_region(tmp_path: Path) -> None:
 
 
 def test_superset_accepts_plain_chunked_bodies(tmp_path: Path) -> None:
-    """With ``s3.superset`` a chunked body without a length is stored, small or large (s3.md 2.6)."""
+    """With ``s3.superset``, a chunked body of any size is stored without a declared length."""
     settings = S3Settings(superset=True)
     with serve(tmp_path, settings=settings) as endpoint, endpoint.client() as client:
         assert client.request("PUT", "/chunked").status == 200
@@ -117,7 +121,7 @@ def test_superset_accepts_plain_chunked_bodies(tmp_path: Path) -> None:
 
 
 def test_open_new_buckets(tmp_path: Path) -> None:
-    """``s3.new_bucket_acl = open``: a public ACL does what it did before 2023, from the creation on (s3.md 1.3)."""
+    """With ``s3.new_bucket_acl = open``, public ACLs work on a new bucket, as in S3 before 2023."""
     settings = S3Settings(opens_new_buckets=True)
     public = {"x-amz-acl": "public-read"}
     with serve(tmp_path, settings=settings) as endpoint, endpoint.client() as client:
@@ -132,7 +136,7 @@ def test_open_new_buckets(tmp_path: Path) -> None:
 
 
 def test_a_node_serves_https_from_certificate_files(tmp_path: Path) -> None:
-    """``--s3-tls-cert`` and ``--s3-tls-key`` on the real command line: TLS only, and every operation works."""
+    """With ``--s3-tls-cert`` and ``--s3-tls-key``, a real node serves S3 over TLS only."""
     certificate, key = make_certificate(tmp_path)
     flags = ["--s3-tls-cert", str(certificate), "--s3-tls-key", str(key)]
     with Cluster(tmp_path / "cluster", count=1, flags=flags) as cluster:

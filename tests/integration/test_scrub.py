@@ -1,4 +1,4 @@
-"""`sos scrub --now` finds rot that nobody reads, and the cluster makes it good again by itself."""
+"""`sos scrub --now` finds corruption in data that no client reads, and the cluster repairs it."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ from tests.support.cluster.objects import (
 )
 
 
-def _post_unproved(node: TestNode) -> int:
-    """POST /scrub with a signature of another key; the status."""
+def _post_with_wrong_key(node: TestNode) -> int:
+    """Send POST /scrub signed with a wrong key, and return the status."""
     address = Address(host="127.0.0.1", port=node.admin_port)
     return ask(address, "POST", "/scrub", body={}, root_secret_key="x" * 20).status
 
@@ -47,7 +47,7 @@ POINTS = ("scrub.found", "scrub.put_away")
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """One running cluster; every test leaves it whole."""
+    """A running cluster. Every test leaves it healthy."""
     directory = tmp_path_factory.mktemp("scrub")
     with Cluster(directory) as running:
         armed = ";".join(f"{point}=kill@{directory / point}" for point in POINTS)
@@ -73,7 +73,7 @@ def _swap(first: Path, second: Path) -> None:
 
 
 def _scrub(node: TestNode, *flags: str) -> tuple[int, dict[str, Any]]:
-    """Exit code and JSON of the real command."""
+    """Run `sos scrub`, and return its exit code and its JSON output."""
     done = subprocess.run(
         [
             *(sys.executable, "-m", "sos", "scrub", "--json"),
@@ -91,7 +91,7 @@ def _scrub(node: TestNode, *flags: str) -> tuple[int, dict[str, Any]]:
 
 
 def test_every_kind_of_damage_is_found_and_repaired(cluster: Cluster) -> None:
-    """Scenarios 47, 48: flipped, cut short, gone and swapped, on different nodes, nobody reads them."""
+    """Replicas on different nodes are corrupted, truncated, deleted and swapped, and never read."""
     n1, n2, n3 = cluster.nodes
     sizes = {"flip": 3 * MIB + 5, "cut": 9 * MIB, "gone": 20 * KIB, "swap-1": MIB, "swap-2": MIB}
     bodies = {key: content(key, size) for key, size in sizes.items()}
@@ -108,8 +108,8 @@ def test_every_kind_of_damage_is_found_and_repaired(cluster: Cluster) -> None:
     file(n3, "gone").unlink()
     _swap(file(n2, "swap-1"), file(n2, "swap-2"))
 
-    # A whole cluster's disks are not for anybody who reaches the port.
-    assert _post_unproved(n3) == 403
+    # A scrub loads every disk in the cluster, so the request must be authenticated.
+    assert _post_with_wrong_key(n3) == 403
     code, answer = _scrub(n3, "--now")
 
     rows = {row["name"]: row for row in answer["nodes"]}
@@ -126,8 +126,10 @@ def test_every_kind_of_damage_is_found_and_repaired(cluster: Cluster) -> None:
     assert all(row["last_pass_ms"] for row in answer["nodes"])
 
 
-def test_a_scrub_that_cannot_read_a_replica_does_not_say_that_all_is_well(cluster: Cluster) -> None:
-    """As after a restore that left files to another owner; root reads those, so here it is a loop of links."""
+def test_scrub_reports_an_unreadable_replica(cluster: Cluster) -> None:
+    """A restore can leave files with another owner. Root can read those, so this uses a link
+    loop.
+    """
     node, key = cluster.nodes[0], "unreadable"
     put_ok(node, key, content(key, 20 * KIB))
     wait_in_sync(cluster, node)
@@ -135,7 +137,7 @@ def test_a_scrub_that_cannot_read_a_replica_does_not_say_that_all_is_well(cluste
     aside = path.rename(cluster.directory / key)
     path.symlink_to(path)
 
-    def doubts() -> list[Finding]:
+    def read_findings() -> list[Finding]:
         status = cluster.nodes[2].status()
         assert status is not None
         return [finding for finding in diagnose(status) if "could not read" in finding.what]
@@ -147,16 +149,20 @@ def test_a_scrub_that_cannot_read_a_replica_does_not_say_that_all_is_well(cluste
     assert [problem.split(":")[:2] for problem in answer["problems"]] == [
         ["n1", " 1 replicas could not be read"]
     ]
-    # The member counts as in sync, and nobody sees what a paced scrub met unless `sos doctor` tells.
-    (finding,) = doubts()
+    # The member still counts as in sync, so only `sos doctor` shows what a background scrub could
+    # not read.
+    (finding,) = read_findings()
     assert finding.severity is Severity.AT_RISK
     assert finding.what.startswith("n1 could not read 1 replicas")
     assert _scrub(cluster.nodes[2], "--now")[0] == 0
-    assert not doubts()
+    assert not read_findings()
 
 
 def test_damage_on_all_members_is_listed_and_never_bytes(cluster: Cluster) -> None:
-    """Scenario 49: an integrity error for readers, named by every node, in no change's way; overwritten, it is no more."""
+    """Readers get an error, and every node reports the blob until the object is overwritten.
+
+    The lost blob does not block a membership change.
+    """
     key, body = "everywhere", content("everywhere", 2 * MIB)
     put_ok(cluster.nodes[0], key, body)
     for node in cluster.nodes:
@@ -178,7 +184,7 @@ def test_damage_on_all_members_is_listed_and_never_bytes(cluster: Cluster) -> No
         reply = get(node, key)
         assert reply.status == 500
         assert body[:100] not in reply.body
-    cluster.wait_in_sync()  # what comes from nowhere is nothing to wait for
+    cluster.wait_in_sync()  # A blob without any good replica does not keep members out of sync.
     replace(cluster, cluster.nodes[2], "n4")
 
     put_ok(cluster.nodes[2], key, body)
@@ -193,20 +199,23 @@ def test_damage_on_all_members_is_listed_and_never_bytes(cluster: Cluster) -> No
 
 @pytest.mark.parametrize("point", POINTS)
 def test_a_gateway_killed_in_the_middle_of_a_repair(cluster: Cluster, point: str) -> None:
-    """Kill -9 before and after a bad copy is put away; the command says so, and nothing stays lost."""
-    node, gate = cluster.nodes[1], cluster.directory / point
+    """The gateway is killed before or after it quarantines a corrupt replica.
+
+    The command reports the incomplete scrub, and the replica is repaired later.
+    """
+    node, trigger = cluster.nodes[1], cluster.directory / point
     body = content(point, 2 * MIB)
     put_ok(cluster.nodes[0], point, body)
     wait_in_sync(cluster, node)
     path = blob_file(node, blob_of(node, point))
     _flip(path)
     gateway = node.children()["gateway-0"]
-    gate.touch()
+    trigger.touch()
 
     code, answer = _scrub(cluster.nodes[0], "--now")
 
     assert not is_alive(gateway)
-    gate.unlink()
+    trigger.unlink()
     assert code == 1
     assert any("n2: not scrubbed to the end" in problem for problem in answer["problems"])
     code, answer = _scrub(cluster.nodes[0], "--now")
@@ -216,8 +225,10 @@ def test_a_gateway_killed_in_the_middle_of_a_repair(cluster: Cluster, point: str
     check_all(cluster, {point: body})
 
 
-def test_of_lost_bytes_each_version_is_named_until_it_is_deleted(tmp_path: Path) -> None:
-    """Scenario 49: the name of the key alone led to deleting its good version; `verify` called such a directory clean."""
+def test_each_version_of_a_lost_blob_is_listed_until_deleted(tmp_path: Path) -> None:
+    """Given only the key, an operator might delete its good version. `verify` reports the loss
+    too.
+    """
     with Cluster(tmp_path, count=1) as cluster:
         cluster.start()
         (node,) = cluster.nodes

@@ -1,4 +1,4 @@
-"""SIGTERM and Ctrl-C while requests are under way."""
+"""SIGTERM and Ctrl-C while requests are in progress."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.support.s3.raw_client import Credentials, Mode, RawClient
 
 pytestmark = pytest.mark.new_interpreters
 
-BUCKET = "return"  # of tests.support.cluster.objects
+BUCKET = "return"  # The bucket that tests.support.cluster.objects uses.
 LARGE = content("large", 32 * MIB)
 BODY = content("body", 4 * MIB)
 DRAIN_S = 10.0
@@ -35,7 +35,7 @@ def _client(node: TestNode) -> RawClient:
 
 
 def _begin_upload(node: TestNode, key: str) -> tuple[RawClient, bytes]:
-    """Half of a body is sent, and taken; the rest."""
+    """Send half of an upload, and return the client and the rest of the body."""
     client = _client(node)
     head, body = client.build("PUT", f"/{BUCKET}/{key}", body=BODY, mode=Mode.UNSIGNED)
     client.send(head + body[: 2 * MIB])
@@ -43,7 +43,7 @@ def _begin_upload(node: TestNode, key: str) -> tuple[RawClient, bytes]:
 
 
 def _begin_download(node: TestNode) -> RawClient:
-    """The answer has begun, and stands still because nobody reads: more than any buffer holds."""
+    """Start a download that stalls, because it is larger than any buffer and is not read."""
     client = _client(node)
     client.connect().setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 * 1024)
     head, _ = client.build("GET", f"/{BUCKET}/large")
@@ -53,7 +53,7 @@ def _begin_download(node: TestNode) -> RawClient:
 
 
 def _has_temporary_files(node: TestNode) -> list[Path]:
-    """Beside the locks of processes that live."""
+    """Return the temporary blob files, without the lock files of running processes."""
     tmp = node.data / "blobs" / "tmp"
     return [path for path in tmp.rglob("*") if path.is_file() and path.suffix != ".lock"]
 
@@ -72,19 +72,19 @@ def _started(cluster: Cluster) -> TestNode:
     return node
 
 
-def test_sigterm_lets_requests_end_and_cuts_off_the_endless(tmp_path: Path) -> None:
-    """SIGTERM drains within 10 s, exit code 0: what ends in time is answered, the rest leaves nothing."""
+def test_sigterm_drains_requests_and_cuts_off_stalled_ones(tmp_path: Path) -> None:
+    """The node exits with 0 within 10 s. Requests finish in that time or leave nothing behind."""
     with Cluster(tmp_path, count=1) as cluster:
         node = _started(cluster)
         assert node.process is not None
         good, rest = _begin_upload(node, "good")
         endless, _ = _begin_upload(node, "endless")
-        reading, standing = _begin_download(node), _begin_download(node)
-        cluster.wait(lambda: len(_has_temporary_files(node)) == 2, "both uploads are under way")
+        reading, stalled = _begin_download(node), _begin_download(node)
+        cluster.wait(lambda: len(_has_temporary_files(node)) == 2, "both uploads have started")
 
         node.process.terminate()
         started = time.monotonic()
-        cluster.wait(lambda: _is_refused(node), "no new connection is taken", deadline_s=5)
+        cluster.wait(lambda: _is_refused(node), "new connections are refused", deadline_s=5)
         good.send(rest)
         stored = good.receive("PUT")
         read = reading.receive("GET")
@@ -99,29 +99,29 @@ def test_sigterm_lets_requests_end_and_cuts_off_the_endless(tmp_path: Path) -> N
         with pytest.raises((EOFError, ConnectionResetError)):
             endless.receive("PUT")
         with pytest.raises((EOFError, ConnectionResetError)):
-            standing.receive("GET")
+            stalled.receive("GET")
         assert _has_temporary_files(node) == []
         assert "Traceback" not in node.log_path.read_text()
-        for client in (good, endless, reading, standing):
+        for client in (good, endless, reading, stalled):
             client.close()
         cluster.start()
         assert get_settled(node, "good").body == BODY
         assert get_settled(node, "endless").status == 404
 
 
-def test_an_io_error_during_the_drain_is_not_forgotten(tmp_path: Path) -> None:
-    """Scenario 40; P19: the node ended with 0, and so its next start did not scrub."""
+def test_io_error_during_the_drain_is_recorded(tmp_path: Path) -> None:
+    """P19: the node must record the error and exit with its code, so that the next start scrubs."""
     with Cluster(tmp_path, count=1) as cluster:
-        gate = tmp_path / "gate"
-        cluster.nodes[0].environment["SOS_FAILPOINTS"] = f"put.spool.written=eio@{gate}"
+        trigger = tmp_path / "trigger"
+        cluster.nodes[0].environment["SOS_FAILPOINTS"] = f"put.spool.written=eio@{trigger}"
         node = _started(cluster)
         assert node.process is not None
         upload, rest = _begin_upload(node, "struck")
         with upload:
-            cluster.wait(lambda: _has_temporary_files(node), "the upload is under way")
+            cluster.wait(lambda: _has_temporary_files(node), "the upload has started")
             node.process.terminate()
-            cluster.wait(lambda: _is_refused(node), "it drains", deadline_s=5)
-            gate.touch()
+            cluster.wait(lambda: _is_refused(node), "the node is draining", deadline_s=5)
+            trigger.touch()
 
             upload.send(rest)
 
@@ -131,16 +131,16 @@ def test_an_io_error_during_the_drain_is_not_forgotten(tmp_path: Path) -> None:
         assert (node.data / "blobs" / "disk-errors").exists()
 
 
-def test_an_io_error_ends_a_node_that_cannot_write_its_log(tmp_path: Path) -> None:
-    """Scenario 40; P19: the log may lie on the same failing disk."""
+def test_io_error_stops_a_node_that_cannot_write_its_log(tmp_path: Path) -> None:
+    """P19: the log file may be on the same failing disk."""
     with Cluster(tmp_path, count=1) as cluster:
-        (node,), gate = cluster.nodes, tmp_path / "gate"
+        (node,), trigger = cluster.nodes, tmp_path / "trigger"
         node.prefix = ("sh", "-c", 'exec "$@" >/dev/full 2>&1', "sh")
-        node.environment["PYTHONUNBUFFERED"] = ""  # as in a service
-        node.environment["SOS_FAILPOINTS"] = f"journal.append.before_sync=eio@{gate}"
+        node.environment["PYTHONUNBUFFERED"] = ""  # Output is buffered, as in a service.
+        node.environment["SOS_FAILPOINTS"] = f"journal.append.before_sync=eio@{trigger}"
         _started(cluster)
         assert node.process is not None
-        gate.touch()
+        trigger.touch()
 
         upload, rest = _begin_upload(node, "struck")
         with upload:
@@ -153,24 +153,26 @@ def test_an_io_error_ends_a_node_that_cannot_write_its_log(tmp_path: Path) -> No
 
 
 def test_ctrl_c_twice_ends_the_drain(tmp_path: Path) -> None:
-    """A person who presses Ctrl-C again does not wait for a client: exit code 0, no traceback, nothing is lost."""
+    """A second Ctrl-C does not wait for clients. The node exits cleanly with 0 and loses no
+    data.
+    """
     with Cluster(tmp_path, count=1) as cluster:
         node = _started(cluster)
         assert node.process is not None
         children = node.children()
         endless, _ = _begin_upload(node, "endless")
-        cluster.wait(lambda: _has_temporary_files(node), "the upload is under way")
+        cluster.wait(lambda: _has_temporary_files(node), "the upload has started")
 
         os.kill(node.process.pid, signal.SIGINT)
         started = time.monotonic()
-        cluster.wait(lambda: _is_refused(node), "it drains", deadline_s=5)
+        cluster.wait(lambda: _is_refused(node), "the node is draining", deadline_s=5)
         os.kill(node.process.pid, signal.SIGINT)
         code = node.process.wait(timeout=DRAIN_S + 5)
         took_s = time.monotonic() - started
         node.process = None
 
         assert code == 0
-        assert took_s < 4  # the gateway's share of the drain alone is 5 s
+        assert took_s < 4  # A full drain of the gateway alone would take 5 s.
         assert not any(is_alive(pid) for pid in children.values())
         assert "Traceback" not in node.log_path.read_text()
         endless.close()

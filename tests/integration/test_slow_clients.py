@@ -1,4 +1,4 @@
-"""A slow, steady transfer goes on, and a stalled one is cut off. Timeouts are shortened."""
+"""A slow, steady transfer continues, and a stalled one is cut off. Timeouts are shortened."""
 
 import socket
 import ssl

@@ -1,4 +1,4 @@
-"""Certificate files of the S3 port that change while a node runs."""
+"""A running node reloads the S3 port's certificate files when they change."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ from tests.support.s3.tls import make_certificate
 
 
 def certificate_of(port: int) -> bytes:
-    """What a new handshake is shown."""
+    """Return the certificate that a new handshake receives."""
     return ssl.get_server_certificate(("127.0.0.1", port), timeout=10).encode()
 
 
 @pytest.fixture
 def pairs(tmp_path: Path) -> tuple[Path, list[tuple[Path, Path]]]:
-    """A directory whose certificate.pem and key.pem are served, and two pairs to put there."""
+    """The directory with the served certificate.pem and key.pem, and two pairs to install there."""
     made = []
     for name in ("one", "two"):
         (tmp_path / name).mkdir()
@@ -40,7 +40,7 @@ def pairs(tmp_path: Path) -> tuple[Path, list[tuple[Path, Path]]]:
 
 
 def put(served: Path, pair: tuple[Path, Path]) -> None:
-    """Replaced by rename, as tools that renew certificates do."""
+    """Install a pair by renaming, as certificate renewal tools do."""
     for path, name in zip(pair, ("certificate.pem", "key.pem"), strict=True):
         shutil.copy(path, served / "new")
         (served / "new").rename(served / name)
@@ -48,7 +48,7 @@ def put(served: Path, pair: tuple[Path, Path]) -> None:
 
 @pytest.fixture
 def cluster(tmp_path: Path, pairs: tuple[Path, list[tuple[Path, Path]]]) -> Iterator[Cluster]:
-    """One node that serves the first pair."""
+    """A single node that serves the first pair."""
     served, _ = pairs
     flags = [f"--s3-tls-cert={served}/certificate.pem", f"--s3-tls-key={served}/key.pem"]
     with Cluster(tmp_path / "cluster", count=1, flags=flags) as cluster:
@@ -59,7 +59,9 @@ def cluster(tmp_path: Path, pairs: tuple[Path, list[tuple[Path, Path]]]) -> Iter
 def test_new_files_are_served_and_nothing_is_dropped(
     cluster: Cluster, pairs: tuple[Path, list[tuple[Path, Path]]]
 ) -> None:
-    """New handshakes see the new certificate; an open connection goes on; files that cannot be used change nothing."""
+    """New handshakes get the new certificate, open connections continue, and bad files are
+    ignored.
+    """
     served, (one, two) = pairs
     (node,) = cluster.nodes
     trusted = ssl.create_default_context(cafile=str(one[0]))
@@ -77,15 +79,15 @@ def test_new_files_are_served_and_nothing_is_dropped(
         assert certificate_of(node.s3_port).split() == two[0].read_bytes().split()
         assert client.request("PUT", "/bucket/k", body=b"x").status == 200
 
-        put(served, (one[0], two[1]))  # of different keys
+        put(served, (one[0], two[1]))  # The certificate and the key do not match.
         until(
             lambda: b"s3.tls.kept" in node.log_path.read_bytes(),
-            "what cannot be used is logged",
+            "the unusable pair is logged",
             deadline_s=15,
         )
         assert certificate_of(node.s3_port).split() == two[0].read_bytes().split()
         assert client.request("GET", "/bucket/k").body == b"x"
-        until(lambda: "fix these files" in str(node.status()), "a person is told", 15)
+        until(lambda: "fix these files" in str(node.status()), "the status has a warning", 15)
 
         put(served, one)
         until(
@@ -99,14 +101,14 @@ def test_new_files_are_served_and_nothing_is_dropped(
 def test_a_gateway_that_starts_during_a_renewal_waits(
     cluster: Cluster, pairs: tuple[Path, list[tuple[Path, Path]]]
 ) -> None:
-    """Scenario 90: it ended its node, and with it a vote. That it was killed is in the log, and counted."""
+    """Exiting would stop the node and cost the cluster a voter. The kill is logged and counted."""
     served, (one, two) = pairs
     (node,) = cluster.nodes
     put(served, (one[0], two[1]))
 
     os.kill(node.children()["gateway-0"], signal.SIGKILL)
 
-    until(lambda: "s3.tls.awaited" in node.log_path.read_text(), "the next one waits", 15)
+    until(lambda: "s3.tls.awaited" in node.log_path.read_text(), "the new gateway waits", 15)
     assert "gateway 0 of n1 was killed" in node.log_path.read_text()
     assert 'sos_gateways_lost_total{process="core"} 1.0' in node.admin("/metrics")[1]
     put(served, two)
@@ -114,21 +116,21 @@ def test_a_gateway_that_starts_during_a_renewal_waits(
     assert certificate_of(node.s3_port).split() == two[0].read_bytes().split()
 
 
-@pytest.mark.parametrize(("hours", "words"), [(18, None), (20, "ends at"), (25, "ended at")])
-def test_a_person_is_warned_in_the_last_tenth_of_a_certificate(
-    tmp_path: Path, hours: int, words: str | None
+@pytest.mark.parametrize(("hours", "fragment"), [(18, None), (20, "ends at"), (25, "ended at")])
+def test_warning_in_the_last_tenth_of_a_certificates_lifetime(
+    tmp_path: Path, hours: int, fragment: str | None
 ) -> None:
-    """This one holds from a day ago until tomorrow."""
+    """The test certificate is valid from a day ago until a day from now."""
     certificate, key = make_certificate(tmp_path)
     clock = ManualClock(wall_ms=SystemClock().wall_ms() + hours * 3_600_000)
 
-    told = CertificateWarnings(str(certificate), str(key), clock).warnings()
+    warnings = CertificateWarnings(str(certificate), str(key), clock).warnings()
 
-    assert told == [] if words is None else words in told[0]
+    assert warnings == [] if fragment is None else fragment in warnings[0]
 
 
 def test_files_that_could_not_be_opened_are_tried_again(tmp_path: Path) -> None:
-    """Scenario 44: a renewal that met a shortage of descriptors was never taken."""
+    """A renewal that coincides with a shortage of file descriptors must still take effect."""
     certificate = Certificate(*map(str, make_certificate(tmp_path)))
 
     async def scenario() -> None:

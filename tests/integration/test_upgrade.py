@@ -50,7 +50,7 @@ PERIOD_S = 0.08  # Each write is read through three nodes while the load continu
 def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory with the code of the previous release."""
     if not hasattr(os, "memfd_create"):
-        pytest.skip("the release before does not start on a Python without os.memfd_create")
+        pytest.skip("the previous release does not start on a Python without os.memfd_create")
     _, commit = PREVIOUS.read_text().split()
     return checkout(commit, tmp_path_factory.mktemp("previous"))
 
@@ -95,7 +95,7 @@ class Load:
 
 
 class Rolling:
-    """Replaces nodes one at a time, as docs/operations.md tells an operator to."""
+    """Replaces nodes one at a time, following the procedure in docs/operations.md."""
 
     def __init__(self, cluster: Cluster, load: Load) -> None:
         self._cluster = cluster
@@ -103,9 +103,7 @@ class Rolling:
         self._checked: set[str] = set()
 
     def replace(self, node: TestNode, program: Path) -> None:
-        """Restart a node with the other release, wait until all are in sync, and verify new
-        writes.
-        """
+        """Restart a node with the other release, wait for sync, and verify the new writes."""
         cluster = self._cluster
         assert cluster.stop_node(node) == 0
         node.program = program
@@ -118,7 +116,7 @@ class Rolling:
         """Wait until every member is in sync and every status shows the running versions."""
         expected = {node.name: _version(node) for node in self._cluster.nodes}
 
-        def is_told() -> bool:
+        def is_reported() -> bool:
             for node in self._cluster.nodes:
                 status = node.status()
                 rows = [] if status is None else status["members"]
@@ -132,7 +130,7 @@ class Rolling:
                 assert any("different versions" in note for note in notes) == is_mixed, notes
             return True
 
-        self._cluster.wait(is_told, f"in sync, with versions {expected}")
+        self._cluster.wait(is_reported, f"in sync, with versions {expected}")
 
     def check_new(self) -> None:
         """P1: verify the writes acknowledged since the last check, through every node."""
@@ -269,7 +267,7 @@ def test_a_new_operation_waits_for_the_last_member(tmp_path: Path, next_release:
         ]
         with pytest.raises(NotVerifiable, match="version 9"):
             verify_directory(old.data)
-        assert _files(old.data) == before, "nothing is touched"
+        assert _files(old.data) == before, "the directory must be unchanged"
 
 
 def _make_newer(identity: Path) -> None:
@@ -282,13 +280,13 @@ def _make_newer(identity: Path) -> None:
 def _levels(cluster: Cluster, node: TestNode) -> tuple[int, dict[str, int]]:
     """Return the catalog's level and the level that each member supports."""
 
-    def look() -> tuple[int, dict[str, int]] | None:
+    def reported_levels() -> tuple[int, dict[str, int]] | None:
         status = node.status()
         if status is None or any(row.get("level") is None for row in status["members"]):
             return None
         return status["level"], {row["name"]: row["level"] for row in status["members"]}
 
-    return cluster.wait(look, "every member told its level")
+    return cluster.wait(reported_levels, "every member reported its level")
 
 
 def _refusal(cluster: Cluster, node: TestNode) -> list[str]:

@@ -1,4 +1,4 @@
-"""`sos verify DIR` names every kind of damage in a stopped node's directory, and changes nothing in it."""
+"""`sos verify DIR` reports every kind of damage in a stopped node's directory, read-only."""
 
 from __future__ import annotations
 
@@ -42,12 +42,12 @@ from tests.support.faults.volumes import Volume
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stopped:
-    """A node's directory after a clean stop, and what lies in it."""
+    """A node's directory after a clean stop, and the ids of some of its contents."""
 
     data: Path
     blobs: tuple[BlobId, BlobId]
     inline_row: bytes
-    running: str  # what the command said of it while the node ran
+    running: str  # The command's output while the node was running.
     running_code: int
 
 
@@ -57,7 +57,7 @@ def _run(path: Path, *flags: str, prefix: tuple[str, ...] = ()) -> subprocess.Co
 
 @pytest.fixture(scope="module")
 def stopped(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stopped]:
-    """A cluster of one that stored objects of every kind, and ended."""
+    """A single node that stored objects of every kind and then stopped."""
     environment = {"SOS_TEST_JOURNAL_SEGMENT_BYTES": str(2 * MIB)}
     directory = tmp_path_factory.mktemp("verify")
     with Cluster(directory, count=1, environment=environment) as cluster:
@@ -80,19 +80,19 @@ def stopped(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stopped]:
             assert record.blob is not None
             inline_row = keys.inline_key(record.blob)
         blobs = blob_of(node, "one"), blob_of(node, "two")
-        told = _run(node.data)
+        reported = _run(node.data)
         assert cluster.stop_node(node) == 0
         yield Stopped(
             data=node.data,
             blobs=blobs,
             inline_row=inline_row,
-            running=told.stderr + told.stdout,
-            running_code=told.returncode,
+            running=reported.stderr + reported.stdout,
+            running_code=reported.returncode,
         )
 
 
-def _picture(path: Path) -> dict[str, Any]:
-    """Every file and directory with what a write would change."""
+def _tree_state(path: Path) -> dict[str, Any]:
+    """Return the metadata and digest of every file and directory, to detect any write."""
     found: dict[str, Any] = {}
     for entry in sorted([path, *path.rglob("*")]):
         stat = entry.stat()
@@ -104,9 +104,9 @@ def _picture(path: Path) -> dict[str, Any]:
     return found
 
 
-def test_a_sound_directory_is_clean_and_stays_as_it_is(stopped: Stopped) -> None:
-    """read-only, exit 0; a running node is told apart, in one line."""
-    before = _picture(stopped.data)
+def test_healthy_directory_is_clean_and_unchanged(stopped: Stopped) -> None:
+    """The command exits with 0. On a running node, it exits with 2 and a one-line message."""
+    before = _tree_state(stopped.data)
 
     done = _run(stopped.data, "--json")
 
@@ -116,23 +116,23 @@ def test_a_sound_directory_is_clean_and_stays_as_it_is(stopped: Stopped) -> None
     assert document["findings"] == []
     assert document["checked"]["replicas"] == 3
     assert document["checked"]["applied_index"] == document["checked"]["journal_last"]
-    assert _picture(stopped.data) == before
+    assert _tree_state(stopped.data) == before
     assert stopped.running_code == 2
     assert "in use by a running node, or another command" in stopped.running
     assert len(stopped.running.splitlines()) == 1
 
 
-def test_it_tells_how_far_it_is(stopped: Stopped) -> None:
-    """Of a directory of a terabyte somebody wants to know when; most of that time goes into the blobs."""
-    told: list[Progress] = []
+def test_progress_is_reported(stopped: Stopped) -> None:
+    """A terabyte takes long to verify, and most of that time is spent on blobs."""
+    reported: list[Progress] = []
 
-    verify_directory(stopped.data, on_progress=told.append)
+    verify_directory(stopped.data, on_progress=reported.append)
 
-    assert list(dict.fromkeys(progress.part for progress in told)) == ["catalog", "blobs"]
-    blobs = [progress.done for progress in told if progress.part == "blobs"]
+    assert list(dict.fromkeys(progress.part for progress in reported)) == ["catalog", "blobs"]
+    blobs = [progress.done for progress in reported if progress.part == "blobs"]
     assert len(blobs) == 3
     assert blobs == sorted(set(blobs))
-    assert blobs[-1] == told[-1].total > 6 * MIB
+    assert blobs[-1] == reported[-1].total > 6 * MIB
 
 
 # --- damage ---------------------------------------------------------------------------------------
@@ -163,8 +163,8 @@ def _database(data: Path) -> Path:
     return next((data / "catalog").glob("*/data.mdb"))
 
 
-def _rot_row(data: Path, row_key: bytes) -> None:
-    """Flip a bit of a row where it lies, as a disk would."""
+def _corrupt_row(data: Path, row_key: bytes) -> None:
+    """Flip a bit in a row without updating its checksum, as a faulty disk would."""
     environment = lmdb.open(str(_database(data).parent), map_size=1 << 40)
     with environment.begin(write=True) as transaction:
         value = bytearray(transaction.get(row_key) or b"")
@@ -187,7 +187,7 @@ def _zero_pages(data: Path) -> None:
 
 
 def _unreadable(file: Path) -> None:
-    """A read of it fails, as of a bad sector."""
+    """Make reads of the file fail, as a bad sector would."""
     file.unlink(missing_ok=True)
     file.mkdir()
 
@@ -198,7 +198,7 @@ def _unlisted(directory: Path) -> None:
 
 
 Damage = Callable[[Path, Stopped], object]
-# What is done, in which part it shows, and a word of the line.
+# Each case has the damage to inflict, the part that reports it, and a fragment of the finding.
 DAMAGES: dict[str, tuple[Damage, str, str]] = {
     "blob flipped": (lambda d, s: _flip(_blob(d, s), MIB + 7), "blobs", "block 1 fails"),
     "blob's end flipped": (lambda d, s: _flip(_blob(d, s), -1), "blobs", "footer"),
@@ -210,7 +210,7 @@ DAMAGES: dict[str, tuple[Damage, str, str]] = {
     "segment gone": (lambda d, _: _segments(d)[-1].unlink(), "journal", ""),
     "vote flipped": (lambda d, _: _flip(d / "journal" / "vote", 20), "journal", "vote"),
     "vote gone": (lambda d, _: (d / "journal" / "vote").unlink(), "journal", "vote"),
-    "record flipped": (lambda d, s: _rot_row(d, s.inline_row), "catalog", "inline_bodies"),
+    "record flipped": (lambda d, s: _corrupt_row(d, s.inline_row), "catalog", "inline_bodies"),
     "record gone": (lambda d, s: _drop_row(d, s.inline_row), "catalog", "has no row"),
     "catalog cut": (lambda d, _: os.truncate(_database(d), 3 * 4096), "catalog", ""),
     "pages zeroed": (lambda d, _: _zero_pages(d), "catalog", ""),
@@ -228,7 +228,7 @@ DAMAGES: dict[str, tuple[Damage, str, str]] = {
 }
 
 
-# A run costs half a second, and parts do not know each other: several kinds of damage share one.
+# A run takes half a second and the parts are checked independently, so several cases share a run.
 GROUPS = (
     ("blob flipped", "journal flipped", "mark gone"),
     ("blob cut", "journal cut", "free page flipped"),
@@ -245,28 +245,31 @@ assert sorted(name for group in GROUPS for name in group) == sorted(DAMAGES)
 
 
 @pytest.mark.parametrize("group", GROUPS, ids=", ".join)
-def test_damage_is_named(stopped: Stopped, tmp_path: Path, group: tuple[str, ...]) -> None:
-    """Scenarios 47 to 53: one line for each that names the part; the directory stays as it was."""
+def test_damage_is_reported(stopped: Stopped, tmp_path: Path, group: tuple[str, ...]) -> None:
+    """Each case gives a one-line finding that names the part, and the directory is unchanged."""
     data = tmp_path / "copy"
     shutil.copytree(stopped.data, data, ignore=shutil.ignore_patterns("*.sock"))
     for name in group:
         DAMAGES[name][0](data, stopped)
-    before = _picture(data)
+    before = _tree_state(data)
 
     report = verify_directory(data)
 
     assert not report.is_clean
     damaged = [finding for finding in report.findings if finding.is_damage]
     for name in group:
-        _, part, word = DAMAGES[name]
-        assert any(f.part == part and word in f.line() for f in damaged), (name, report.findings)
+        _, part, fragment = DAMAGES[name]
+        assert any(f.part == part and fragment in f.line() for f in damaged), (
+            name,
+            report.findings,
+        )
     assert all("\n" not in finding.line() for finding in damaged)
-    assert _picture(data) == before
+    assert _tree_state(data) == before
 
 
 @needs("power")
-def test_rot_is_found_under_the_page_cache(stopped: Stopped, tmp_path: Path) -> None:
-    """Right after a stop all pages are still in memory, and sound there."""
+def test_corruption_is_found_despite_the_page_cache(stopped: Stopped, tmp_path: Path) -> None:
+    """Right after a stop, the page cache still holds intact copies of all pages."""
     volume = Volume(image=tmp_path / "image", target=tmp_path / "disk", size_bytes=128 * MIB)
     volume.make()
     try:
@@ -274,7 +277,7 @@ def test_rot_is_found_under_the_page_cache(stopped: Stopped, tmp_path: Path) -> 
         shutil.copytree(stopped.data, data, ignore=shutil.ignore_patterns("*.sock"))
         volume.sync()
         with volume.image.open("r+b") as file, mmap.mmap(file.fileno(), 0) as image:
-            # a body, in its row and in its entry
+            # Corrupt an inline body both in its catalog row and in its log entry.
             for at in [found.start() for found in re.finditer(b"a long key", image)]:
                 image[at] ^= 1
 
@@ -285,8 +288,8 @@ def test_rot_is_found_under_the_page_cache(stopped: Stopped, tmp_path: Path) -> 
         volume.unmount()
 
 
-def test_what_is_no_damage_is_a_note(stopped: Stopped, tmp_path: Path) -> None:
-    """A copy, an upload that never ended, half written files: named, and the directory is clean."""
+def test_harmless_findings_are_notes(stopped: Stopped, tmp_path: Path) -> None:
+    """A copied directory, an unfinished upload and a stray file are noted, but are not damage."""
     data = tmp_path / "copy"
     shutil.copytree(stopped.data, data, ignore=shutil.ignore_patterns("*.sock"))
     source = _blob(data, stopped)
@@ -297,12 +300,12 @@ def test_what_is_no_damage_is_a_note(stopped: Stopped, tmp_path: Path) -> None:
 
     assert report.is_clean, report.findings
     notes = " ".join(finding.line() for finding in report.findings)
-    for word in ("is a copy", "not counted here", "no name of a blob"):
-        assert word in notes
+    for fragment in ("is a copy", "not counted here", "no name of a blob"):
+        assert fragment in notes
 
 
-def test_many_notes_are_no_damage_and_hide_none(stopped: Stopped, tmp_path: Path) -> None:
-    """Beyond a thousand lines of a part they are only counted."""
+def test_many_notes_neither_count_as_damage_nor_hide_it(stopped: Stopped, tmp_path: Path) -> None:
+    """After 1,000 findings in one part, further notes are only counted."""
     data = tmp_path / "copy"
     shutil.copytree(stopped.data, data, ignore=shutil.ignore_patterns("*.sock"))
     for number in range(FINDINGS_MAX + 1):
@@ -315,28 +318,30 @@ def test_many_notes_are_no_damage_and_hide_none(stopped: Stopped, tmp_path: Path
     assert "damage: blobs: blobs/ff: the directory is missing" in found
 
 
-def test_what_cannot_be_checked_is_not_called_damaged(stopped: Stopped) -> None:
-    """An operator would empty a sound node that lacks only permissions or address space."""
+def test_inaccessible_files_are_not_reported_as_damage(stopped: Stopped) -> None:
+    """Otherwise an operator would wipe a healthy node that only lacks permissions or address
+    space.
+    """
     assert _run(stopped.data, prefix=("prlimit", f"--as={16 << 30}")).returncode == 0
-    directory = _run_shut_out(stopped.data, stopped.data / "blobs" / "00")
-    file = _run_shut_out(stopped.data, _blob(stopped.data, stopped))
+    directory = _run_without_access(stopped.data, stopped.data / "blobs" / "00")
+    file = _run_without_access(stopped.data, _blob(stopped.data, stopped))
     (stopped.data / "quarantine").mkdir()
-    aside = _run_shut_out(stopped.data, stopped.data / "quarantine")
+    aside = _run_without_access(stopped.data, stopped.data / "quarantine")
     (stopped.data / "quarantine").rmdir()
 
-    for done, word in (
+    for done, fragment in (
         (directory, "blobs/00"),
         (file, "Permission denied"),
         (aside, "quarantine"),
     ):
         assert (done.returncode, done.stderr.count("\n")) == (2, 1)
-        assert word in done.stderr
+        assert fragment in done.stderr
         assert "damage" not in done.stdout
 
 
 @needs("strace")
 @pytest.mark.parametrize(
-    ("name", "fault", "word"),
+    ("name", "fault", "fragment"),
     [
         ("identity", "error=ENFILE", "Too many open files"),
         ("journal/vote", "error=ENOMEM", "memory"),
@@ -344,27 +349,26 @@ def test_what_cannot_be_checked_is_not_called_damaged(stopped: Stopped) -> None:
         ("catalog/current", "signal=SIGKILL", "SIGKILL"),
     ],
 )
-def test_a_shortage_on_the_way_is_no_damage(
-    stopped: Stopped, name: str, fault: str, word: str
+def test_resource_shortage_is_not_reported_as_damage(
+    stopped: Stopped, name: str, fault: str, fragment: str
 ) -> None:
-    """In the command or in its reader; the kernel kills that one when memory runs out."""
+    """The shortage hits the command or its reader process, which the kernel may kill for memory."""
     tracer = ("strace", "-f", "-qq", "-o", os.devnull, "-P", str(stopped.data / name))
-    only = ("--seccomp-bpf",) if fault.startswith("error") else ()  # faster, and sends no signal
+    # --seccomp-bpf is faster, but cannot inject a signal.
+    only = ("--seccomp-bpf",) if fault.startswith("error") else ()
 
     done = _run(
         stopped.data, prefix=(*tracer, *only, "-e", "trace=openat", "-e", f"inject=openat:{fault}")
     )
 
     assert (done.returncode, done.stderr.count("\n")) == (2, 1)
-    assert word in done.stderr
+    assert fragment in done.stderr
     assert "damage" not in done.stdout
 
 
 @needs("strace")
-def test_what_was_found_before_the_reader_was_killed_is_told(
-    stopped: Stopped, tmp_path: Path
-) -> None:
-    """Also with `--json`, which prints at the end."""
+def test_findings_are_reported_after_the_reader_is_killed(stopped: Stopped, tmp_path: Path) -> None:
+    """This holds even with `--json`, which prints only at the end."""
     data = tmp_path / "n1"
     shutil.copytree(stopped.data, data, ignore=shutil.ignore_patterns("*.sock"))
     _flip(_blob(data, stopped), MIB)
@@ -373,13 +377,13 @@ def test_what_was_found_before_the_reader_was_killed_is_told(
 
     done = _run(data, "--json", prefix=(*tracer, *fault))
 
-    told = json.loads(done.stdout)
-    assert (done.returncode, told["clean"]) == (2, None)
-    assert "SIGKILL" in told["error"]
-    assert [one["part"] for one in told["findings"] if one["is_damage"]] == ["blobs"]
+    reported = json.loads(done.stdout)
+    assert (done.returncode, reported["clean"]) == (2, None)
+    assert "SIGKILL" in reported["error"]
+    assert [one["part"] for one in reported["findings"] if one["is_damage"]] == ["blobs"]
 
 
-def _run_shut_out(data: Path, closed: Path) -> subprocess.CompletedProcess[str]:
+def _run_without_access(data: Path, closed: Path) -> subprocess.CompletedProcess[str]:
     no_root = ("setpriv", "--bounding-set=-dac_override,-dac_read_search")
     mode = closed.stat().st_mode
     closed.chmod(0)
@@ -390,7 +394,7 @@ def _run_shut_out(data: Path, closed: Path) -> subprocess.CompletedProcess[str]:
 
 
 def test_a_backup_without_lock_files_is_checked(stopped: Stopped, tmp_path: Path) -> None:
-    """A node starts on it, too; nothing keeps one from that meanwhile, and then no finding counts."""
+    """Without a lock file, a node can start during the check, which invalidates all findings."""
     data = shutil.copytree(stopped.data, tmp_path / "data", ignore=shutil.ignore_patterns("lock*"))
 
     assert verify_directory(data).is_clean
@@ -400,8 +404,8 @@ def test_a_backup_without_lock_files_is_checked(stopped: Stopped, tmp_path: Path
 
 
 @pytest.mark.parametrize("make", ["missing", "file", "empty"])
-def test_what_is_no_directory_of_a_node(tmp_path: Path, make: str) -> None:
-    """Bad input: one line, exit code 2 (1 would say "damaged"), nothing written."""
+def test_path_that_is_not_a_data_directory_is_refused(tmp_path: Path, make: str) -> None:
+    """The command prints one line, writes nothing, and exits with 2, because 1 means damage."""
     path = tmp_path / "other"
     if make == "file":
         path.write_text("x")

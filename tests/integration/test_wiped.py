@@ -1,4 +1,4 @@
-"""A node that lost its disk, or runs on a copy of one, counts for nothing until a person or a leader lets it in."""
+"""A wiped or copied node counts towards no quorum until an operator or the leader admits it."""
 
 from __future__ import annotations
 
@@ -24,35 +24,35 @@ from tests.support.cluster.objects import (
 
 
 def _refusal(cluster: Cluster, node: TestNode) -> tuple[int, str]:
-    """Start a node that must refuse: its exit code and its one line."""
-    told_before = node.log_path.stat().st_size
+    """Start a node that must refuse to run, and return its exit code and its one-line message."""
+    log_offset = node.log_path.stat().st_size
     cluster.start_node(node)
     assert node.process is not None
     code = node.process.wait(timeout=30)
     node.process = None
-    log = node.log_path.read_bytes()[told_before:].decode()
+    log = node.log_path.read_bytes()[log_offset:].decode()
     assert "Traceback" not in log
-    told = [line for line in log.splitlines() if line.startswith("sos: ")]
-    assert len(told) == 1, log
-    return code, told[0]
+    messages = [line for line in log.splitlines() if line.startswith("sos: ")]
+    assert len(messages) == 1, log
+    return code, messages[0]
 
 
 def _rows(node: TestNode) -> list[dict[str, Any]]:
-    """The members' table as ``node`` shows it."""
+    """Return the member rows of the node's status."""
     status = node.status()
     rows: list[dict[str, Any]] = [] if status is None else status["members"]
     return rows
 
 
-def _healed(node: TestNode, *, count: int = 3) -> bool:
-    """Whether every member votes and is in sync, no newcomer waits, and none is a stranger to ``node``."""
+def _is_healthy(node: TestNode, *, count: int = 3) -> bool:
+    """Return whether ``node`` sees exactly ``count`` members, all voting and in sync."""
     rows = _rows(node)
     is_well = all(row["voter"] and row["in_sync"] and row["blobs_owed"] == 0 for row in rows)
     return len(rows) == count and is_well
 
 
 def _lists(cluster: Cluster) -> list[list[str]]:
-    """The member lists that leaders committed, in order of their log index: names with incarnations."""
+    """Return the committed member lists in log order, as names with incarnations."""
     found = {}
     for node in cluster.nodes:
         for line in node.log_path.read_text(errors="replace").splitlines():
@@ -63,10 +63,11 @@ def _lists(cluster: Cluster) -> list[list[str]]:
 
 
 def test_a_wiped_node_heals_itself(tmp_path: Path) -> None:
-    """Scenarios 54, 55; P8, P12, P16: by two list entries it comes back whole; its old self is turned away.
+    """P8, P12, P16: two membership entries replace a wiped node, and its old incarnation is
+    refused.
 
-    Then the case that kills others: committed on A and B, B wiped, A away. B and C elect nobody and serve nothing,
-    and when A is back nothing is lost.
+    The second part covers the dangerous case: A and B commit a write, B is wiped, and A goes down.
+    B and C must elect no leader and serve nothing. When A returns, no write is lost.
     """
     environment = {"SOS_TEST_WIPED_AWAY_S": "3"}
     with Cluster(tmp_path, environment=environment) as cluster:
@@ -76,18 +77,21 @@ def test_a_wiped_node_heals_itself(tmp_path: Path) -> None:
         written = {f"k{n}": content(f"k{n}", size) for n, size in enumerate((100, 20 * KIB) * 3)}
         for key, body in written.items():
             put_ok(first, key, body)
-        cluster.wait(lambda: _healed(first), "all are in sync")
+        cluster.wait(lambda: _is_healthy(first), "all are in sync")
         old = {row["name"]: row["node"] for row in _rows(first)}
         third.kill()
         kept = tmp_path / "kept"
         third.data.rename(kept)
 
         cluster.start_node(third)
-        # It serves as soon as a leader feeds it, through the others' copies, and takes writes that they hold.
+        # The node serves as soon as the leader replicates to it. It uses its peers' replicas for
+        # both reads and writes.
         for number, size in enumerate((100, 20 * KIB)):
             put_ok(third, f"through-{number}", content(f"through-{number}", size), deadline_s=40)
             written[f"through-{number}"] = content(f"through-{number}", size)
-        cluster.wait(lambda: _healed(first), "the wiped node is a voter and in sync", deadline_s=40)
+        cluster.wait(
+            lambda: _is_healthy(first), "the wiped node is a voter and in sync", deadline_s=40
+        )
         new = {row["name"]: row["node"] for row in _rows(first)}
         assert (new["n1"], new["n2"]) == (old["n1"], old["n2"])
         assert new["n3"] != old["n3"]
@@ -96,33 +100,35 @@ def test_a_wiped_node_heals_itself(tmp_path: Path) -> None:
         check_all(cluster, written)
         assert check_disk(third) == 4
 
-        _come_back_as_before(cluster, third, kept, old["n3"])
+        _restart_old_incarnation(cluster, third, kept, old["n3"])
         assert [row["node"] for row in _rows(first)] == sorted([*others, new["n3"]])
-        _lose_one_that_knows(cluster, written)
+        _wipe_a_member_of_the_write_quorum(cluster, written)
 
 
-def _come_back_as_before(cluster: Cluster, node: TestNode, kept: Path, old: str) -> None:
-    """Scenario 60: an incarnation that a list removed is told so, stops with a code of its own, disturbs nobody."""
+def _restart_old_incarnation(cluster: Cluster, node: TestNode, kept: Path, old: str) -> None:
+    """Check that a removed incarnation exits with EXIT_REMOVED and causes no election."""
     assert cluster.stop_node(node) == 0
-    healed = kept.with_name("healed")
-    node.data.rename(healed)
+    rebuilt = kept.with_name("rebuilt")
+    node.data.rename(rebuilt)
     kept.rename(node.data)
     term = status_of(cluster.nodes[0])["term"]
     cluster.start_node(node)
     assert node.process is not None
     assert node.process.wait(timeout=30) == EXIT_REMOVED
     node.process = None
-    told = [line for line in node.log_path.read_text().splitlines() if '"core.removed"' in line]
-    assert len(told) == 1
-    assert f"this node ({old}) was removed from the cluster" in told[0]
+    messages = [line for line in node.log_path.read_text().splitlines() if '"core.removed"' in line]
+    assert len(messages) == 1
+    assert f"this node ({old}) was removed from the cluster" in messages[0]
     cluster.wait_ready(cluster.nodes[:2])
     assert status_of(cluster.nodes[0])["term"] == term
     shutil.rmtree(node.data)
-    healed.rename(node.data)
+    rebuilt.rename(node.data)
 
 
-def _lose_one_that_knows(cluster: Cluster, written: dict[str, bytes]) -> None:
-    """n3 is down while n1 and n2 commit; n2 is wiped, n1 goes; then n2 and n3 are together, and n1 comes back."""
+def _wipe_a_member_of_the_write_quorum(cluster: Cluster, written: dict[str, bytes]) -> None:
+    """Commit on n1 and n2 while n3 is down, wipe n2 and kill n1. Then start n2 and n3, and n1
+    last.
+    """
     first, second, third = cluster.nodes
     for number, size in enumerate((100, 20 * KIB)):
         key = f"known-to-two-{number}"
@@ -136,10 +142,10 @@ def _lose_one_that_knows(cluster: Cluster, written: dict[str, bytes]) -> None:
 
     cluster.wait(
         lambda: (second.status() or {}).get("cluster_id") is not None,
-        "the wiped one has met the one that was down",
+        "the wiped node has contacted n3",
         deadline_s=40,
     )
-    # Each takes as long as an answer may take: several election timeouts.
+    # Each request waits for its full deadline, which spans several election timeouts.
     with ThreadPoolExecutor() as pool:
         answers = [
             *(pool.submit(request, node, "GET", f"/{BUCKET}/k0") for node in (second, third)),
@@ -154,7 +160,7 @@ def _lose_one_that_knows(cluster: Cluster, written: dict[str, bytes]) -> None:
         assert status_of(node)["leader"] is None
     cluster.start_node(first)
     cluster.wait_ready()
-    cluster.wait(lambda: _healed(first), "all are members and in sync", deadline_s=40)
+    cluster.wait(lambda: _is_healthy(first), "all are members and in sync", deadline_s=40)
     check_all(cluster, written)
     for node in cluster.nodes:
         assert check_disk(node) == 5
@@ -168,7 +174,7 @@ def status_of(node: TestNode) -> dict[str, Any]:
 
 
 def test_a_node_that_lost_a_part_refuses_to_start(tmp_path: Path) -> None:
-    """protocols.md 1.2: journal, catalog and blobs belong to an incarnation; without one of them it is no more."""
+    """An incarnation consists of its log, catalog and blobs, and cannot run without any of them."""
     with Cluster(tmp_path, count=1) as cluster:
         cluster.start()
         node = cluster.nodes[0]
@@ -187,7 +193,7 @@ def test_a_node_that_lost_a_part_refuses_to_start(tmp_path: Path) -> None:
 
 
 def test_copies_of_directories_are_refused(tmp_path: Path) -> None:
-    """protocols.md 1.3; scenario 61: a restored backup, or another node's directory, may have forgotten promises."""
+    """A restored backup, or another node's directory, may lack votes and acknowledged entries."""
     with Cluster(tmp_path) as cluster:
         cluster.start()
         first, _, third = cluster.nodes
@@ -213,7 +219,7 @@ def test_copies_of_directories_are_refused(tmp_path: Path) -> None:
             assert code != 0
             assert "sos rejoin" in line
         shutil.rmtree(third.data)
-        kept.rename(third.data)  # moved, not copied: it is still the same directory
+        kept.rename(third.data)  # A move keeps the directory's identity.
         cluster.start_node(third)
         cluster.wait_ready([third])
         check_all(cluster, {"k": b"after the backup"})

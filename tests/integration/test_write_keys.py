@@ -56,7 +56,7 @@ def s3(endpoint):
 def test_write_key_changes_objects(s3):
     s3.put_object(Bucket="app", Key="b", Body=b"b", ACL="bucket-owner-full-control")
     s3.copy_object(Bucket="app", Key="c", CopySource="app/b", ACL="private")
-    acl = s3.get_object_acl(Bucket="app", Key="b")  # s3cmd copies the ACL as a document
+    acl = s3.get_object_acl(Bucket="app", Key="b")  # s3cmd copies the ACL as a document.
     policy = {"Owner": acl["Owner"], "Grants": acl["Grants"]}
     s3.put_object_acl(Bucket="app", Key="c", AccessControlPolicy=policy)
     s3.delete_objects(Bucket="app", Delete={"Objects": [{"Key": "b"}]})
