@@ -134,7 +134,8 @@ GUESSED = replace(OWNER, secret_key="guessed")
 UNKNOWN = replace(OWNER, access_key="AKIDNOBODY00")
 INVENTED = (
     "Authorization: AWS4-HMAC-SHA256 Credential="
-    f"{ACCESS_KEY}/{{date}}/us-east-1/s3/aws4_request, SignedHeaders=host;x-amz-date, Signature={{signature}}"
+    f"{ACCESS_KEY}/{{date}}/us-east-1/s3/aws4_request, "
+    "SignedHeaders=host;x-amz-date, Signature={signature}"
 )
 
 
@@ -338,7 +339,7 @@ def test_restricted_keys_are_enforced_on_every_route(
     """P20: every route refuses a request that the account or the key's limits do not permit."""
     limits, may = CALLERS[caller]
     key = AccessKeyId(f"KEY{list(CALLERS).index(caller)}")
-    create = CreateAccessKey(access_key=key, secret_key="s", created_ms=1, **limits)  # type: ignore[arg-type]
+    create = CreateAccessKey(access_key=key, secret_key="s", created_ms=1, **limits)
     for command in (CreateAccount(account=OTHER_ACCOUNT, name="other", created_ms=1), create):
         endpoint.start(endpoint.link.propose(command)).result(10)
     credentials = Credentials(access_key=key, secret_key="s")
@@ -564,7 +565,8 @@ def test_spoilt_signed_trailers_store_nothing(
 
 # --- a signature is bound to its path -------------------------------------------------------------
 ODD_PATHS = (
-    *("a%2Fb", "a/b", "a//b", "a%252Fb", "a+b", "a%20b", "a%2Bb", "~", "%7E", "a/../b", "b", "a/./b"),
+    *("a%2Fb", "a/b", "a//b", "a%252Fb", "a+b", "a%20b", "a%2Bb", "~", "%7E", "a/../b"),
+    *("b", "a/./b"),
     *("%C3%BC", "u%CC%88", "a;b", "a%3Bb", "a=b", "a%26b", "a:b", "*", "%2A", "(a)", "a%3Fb"),
 )  # fmt: skip
 

@@ -132,7 +132,8 @@ def test_a_slow_crowd_hinders_nobody_and_goes(node: TestNode) -> None:
     after = _resources(node)
     figures = (
         f"{COUNT} connections: GET p99 {usual_s * 1000:.1f} -> {flooded_s * 1000:.1f} ms, core "
-        f"{core_usual_s * 1000:.1f} -> {core_s * 1000:.1f} ms, RSS +{(during[0] - before[0]) // MIB} MiB, "
+        f"{core_usual_s * 1000:.1f} -> {core_s * 1000:.1f} ms, "
+        f"RSS +{(during[0] - before[0]) // MIB} MiB, "
         f"descriptors {before[1]} -> {during[1]} -> {after[1]}, closed {report}"
     )
     sys.stdout.write(figures + "\n")
@@ -156,7 +157,8 @@ def test_unauthenticated_flood_on_the_peer_ports(node: TestNode, step: int, proc
         held = _resources(node, process)
         report = wait()
     sys.stdout.write(
-        f"{process}: PUT p99 {slowest_s * 1000:.1f} ms, RSS +{(held[0] - before[0]) // 1024} KiB, {report}\n"
+        f"{process}: PUT p99 {slowest_s * 1000:.1f} ms, "
+        f"RSS +{(held[0] - before[0]) // 1024} KiB, {report}\n"
     )
 
     assert report["garbage"]["closed"] == 500

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
+import cProfile
 from unittest.mock import create_autospec
 
 import pytest
@@ -22,28 +22,23 @@ from sos.s3.protocol.xml import parse_delete, render_error
 from tests.support.samples.catalog import with_calls
 
 
-def _counted(monkeypatch: pytest.MonkeyPatch, module: object, name: str) -> list[None]:
-    """Wrap a function, and return a list that grows by one item with each call."""
-    real, calls = getattr(module, name), list[None]()
-
-    def counting(*arguments: Any) -> Any:
-        calls.append(None)
-        return real(*arguments)
-
-    monkeypatch.setattr(module, name, counting)
-    return calls
+def _call_count(profile: cProfile.Profile, function) -> int:
+    """Return how often ``function`` was called while ``profile`` was active."""
+    return sum(entry.callcount for entry in profile.getstats() if entry.code is function.__code__)
 
 
-def test_form_field_header_is_parsed_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_form_field_header_is_parsed_once() -> None:
     """Parsing a long header again for each byte of the value blocks a gateway for seconds."""
-    calls, parser = _counted(monkeypatch, form, "_parse_disposition"), form.FormParser(b"b")
+    parser = form.FormParser(b"b")
 
-    parser.feed(b'--b\r\nContent-Disposition: form-data; name="a"\r\n\r\n')
-    for _ in range(100):
-        parser.feed(b"v")
-    parser.feed(b"\r\n--b")
+    with cProfile.Profile() as profile:
+        parser.feed(b'--b\r\nContent-Disposition: form-data; name="a"\r\n\r\n')
+        for _ in range(100):
+            parser.feed(b"v")
+        parser.feed(b"\r\n--b")
 
-    assert (parser.fields, len(calls)) == ({"a": "v" * 100}, 1)
+    assert parser.fields == {"a": "v" * 100}
+    assert _call_count(profile, form._parse_disposition) == 1
 
 
 def test_signed_header_names_are_deduplicated() -> None:
@@ -92,9 +87,7 @@ def test_long_body_of_tiny_chunks_is_refused() -> None:
 
 
 @pytest.mark.parametrize("origin", ["https://ours", "https://theirs"])
-def test_a_preflight_does_not_cost_rules_times_names(
-    monkeypatch: pytest.MonkeyPatch, origin: str
-) -> None:
+def test_a_preflight_does_not_cost_rules_times_names(origin: str) -> None:
     rule = cors.CorsRule(
         origins=("https://ours",),
         methods=("GET",),
@@ -103,13 +96,13 @@ def test_a_preflight_does_not_cost_rules_times_names(
         max_age_s=None,
         name="",
     )
-    calls = _counted(monkeypatch, cors, "_matches")
     names = ",".join([*(f"a{number}" for number in range(1500)), "b"])
 
-    assert (
-        cors.preflight_headers([rule] * 100, origin=origin, method="GET", requested=names) is None
-    )
-    assert len(calls) <= 100
+    with cProfile.Profile() as profile:
+        headers = cors.preflight_headers([rule] * 100, origin=origin, method="GET", requested=names)
+
+    assert headers is None
+    assert _call_count(profile, cors._matches) <= 100
 
 
 @pytest.mark.parametrize("shape", ["H{}", "H{}*", "*H{}"])
@@ -132,7 +125,10 @@ def test_xml_element_count_is_bounded() -> None:
     """Two million elements would cost 2 s and 240 MiB. The largest valid documents still parse."""
     entry = b"<Object><Key>k</Key><VersionId>null</VersionId><ETag>e</ETag></Object>"
     assert len(parse_delete(b"<Delete>" + entry * 1000 + b"</Delete>").entries) == 1000
-    part = b"<Part><PartNumber>%d</PartNumber><ETag>e</ETag><ChecksumCRC32>AAAAAA==</ChecksumCRC32></Part>"
+    part = (
+        b"<Part><PartNumber>%d</PartNumber><ETag>e</ETag>"
+        b"<ChecksumCRC32>AAAAAA==</ChecksumCRC32></Part>"
+    )
     parts = b"".join(part % number for number in range(1, 10_001))
     complete = b"<CompleteMultipartUpload>%s</CompleteMultipartUpload>"
     assert len(parse_complete(complete % parts)) == 10_000

@@ -23,8 +23,9 @@ NEW = bytes(1 * MIB)
 # Keys as they appear in a request: paths that are special to a file system, and the names of the
 # node's own files.
 PATHS = (
-    "../x", "..%2f..%2fetc%2fpasswd", "%2e%2e/x", ".", "..", "a//b", "/", "%5c..%5cx", "a%00b", "~root", "x%0a%0dy",
-    "identity", "journal/vote", "catalog/current", "blobs/tmp/x", "root-keys", "k" * 1024, "%E2%80%AEtxt.exe",
+    "../x", "..%2f..%2fetc%2fpasswd", "%2e%2e/x", ".", "..", "a//b", "/", "%5c..%5cx",
+    "a%00b", "~root", "x%0a%0dy", "identity", "journal/vote", "catalog/current", "blobs/tmp/x",
+    "root-keys", "k" * 1024, "%E2%80%AEtxt.exe",
 )  # fmt: skip
 
 

@@ -275,7 +275,10 @@ class _TlsNode:
         allowed = {"Effect": "Allow", "Principal": "*", "Action": "s3:PutObject"}
         statement = allowed | {"Resource": f"arn:aws:s3:::{path[1:]}"}
         policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]}).encode()
-        no_block = b"<PublicAccessBlockConfiguration><BlockPublicPolicy>false</BlockPublicPolicy></PublicAccessBlockConfiguration>"
+        no_block = (
+            b"<PublicAccessBlockConfiguration><BlockPublicPolicy>false</BlockPublicPolicy>"
+            b"</PublicAccessBlockConfiguration>"
+        )
         for query, body in (("publicAccessBlock=", no_block), ("policy=", policy)):
             status = self.begin(self.put_head("/bucket", len(body), query=query) + body)
             assert status.startswith(b"20")

@@ -446,7 +446,8 @@ BOMBS = {
     "invalid UTF-8": b"<Delete><Object><Key>\xff\xfe</Key></Object></Delete>",
     "unclosed": b"<Delete><Object>",
     "nothing": b"",
-    "XInclude": b'<Delete xmlns:i="http://www.w3.org/2001/XInclude"><i:include href="/etc/passwd"/></Delete>',
+    "XInclude": b'<Delete xmlns:i="http://www.w3.org/2001/XInclude">'
+    b'<i:include href="/etc/passwd"/></Delete>',
 }
 
 

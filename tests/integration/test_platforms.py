@@ -30,8 +30,9 @@ socket.TCP_KEEPALIVE = socket.TCP_KEEPIDLE
 for module, names in {
     errno: "EUCLEAN",
     fcntl: "F_OFD_GETLK F_OFD_SETLK F_SETPIPE_SZ",
-    os: "O_DIRECT O_PATH O_TMPFILE POSIX_FADV_DONTNEED SCHED_BATCH fdatasync memfd_create pidfd_open "
-        "pipe2 posix_fadvise posix_fallocate sched_getaffinity sched_getscheduler sched_setscheduler",
+    os: "O_DIRECT O_PATH O_TMPFILE POSIX_FADV_DONTNEED SCHED_BATCH fdatasync memfd_create "
+        "pidfd_open pipe2 posix_fadvise posix_fallocate sched_getaffinity "
+        "sched_getscheduler sched_setscheduler",
     socket: "SO_PEERCRED TCP_CORK TCP_DEFER_ACCEPT TCP_KEEPIDLE TCP_QUICKACK TCP_USER_TIMEOUT",
 }.items():
     for name in names.split():

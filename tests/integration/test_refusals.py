@@ -169,7 +169,7 @@ def test_a_nearly_full_disk_refuses_writes_and_nothing_else(cluster: Cluster) ->
 
     _restart_with_reserve(cluster, other, 1 << 60)
     for node in cluster.nodes:
-        until(lambda n=node: put(n, "refused", SMALL) == 503, f"{node.name} refuses", 20)  # type: ignore[misc]
+        until(lambda n=node: put(n, "refused", SMALL) == 503, f"{node.name} refuses", 20)
         _check_refuses_writes_only(node)
     _check_repairs(cluster, healthy)
 
