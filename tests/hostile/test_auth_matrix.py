@@ -200,9 +200,7 @@ BEFORE_AUTHENTICATION = {"MethodNotAllowed", "PreconditionFailed", "InvalidArgum
 
 @pytest.mark.parametrize("case", INVALID_CREDENTIALS)
 def test_no_route_opens_to_a_stranger(endpoint: Endpoint, client: RawClient, case: str) -> None:
-    """P20: every route refuses the request, with the same status whether or not the bucket
-    exists.
-    """
+    """P20: every route refuses, with the same status whether or not the bucket exists."""
     send, codes = INVALID_CREDENTIALS[case]
     before = _state(endpoint)
     every = routes if case in THOROUGH else one_of_each_kind

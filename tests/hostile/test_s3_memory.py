@@ -302,9 +302,7 @@ def https(tmp_path: Path) -> Iterator[_TlsNode]:
 def test_simultaneous_tls_uploads_use_little_memory_before_refusal(
     https: _TlsNode, is_form: bool
 ) -> None:
-    """If TLS read a megabyte of each upload before any was handled, 400 would exhaust the
-    memory.
-    """
+    """Reading a megabyte of each upload ahead would let 400 uploads exhaust the memory."""
     head = b"PUT /bucket/k HTTP/1.1\r\nHost: h\r\nContent-Length: 8000000\r\n\r\n"
     upload = (_form(b"k" * 19_000) if is_form else head) + bytes(MIB)
     clients = [https.connect() for _ in range(100)]

@@ -48,9 +48,7 @@ def _roles(cluster: Cluster) -> tuple[TestNode, list[TestNode]]:
 
 
 def _stop(stack: ExitStack, nodes: list[TestNode], process: str) -> None:
-    """Stop a process of each node until ``stack`` closes, and wait for the signal to take
-    effect.
-    """
+    """Stop a process of each node until ``stack`` closes. Waits for the signal's effect."""
     for node in nodes:
         pid = node.children()[process]
         os.kill(pid, signal.SIGSTOP)

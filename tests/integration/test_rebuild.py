@@ -221,9 +221,7 @@ def test_a_member_that_is_damaged_again_is_not_taken_for_the_only_one(tmp_path: 
 
 
 def _content(node: TestNode) -> dict[str, bytes]:
-    """Return the log and catalog files, which must not change until a quorum runs without the
-    node.
-    """
+    """Return the log and catalog files, which must stay until a quorum runs without the node."""
     paths = [path for part in ("journal", "catalog") for path in (node.data / part).rglob("*")]
     return {
         str(path): path.read_bytes()
@@ -300,9 +298,7 @@ def test_a_damaged_majority_waits_and_loses_nothing(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("missed", [1, 20])
 def test_who_has_only_its_catalog_brings_the_others_up_to_date(tmp_path: Path, missed: int) -> None:
-    """The node's log is recreated, and a peer that lacks earlier entries gets a catalog
-    snapshot.
-    """
+    """The log is recreated, and a peer that lacks earlier entries gets a catalog snapshot."""
     with Cluster(tmp_path) as cluster:
         cluster.start()
         first, second, third = cluster.nodes
@@ -387,9 +383,7 @@ def test_members_that_are_all_damaged_keep_their_data(cluster: Cluster) -> None:
 def test_resource_shortage_while_recording_damage_allows_a_restart(
     tmp_path: Path, name: str, calls: str, error: str
 ) -> None:
-    """Exit code 76 would prevent a restart. That is unnecessary: the next start finds the
-    damage.
-    """
+    """Exit code 76 would needlessly prevent a restart: the next start finds the damage again."""
     with Cluster(tmp_path, count=1) as cluster:
         (node,) = cluster.nodes
         node.data.mkdir()

@@ -62,9 +62,7 @@ def _wait_excluded(node: TestNode) -> str:
 
 
 def _check_accepts_no_write(node: TestNode) -> None:
-    """Check that the node acknowledges no write before it exits. The cluster would lose that
-    write.
-    """
+    """Check that the node exits without acknowledging a write, which the cluster would lose."""
     process, answers = node.process, set[int | None]()
     assert process is not None
 
@@ -124,9 +122,7 @@ def _put_versions(node: TestNode, body: bytes) -> list[str]:
 
 
 def test_id_of_a_lost_version_is_not_reused(tmp_path: Path) -> None:
-    """P1: recovery reuses log indexes. With a reused id, deleting a lost version deletes a new
-    one.
-    """
+    """P1: recovery reuses log indexes, but deleting a lost version must not delete a new one."""
     with Cluster(tmp_path) as cluster:
         cluster.start()
         first, second, survivor = cluster.nodes

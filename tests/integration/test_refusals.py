@@ -202,9 +202,7 @@ def _begin_upload(node: TestNode, key: str, stack: ExitStack) -> socket.socket:
 
 
 def test_without_memory_newcomers_are_refused_and_uploads_go_on(cluster: Cluster) -> None:
-    """Clients get SlowDown long before the kernel kills a process. Peers can still send
-    replicas.
-    """
+    """Clients get SlowDown long before an OOM kill, and peers can still send replicas."""
     node, other = cluster.nodes[0], cluster.nodes[1]
     assert cluster.stop_node(node) == 0
     node.environment["SOS_MEMORY_BYTES"] = "1"  # This gives the minimum budget: 32 MiB for uploads.
@@ -415,9 +413,7 @@ def test_start_without_memory_does_not_report_catalog_damage(tmp_path: Path, sho
 
 
 def test_start_does_not_treat_unreadable_files_as_lost(tmp_path: Path) -> None:
-    """A restore can leave files with another owner. A member must not be rebuilt because of
-    that.
-    """
+    """A restore can leave files with another owner, which must not trigger a rebuild."""
     with Cluster(tmp_path, count=1) as alone:
         node = _stopped_with_an_object(alone)
         if os.geteuid() == 0:

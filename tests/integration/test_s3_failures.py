@@ -180,9 +180,7 @@ def test_a_missing_only_replica_is_an_error_not_a_404(
 
 
 def test_a_revoked_key_reads_and_writes_nothing(endpoint: Endpoint, client: RawClient) -> None:
-    """An access key that this node has cached is rejected by the view or when the write is
-    applied.
-    """
+    """A revoked key that is still cached is rejected by the view or at apply time."""
     key = AccessKeyId(client.credentials.access_key)
     endpoint.start(endpoint.link.propose(RevokeAccessKey(access_key=key))).result(10)
 

@@ -16,9 +16,7 @@ from tests.support.s3.tls import make_certificate
 
 
 def test_virtual_host_style(tmp_path: Path) -> None:
-    """``<bucket>.<domain>`` names the bucket, and the path is the key. Other hosts use path
-    style.
-    """
+    """``<bucket>.<domain>`` names the bucket. Other hosts use path style."""
     settings = S3Settings(domains=("s3.test",))
     with serve(tmp_path, settings=settings) as endpoint, endpoint.client() as client:
         host = {"host": f"my.bucket.s3.test:{endpoint.port}"}
@@ -43,9 +41,7 @@ def test_virtual_host_style(tmp_path: Path) -> None:
 
 
 def test_a_node_without_the_domain_of_the_others_refuses_its_hosts(tmp_path: Path) -> None:
-    """P7: in path style, a PUT of ``logs/a`` to bucket ``data`` would overwrite ``a`` in
-    ``logs``.
-    """
+    """P7: in path style, a PUT of ``logs/a`` to ``data`` would overwrite ``a`` in ``logs``."""
     with Cluster(tmp_path) as cluster:
         *others, odd = cluster.nodes
         for node in others:

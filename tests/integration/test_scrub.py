@@ -127,9 +127,7 @@ def test_every_kind_of_damage_is_found_and_repaired(cluster: Cluster) -> None:
 
 
 def test_scrub_reports_an_unreadable_replica(cluster: Cluster) -> None:
-    """A restore can leave files with another owner. Root can read those, so this uses a link
-    loop.
-    """
+    """A symlink loop stands in for a restored file with another owner, which root could read."""
     node, key = cluster.nodes[0], "unreadable"
     put_ok(node, key, content(key, 20 * KIB))
     wait_in_sync(cluster, node)
@@ -226,9 +224,7 @@ def test_a_gateway_killed_in_the_middle_of_a_repair(cluster: Cluster, point: str
 
 
 def test_each_version_of_a_lost_blob_is_listed_until_deleted(tmp_path: Path) -> None:
-    """Given only the key, an operator might delete its good version. `verify` reports the loss
-    too.
-    """
+    """Given only the key, an operator might delete a good version. `verify` reports it too."""
     with Cluster(tmp_path, count=1) as cluster:
         cluster.start()
         (node,) = cluster.nodes

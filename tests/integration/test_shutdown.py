@@ -153,9 +153,7 @@ def test_io_error_stops_a_node_that_cannot_write_its_log(tmp_path: Path) -> None
 
 
 def test_ctrl_c_twice_ends_the_drain(tmp_path: Path) -> None:
-    """A second Ctrl-C does not wait for clients. The node exits cleanly with 0 and loses no
-    data.
-    """
+    """A second Ctrl-C does not wait for clients. The node exits with 0 and loses no data."""
     with Cluster(tmp_path, count=1) as cluster:
         node = _started(cluster)
         assert node.process is not None

@@ -59,9 +59,7 @@ def cluster(tmp_path: Path, pairs: tuple[Path, list[tuple[Path, Path]]]) -> Iter
 def test_new_files_are_served_and_nothing_is_dropped(
     cluster: Cluster, pairs: tuple[Path, list[tuple[Path, Path]]]
 ) -> None:
-    """New handshakes get the new certificate, open connections continue, and bad files are
-    ignored.
-    """
+    """New handshakes get the new certificate, connections stay, and bad files are ignored."""
     served, (one, two) = pairs
     (node,) = cluster.nodes
     trusted = ssl.create_default_context(cafile=str(one[0]))

@@ -319,9 +319,7 @@ def test_many_notes_neither_count_as_damage_nor_hide_it(stopped: Stopped, tmp_pa
 
 
 def test_inaccessible_files_are_not_reported_as_damage(stopped: Stopped) -> None:
-    """Otherwise an operator would wipe a healthy node that only lacks permissions or address
-    space.
-    """
+    """An operator might wipe a healthy node that only lacks permissions or address space."""
     assert _run(stopped.data, prefix=("prlimit", f"--as={16 << 30}")).returncode == 0
     directory = _run_without_access(stopped.data, stopped.data / "blobs" / "00")
     file = _run_without_access(stopped.data, _blob(stopped.data, stopped))

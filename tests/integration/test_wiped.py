@@ -63,8 +63,7 @@ def _lists(cluster: Cluster) -> list[list[str]]:
 
 
 def test_a_wiped_node_heals_itself(tmp_path: Path) -> None:
-    """P8, P12, P16: two membership entries replace a wiped node, and its old incarnation is
-    refused.
+    """P8, P12, P16: two log entries replace a wiped member. Its old incarnation is refused.
 
     The second part covers the dangerous case: A and B commit a write, B is wiped, and A goes down.
     B and C must elect no leader and serve nothing. When A returns, no write is lost.
@@ -126,9 +125,7 @@ def _restart_old_incarnation(cluster: Cluster, node: TestNode, kept: Path, old: 
 
 
 def _wipe_a_member_of_the_write_quorum(cluster: Cluster, written: dict[str, bytes]) -> None:
-    """Commit on n1 and n2 while n3 is down, wipe n2 and kill n1. Then start n2 and n3, and n1
-    last.
-    """
+    """Commit on n1 and n2 while n3 is down, wipe n2, and kill n1. Restart n1 after the others."""
     first, second, third = cluster.nodes
     for number, size in enumerate((100, 20 * KIB)):
         key = f"known-to-two-{number}"
