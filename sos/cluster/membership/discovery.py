@@ -1,8 +1,8 @@
-"""Whom this node dials and believes: members of its list, what members told it, and whom lists removed.
+"""Decides which peers this node dials and trusts, based on the member list and its removals.
 
-Level-triggered: looked at twice a second, and at once when the list in force changes. A node that the list does
-not hold (``newcomers.py``) announces itself to everybody it reaches; members answer with the list of now, because
-its catalog may be as old as the formation.
+The logic is level-triggered. It runs twice a second, and at once when the effective list changes. A
+node that is not in the list (see ``join_candidates``) announces itself to every connected peer.
+Members respond with the current list, because the candidate's catalog may date from the formation.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ from sos.raft.transport.handshake import RefusalCode
 from sos.raft.transport.interface import LinkStatus
 from sos.raft.transport.node_transport import NodeTransport
 
-# What waiting does not mend.
-_HOPELESS: Final = frozenset(
+# Handshake refusals that a retry cannot fix.
+_PERMANENT_REFUSALS: Final = frozenset(
     {
         RefusalCode.OTHER_KEY,
         RefusalCode.OTHER_VERSION,
@@ -48,7 +48,7 @@ _HOPELESS: Final = frozenset(
         RefusalCode.NOT_A_NODE,
     }
 )
-# Nothing answers at an address, or somebody else does.
+# Outcomes which mean that the address has no listener, or the wrong one.
 _NOT_THERE: Final = frozenset(
     {
         None,
@@ -58,14 +58,15 @@ _NOT_THERE: Final = frozenset(
         RefusalCode.NOT_A_NODE,
     }
 )
-# Whoever believes that its disk was put back is another incarnation by then.
+# By this time, a peer that accepts that its disk was rolled back has a new incarnation.
 _OLDER_MAJORITY_S: Final = 5.0
-_OTHER_ADDRESS_S: Final = 3.0  # so long one of two addresses of a name is tried
-_FIRST_WORD_S: Final = 0.5  # whoever takes part sends the end of its log as soon as it is connected
+_OTHER_ADDRESS_S: Final = 3.0  # How long each of a peer's two addresses is tried.
+# A node that takes part in Raft reports its last log index as soon as it connects.
+_FIRST_MESSAGE_S: Final = 0.5
 
 
 class Contacts:
-    """One formed node's view of the others."""
+    """A formed node's view of its peers."""
 
     def __init__(
         self,
@@ -79,12 +80,13 @@ class Contacts:
         peers: Peers,
     ) -> None:
         self.newcomers = Newcomers(clock=clock)
-        # Members, this node too, whose list entry may have other ports than they do.
+        # The addresses that members, including this node, announce. They may differ from the list.
         self.relocated = Newcomers(clock=clock)
-        # A node that is to be added: looked for, so that it can be said what is wrong.
+        # The node that is being added. It is dialed so that a failure can be explained.
         self.expected: dict[str, str] = {}
         self.removed: frozenset[NodeId] = frozenset()
-        self.silent_since: dict[NodeId, float] = {}  # connected, and without a word since
+        # When each peer connected, for peers that have sent nothing since.
+        self.silent_since: dict[NodeId, float] = {}
         self._node = node
         self._own = OwnAddress(config.node)
         self._config = config
@@ -92,66 +94,75 @@ class Contacts:
         self._store = store
         self._transport = transport
         self._clock = clock
-        self._told: tuple[Member, ...] = ()  # by a member, while this node is none
-        self._away_since: dict[NodeId, float] = {}
-        self._refuses_since = clock.monotonic()  # a majority, as put back
+        # The list that a member sent while this node is not a member.
+        self._received_members: tuple[Member, ...] = ()
+        self._unreachable_since: dict[NodeId, float] = {}
+        # Since when this node has refused a majority as rolled back.
+        self._refuses_since = clock.monotonic()
         self._peers = peers
         self.old_disk = OldDisk(config.node.name, clock)
         self._dialed: dict[str, str] = {}
-        self._missed: dict[str, LinkStatus] = {}  # the last failure at a member's listed address
+        # The last failure at each member's listed address.
+        self._listed_failures: dict[str, LinkStatus] = {}
 
     @property
     def is_listed(self) -> bool:
         return self._node in self._raft.members.nodes
 
     def look(self) -> None:
-        """Follow the list in force and the catalog. Raises: FatalStop: this node was removed, put back, or runs twice."""
+        """Update the transport from the effective member list and the catalog.
+
+        Raises: FatalStop, if this node was removed, was rolled back, or is running twice.
+        """
         nodes = [NodeId(member.node) for member in self._raft.members.members]
         with self._store.view() as view:
             self.removed = frozenset(one.node for one in view.removals()) - set(nodes)
         if self._is_removed():
             raise Removed(
-                f"this node ({self._node}) was removed from the cluster; to add it again: `sos rejoin "
+                f"this node ({self._node}) was removed from the cluster; to add it again: `sos "
+                "rejoin "
                 f"{self._config.node.data}`, which keeps its blobs; start it; `sos member add`"
             )
         names = {node.partition("@")[0] for node in nodes}
-        if self.old_disk.must_begin_anew(self._standing(names)):
+        if self.old_disk.must_rebuild(self._standing(names)):
             raise FatalStop(
-                f"{min(self.old_disk.accusers)} saw a later start of this node: its directory was put back to an older state",
+                f"{min(self.old_disk.accusers)} saw a later start of this node: its directory was "
+                "put back to an older state",
                 exit_code=EXIT_DAMAGE,
             )
-        self._look_for_later_members(names)
-        self._look_for_older_majority(names)
-        self._look_for_twin(names)
+        self._check_later_members(names)
+        self._check_rolled_back_majority(names)
+        self._check_duplicate(names)
         known = [member.node for member in self._known_members()]
         self._transport.set_membership(members=known, removed=self.removed)
         self._transport.is_serving = self.is_listed and self._follows_majority()
         self._dial()
-        self._note_away(nodes)
+        self._track_unreachable(nodes)
 
     def connected_members(self) -> list[NodeId]:
-        """Also those that this node was only told of."""
+        """Return the connected members, including those known only from a list that a peer sent."""
         known = {NodeId(member.node) for member in self._known_members()}
         return sorted(known.intersection(self._transport.connected()))
 
     def are_enough(self, peers: Collection[str]) -> bool:
-        """Whether this node, a member, is a majority together with ``peers``."""
+        """Return whether this node is a member and forms a majority with ``peers``."""
         members = self._raft.members
         return self.is_listed and members.is_majority({*peers, self._node})
 
     def may_elect(self, index: int, term: int) -> bool:
-        """Whether this node helps a log with that end to lead, be it its own.
+        """Return whether this node may support a candidate, or itself, whose log ends as given.
 
-        One that lacks a committed entry wins only by the votes of disks that were put back (Raft dissertation 3.6.1), and this
-        node's may be one of them. So the refusal costs a sound cluster nothing.
+        A log that lacks a committed entry can win only with votes from rolled-back disks (Raft
+        dissertation 3.6.1), and this node's disk may be one. The refusal therefore never affects a
+        healthy cluster.
         """
         members = self._raft.members
         if not self.old_disk.has_all and self._accusers() & {one.name for one in members.members}:
-            return False  # it ends at its next look
+            return False  # The next call of ``look`` stops this node.
         return not self._peers.have_applied_more(members.nodes, index=index, term=term)
 
     def _accusers(self, code: RefusalCode = RefusalCode.OLD_BOOT) -> set[str]:
-        """Names that refuse this node as put back, or for that reason."""
+        """Return the peers that refuse this node with ``code``, by default as rolled back."""
         return {
             link.name
             for link in self._transport.status()
@@ -159,7 +170,10 @@ class Contacts:
         }
 
     def _standing(self, names: Set[str]) -> Standing:
-        """``names``: of the members. Another node may remember those of another time."""
+        """Collect the input for rollback detection.
+
+        Only the members in ``names`` count, because another node may remember an outdated cluster.
+        """
         raft, peers, connected = self._raft, self._peers, self._transport.connected()
         accusers = self._accusers()
         disks = {peer.partition("@")[0]: peers.disk(NodeId(peer)) for peer in connected}
@@ -185,20 +199,20 @@ class Contacts:
         return is_heard and has_leader and self.are_enough(connected)
 
     def refuse_older(self, peer: NodeId) -> None:
-        """It runs on an older state of its disk, and hears so until it comes back as an empty member."""
+        """Refuse ``peer``, whose disk was rolled back, until it returns as an empty member."""
         log.error("core.peer.forgot", peer=peer)
         self._transport.refuse_older(peer)
 
-    def _look_for_later_members(self, names: Set[str]) -> None:
-        """A disk may be put back to before its accusers were members; its list would make a second cluster.
+    def _check_later_members(self, names: Set[str]) -> None:
+        """Stop if this node was rolled back to before the peers that refuse it became members.
 
-        Raises: FatalStop.
+        Its outdated member list would otherwise create a second cluster. Raises: FatalStop.
         """
         outlived_by, self._transport.outlived_by = self._transport.outlived_by, {}
         if not (outlived_by and self.is_listed):
             return
         with self._store.view() as view:
-            # The list in force drops a member before the catalog calls it removed.
+            # The effective list drops a member before the catalog records the removal.
             earlier = self.removed | {one.node for one in view.members()}
         later = [
             name
@@ -209,17 +223,24 @@ class Contacts:
         ]
         if not later:
             return
-        why = f"{min(later)} became a member later, and serves without this node: its directory was put back to an older state"
+        why = (
+            f"{min(later)} became a member later, and serves without this node: its directory was "
+            "put back to an older state"
+        )
         if len(names) > 1:
             raise FatalStop(why, exit_code=EXIT_DAMAGE)
         raise FatalStop(
-            f"{why}, or the others run from backups. If they do, stop them, and start this node as it is. Else move its "
+            f"{why}, or the others run from backups. If they do, stop them, and start this node "
+            "as it is. Else move its "
             "directory away, and start it with an empty one and `--join`",
             exit_code=EXIT_REMOVED,
         )
 
-    def _look_for_older_majority(self, names: Set[str]) -> None:
-        """Members that this node refuses as put back, and that stay all the same, serve without it. Raises: MajorityForgot."""
+    def _check_rolled_back_majority(self, names: Set[str]) -> None:
+        """Stop if a majority keeps running although this node refuses it as rolled back.
+
+        That majority serves requests without this node. Raises: MajorityForgot.
+        """
         refused = {
             link.name
             for link in self._transport.status()
@@ -234,17 +255,25 @@ class Contacts:
                 f"{listed} run on disks that were put back to an older state, and are a majority"
             )
 
-    def _look_for_twin(self, names: Set[str]) -> None:
-        """Two processes with one vote would make two majorities (docs/decisions/0091). Raises: FatalStop."""
+    def _check_duplicate(self, names: Set[str]) -> None:
+        """Stop if another process runs with this node's identity.
+
+        Two processes that share one vote could form two majorities. Raises: FatalStop.
+        """
         if accusers := self._transport.twin_seen_by & names:
             raise FatalStop(
-                f"{min(accusers)} talks to another process that is {self._node}, too: a disk was copied. Start only one of "
+                f"{min(accusers)} is connected to another process that is {self._node}, too: a "
+                "disk was copied. Start only one of "
                 "them; a new member begins with an empty directory and a name of its own",
                 exit_code=EXIT_REMOVED,
             )
 
     def _is_removed(self) -> bool:
-        """The own catalog says so, or a member does while no leader that this node could follow is there."""
+        """Return whether this node was removed.
+
+        The local catalog is authoritative. A member's refusal counts only while no leader is
+        reachable.
+        """
         if self._node in self.removed:
             return True
         leader = self._raft.leader
@@ -253,41 +282,46 @@ class Contacts:
         names = {member.name for member in self._raft.members.members}
         return bool(self._accusers(RefusalCode.REMOVED) & names)
 
-    def _note_away(self, nodes: list[NodeId]) -> None:
+    def _track_unreachable(self, nodes: list[NodeId]) -> None:
         connected = {*self._transport.connected(), self._node}
         now = self._clock.monotonic()
-        self._away_since = {
-            node: self._away_since.get(node, now) for node in nodes if node not in connected
+        self._unreachable_since = {
+            node: self._unreachable_since.get(node, now) for node in nodes if node not in connected
         }
 
     def away_s(self) -> dict[NodeId, float]:
-        """For how long members have not been connected."""
+        """Return how long each disconnected member has been unreachable."""
         now = self._clock.monotonic()
-        return {node: now - since for node, since in self._away_since.items()}
+        return {node: now - since for node, since in self._unreachable_since.items()}
 
-    # --- dialing ----------------------------------------------------------------------------------
+    # --- Dialing ----------------------------------------------------------------------------------
     def as_listed(self, link: LinkStatus) -> LinkStatus:
-        """A member that is at neither of its two addresses is missed at that of the list, whichever is dialed now."""
+        """Return the failure at a member's listed address if neither of its addresses works.
+
+        This keeps the reported error stable while the two addresses are tried in turn.
+        """
         if link.connected or link.refusal not in _NOT_THERE:
             return link
-        return self._missed.get(link.name, link)
+        return self._listed_failures.get(link.name, link)
 
     def _dial(self) -> None:
         listed = {member.name: member.address for member in self._known_members()}
         links = self._transport.status()
         away = {link.name for link in links if not link.connected}
-        self._missed = {
+        self._listed_failures = {
             link.name: link
-            for link in (*self._missed.values(), *links)
+            for link in (*self._listed_failures.values(), *links)
             if link.name in away and link.trouble and link.address == listed.get(link.name)
         }
         self._dialed = self._addresses()
         self._transport.set_peers(self._dialed)
 
     def _addresses(self) -> dict[str, str]:
-        """By name. Where list and seed list differ, either may be out of date: both are tried in turn.
+        """Return the address to dial for each peer name.
 
-        A seed that no list holds is dialed by a newcomer only: a member that was removed dials by itself.
+        If the member list and the seed list differ, either may be outdated, so they are tried in
+        turn. Only a join candidate dials a seed that is not in the list. A removed member dials the
+        others itself.
         """
         members = self._known_members()
         addresses = self.expected | {member.name: member.address for member in members}
@@ -310,14 +344,18 @@ class Contacts:
         return addresses
 
     def _known_members(self) -> tuple[Member, ...]:
-        """Of the list in force, or of a newer one that a member told."""
-        return self._raft.members.members if self.is_listed or not self._told else self._told
+        """Return the effective list's members, or those of a newer list that a member sent."""
+        return (
+            self._raft.members.members
+            if self.is_listed or not self._received_members
+            else self._received_members
+        )
 
-    # --- newcomers --------------------------------------------------------------------------------
+    # --- Join candidates --------------------------------------------------------------------------
     def announce(self) -> None:
-        """A node that the list does not hold tells everybody that it is there; a member, that it is elsewhere.
+        """Announce this node to its peers if it is not listed, or is listed with other addresses.
 
-        It may lead, so it tells itself as well.
+        A member also records its own announcement, because it may be the leader.
         """
         config, members = self._config, self._known_members()
         listed = next((m for m in members if m.name == config.node.name), None)
@@ -337,14 +375,14 @@ class Contacts:
             if len(members) > 1:
                 own = replace(own, address=self._own.started_at(listed.address))
             self.relocated.take(own)
-            if _places(own) == _places(listed):
+            if _addresses_of(own) == _addresses_of(listed):
                 return
         payload = messages.encode_join(own)
         for peer in self._transport.connected():
             self._raft.send_app(peer, payload)
 
     def take_join(self, newcomer: Newcomer) -> None:
-        """A newcomer announced itself: remember it, and tell it who the members are."""
+        """Record a peer's announcement, and send a join candidate the current member list."""
         if newcomer.node in self._raft.members.nodes:
             self.relocated.take(newcomer)
             return
@@ -358,13 +396,13 @@ class Contacts:
             self._raft.send_app(newcomer.node, payload)
 
     def take_members(self, members: tuple[Member, ...]) -> None:
-        """A member told who the members are now."""
-        if not self.is_listed and members != self._told:
+        """Record the member list that a member sent."""
+        if not self.is_listed and members != self._received_members:
             log.info("core.members.told", members=[member.node for member in members])
-            self._told = members
+            self._received_members = members
 
     def strangers(self) -> dict[NodeId, Newcomer]:
-        """Newcomers that may be admitted: connected, neither listed nor removed."""
+        """Return the join candidates that are connected, and neither listed nor removed."""
         known = self.newcomers.known()
         listed = self._raft.members.nodes
         return {
@@ -374,23 +412,26 @@ class Contacts:
         }
 
     def absent(self) -> dict[str, Absent]:
-        """Who is dialed in vain, by name, and why."""
+        """Return the peers that are dialed without success, by name, with the reason."""
         return {
             link.name: Absent(
-                address=link.address, why=link.trouble, is_hopeless=link.refusal in _HOPELESS
+                address=link.address,
+                why=link.trouble,
+                is_hopeless=link.refusal in _PERMANENT_REFUSALS,
             )
             for link in self._transport.status()
             if link.name and link.trouble is not None and not link.connected
         }
 
     def without_data(self) -> dict[str, str]:
-        """Members that run, but not on what they had, by name: ``empty``, or ``damaged`` (``core.healers``).
+        """Return the members that run without their data, by name, as ``empty`` or ``damaged``.
 
-        An empty one announces itself, a damaged one says nothing at all; of any other it is not known yet.
+        An empty node announces itself, and a damaged node sends nothing (see ``rebuild_quorum``). A
+        node that has only just connected is omitted.
         """
         listed = self._raft.members.nodes
         names = {node.partition("@")[0] for node in listed}
-        before = self._clock.monotonic() - _FIRST_WORD_S
+        before = self._clock.monotonic() - _FIRST_MESSAGE_S
         states = {peer: "damaged" for peer, since in self.silent_since.items() if since < before}
         states |= dict.fromkeys(self.newcomers.known(), "empty")
         return {
@@ -400,33 +441,39 @@ class Contacts:
         }
 
     def warnings_without_leader(self) -> list[str]:
-        """What this node knows of nodes that cannot be admitted because nobody leads (protocols.md 3.7)."""
+        """Return warnings about nodes that cannot be admitted because there is no leader."""
         if not self.is_listed:
             name = self._node.partition("@")[0]
             return [
-                f"{name} is no member yet: it waits for a leader that admits it; `sos member add {name}=HOST:PORT`, asked "
-                "at a member, if none does so by itself"
+                f"{name} is no member yet: it waits for a leader that admits it; `sos member add "
+                f"{name}=HOST:PORT`, asked "
+                "at a member, if that does not happen automatically"
             ]
         lost = [
-            f"{name} runs, but its directory is {how}, and no majority leads that could heal it: bring the members that "
-            "are away back with theirs; if that cannot be: `sos recover`"
+            f"{name} runs, but its directory is {how}, and no majority leads that could heal it: "
+            "bring the members that "
+            "are down with their data; if that is impossible: `sos recover`"
             for name, how in self.without_data().items()
         ]
         newer = [
-            f"{name} runs, and is no member that this node knows: if it was admitted while this one was away, it knows more: "
+            f"{name} runs, and is no member that this node knows: if it was admitted while this "
+            "one was away, it knows more: "
             "look at `sos doctor` there, and begin a `sos recover` there"
             for name in self._unknown()
         ]
         return lost + newer
 
     def _unknown(self) -> list[str]:
-        """Who is connected under a name that is in no list here, and does not ask to be admitted."""
+        """Return the connected peers that have an unknown name and are not join candidates."""
         names = {node.partition("@")[0] for node in self._raft.members.nodes}
         peers = self._transport.connected() - self.newcomers.known().keys() - self.removed
         return sorted({peer.partition("@")[0] for peer in peers} - names)
 
     def others(self, learners: Mapping[NodeId, Newcomer]) -> tuple[MemberState, ...]:
-        """Nodes beside the list whose blob ports gateways may need: learners, and members of a newer list."""
+        """Return the unlisted nodes whose blob ports the gateways may need.
+
+        These are the learners, and the members of a newer list.
+        """
         connected = self._transport.connected()
         listed = self._raft.members.nodes
         rows = [
@@ -450,5 +497,5 @@ class Contacts:
         )
 
 
-def _places(node: Newcomer | Member) -> tuple[str, str, str]:
+def _addresses_of(node: Newcomer | Member) -> tuple[str, str, str]:
     return node.address, node.blob_address, node.s3_address

@@ -1,4 +1,4 @@
-"""Member changes between a person and the leader: any node takes one, asks the leader, and passes the answer on."""
+"""Forwards membership change requests from any node to the leader, and relays the response."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ from sos.net.resolver import Resolved, Resolver
 from sos.raft.members import MemberList
 from sos.raft.transport.identity_probe import UNTOLD
 
-_ANSWER_S_MAX: Final = 5.0  # a barrier may wait for an election
+_RESPONSE_S_MAX: Final = 5.0  # The read barrier may have to wait for an election.
 _LOOK_UP_S_MAX: Final = 3.0
 _WAITING_MAX: Final = 256
 _TEXT_CHARS_MAX: Final = 1000
 _NO_LEADER: Final = ChangeAnswer(
     state=ChangeState.UNKNOWN,
-    reason="no leader that a majority follows answers: start the members that `sos status` shows as not reachable, "
-    "and make room on those that are full",
+    reason="no leader that a majority follows answers: start the members that `sos status` shows "
+    "as not reachable, and free disk space on those that are full",
 )
 _REVOKED: Final = ChangeAnswer(
     state=ChangeState.REFUSED,
@@ -41,7 +41,7 @@ _REVOKED: Final = ChangeAnswer(
 
 
 class Raft(Protocol):
-    """What is needed of ``sos.raft.node.RaftNode``."""
+    """The part of ``sos.raft.node.RaftNode`` that this module uses."""
 
     @property
     def is_leader(self) -> bool: ...
@@ -57,7 +57,7 @@ Answered = Callable[[ChangeAnswer], None]
 
 
 class ChangeRequests:
-    """Of one core. ``situation`` is asked only while this node leads."""
+    """Handles one core's change requests. ``situation`` is called only on the leader."""
 
     def __init__(
         self,
@@ -72,10 +72,13 @@ class ChangeRequests:
         who_answers: Callable[[Resolved], Awaitable[str | None]],
         is_valid_root: Callable[[str], bool] = lambda _: True,
     ) -> None:
-        """``removed``: this node's own id once it was removed: it has no leader that could say so.
+        """Create the handler.
 
-        ``told_leader``: who says that it leads, for a node that is no member: nobody sends it the log.
-        ``running``: the members that this node hears. ``who_answers``: as ``NodeTransport.who_answers``.
+        - ``removed``: this node's id once it was removed, when no leader can confirm that any more.
+        - ``told_leader``: the peer that claims to lead. A non-member needs this, because it
+          receives no log.
+        - ``running``: the members that are connected to this node.
+        - ``who_answers``: see ``NodeTransport.who_answers``.
         """
         self._raft = raft
         self._changes = changes
@@ -87,19 +90,20 @@ class ChangeRequests:
         self._who_answers = who_answers
         self._waiting: dict[int, Answered] = {}
         self._count = 0
-        # Asked on the leader: the node that took the request may not know of a revocation.
+        # The leader checks this, because the node that received the request may not know of a
+        # revocation.
         self._is_valid_root = is_valid_root
 
     async def ask(self, document: object, access_key: str = "") -> dict[str, Any]:
-        """What the leader says of a change, as the admin listener tells it. Raises: ValueError.
+        """Submit a change, and return the leader's response as the admin API's JSON document.
 
-        ``access_key``: the root key that signed the request.
+        ``access_key`` is the root key that signed the request. Raises: ValueError.
         """
         change = parse_change(document)
-        answer = self._own_end(change) or await self._nowhere(change)
+        answer = self._own_removal(change) or await self._check_move_target(change)
         answer = answer or await self._ask_leader(change, access_key)
-        # It may have come meanwhile, with the end of every link.
-        answer = self._own_end(change) or answer
+        # This node may have been removed meanwhile, which closes every connection.
+        answer = self._own_removal(change) or answer
         return {
             "state": answer.state.value,
             "reason": answer.reason,
@@ -110,12 +114,12 @@ class ChangeRequests:
         }
 
     def end(self) -> None:
-        """This node was removed: nobody answers what it has asked."""
+        """Fail the pending requests, because this node was removed and will get no responses."""
         for answered in list(self._waiting.values()):
             answered(_NO_LEADER)
 
-    def _own_end(self, change: Change) -> ChangeAnswer | None:
-        """Done, where a change was to end with this node's removal, and did."""
+    def _own_removal(self, change: Change) -> ChangeAnswer | None:
+        """Return DONE if ``change`` removes this node and the removal has happened."""
         removed = self._removed()
         if removed is None or change.name != removed.partition("@")[0]:
             return None
@@ -123,8 +127,11 @@ class ChangeRequests:
             return None
         return ChangeAnswer(state=ChangeState.DONE, reason=f"{change.name} is no member")
 
-    async def _nowhere(self, change: Change) -> ChangeAnswer | None:
-        """A refusal, where a member would move to a host without an address. Who is added is dialed, and that tells it."""
+    async def _check_move_target(self, change: Change) -> ChangeAnswer | None:
+        """Return a refusal if ``change`` moves a member to an unusable address.
+
+        An addition needs no such check, because the leader dials the new node.
+        """
         if change.action is not Action.MOVE:
             return None
         address = parse_address(change.address)
@@ -135,15 +142,22 @@ class ChangeRequests:
                     asyncio.get_running_loop()
                 )
         except TimeoutError:
-            reason = f"{address.host} has no address: nobody answered within {_LOOK_UP_S_MAX:.0f} s"
+            reason = (
+                f"{address.host} has no address: the lookup got no response within "
+                f"{_LOOK_UP_S_MAX:.0f} s"
+            )
         except OSError as error:
             reason = str(error)
         else:
-            reason = await self._not_there(change, found)
+            reason = await self._probe_move_target(change, found)
         return None if reason is None else ChangeAnswer(state=ChangeState.REFUSED, reason=reason)
 
-    async def _not_there(self, change: Change, found: Resolved) -> str | None:
-        """One that runs must answer there: the others would send it no blob any more. Of one that does not, nobody can tell."""
+    async def _probe_move_target(self, change: Change, found: Resolved) -> str | None:
+        """Return why a running member cannot be moved to ``found``, or None.
+
+        The member must respond there, or it would receive no more blobs. The address of a stopped
+        member cannot be checked.
+        """
         member = next((one for one in self._running().members if one.name == change.name), None)
         if member is None or member.address == change.address:
             return None
@@ -152,7 +166,8 @@ class ChangeRequests:
             return None
         who = "nothing" if node is None else node or "something that is no node of this cluster"
         return (
-            f"{change.name} runs, and {who} answers at {change.address}: correct the address, or first start "
+            f"{change.name} runs, and {who} answers at {change.address}: correct the address, or "
+            "first start "
             f"{change.name} again with --listen {change.address}"
         )
 
@@ -176,7 +191,7 @@ class ChangeRequests:
             if not any(leader and self._raft.send_app(leader, request) for leader in leaders):
                 answered(_NO_LEADER)
         try:
-            async with asyncio.timeout(_ANSWER_S_MAX):
+            async with asyncio.timeout(_RESPONSE_S_MAX):
                 return await done
         except TimeoutError:
             return _NO_LEADER
@@ -184,7 +199,9 @@ class ChangeRequests:
             self._waiting.pop(number, None)
 
     def _decide(self, change: Change, access_key: str, answered: Answered) -> None:
-        """After a barrier: a leader that was cut off knows an old list (protocols.md 3.2)."""
+        """Evaluate the change after a read barrier, because a partitioned leader has a stale
+        list.
+        """
 
         def passed(index: int | None) -> None:
             if index is None or not self._raft.is_leader:
@@ -196,21 +213,21 @@ class ChangeRequests:
 
         self._barrier(passed)
 
-    # --- what peers say ---------------------------------------------------------------------------
+    # --- Messages from peers ----------------------------------------------------------------------
     def take(self, peer: NodeId, kind: AppKind, fields: Sequence[Any]) -> None:
-        """A request of another node, or the leader's answer to one of ours. Raises: AppRefused."""
+        """Handle a forwarded request, or the leader's response to one. Raises: AppRefused."""
         if kind is AppKind.MEMBER_REQUEST:
-            number, change, access_key = _check_request(fields)
+            number, change, access_key = _decode_request(fields)
             if self._raft.is_leader:
                 self._decide(
                     change,
                     access_key,
-                    lambda answer: self._send(peer, _encode_answer(number, answer)),
+                    lambda answer: self._send(peer, _encode_response(number, answer)),
                 )
             else:
-                self._send(peer, _encode_answer(number, _NO_LEADER))
+                self._send(peer, _encode_response(number, _NO_LEADER))
         else:
-            number, answer = _check_answer(fields)
+            number, answer = _decode_response(fields)
             answered = self._waiting.get(number)
             if answered is not None:
                 answered(answer)
@@ -219,15 +236,15 @@ class ChangeRequests:
         self._raft.send_app(peer, payload)
 
 
-# --- on the wire --------------------------------------------------------------------------------------
+# --- Wire format ----------------------------------------------------------------------------------
 def _encode_request(number: int, change: Change, access_key: str) -> bytes:
     fields = [number, change.action.value, change.name, change.address, change.new]
-    added = [change.lost, access_key]  # fields that older releases do not know
+    added = [change.lost, access_key]  # Older releases ignore these fields.
     return pack([int(AppKind.MEMBER_REQUEST), *fields, *added])
 
 
-def _check_request(fields: Sequence[Any]) -> tuple[int, Change, str]:
-    """Raises: AppRefused."""
+def _decode_request(fields: Sequence[Any]) -> tuple[int, Change, str]:
+    """Decode a request into its number, change and access key. Raises: AppRefused."""
     known = known_fields(fields, (int, str, str, str, str), "a member change")
     number, action, name, address, new = known
     added = fields[len(known) :]
@@ -242,22 +259,22 @@ def _check_request(fields: Sequence[Any]) -> tuple[int, Change, str]:
         raise AppRefused(str(error)) from error
 
 
-def _encode_answer(number: int, answer: ChangeAnswer) -> bytes:
+def _encode_response(number: int, answer: ChangeAnswer) -> bytes:
     eta_ms = -1 if answer.eta_s is None else round(answer.eta_s * 1000)
     fields = [number, answer.state.value, answer.reason, answer.step, dict(answer.progress), eta_ms]
     return pack([int(AppKind.MEMBER_ANSWER), *fields, answer.needs_person])
 
 
-def _check_answer(fields: Sequence[Any]) -> tuple[int, ChangeAnswer]:
-    """Raises: AppRefused."""
+def _decode_response(fields: Sequence[Any]) -> tuple[int, ChangeAnswer]:
+    """Decode a response and its request number. Raises: AppRefused."""
     kinds = (int, str, str, str, dict, int)
     known = known_fields(fields, kinds, "an answer to a member change")
     number, state, reason, step, progress, eta_ms = known
-    added = fields[len(known) :]  # older releases send none
+    added = fields[len(known) :]  # Older releases send no further fields.
     if not all(type(key) is str and type(count) is int for key, count in progress.items()):
-        raise AppRefused("progress is counts by name")
+        raise AppRefused("invalid member change response: progress must map names to integers")
     if state not in {one.value for one in ChangeState} or len(reason + step) > _TEXT_CHARS_MAX:
-        raise AppRefused("not an answer to a member change")
+        raise AppRefused("invalid member change response: unknown state or oversized text")
     return number, ChangeAnswer(
         state=ChangeState(state),
         reason=reason,

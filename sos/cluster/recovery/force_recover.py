@@ -1,12 +1,13 @@
-"""`sos recover`: a stopped survivor of a lost majority begins a new epoch with the others that survived.
+"""Implements `sos recover`, which starts a new epoch from the survivors of a lost majority.
 
-Rules (protocols.md 3.7, which leaves them open):
-1. An epoch holds its own list of survivors: its number is a count and a checksum over them, so nodes that were
-   given different lists never talk to each other.
-2. Until the log holds the survivors' list, an election needs all of them, not a majority: an acknowledged entry is
-   on every majority of the old members, so on at least one survivor, but perhaps on one alone.
-3. The leader of the new epoch appends the survivors' list before any other (``members.check_change``).
-4. A learner, which was fed but never admitted, goes on only alone (docs/decisions/0108).
+The command runs on a stopped node, and follows these rules (see docs/internals/recovery.md):
+
+- An epoch number consists of a counter and a checksum of the survivors, so nodes that were given
+  different lists never connect.
+- Until the log holds the survivors' list, an election needs the votes of all survivors. An
+  acknowledged entry is on a majority of the old members, but perhaps on only one survivor.
+- The leader of the new epoch appends the survivors' list before any other list.
+- A learner that was never promoted can only recover alone.
 """
 
 from __future__ import annotations
@@ -60,9 +61,10 @@ _SCAN_BYTES: Final = 4 * 1024 * 1024
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Survey:
-    """What one stopped directory knows. ``members``: the list in force.
+    """The state of one stopped data directory.
 
-    ``counted``: the lists by whose majorities entries were acknowledged, as far as that may be undone.
+    ``members`` is the effective list. ``counted`` holds the lists whose majorities may have
+    acknowledged entries that a recovery could lose.
     """
 
     node: NodeId
@@ -71,23 +73,28 @@ class Survey:
     counted: tuple[MemberList, ...]
     last_index: int
     applied_index: int
-    salvage: Salvage | None = None  # of a damaged directory
-    # What came after that entry only another survivor can still tell.
+    salvage: Salvage | None = None  # Set if the directory is damaged.
+    # Entries after this index can only come from another survivor.
     lacks_after: int | None = None
-    # Who talked to this node under names that no list here has: perhaps members of a newer one. A known name says nothing: a
-    # damaged node waits under another incarnation at each start.
+    # Peers that connected under a name that no local list has, and so may be members of a newer
+    # list. An unknown incarnation of a known name means nothing, because a damaged node waits under
+    # a new incarnation at each start.
     newcomers: tuple[NodeId, ...] = ()
-    knows_more: bool = False  # than a majority that went on without it
-    is_learner: bool = False  # it has entries, and no list here ever named it
+    knows_more: bool = False  # The node holds writes that a majority has lost.
+    is_learner: bool = False  # The node has entries, but no local list ever named it.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """``is_done``: this directory has this epoch already. ``may_lose``: acknowledged writes may be gone.
+    """What a recovery will do.
 
-    ``idle``: who must not run. Whoever runs outside the new epoch ends when it hears of it, and might heal this node.
-    ``follows``: another survivor has begun it. ``blobs_left_out``: how many only the lost ones have; None: not counted.
-    ``is_apart``: no member goes on, so nobody ends on hearing of it.
+    - ``is_done``: this directory is already in the new epoch.
+    - ``may_lose``: acknowledged writes may be lost.
+    - ``idle``: the members that must be stopped. A node outside the new epoch would be fenced, and
+      might rebuild this node before that.
+    - ``follows``: another survivor has already started the epoch.
+    - ``blobs_left_out``: the number of blobs that only excluded members hold, or None if unknown.
+    - ``is_apart``: no survivor is a member, so the new epoch fences no node.
     """
 
     survivors: MemberList
@@ -101,8 +108,10 @@ class Plan:
 
     @property
     def others(self) -> str:
-        """The value of ``--only`` for the other survivors: with incarnations, so that all mean the same, and with addresses,
-        for their lists may be older."""
+        """The value of ``--only`` for the other survivors.
+
+        It includes incarnations to be unambiguous, and addresses because their lists may be older.
+        """
         return ",".join(f"{member.node}={member.address}" for member in self.survivors.members)
 
 
@@ -117,16 +126,20 @@ def recover(
     never_admitted: Collection[str] = (),
     bodies_from: Sequence[str] = (),
 ) -> tuple[Survey, Plan]:
-    """Plan what ``only`` (names, or name@incarnation=HOST:PORT) asks for, and do it if ``is_sure``.
+    """Plan a recovery with the survivors in ``only``, and execute it if ``is_sure``.
 
-    ``begun``: the count of the epoch that another survivor has begun; 0 if none did. ``never_admitted``: names of
-    nodes that only waited. ``bodies_from``: as for ``examine``. Raises: StartRefused; then nothing was changed.
+    - ``only``: names, or entries of the form name@incarnation=HOST:PORT.
+    - ``begun``: the counter of the epoch that another survivor has started, or 0.
+    - ``never_admitted``: the names of nodes that were only join candidates.
+    - ``bodies_from``: see ``examine``.
+
+    Raises: StartRefused, before anything is changed.
     """
     lock = lock_stopped(disk, path)
     try:
         directory, damage = _own_directory(disk, path, clock)
         is_alone = len(set(only)) == 1
-        survey = _look(disk, path, directory, damage, is_alone=is_alone, bodies_from=bodies_from)
+        survey = _inspect(disk, path, directory, damage, is_alone=is_alone, bodies_from=bodies_from)
         heard = directory.identity.left_behind
         made = plan(survey, only, begun=max(begun, count_of(heard)))
         epoch = made.survivors.epoch
@@ -134,34 +147,37 @@ def recover(
         if newcomers and not (made.follows or made.is_done):
             names = ",".join(sorted({one.partition("@")[0] for one in newcomers}))
             raise StartRefused(
-                f"{', '.join(newcomers)} talked to this node, and is no member that it knows: if it was admitted since, its "
+                f"{', '.join(newcomers)} talked to this node, and is no member that it knows: if "
+                "it was admitted since, its "
                 f"directory knows more: begin there. If it only waited: `--never-admitted {names}`"
             )
-        if count_of(epoch) == count_of(heard) and epoch != heard:  # it began without this node
+        # The epoch was started without this node.
+        if count_of(epoch) == count_of(heard) and epoch != heard:
             raise StartRefused(left_behind_words(path))
         if made.lost and not is_sure:
             count = None
             use = Use.ALL if survey.salvage is None else survey.salvage.use
             if use not in (Use.LOG, Use.MENDED):
-                # The probe does not read every row of a large catalog; a rotten one must not bar the last way out.
+                # The probe does not read every row of a large catalog, and a corrupt row must not
+                # block the last resort.
                 with suppress(Corruption, LmdbError):
                     count = _blobs_left_out(disk, directory, use, made.survivors.nodes)
             made = replace(made, blobs_left_out=count)
         if is_sure and not made.is_done:
-            _carry_out(disk, path, directory, survey, made, clock)
+            _execute(disk, path, directory, survey, made, clock)
         elif is_sure:
-            quarantine.remove_note(disk, path)  # the last step of a command that was cut short
+            quarantine.remove_note(disk, path)  # Finish the last step of an interrupted command.
         return survey, made
     finally:
         lock.close()
 
 
-def _carry_out(
+def _execute(
     disk: Disk, path: str, directory: DataDirectory, survey: Survey, made: Plan, clock: Clock
 ) -> None:
-    """Until the end of it no start uses a directory that is repaired: the note of its damage says so."""
+    """Execute the plan. The damage note keeps a node from starting on a half-repaired directory."""
     salvage, survivors = survey.salvage, made.survivors
-    # One that is there already must end with this epoch, too: else a repeated command would begin the next.
+    # An existing note must also expire with this epoch, or a repeated command would start another.
     is_noted = quarantine.read_note(disk, path) is not None
     if salvage is not None and (is_noted or salvage.use is not Use.ALL):
         note = Note(
@@ -172,12 +188,15 @@ def _carry_out(
         quarantine.leave_note(disk, path, note)
         if salvage.use is not Use.ALL:
             repair(disk, directory, salvage, clock)
-    # LMDB's files; also those of a command that was cut short, after which nothing is left to repair.
+    # Fix the owner of LMDB's files, including those of an interrupted command that left nothing to
+    # repair.
     give_all_to_owner(directory.part("catalog"))
     if made.is_apart:
         quarantine.mark_only_copies(disk, path)
-    forget_starts(disk, path)  # the first election needs all of them, so the longest log wins
-    # From here on, not from the next start: until then `sos rejoin` could still empty the only survivor.
+    # This is safe because the first election needs every survivor, so the longest log wins.
+    forget_starts(disk, path)
+    # Set the marker now. Until the next start, `sos rejoin` could otherwise empty the only
+    # survivor.
     OnlyMember(disk, path).mark(is_only=survivors.nodes == {survey.node})
     directory.write_recovered(
         epoch=survivors.epoch, members=encode_members(survivors), repaired=survey.lacks_after or 0
@@ -186,33 +205,38 @@ def _carry_out(
 
 
 def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> Plan:
-    """Who goes on, and what may be lost; ``begun`` as above. Pure. Raises: StartRefused."""
+    """Determine the survivors and what may be lost. Pure.
+
+    See ``recover`` for ``begun``. Raises: StartRefused.
+    """
     members = survey.members
     if survey.is_learner and not begun:
         named = [_learner_alone(survey.node, only)]
     elif survey.node not in members.nodes and not begun:
-        named = []  # no other --only would do
+        named = []  # No value of --only is valid for this directory.
     else:
-        named = [_chosen(text, members, may_be_new=begun > 0) for text in only]
+        named = [_resolve_survivor(text, members, may_be_new=begun > 0) for text in only]
     chosen = {one.node: one for one in named}
     kept = set(chosen)
     if survey.node not in kept:
         raise StartRefused(
             f"--only does not name {survey.node}, whose directory this is: only survivors recover"
             if survey.node in members.nodes
-            else f"this directory is that of {survey.node}, which is no member: it has nothing that counts"
+            else f"this directory belongs to {survey.node}, which is no member: "
+            "it has nothing that counts"
         )
     lost = tuple(NodeId(m.node) for m in members.members if m.node not in kept)
     follows = begun > count_of(survey.epoch)
-    is_sound = survey.salvage is None
-    is_done = is_sound and not follows and is_of(survey.epoch, kept) and (begun > 0 or not lost)
-    if is_sound and not (lost or follows or is_done):
+    is_intact = survey.salvage is None
+    is_done = is_intact and not follows and is_of(survey.epoch, kept) and (begun > 0 or not lost)
+    if is_intact and not (lost or follows or is_done):
         if len(kept) == 1:
             raise StartRefused(
                 "this directory is sound, and that of the only member: start the node"
             )
         raise StartRefused(
-            "--only names every member, and this directory is sound. If others are damaged, begin on one of those, and run "
+            "--only names every member, and this directory is sound. If others are damaged, "
+            "begin on one of those, and run "
             "here what it prints there; if none is, start the nodes, and they go on"
         )
     survivors = MemberList(members=tuple(sorted(chosen.values(), key=lambda member: member.node)))
@@ -234,28 +258,36 @@ def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> Plan:
     )
 
 
-def _chosen(text: str, members: MemberList, *, may_be_new: bool) -> Member:
-    """Who is meant. ``may_be_new``: also somebody whom only another survivor knows. Raises: StartRefused."""
+def _resolve_survivor(text: str, members: MemberList, *, may_be_new: bool) -> Member:
+    """Resolve one entry of ``--only`` to a member. Raises: StartRefused.
+
+    ``may_be_new`` also accepts a member that only another survivor knows.
+    """
     node, _, address = text.partition("=")
     name, _, incarnation = node.partition("@")
     listed = next((m for m in members.members if m.name == name), None)
     if listed is not None and incarnation in ("", listed.node.partition("@")[2]):
         return replace(listed, leaving=False)
     if may_be_new and address and NODE_ID.fullmatch(node):
-        return Member(node=node, address=address)  # the log of one who knows more tells the rest
+        # The other addresses arrive with the log of a survivor that knows this member.
+        return Member(node=node, address=address)
     names = ", ".join(member.node for member in members.members)
     raise StartRefused(f"--only: {text!r} is not a member: {names}")
 
 
 def _learner_alone(node: NodeId, only: Collection[str]) -> Member:
-    """Its directory does not tell its address. Raises: StartRefused."""
+    """Return a learner as the sole survivor. Raises: StartRefused.
+
+    ``only`` must give its address, because its directory does not record one.
+    """
     name = node.partition("@")[0]
     who, _, address = next(iter(only), "").partition("=")
     if len(set(only)) == 1 and who in (name, node):
         with suppress(ValueError):
             return Member(node=node, address=str(parse_address(address)))
     raise StartRefused(
-        f"{node} was not admitted yet: if the directory of any member is left, recover there without {name}, which joins "
+        f"{node} was not admitted yet: if the directory of any member is left, recover there "
+        f"without {name}, which joins "
         f"afterwards. Only if none is: `--only {name}=HOST:PORT`, with its node port"
     )
 
@@ -263,7 +295,7 @@ def _learner_alone(node: NodeId, only: Collection[str]) -> Member:
 def _own_directory(
     disk: Disk, path: str, clock: Clock, *, may_be_copy: bool = False
 ) -> tuple[DataDirectory, str | None]:
-    """The directory, and what is wrong with its identity. Raises: StartRefused."""
+    """Return the data directory, and the damage to its identity, if any. Raises: StartRefused."""
     try:
         found = read_identity(disk, path)
     except StartRefused as error:
@@ -277,7 +309,7 @@ def _own_directory(
     return DataDirectory(disk, path, found.identity), None
 
 
-def _look(
+def _inspect(
     disk: Disk,
     path: str,
     directory: DataDirectory,
@@ -286,7 +318,10 @@ def _look(
     is_alone: bool = False,
     bodies_from: Sequence[str] = (),
 ) -> Survey:
-    """What the directory knows; of a damaged one, what is left of it. The keywords: as for ``examine``. Raises: StartRefused."""
+    """Survey the directory, or its usable parts if it is damaged.
+
+    See ``examine`` for the keywords. Raises: StartRefused.
+    """
     left = partial(examine, disk, directory, is_alone=is_alone, bodies_from=bodies_from)
     note = quarantine.read_note(disk, path)
     if note is not None and note.is_about(directory.identity):
@@ -305,7 +340,7 @@ def _look(
 
 
 def _check_fit(disk: Disk, directory: DataDirectory) -> None:
-    """Two sound parts may be of different times. Raises: StartRefused."""
+    """Check that the journal matches the catalog, even if each is intact. Raises: StartRefused."""
     with closing(_open_catalog(directory)) as store:
         applied = store.applied()
         is_copy = is_as_installed(store.boundary, applied)
@@ -315,9 +350,9 @@ def _check_fit(disk: Disk, directory: DataDirectory) -> None:
 
 
 def recall(opened: OpenDirectory, disk: Disk, path: str, clock: Clock) -> OpenDirectory:
-    """Find out what is left of a damaged directory: whose it is, of which cluster and epoch, and who the members are.
+    """Recover the owner, cluster, epoch and member list of a damaged directory, where possible.
 
-    Raises: StartRefused where it is another node's.
+    Raises: StartRefused, if the directory belongs to another node.
     """
     directory = opened.directory
     if directory.old is None:
@@ -334,22 +369,24 @@ def recall(opened: OpenDirectory, disk: Disk, path: str, clock: Clock) -> OpenDi
 
 
 def listed_members(disk: Disk, path: str, clock: Clock) -> frozenset[NodeId] | None:
-    """Who are members, by whatever is left of a stopped node's directory; None if that does not tell."""
+    """Return the members that a stopped node's directory records, or None if it is unreadable."""
     listed = member_list(disk, path, clock)
     return None if listed is None else frozenset(map(NodeId, listed.nodes))
 
 
 def member_list(disk: Disk, path: str, clock: Clock) -> MemberList | None:
-    """The same with their addresses."""
+    """Return the same members as ``listed_members``, with their addresses."""
     try:
         directory, damage = _own_directory(disk, path, clock, may_be_copy=True)
-        return _look(disk, path, directory, damage).members
-    except (StartRefused, FatalStop):  # a sector that cannot be read tells nothing either
+        return _inspect(disk, path, directory, damage).members
+    except (StartRefused, FatalStop):  # FatalStop means an unreadable sector.
         return None
 
 
 def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Survey:
-    """``salvage``: the directory is damaged, and only that of it counts."""
+    """Survey the directory. If ``salvage`` is given, read only the parts that it declares
+    usable.
+    """
     identity = directory.identity
     use = Use.ALL if salvage is None else salvage.use
     if use is Use.LOG:
@@ -368,13 +405,15 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
     if use is not Use.CATALOG:
         with closing(journal_of(disk, directory, may_lack_vote=use is Use.VOTE)) as journal:
             _scan(journal, lists, applied + 1)
-            last_index = max(journal.last_index, applied)  # it follows an installed copy
+            # The journal may lag behind an installed snapshot.
+            last_index = max(journal.last_index, applied)
             known |= {node for one in lists.recorded for node in one.nodes}
             lists.applied(min(journal.getRaftCommitIndex(), last_index))
     lacks_after = None
     if salvage is not None and not salvage.is_whole:
         lacks_after = last_index
-    elif identity.repaired and lists.unrecorded is not None:  # no survivor could tell it more yet
+    # No other survivor has supplied the later entries yet.
+    elif identity.repaired and lists.unrecorded is not None:
         lacks_after = identity.repaired
     seen = frozenset(map(NodeId, PeerBoots.load(disk, directory.path).highest))
     names = {member.name for one in lists.recorded for member in one.members}
@@ -398,9 +437,9 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
 def _catalog_state(
     directory: DataDirectory, *, is_read: bool
 ) -> tuple[int, MemberList, frozenset[str]]:
-    """The last entry that it has applied, the members, and who was one. Raises: StartRefused.
+    """Return the catalog's applied index, members and removed members. Raises: StartRefused.
 
-    ``is_read``: a child has read it, and found these rows sound though the probe fails.
+    ``is_read`` skips the probe, because a child process has already found these rows intact.
     """
     opened = CatalogStore.open(directory.part("catalog")) if is_read else _open_catalog(directory)
     with closing(opened) as store:
@@ -411,7 +450,7 @@ def _catalog_state(
 
 
 def _blobs_left_out(disk: Disk, directory: DataDirectory, use: Use, kept: Set[str]) -> int:
-    """By the catalog, and by the entries that it has not applied: the next start does."""
+    """Count the excluded blobs in the catalog and in the entries that the next start will apply."""
     with closing(_open_catalog(directory)) as store, store.view() as view:
         if use is Use.CATALOG:
             return count_left_out(view, (), kept)
@@ -421,10 +460,10 @@ def _blobs_left_out(disk: Disk, directory: DataDirectory, use: Use, kept: Set[st
 
 
 def _open_catalog(directory: DataDirectory) -> CatalogStore:
-    """Raises: StartRefused."""
+    """Probe and open the catalog. Raises: StartRefused."""
     if not has_catalog(directory):
         raise StartRefused(
-            f"{directory.part('catalog')} is empty: this node has nothing to go on with",
+            f"{directory.part('catalog')} is empty: this node has nothing to recover",
             exit_code=EXIT_DAMAGE,
         )
     probe_catalog(directory)
@@ -432,14 +471,14 @@ def _open_catalog(directory: DataDirectory) -> CatalogStore:
 
 
 def _scan(journal: FileJournal, lists: ListHistory, first: int) -> None:
-    """Find the lists in the entries that the catalog has not applied."""
+    """Collect the member lists in the entries that the catalog has not applied."""
     for index, payload in _payloads(journal, first):
         if payload[:1] == MEMBERS_BYTE:
             lists.append(index, decode_members(payload))
 
 
 def _payloads(journal: FileJournal, first: int) -> Iterator[tuple[int, bytes]]:
-    """Of the entries from ``first`` on that have one, with their indexes."""
+    """Yield the index and payload of each command entry, starting at ``first``."""
     first = max(first, journal.first_index)
     while first <= journal.last_index:
         entries = journal.read_entries(first, _SCAN_ENTRIES, _SCAN_BYTES)

@@ -1,8 +1,10 @@
-"""How long a node goes on whose disk, as a member says, was put back to an older state (decision 88).
+"""Decides when a node must be rebuilt because a member reports that its disk was rolled back.
 
-That member knows it in a newer state, and does not talk to it. One that serves with a majority does not end for one accuser;
-but those two are no majority together, so it comes back as an empty member once the others can do without it. Until it has all
-that was acknowledged it is no loss, and must elect nobody who lacks some, too.
+That member, the accuser, has seen a newer state of this node and refuses to connect. A node that
+serves with a majority does not stop because of one accuser. The two cannot form a majority
+together, however, so the node is rebuilt as soon as the others can spare it. A node that lacks
+acknowledged entries and follows no majority stops at once: it holds nothing unique, and could help
+to elect a stale leader. See docs/internals/recovery.md, "Rolled-back disks".
 """
 
 from __future__ import annotations
@@ -14,18 +16,21 @@ from typing import Final
 from sos.base.clock import Clock
 from sos.cluster.health.status_types import MemberStatus
 
-# Several tables of the leader: another one may be about to go, or was just lost.
+# Spans several of the leader's tables, because another member may be about to stop or may just have
+# failed.
 _SPARED_S: Final = 3.0
-_LEADERLESS_S: Final = 5.0  # an election takes a second or two
+_LEADERLESS_S: Final = 5.0  # An election takes a second or two.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Standing:
-    """What a node knows of the cluster now.
+    """A node's current view of the cluster.
 
-    ``acknowledged_index``: up to where its leader, which it may be itself, knows what was acknowledged; None before that has
-    committed anything. ``rows``: the table of members that another node tells, which leads. ``others``: names of members
-    that run, the accusers among them, and are not accused themselves. ``majority``: how many members that is.
+    - ``acknowledged_index``: the highest acknowledged index according to the leader, which may be
+      this node. It is None until that leader has committed an entry.
+    - ``rows``: the member table that the leader sent, if the leader is another node.
+    - ``others``: the running members that are not accused themselves, including the accusers.
+    - ``majority``: the number of members that form a majority.
     """
 
     accusers: frozenset[str]
@@ -37,17 +42,17 @@ class Standing:
     majority: int
 
 
-class _Lasting:
-    """For how long something has been so, without a break."""
+class _Duration:
+    """Measures how long a condition has held without interruption."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._since: float | None = None
 
-    def seconds(self, *, is_so: bool) -> float:
-        """0 if it is not."""
+    def seconds(self, *, holds: bool) -> float:
+        """Return how long the condition has held, or 0 if it does not hold."""
         now = self._clock.monotonic()
-        if not is_so:
+        if not holds:
             self._since = None
             return 0.0
         if self._since is None:
@@ -56,28 +61,31 @@ class _Lasting:
 
 
 class OldDisk:
-    """Of one node, since its process began."""
+    """The rollback state of this node since its process started."""
 
     def __init__(self, name: str, clock: Clock) -> None:
         self._name = name
-        self._needed: int | None = None  # what was acknowledged when a leader first told it
+        self._needed: int | None = None  # The acknowledged index that a leader first reported.
         self.has_all = False
-        self._spared = _Lasting(clock)
-        self._leaderless = _Lasting(clock)
+        self._spared = _Duration(clock)
+        self._leaderless = _Duration(clock)
         self.accusers: frozenset[str] = frozenset()
 
-    def must_begin_anew(self, standing: Standing) -> bool:
-        """Whether the node has to end now, and come back as an empty member. Asked all the time, accused or not."""
+    def must_rebuild(self, standing: Standing) -> bool:
+        """Return whether the node must stop now and be rebuilt.
+
+        Call this periodically, even while the node is not accused.
+        """
         self.accusers = standing.accusers
         if self._needed is None and standing.follows_majority:
             self._needed = standing.acknowledged_index
         if self._needed is not None and standing.applied_index >= self._needed:
             self.has_all = True
         is_accused, follows = bool(standing.accusers), standing.follows_majority
-        spared_s = self._spared.seconds(is_so=follows and can_spare(self._name, standing.rows))
-        # The others could have elected somebody for so long.
+        spared_s = self._spared.seconds(holds=follows and can_spare(self._name, standing.rows))
+        # For this long, enough other members have been running to elect a leader.
         leaderless_s = self._leaderless.seconds(
-            is_so=is_accused and not follows and len(standing.others) >= standing.majority
+            holds=is_accused and not follows and len(standing.others) >= standing.majority
         )
         if not is_accused:
             return False
@@ -86,13 +94,14 @@ class OldDisk:
 
 
 def can_spare(name: str, rows: Sequence[MemberStatus]) -> bool:
-    """Whether ``name``, which runs on an older disk, can come back as an empty member now. Pure.
+    """Return whether the rolled-back member ``name`` can be rebuilt now. Pure.
 
-    ``rows``: of the leader, which know of that. All others must be well, so of several one goes after the other.
+    ``rows`` is the leader's table, which must already show the rollback. Every other member must be
+    healthy, so several rolled-back members are rebuilt one at a time.
     """
     old = sorted(row.name for row in rows if row.disk_old)
     others = [row for row in rows if row.name != name]
-    are_well = all(row.reachable and row.in_sync for row in others)
+    are_healthy = all(row.reachable and row.in_sync for row in others)
     voters = sum(row.voter for row in rows)
     count = sum(row.voter for row in others)
-    return old[:1] == [name] and are_well and 2 * count > voters
+    return old[:1] == [name] and are_healthy and 2 * count > voters

@@ -1,9 +1,10 @@
-"""What `sos recover` can still use of a damaged directory.
+"""Determines which parts of a damaged directory `sos recover` can still use, and repairs it.
 
-The log is all that there is: where the journal is sound and begins with the first entry, the catalog is made again from
-it, and nothing is lost. A sound catalog alone is enough, too, but for what was acknowledged after the last entry in it. The
-rest of a log without what came before is of no use, unless only small bodies are damaged in the catalog and this node
-goes on alone: then those are taken from catalogs of other members, or given up (docs/decisions/0095).
+If the journal is intact and starts at the first entry, the catalog is rebuilt from it and nothing
+is lost. An intact catalog alone is also usable, but lacks what was acknowledged after its last
+entry. A compacted journal without a catalog is useless, unless only inline bodies are corrupt and
+this node is the sole survivor. Those bodies are then taken from other members' catalogs, or given
+up. See docs/internals/recovery.md, "Salvage".
 """
 
 from __future__ import annotations
@@ -52,26 +53,31 @@ from sos.raft.log.load import SEGMENT_SUFFIX
 from sos.raft.snapshot import holds
 
 _DAMAGED_NAME: Final = "catalog.mdb"
-# The sequence of a holder report has 31 bits for a boot number, and later starts count on: the seconds of 2038 are too many.
+# The sequence number of a replica report has 31 bits for the boot number, and later starts need
+# headroom. Unix time in seconds would overflow that in 2038.
 _BOOT_MAX: Final = (1 << 31) - (1 << 24)
 
 
 class Use(Enum):
-    """What the node goes on with."""
+    """How a damaged directory is salvaged. The values are shown to the operator."""
 
     ALL = "journal and catalog pass their checks"
     LOG = "its catalog is made again from its journal, which is whole"
-    VOTE = "its log and its catalog pass their checks; its vote is made again"
-    CATALOG = "its journal is of no use, but its catalog passes its checks"
-    MENDED = "its catalog is written anew from the records that are sound"
+    VOTE = "its log and its catalog pass their checks; its vote is recreated"
+    CATALOG = "its journal is unusable, but its catalog passes its checks"
+    MENDED = "its catalog is rewritten from the intact records"
 
 
 @value()
 class Salvage:
-    """``damage``: what was found. ``applied``: (index, term) of the last entry in the catalog that it goes on with.
+    """The result of examining a damaged directory.
 
-    ``is_whole``: the catalog alone is damaged, or the vote. Whatever else was found, entries that this node acknowledged may be gone.
-    ``bodies_lost``, ``adds_up``: of a mended catalog, as ``Mended``; ``bodies_from``: as it was asked for.
+    - ``damage``: what was found.
+    - ``applied``: the index and term of the last entry in the catalog that the node continues with.
+    - ``is_whole``: only the catalog or only the vote is damaged. With any other damage, entries
+      that this node acknowledged may be lost.
+    - ``bodies_lost``, ``adds_up``: the outcome of a catalog repair (see ``Mended``).
+    - ``bodies_from``: the catalog files that were given for that repair.
     """
 
     damage: str
@@ -84,18 +90,16 @@ class Salvage:
 
 
 def remake_identity(disk: Disk, path: str, clock: Clock) -> DataDirectory:
-    """Who a directory is whose identity file is lost, by its marks and its catalog; nothing is written yet.
+    """Reconstruct a lost identity from the incarnation markers and the catalog.
 
-    Raises: StartRefused, if they do not tell.
+    Nothing is written. Raises: StartRefused, if they do not identify a member.
     """
     identity = Identity(
         name="", incarnation=any_mark(disk, path), boot=0, epoch=0, formation=Empty()
     )
     directory = DataDirectory(disk, path, identity)
     if not has_catalog(directory):
-        raise StartRefused(
-            f"{path} has neither an identity nor a catalog: nothing tells whose it is"
-        )
+        raise StartRefused(f"{path} has neither an identity nor a catalog: its owner is unknown")
     probe_catalog(directory)
     store = CatalogStore.open(Path(directory.part("catalog")))
     try:
@@ -105,9 +109,10 @@ def remake_identity(disk: Disk, path: str, clock: Clock) -> DataDirectory:
         store.close()
     own = [one for one in listed.members if one.node.partition("@")[2] == identity.incarnation]
     if not own:
-        raise StartRefused(f"{path} is that of no member: it has nothing that counts")
+        raise StartRefused(f"{path} belongs to no member: it has nothing that counts")
     formation = Formed(cluster_id=record.cluster_id, record=encode_formation(record))
-    boot = min(clock.wall_ms() // 1000, _BOOT_MAX)  # above any that the others saw
+    # Higher than any boot number that a peer has seen.
+    boot = min(clock.wall_ms() // 1000, _BOOT_MAX)
     identity = replace(
         identity, name=own[0].name, boot=boot, epoch=listed.epoch, formation=formation
     )
@@ -123,16 +128,17 @@ def examine(
     is_alone: bool = False,
     bodies_from: Sequence[str] = (),
 ) -> Salvage:
-    """What is left. ``is_noted``: the node found something that the checks of its parts may not show. ``is_alone``: no other
-    survivor has a catalog, from which a mended one would differ. ``bodies_from``: catalog files of other members, for mending.
+    """Determine which parts of the directory are usable. Raises: StartRefused, if none is.
 
-    Raises: StartRefused if that is nothing to go on with.
+    - ``is_noted``: the running node found damage that the checks of its parts may not show.
+    - ``is_alone``: no other survivor has a catalog that a repaired one would differ from.
+    - ``bodies_from``: other members' catalog files, from which corrupt inline bodies are restored.
     """
     _check_marks(directory, is_alone=is_alone)
     wiped = directory.wiped_parts()
-    troubles = [f"{directory.part(name)} is missing" for name in wiped]
-    applied = None if "catalog" in wiped else _applied(directory, troubles)
-    journal = None if "journal" in wiped else _journal(disk, directory, troubles)
+    problems = [f"{directory.part(name)} is missing" for name in wiped]
+    applied = None if "catalog" in wiped else _applied(directory, problems)
+    journal = None if "journal" in wiped else _journal(disk, directory, problems)
     if journal is not None:
         try:
             is_attached = applied is not None and holds(journal, *applied)
@@ -145,10 +151,10 @@ def examine(
             if applied is not None and is_attached:
                 return Salvage(damage=damage, use=Use.ALL, applied=applied)
             if applied is None and is_alone and "catalog" not in wiped:
-                mended = _try_mending(directory, damage, bodies_from, troubles)
+                mended = _try_catalog_repair(directory, damage, bodies_from, problems)
                 if mended is not None and holds(journal, *mended.applied):
                     return mended
-            troubles.append(f"the journal begins at entry {journal.first_index}")
+            problems.append(f"the journal begins at entry {journal.first_index}")
         finally:
             journal.close()
     elif (
@@ -162,19 +168,26 @@ def examine(
         return Salvage(damage=damage, use=Use.CATALOG, applied=applied)
     last = "restore the directory from a backup" if is_alone else "try it with this node alone"
     advice = _catalog_advice(directory) or (
-        "nothing is left to go on with but copies of blobs, which `sos rejoin` keeps: leave this node out of --only; "
+        "nothing is left to go on with but copies of blobs, which `sos rejoin` keeps: leave this "
+        "node out of --only; "
         f"if there is no other, {last}"
     )
-    found = "; ".join(map(without_advice, troubles))
+    found = "; ".join(map(without_advice, problems))
     raise StartRefused(f"{found}: {advice}", exit_code=EXIT_DAMAGE)
 
 
 def _mark_advice(directory: DataDirectory, mark: str | Path) -> str:
-    return f"If the directory it lies in was always this node's: `echo {directory.identity.incarnation} > {quote(str(mark))}`"
+    return (
+        "If the directory that contains it was always this node's: `echo "
+        f"{directory.identity.incarnation} > {quote(str(mark))}`"
+    )
 
 
 def _check_marks(directory: DataDirectory, *, is_alone: bool) -> None:
-    """Only a person knows whose a part is that does not say so. Raises: StartRefused."""
+    """Check the incarnation markers. Raises: StartRefused.
+
+    Only an operator can know the owner of a part whose marker is corrupt.
+    """
     if marks := directory.rotten_marks():
         why = f"{marks[0]} is damaged. {_mark_advice(directory, marks[0])}; else remove that file"
         raise StartRefused(f"{why}; then repeat this", exit_code=EXIT_DAMAGE)
@@ -182,16 +195,21 @@ def _check_marks(directory: DataDirectory, *, is_alone: bool) -> None:
         _check_marks_are_there(directory)
     if "blobs" in directory.wiped_parts():
         raise StartRefused(
-            f"{directory.part('blobs')} is missing or of another incarnation: this node is no survivor"
+            f"{directory.part('blobs')} is missing or of another incarnation: this node is no "
+            "survivor"
         )
 
 
 def _check_marks_are_there(directory: DataDirectory) -> None:
-    """Of the last member, to which nobody gives another part. Raises: StartRefused."""
+    """Check that no marker is missing on a sole survivor. Raises: StartRefused.
+
+    No peer could replace a part that is discarded.
+    """
     journal, blobs = Path(directory.part("journal")), Path(directory.part("blobs"))
     if not blobs.exists():
         raise StartRefused(
-            f"{blobs} is missing: put it back. To go on without it, and with an error for each object above 16 KiB: "
+            f"{blobs} is missing: put it back. To go on without it, and with an error for each "
+            "object above 16 KiB: "
             f"`mkdir {quote(str(blobs))}` as the node's user; then repeat this"
         )
     has_log = any(journal.glob(f"*{SEGMENT_SUFFIX}"))
@@ -202,17 +220,23 @@ def _check_marks_are_there(directory: DataDirectory) -> None:
 
 
 def _catalog_advice(directory: DataDirectory) -> str | None:
-    """How a person writes again one of the two small files beside a catalog; None if they are there, or no catalog is."""
+    """Return advice on how to restore the catalog's marker file or pointer file.
+
+    Return None if both are intact, or if there is no catalog.
+    """
     path = Path(directory.part("catalog"))
     found = [file.parent.name for file in path.glob(f"*/{DATA_FILE}") if file.parent.name.isdigit()]
     if not found:
         return None
     if not (path / MARK_NAME).exists():
-        return f"{path / MARK_NAME} is gone. {_mark_advice(directory, path / MARK_NAME)}; then repeat this"
+        return (
+            f"{path / MARK_NAME} is gone. {_mark_advice(directory, path / MARK_NAME)}; then "
+            "repeat this"
+        )
     with suppress(Corruption, FileNotFoundError):
         if str(read_pointer(path)) in found:
             return None
-    # One of several may be half written, or of an earlier time.
+    # If there are several generations, one may be incomplete or outdated.
     return (
         f"`echo {found[0]} > {quote(str(path / POINTER))}`; then repeat this"
         if len(found) == 1
@@ -221,9 +245,9 @@ def _catalog_advice(directory: DataDirectory) -> str | None:
 
 
 def repair(disk: Disk, directory: DataDirectory, salvage: Salvage, clock: Clock) -> None:
-    """Make again what is of no use; what was there goes into quarantine. May be repeated after a crash.
+    """Recreate the unusable parts, and move the old ones into quarantine.
 
-    Raises: StartRefused, FatalStop.
+    This is safe to repeat after a crash. Raises: StartRefused, FatalStop.
     """
     wall_ms = clock.wall_ms()
     if salvage.use is Use.LOG:
@@ -235,7 +259,8 @@ def repair(disk: Disk, directory: DataDirectory, salvage: Salvage, clock: Clock)
         directory.begin_part_anew("journal", wall_ms=wall_ms, why=salvage.damage)
         journal = journal_of(disk, directory)
         index, term = salvage.applied
-        # They stand for what was there, so that copies of the catalog can be described; nobody is ever sent them.
+        # These placeholder entries give snapshots of the catalog a boundary. They are never
+        # replicated.
         journal.reset_to([(NO_OP, index - 1, 0), (NO_OP, index, term)][-index:])
         journal.setCurrentTerm(term, None)
         journal.close()
@@ -243,29 +268,32 @@ def repair(disk: Disk, directory: DataDirectory, salvage: Salvage, clock: Clock)
         with closing(journal_of(disk, directory, may_lack_vote=True)) as journal:
             journal.setCurrentTerm(journal.getCurrentTerm() + 1, None)
     elif salvage.use is Use.MENDED:
-        _use_mended(disk, directory, salvage, wall_ms)
+        _install_repaired_catalog(disk, directory, salvage, wall_ms)
 
 
-def _try_mending(
-    directory: DataDirectory, damage: str, bodies_from: Sequence[str], troubles: list[str]
+def _try_catalog_repair(
+    directory: DataDirectory, damage: str, bodies_from: Sequence[str], problems: list[str]
 ) -> Salvage | None:
-    """What mending would leave; nothing stays of it. Raises: StartRefused."""
+    """Do a trial repair of the catalog and discard its output. Raises: StartRefused."""
     path = Path(directory.part("catalog"))
     try:
         generation = read_pointer(path)
     except (Corruption, FileNotFoundError):
         return None
     if not (generation_directory(path, generation) / DATA_FILE).exists():
-        return None  # the pointer may have rotted, and the generation after it be the one in use
+        return None  # The pointer may be corrupt, and the next generation may be the one in use.
     try:
-        mended = _mend(path, bodies_from)
+        mended = _run_catalog_repair(path, bodies_from)
     except StartRefused as error:
         if error.exit_code != EXIT_DAMAGE:
             raise
         if bodies_from:
-            why = f"{error}; the cause may lie in a file of --bodies-from: copy it again, or repeat this without it"
+            why = (
+                f"{error}; the cause may lie in a file of --bodies-from: copy it again, or repeat "
+                "this without it"
+            )
             raise StartRefused(why, exit_code=EXIT_DAMAGE) from error
-        troubles.append(str(error))
+        problems.append(str(error))
         return None
     finally:
         remove_generations(path, lambda other: other == generation + 1)
@@ -280,11 +308,16 @@ def _try_mending(
     )
 
 
-def _use_mended(disk: Disk, directory: DataDirectory, salvage: Salvage, wall_ms: int) -> None:
-    """The damaged file goes into quarantine by a second name: at no moment is the directory without a catalog."""
+def _install_repaired_catalog(
+    disk: Disk, directory: DataDirectory, salvage: Salvage, wall_ms: int
+) -> None:
+    """Repair the catalog, and quarantine the damaged file.
+
+    The file is quarantined through a hard link, so that the directory always has a catalog.
+    """
     path = Path(directory.part("catalog"))
     generation = read_pointer(path)
-    _mend(path, salvage.bodies_from)
+    _run_catalog_repair(path, salvage.bodies_from)
     try:
         with suppress(FileExistsError):
             os.link(
@@ -300,10 +333,10 @@ def _use_mended(disk: Disk, directory: DataDirectory, salvage: Salvage, wall_ms:
         raise StartRefused(f"{path} cannot be mended: {error}", exit_code=EXIT_DISK) from error
 
 
-def _mend(path: Path, bodies_from: Sequence[str]) -> Mended:
+def _run_catalog_repair(path: Path, bodies_from: Sequence[str]) -> Mended:
     """Run ``sos.catalog.integrity.repair``. Raises: StartRefused."""
     command = child_command("sos.catalog.integrity.repair", str(path), *bodies_from)
-    child = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)  # noqa: S603 - our own module
+    child = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)  # noqa: S603
     code = child.returncode
     if code != 0:
         why = child.stdout.strip() or f"reading it ended with {code}"
@@ -312,17 +345,17 @@ def _mend(path: Path, bodies_from: Sequence[str]) -> Mended:
     return Mended(*json.loads(child.stdout))
 
 
-def _applied(directory: DataDirectory, troubles: list[str]) -> tuple[int, int] | None:
-    """Where a sound catalog stands."""
+def _applied(directory: DataDirectory, problems: list[str]) -> tuple[int, int] | None:
+    """Return the catalog's applied index and term, or None if the catalog is damaged."""
     if not has_catalog(directory):
-        troubles.append(f"{directory.part('catalog')} is empty")
+        problems.append(f"{directory.part('catalog')} is empty")
         return None
     try:
         probe_catalog(directory)
     except StartRefused as error:
         if error.exit_code != EXIT_DAMAGE:
             raise
-        troubles.append(str(error))
+        problems.append(str(error))
         return None
     store = CatalogStore.open(Path(directory.part("catalog")))
     try:
@@ -332,7 +365,7 @@ def _applied(directory: DataDirectory, troubles: list[str]) -> tuple[int, int] |
 
 
 def journal_of(disk: Disk, directory: DataDirectory, *, may_lack_vote: bool = False) -> FileJournal:
-    """Of a stopped node. Raises: as ``open_journal``."""
+    """Open the journal of a stopped node. Raises the same errors as ``open_journal``."""
     incarnation = directory.identity.incarnation
     return open_journal(
         disk, directory.part("journal"), incarnation=incarnation, may_lack_vote=may_lack_vote
@@ -340,7 +373,10 @@ def journal_of(disk: Disk, directory: DataDirectory, *, may_lack_vote: bool = Fa
 
 
 def _lacks_only_vote(disk: Disk, directory: DataDirectory, applied: tuple[int, int]) -> bool:
-    """A vote is a promise to others, of whom none is left in an epoch of one."""
+    """Return whether the journal matches the catalog once the vote is ignored.
+
+    A vote is a promise to other members, and an epoch with one survivor has none.
+    """
     journal = _journal(disk, directory, [], may_lack_vote=True)
     if journal is None:
         return False
@@ -349,18 +385,21 @@ def _lacks_only_vote(disk: Disk, directory: DataDirectory, applied: tuple[int, i
 
 
 def _journal(
-    disk: Disk, directory: DataDirectory, troubles: list[str], *, may_lack_vote: bool = False
+    disk: Disk, directory: DataDirectory, problems: list[str], *, may_lack_vote: bool = False
 ) -> FileJournal | None:
-    """The journal, if it is sound."""
+    """Return the journal, or None if it is damaged."""
     try:
         return journal_of(disk, directory, may_lack_vote=may_lack_vote)
     except StartRefused as error:
         if error.exit_code != EXIT_DAMAGE:
             raise
-        troubles.append(str(error))
+        problems.append(str(error))
         return None
 
 
 def _is_up_to_date(journal: FileJournal, index: int, term: int) -> bool:
-    """Raft dissertation 3.6.1: a longer log of an earlier term ends in entries that were never committed."""
+    """Return whether the journal is at least as up to date as the entry at ``index``.
+
+    A longer log from an earlier term ends in uncommitted entries (Raft dissertation 3.6.1).
+    """
     return (journal.term_at(journal.last_index), journal.last_index) >= (term, index)

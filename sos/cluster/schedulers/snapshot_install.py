@@ -1,7 +1,8 @@
-"""A lagging node gets the state machine by copy: gateway 0 fetches the file, this installs it.
+"""Installs a catalog snapshot on a lagging node, after gateway 0 has fetched the file.
 
-The copy comes from a peer's gateway; the two log entries at its boundary come from that peer's core, which
-alone has the journal (protocols.md 6: the catalog copy carries both entries).
+The snapshot comes from a peer's gateway. The two log entries at its boundary come from that peer's
+core, because only the core has the journal. They are stored with the snapshot, so that an
+interrupted install can be completed at the next start.
 """
 
 from __future__ import annotations
@@ -31,21 +32,26 @@ from sos.raft.snapshot import InstallDecision, SnapshotPoint
 
 _RETRY_S: Final = 1.0
 _POINT_S_MAX: Final = 10.0
-_TOLD_S: Final = 10.0  # after a failure; another leader's log may do without a copy
+# How long a failure is reported. With another leader, the node may need no snapshot.
+_FAILURE_SHOWN_S: Final = 10.0
 
 FetchJob = Callable[[str, dict[str, Any], Callable[[bool, dict[str, Any]], None]], int | None]
 CancelJob = Callable[[int], None]
 
 
 def encode_point(point: SnapshotPoint) -> bytes:
-    """What is kept beside an installed copy, and what travels between cores."""
+    """Encode a snapshot boundary, for storage beside the snapshot and for messages between
+    cores.
+    """
     return pack([point.index, point.term, [list(entry) for entry in point.entries]])
 
 
 def installed_at(boundary: Callable[[], bytes | None]) -> SnapshotPoint | None:
-    """Where a catalog stood when it came as a copy; ``boundary`` reads what is kept beside it.
+    """Return the boundary at which the catalog was installed. ``boundary`` reads the stored one.
 
-    None if it grew here, or if that has rotted: only a journal that does not fit needs it, and is damage without it.
+    Return None if the catalog was never installed from a snapshot, or if the stored boundary is
+    corrupt. The boundary is needed only if the journal does not match the catalog, which then
+    counts as damage.
     """
     try:
         data = boundary()
@@ -55,13 +61,13 @@ def installed_at(boundary: Callable[[], bytes | None]) -> SnapshotPoint | None:
 
 
 def is_as_installed(boundary: Callable[[], bytes | None], applied: tuple[int, int]) -> bool:
-    """Whether such a catalog has applied nothing since."""
+    """Return whether the catalog is an installed snapshot that has applied nothing since."""
     point = installed_at(boundary)
     return point is not None and (point.index, point.term) == applied
 
 
 def decode_point(data: bytes) -> SnapshotPoint:
-    """Raises: PackingError."""
+    """Decode a snapshot boundary. Raises: PackingError."""
     fields = unpack(data)
     try:
         index, term, entries, *_ = fields
@@ -79,7 +85,7 @@ def _entry(row: list[Any]) -> tuple[bytes, int, int]:
 
 
 class _Failure(NamedTuple):
-    """Of a fetch."""
+    """A failed fetch."""
 
     at: float
     source: NodeId
@@ -87,7 +93,7 @@ class _Failure(NamedTuple):
 
 
 class SnapshotFetch:
-    """At most one fetch at a time, begun when Raft says that its log no longer reaches back far enough."""
+    """Fetches and installs one snapshot at a time, when the leader's log lacks needed entries."""
 
     def __init__(
         self,
@@ -99,7 +105,7 @@ class SnapshotFetch:
         cancel_job: CancelJob,
         on_installed: Callable[[], None],
     ) -> None:
-        """``sources``: members that are connected."""
+        """``sources`` returns the connected members."""
         self._sources = sources
         self._raft = raft
         self._store = store
@@ -109,13 +115,14 @@ class SnapshotFetch:
         self._task: asyncio.Task[None] | None = None
         self._point: asyncio.Future[SnapshotPoint | None] | None = None
         self._fetches = 0
-        # By who led; a fetch counts as one until it was of use.
+        # Failed fetches, by leader. A fetch counts as failed until it has succeeded.
         self._failures: Counter[NodeId] = Counter()
-        self._running: tuple[NodeId, NodeId] | None = None  # who asked for the fetch, and who gives
+        # The leader that triggered the running fetch, and its source.
+        self._running: tuple[NodeId, NodeId] | None = None
         self._job_id: int | None = None
-        self._bytes = (0, 0)  # of the fetch that runs: done, and in all
+        self._bytes = (0, 0)  # The bytes done and the total bytes of the running fetch.
         self._rate = RecentRate(self._loop.time())
-        self._failure: _Failure | None = None  # of the last fetch
+        self._failure: _Failure | None = None  # Set if the last fetch failed.
         self._on_installed = on_installed
 
     @property
@@ -123,7 +130,7 @@ class SnapshotFetch:
         return self._task is not None
 
     def progress(self) -> CatalogCopy | None:
-        """How far the copy is that this node needs; also between two attempts."""
+        """Return the progress of the needed snapshot, also between two attempts."""
         if self._running is not None:
             _, source = self._running
             counts = (*self._bytes, round(self._rate.bytes_s(self._loop.time())))
@@ -135,39 +142,43 @@ class SnapshotFetch:
         return CatalogCopy(source.partition("@")[0], *counts, why)
 
     def take_progress(self, job_id: int, values: dict[str, Any]) -> None:
-        """A running job said how far it is."""
+        """Record the progress of a running job."""
         if job_id != self._job_id:
             return
         if self._failure is not None and OWN_DISK_WORDS in self._failure.why:
-            self._failure = None  # a job reports only once it has found room
-        if not self._bytes[1]:  # the wait for the source says nothing of the link
+            self._failure = None  # A job reports progress only after it has found disk space.
+        if not self._bytes[1]:  # Do not count the wait for the source in the transfer rate.
             self._rate = RecentRate(self._loop.time())
         self._bytes = (values["bytes_done"], values["bytes_total"])
         self._rate.note(values["bytes_done"], self._loop.time())
 
     def warnings(self) -> list[str]:
-        """Why this node stays behind, while it tries again."""
+        """Return a warning while a failed fetch is being retried."""
         if (failure := self._recent_failure()) is None:
             return []
         return [
-            f"this node needs a copy of the catalog, and got none from {failure.source.partition('@')[0]} ({failure.why}): "
-            'if room is lacking, see docs/operations.md, "Disks"'
+            "this node needs a copy of the catalog, and got none from "
+            f"{failure.source.partition('@')[0]} ({failure.why}): "
+            'if disk space is short, see docs/operations.md, "Disks"'
         ]
 
     def _recent_failure(self) -> _Failure | None:
         failure = self._failure
-        return failure if failure and self._loop.time() - failure.at <= _TOLD_S else None
+        return failure if failure and self._loop.time() - failure.at <= _FAILURE_SHOWN_S else None
 
     def need(self, leader: NodeId, index: int) -> None:
-        """Called by Raft: ``leader`` no longer has what this node lacks.
+        """Start a fetch. Raft calls this when ``leader`` has compacted entries that this node
+        lacks.
 
-        It is asked first. After a failure the others take turns with it: its catalog may have rotted, or its disk be full.
+        The leader is the first source. After a failure, the other members are tried in turn,
+        because the leader's catalog may be corrupt or its disk full.
         """
         sources = [leader, *(node for node in self._sources() if node != leader)]
         if self._running is not None and self._job_id is not None:
             led, source = self._running
             if led != leader or source not in sources:
-                self._cancel_job(self._job_id)  # paused, it would be waited for
+                # The source may be paused, and the job would keep waiting for it.
+                self._cancel_job(self._job_id)
         if self._task is None:
             source = sources[self._failures[leader] % len(sources)]
             log.info("core.snapshot.needed", peer=source, index=index)
@@ -177,13 +188,15 @@ class SnapshotFetch:
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._task = None
         if not task.cancelled():
-            task.result()  # a bug or a FatalStop reaches the loop's handler, which stops the process
+            # A bug or a FatalStop reaches the event loop's handler, which stops the process.
+            task.result()
 
     async def _run(self, leader: NodeId, source: NodeId) -> None:
         self._fetches += 1
         self._running, self._bytes = (leader, source), (0, 0)
         self._failure = self._recent_failure()
-        # One has the entries at the boundary of the copy, the other those behind it.
+        # The source must keep the entries at the snapshot's boundary, and the leader those after
+        # it.
         holders = sorted({source, leader})
         holding = self._loop.create_task(self._hold_log(holders, self._fetches))
         is_installed = False
@@ -193,18 +206,18 @@ class SnapshotFetch:
             self._running = None
             holding.cancel()
             if not is_installed:
-                self._tell_hold(holders, 0)
+                self._send_hold(holders, 0)
         if is_installed:
             self._failures.clear()
         else:
-            await asyncio.sleep(_RETRY_S)  # Raft asks again
+            await asyncio.sleep(_RETRY_S)  # Raft calls ``need`` again.
 
     async def _hold_log(self, holders: Sequence[NodeId], fetch: int) -> None:
         while True:
-            self._tell_hold(holders, fetch)
+            self._send_hold(holders, fetch)
             await asyncio.sleep(RENEW_S)
 
-    def _tell_hold(self, holders: Sequence[NodeId], fetch: int) -> None:
+    def _send_hold(self, holders: Sequence[NodeId], fetch: int) -> None:
         for node in holders:
             self._raft.send_app(node, encode_hold_log(fetch))
 
@@ -217,7 +230,7 @@ class SnapshotFetch:
 
         self._job_id = self._start_job("fetch_snapshot", {"peer": peer}, ended)
         if self._job_id is None:
-            return False  # no gateway yet
+            return False  # No gateway is running yet.
         self._failures[leader] += 1
         is_done, values = await done
         self._job_id = None
@@ -231,7 +244,7 @@ class SnapshotFetch:
             await asyncio.to_thread(_remove, path)
 
     async def _install(self, peer: NodeId, path: str) -> bool:
-        """Whether the copy was of use."""
+        """Verify and install the snapshot at ``path``, and return whether that succeeded."""
         try:
             copy = await asyncio.to_thread(check_snapshot, path)
             copied = await asyncio.to_thread(snapshot_members, path)
@@ -273,14 +286,17 @@ class SnapshotFetch:
             self._point = None
 
     def take_point(self, data: bytes) -> None:
-        """The peer's answer; empty: its log no longer has the point. Raises: PackingError."""
+        """Accept the boundary entries from the source. Raises: PackingError.
+
+        Empty ``data`` means that the source has compacted them.
+        """
         point = decode_point(data) if data else None
         if self._point is not None and not self._point.done():
             self._point.set_result(point)
 
 
 def _remove(path: str) -> None:
-    """What was not installed is of no use; what was has another name by now."""
+    """Delete a snapshot that was not installed. An installed one has already been renamed."""
     if os.path.lexists(path):
         os.unlink(path)
 

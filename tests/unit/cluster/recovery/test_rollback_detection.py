@@ -1,4 +1,4 @@
-"""When a node whose disk was put back goes on, and when it begins anew (decision 88)."""
+"""When a node with a rolled-back disk keeps running, and when it is rebuilt."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from sos.cluster.recovery.rollback_detection import OldDisk, Standing, can_spare
 
 
 def _rows(*old: int, count: int = 3, **away: Any) -> list[MemberStatus]:
-    """A leader's table of ``count`` members, those of the numbers ``old`` on older disks; ``away``: changes of others."""
+    """Return a leader's table of ``count`` members, of which those in ``old`` are rolled back.
+
+    ``away`` overrides fields of individual members.
+    """
     return [
         MemberStatus(
             name=f"n{number}",
@@ -28,24 +31,28 @@ def _rows(*old: int, count: int = 3, **away: Any) -> list[MemberStatus]:
     ("rows", "expected"),
     [
         (_rows(3), True),
-        (_rows(), False),  # the leader has not heard of it yet
-        (_rows(3, n2={"in_sync": False}), False),  # the accuser may be far behind
+        (_rows(), False),  # The leader does not know of the rollback yet.
+        (_rows(3, n2={"in_sync": False}), False),  # The accuser may be far behind.
         (_rows(3, n2={"reachable": False}), False),
-        (_rows(2, 3, count=5), False),  # n2 goes first,
-        (_rows(3, count=5, n2={"in_sync": False, "voter": False}), False),  # and comes back
+        (_rows(2, 3, count=5), False),  # n2 is rebuilt first.
+        # n2 is still being rebuilt.
+        (_rows(3, count=5, n2={"in_sync": False, "voter": False}), False),
         (_rows(3, 4, count=5), True),
         (_rows(3, 4, count=4), True),
-        (_rows(3, count=5, n5={"reachable": False}), False),  # the last spare is not taken
+        # Another member is already unreachable.
+        (_rows(3, count=5, n5={"reachable": False}), False),
         ([], False),
     ],
 )
-def test_when_the_others_can_do_without_it(rows: list[MemberStatus], expected: bool) -> None:
-    """No two go together, and none while somebody else is not well."""
+def test_node_is_spared_only_while_all_others_are_healthy(
+    rows: list[MemberStatus], expected: bool
+) -> None:
+    """Nodes are rebuilt one at a time, and only while all other members are healthy."""
     assert can_spare("n3", rows) is expected
 
 
 class Node:
-    """n3 of three, which n1 accuses."""
+    """Member n3 of three, which n1 refuses as rolled back."""
 
     def __init__(self) -> None:
         self.clock = ManualClock()
@@ -62,11 +69,11 @@ class Node:
         others: str = "n1 n2",
         seconds: float = 0.5,
     ) -> bool:
-        """Whether it ends at a look within ``seconds``."""
+        """Return whether the node stops at any check within ``seconds``."""
         ended = False
         for _ in range(round(seconds / 0.5)):
             self.clock.advance(0.5)
-            ended = ended or self._disk.must_begin_anew(
+            ended = ended or self._disk.must_rebuild(
                 Standing(
                     accusers=frozenset({"n1"} if accused else ()),
                     follows_majority=follows,
@@ -83,8 +90,10 @@ class Node:
 BUSY = _rows(3, n1={"in_sync": False})
 
 
-def test_who_may_lack_something_ends_at_once_unless_it_serves() -> None:
-    """Protocols.md 1.3: it could elect somebody who lacks it, too. To be elected by such nodes proves nothing."""
+def test_lagging_node_stops_at_once_unless_it_serves() -> None:
+    """The node could elect a leader that lacks the same entries, so such a leader proves
+    nothing.
+    """
     assert Node().ends(follows=False)
     for lacks in ({"acknowledged": None}, {"applied": 9}):
         node = Node()
@@ -92,8 +101,8 @@ def test_who_may_lack_something_ends_at_once_unless_it_serves() -> None:
         assert node.ends(follows=False, others="n1", **lacks)
 
 
-def test_an_election_ends_nobody_who_has_all() -> None:
-    """Accused before it, or in the middle of it; a hand-over of its own is one, too."""
+def test_election_does_not_stop_an_up_to_date_node() -> None:
+    """The accusation may come before or during the election, which includes a leader transfer."""
     for accused in (True, False):
         node = Node()
         assert not node.ends(BUSY, accused=accused)
@@ -101,8 +110,10 @@ def test_an_election_ends_nobody_who_has_all() -> None:
         assert node.ends(follows=False, seconds=2.0), "two others run, and do not need it"
 
 
-def test_who_has_all_waits_with_whoever_is_left() -> None:
-    """n2, which led, is away for long: n1 alone could heal nobody. When it is back they may elect somebody first."""
+def test_up_to_date_node_waits_while_the_others_lack_a_majority() -> None:
+    """The leader n2 is down, and n1 alone cannot rebuild n3. After n2 returns, they may elect
+    one.
+    """
     node = Node()
     assert not node.ends(BUSY)
     assert not node.ends(follows=False, others="n1", seconds=60)
@@ -110,8 +121,8 @@ def test_who_has_all_waits_with_whoever_is_left() -> None:
     assert not node.ends(BUSY)
 
 
-def test_it_goes_when_the_others_were_well_for_a_while() -> None:
-    """Another one that is accused may be about to go, by an older table."""
+def test_node_stops_once_the_others_stay_healthy() -> None:
+    """Another rolled-back node may be about to stop, based on an older table."""
     node = Node()
     assert not node.ends(_rows(3), seconds=2.5)
     assert not node.ends(BUSY)
@@ -119,8 +130,8 @@ def test_it_goes_when_the_others_were_well_for_a_while() -> None:
     assert node.ends(_rows(3), seconds=1.5)
 
 
-def test_who_is_not_accused_stays() -> None:
-    """Whatever the table says."""
+def test_unaccused_node_keeps_running() -> None:
+    """The leader's table alone never stops a node."""
     node = Node()
     assert not node.ends(accused=False, follows=False, seconds=60)
     assert not node.ends(_rows(3), accused=False, seconds=60)
