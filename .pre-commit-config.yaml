@@ -1,4 +1,5 @@
-# Format, lint and type before each commit, from the project's own environment: run `python3 scripts/check.py lint` once.
+# Formats, lints and type-checks before each commit, with the tools in the project's .venv.
+# Run `python3 scripts/check.py lint` once to create that environment.
 repos:
   - repo: local
     hooks:

@@ -7,7 +7,7 @@ RUN useradd --system --uid 999 --home-dir /var/lib/sos --create-home --shell /us
 COPY requirements.lock pyproject.toml README.md LICENSE /src/
 RUN pip install --no-cache-dir --require-hashes -r /src/requirements.lock
 COPY sos /src/sos
-# The build uses the setuptools of requirements.lock; an isolated build would fetch one without a hash.
+# Use the setuptools from requirements.lock. An isolated build would download it without a hash.
 RUN pip install --no-cache-dir --no-deps --no-build-isolation --no-index /src && rm -rf /src
 COPY docs/deploy/container.toml /etc/sos-defaults.toml
 RUN chmod 644 /etc/sos-defaults.toml

@@ -1,5 +1,6 @@
-# Which alerts fire for what, and which stay silent: `promtool test rules docs/deploy/alerts.test.yml` (Prometheus brings it).
-# A sample a minute; `1x9` is ten samples of 1, `0+5x9` ten that grow by 5.
+# Tests which alerts fire in each situation. Run them with promtool, which ships with Prometheus:
+#   promtool test rules docs/deploy/alerts.test.yml
+# There is one sample per minute. `1x9` is ten samples of 1, and `0+5x9` is ten that grow by 5.
 rule_files: [alerts.yml]
 evaluation_interval: 15s
 tests:
@@ -45,7 +46,7 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 2m, exp_samples: [{labels: '{alertname="SosNoLeader"}', value: 1}]}
 
-  - name: a member is away with the only copies of some blobs
+  - name: an unreachable member has the only replicas of some blobs
     interval: 1m
     input_series:
       - *leader
@@ -62,7 +63,7 @@ tests:
           - {labels: '{alertname="SosMemberNotInSync"}', value: 1}
           - {labels: '{alertname="SosUnreachableBlobs"}', value: 1}
 
-  - name: blobs that are damaged everywhere do not come back with a member
+  - name: blobs that are corrupt on all members do not count as unreachable
     interval: 1m
     input_series:
       - *leader
@@ -76,7 +77,7 @@ tests:
           - {labels: '{alertname="SosMemberUnreachable"}', value: 1}
           - {labels: '{alertname="SosDamagedBlobs"}', value: 1}
 
-  - name: disks are full, and nobody leads
+  - name: disks are full, and there is no leader
     interval: 1m
     input_series:
       - {series: 'sos_raft_has_leader{process="core"}', values: 0x5}
@@ -90,7 +91,7 @@ tests:
           - {labels: '{alertname="SosDiskLow"}', value: 1}
           - {labels: '{alertname="SosDiskFull"}', value: 1}
 
-  - name: a disk is slow, rots and fills
+  - name: a disk is slow, corrupts replicas and fills up
     interval: 1m
     input_series:
       - *leader
@@ -110,7 +111,7 @@ tests:
           - {labels: '{alertname="SosDiskFillsUp"}', value: 1}
           - {labels: '{alertname="SosWarnings"}', value: 1}
 
-  - name: leaders and gateways change all the time, and clients notice
+  - name: frequent elections and gateway exits cause errors and slow requests
     interval: 1m
     input_series:
       - *leader

@@ -1,83 +1,84 @@
-# Prometheus alert rules for SOS. Each says what an operator does; `sos doctor` says the same from the shell.
-# tests/integration/test_monitoring.py checks that every metric named here is exported by a real node.
+# Prometheus alert rules for SOS. Each rule names the operator's next step, as `sos doctor` does.
+# tests/integration/test_monitoring.py checks that a real node exports every metric used here.
 # If one Prometheus scrapes several clusters, give their targets a `cluster` label.
 groups:
   - name: sos
     rules:
-      # The scrape job has to be called `sos`: of a node that is down, Prometheus knows no more than that.
+      # The scrape job must be named `sos`, because only the job identifies a node that is down.
       - alert: SosNodeDown
         expr: up{job="sos"} == 0
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} does not answer on its admin port"
-          action: "Start it again with its data directory; before any other step: sos doctor."
+          summary: "{{ $labels.instance }} does not respond on its admin port"
+          action: "Restart the node with its data directory. Run sos doctor before any other step."
       - alert: SosNoLeader
-        # Nodes that all wait, damaged or empty, export no such series.
+        # The series is absent if all nodes are waiting with corrupt or empty data directories.
         expr: >
           (max by (cluster) (sos_raft_has_leader{process="core"})
           or 0 * max by (cluster) (up{job="sos"}) or on() vector(0)) == 0
         for: 15s
         labels: {severity: page}
         annotations:
-          summary: "No node knows a leader: nothing is written or read"
-          action: "Bring back a majority of the nodes, their network and room on their disks; never wipe a directory."
+          summary: "The cluster has no leader: all reads and writes fail"
+          action: "Restore a majority of the nodes, with network and free disk space. Never wipe a data directory."
       - alert: SosMemberUnreachable
         expr: min by (cluster, member) (sos_member_reachable) == 0
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.member }} is not reachable: of three nodes no other may fail now"
-          action: "Start it; if the machine is gone for good: sos member replace."
+          summary: "{{ $labels.member }} is unreachable: a three-node cluster cannot survive another failure"
+          action: "Start the node. If the machine is permanently lost, run sos member replace."
       - alert: SosMemberNotInSync
         expr: min by (cluster, member) (sos_member_in_sync) == 0
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.member }} is not in sync for 15 minutes: it lacks acknowledged writes, or is leaving"
-          action: "sos status shows what it owes; look for resync.blob.failed in the log of the leader and of that node."
-      # Each node's own word, not the leader's table: full disks may be why nobody leads.
+          summary: "{{ $labels.member }} has been out of sync for 15 minutes: it lacks acknowledged writes or is being decommissioned"
+          action: "sos status shows the missing replicas. Look for resync.blob.failed in the logs of the leader and that node."
+      # Use each node's own report, because full disks can leave the cluster without a leader.
       - alert: SosDiskLow
         expr: sos_disk_low == 1
         for: 10s
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} is below its disk reserve: new writes are refused"
-          action: "Delete objects (in a bucket with versions: versions) or enlarge the disk; writes come back by themselves."
+          action: "Delete objects (or versions, in a versioned bucket) or enlarge the disk. Writes resume automatically."
       - alert: SosDiskFull
         expr: sos_disk_full == 1
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} has no room left: it takes no log entries"
-          action: "Free space on that file system; docs/operations.md, Disks."
+          summary: "{{ $labels.instance }} has a full disk and cannot append log entries"
+          action: "Free space on that file system. See docs/operations.md, Disks."
       - alert: SosDiskSlow
         expr: histogram_quantile(0.5, sum by (cluster, le, instance) (rate(sos_journal_sync_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "Half of the syncs of {{ $labels.instance }} take over 0.1 s: its own clients wait for them"
-          action: "Find out what else uses that disk, or replace it; docs/operations.md, Disks."
+          summary: "Half of the syncs of {{ $labels.instance }} take over 0.1 s: this delays the node's clients"
+          action: "Find out what else uses that disk, or replace it. See docs/operations.md, Disks."
       - alert: SosDiskFillsUp
         expr: predict_linear(sos_disk_free_bytes{process="core"}[6h], 3 * 86400) < 0
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full within three days at this rate"
-          action: "Plan for more room."
+          summary: "The disk of {{ $labels.instance }} will be full within three days at this rate"
+          action: "Plan to add disk capacity."
       - alert: SosDamagedBlobs
         expr: max by (cluster) (sos_damaged_blobs{process="core"}) > 0
         labels: {severity: page}
         annotations:
-          summary: "{{ $value }} blobs are damaged on all members: their objects answer 500"
-          action: "sos scrub names them; docs/operations.md, Damage."
+          summary: "{{ $value }} blobs are corrupt on all members: reads of their objects return 500"
+          action: "sos scrub lists them. See docs/operations.md, Damage."
       - alert: SosReplicasRot
         expr: sum by (cluster, instance) (increase(sos_replicas_lost_total[1d])) > 3
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} finds replicas of its own bad or missing again and again"
-          action: "They are made again, but its disk may be dying: see dmesg and SMART; docs/operations.md, Damage."
+          summary: "{{ $labels.instance }} repeatedly finds corrupt or missing local replicas"
+          action: "SOS repairs the replicas, but the disk may be failing: check dmesg and SMART. See docs/operations.md, Damage."
       - alert: SosUnreachableBlobs
-        # Those that are damaged on all members are unreachable, too; they have no sample until a gateway has looked.
+        # Blobs that are corrupt on all members also count as unreachable, so they are subtracted.
+        # sos_damaged_blobs has no sample until a gateway has checked.
         expr: >
           (max by (cluster) (sos_unreachable_blobs{process="core"})
           - max by (cluster) (sos_damaged_blobs{process="core"})
@@ -86,22 +87,23 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "No member within reach has {{ $value }} blobs: their objects cannot be read"
-          action: "Start the members that are away with their data directories, never with empty ones; sos doctor."
+          summary: "{{ $value }} blobs have no replica on a reachable member: their objects cannot be read"
+          action: "Start the unreachable members with their data directories, never with empty ones. Run sos doctor."
       - alert: SosWarnings
-        # Catalogs that differ, a file that was removed under its node, replicas that cannot be read, a quarantine, ...
+        # Examples: diverged catalogs, a file deleted under a running node, unreadable replicas, or
+        # quarantined data.
         expr: sos_warnings > 0
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} has a warning for a person, if only to delete a quarantine"
-          action: "sos doctor on that node says what to do."
+          summary: "{{ $labels.instance }} has a warning that needs an operator, such as quarantined data to delete"
+          action: "Run sos doctor on that node for the next step."
       - alert: SosGatewaysDie
         expr: increase(sos_gateways_lost_total[1h]) > 2
         labels: {severity: ticket}
         annotations:
-          summary: "Gateways of {{ $labels.instance }} end again and again, and with them their requests"
-          action: "Its log says how; if they are killed, see dmesg and give the node more memory."
+          summary: "Gateways of {{ $labels.instance }} exit repeatedly, which fails their requests"
+          action: "The node's log gives the cause. If the gateways were killed, check dmesg and give the node more memory."
       - alert: SosElections
         expr: delta(max by (cluster) (sos_raft_term{process="core"})[10m:15s]) > 5
         labels: {severity: ticket}
@@ -117,7 +119,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "More than 1 % of the requests fail"
-          action: "sos doctor; the message of a 503 says which node refuses, and why."
+          action: "Run sos doctor. The message of a 503 names the node that rejected the request and the cause."
       - alert: SosSlowRequests
         expr: >
           histogram_quantile(0.99, sum by (cluster, le) (rate(sos_s3_request_seconds_bucket{operation=~"GetObject|HeadObject|PutObject"}[5m]))) > 1
@@ -125,4 +127,4 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "p99 of object requests is over one second (large objects count too)"
-          action: "Compare with sos_barrier_seconds: high there means the network or a stalled leader, else disks."
+          action: "If sos_barrier_seconds is high too, check the network and the leader. Otherwise, check the disks."

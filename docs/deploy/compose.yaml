@@ -1,24 +1,28 @@
-# Three nodes on one machine, for trying it out. For a real cluster run one node per machine; the settings are the same.
+# Three nodes on one machine, for evaluation. A production cluster uses the same settings, with one
+# node per machine.
 #
 #   export COMPOSE_FILE=docs/deploy/compose.yaml SOS_CLUSTER_KEY=$(openssl rand -hex 16)    # keep that key
 #   docker compose up --detach --wait                    # S3 at http://127.0.0.1:9000, 9001 and 9002
 #   docker compose exec n1 cat /var/lib/sos/root-keys    # for your client
-#   docker compose exec n1 sos doctor                    # what changes something needs --data /var/lib/sos
+#   docker compose exec n1 sos doctor                    # commands that make changes need
+#                                                        # --data /var/lib/sos
 #
 # A fourth node gets SOS_JOIN in place of SOS_SEEDS, and its own name in SOS_LISTEN.
 x-node: &node
   build:
     context: ../..
     dockerfile: docs/deploy/Dockerfile
-  restart: unless-stopped # on-failure would leave the nodes down after a restart of the machine
-  logging: {driver: local} # a line for each request: the default driver keeps them until the disk is full
+  # With on-failure, the nodes would stay down after a reboot.
+  restart: unless-stopped
+  # SOS logs each request, and the default driver keeps logs until the disk is full.
+  logging: {driver: local}
   stop_grace_period: 20s
   environment: &environment
     SOS_CLUSTER_KEY: ${SOS_CLUSTER_KEY:?set SOS_CLUSTER_KEY to a secret of your own}
     SOS_ROOT_ACCESS_KEY: ${SOS_ROOT_ACCESS_KEY:-}
     SOS_ROOT_SECRET_KEY: ${SOS_ROOT_SECRET_KEY:-}
     SOS_SEEDS: n1=n1:7000,n2=n2:7000,n3=n3:7000
-    # A container may get another address while it runs.
+    # Listen on all interfaces, because a container's address can change while it runs.
     SOS_LISTEN: 0.0.0.0:7000
     SOS_S3: 0.0.0.0:9000
     SOS_ADMIN: 127.0.0.1:9400

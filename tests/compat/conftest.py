@@ -1,10 +1,12 @@
-"""Where the compatibility suite runs: by default an endpoint in this process over HTTP and over TLS, and three
-real nodes in turn; or any endpoints by URL::
+r"""Fixtures that select the endpoints for the compatibility suite.
+
+By default, each test runs against an in-process endpoint over HTTP, the same over TLS, and a
+cluster of three real nodes. To test other endpoints, give their URLs::
 
     SOS_COMPAT_ENDPOINTS=http://127.0.0.1:9000,http://127.0.0.1:9001 \
     SOS_COMPAT_ACCESS_KEY=... SOS_COMPAT_SECRET_KEY=... pytest tests/compat
 
-Several URLs are used in turn, request by request where a test makes a new client.
+Several URLs are used round-robin: each new raw client and each boto3 call takes the next URL.
 """
 
 from __future__ import annotations
@@ -34,24 +36,24 @@ ENDPOINTS = os.environ.get("SOS_COMPAT_ENDPOINTS", "")
 
 @dataclass
 class Site:
-    """One S3 service under test: its endpoints in turn, and what only an endpoint of this process offers."""
+    """An S3 service under test. ``inside`` is set only for an in-process endpoint."""
 
     urls: list[str]
     credentials: Credentials
     client_tls: ssl.SSLContext | None = None
     certificate: Path | None = None
     inside: s3_single.Endpoint | None = None
-    _turn: Iterator[str] = field(init=False)
+    _rotation: Iterator[str] = field(init=False)
     _names: Iterator[int] = field(default_factory=itertools.count)
 
     def __post_init__(self) -> None:
-        self._turn = itertools.cycle(self.urls)
+        self._rotation = itertools.cycle(self.urls)
 
     def url(self) -> str:
-        return next(self._turn)
+        return next(self._rotation)
 
     def client(self) -> RawClient:
-        """A new connection to the next endpoint."""
+        """Return a new client for the next endpoint."""
         parts = urllib.parse.urlsplit(self.url())
         assert parts.hostname is not None
         assert parts.port is not None
@@ -59,7 +61,7 @@ class Site:
         return RawClient(parts.hostname, parts.port, self.credentials, tls=tls)
 
     def new_bucket(self) -> str:
-        """A bucket of this test alone."""
+        """Create a bucket that no other test uses, and return its name."""
         name = f"compat-{os.getpid()}-{next(self._names)}"
         with self.client() as client:
             response = client.request("PUT", f"/{name}")
@@ -119,7 +121,7 @@ def bucket(site: Site) -> str:
 
 @pytest.fixture(scope="module")
 def boto3_clients(site: Site) -> Iterator[list[Any]]:
-    """One for each endpoint, for a whole file: making them takes longer than most tests."""
+    """One client per endpoint, shared by a module because creating a client is slow."""
     config = Config(
         signature_version="s3v4",
         s3={"addressing_style": "path"},
@@ -143,19 +145,19 @@ def boto3_clients(site: Site) -> Iterator[list[Any]]:
         client.close()
 
 
-class Turns:
-    """boto3 clients, used in turn."""
+class RoundRobinClient:
+    """Passes each call to the next boto3 client."""
 
     def __init__(self, clients: list[Any]) -> None:
         self.clients = clients
-        self._turn = itertools.cycle(self.clients)
+        self._rotation = itertools.cycle(self.clients)
         self._lock = threading.Lock()
 
     def __getattr__(self, name: str) -> Any:
         with self._lock:
-            return getattr(next(self._turn), name)
+            return getattr(next(self._rotation), name)
 
 
 @pytest.fixture
-def s3(boto3_clients: list[Any]) -> Turns:
-    return Turns(boto3_clients)
+def s3(boto3_clients: list[Any]) -> RoundRobinClient:
+    return RoundRobinClient(boto3_clients)

@@ -1,5 +1,6 @@
-"""Who may do what, as clients set and meet it: policies, ACLs, ownership, public access block, requests without a
-signature (s3.md 1.3); by boto3, over HTTP, over TLS, and with each request on another of three nodes."""
+"""Access control through boto3: policies, ACLs, ownership controls, Block Public Access and
+anonymous requests.
+"""
 
 from __future__ import annotations
 
@@ -19,14 +20,14 @@ ENFORCED = {"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]}
 WRITER = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
 
 
-def ask(
+def anonymous(
     site: Site,
     method: str,
     path: str,
     headers: Mapping[str, str] | None = None,
     body: bytes = b"",
 ) -> RawResponse:
-    """A request that nobody signed."""
+    """Send an anonymous request."""
     with site.client() as client:
         length = {"Content-Length": str(len(body))} if method in ("PUT", "POST") else {}
         lines = [f"{name}: {value}" for name, value in ({**(headers or {}), **length}).items()]
@@ -46,8 +47,11 @@ def policy(bucket: str, *actions: str, **more: Any) -> str:
 
 
 # --- policies -------------------------------------------------------------------------------------
-def test_a_public_bucket_by_policy(site: Site, s3: Any, bucket: str) -> None:
-    """Opened in two steps, as consoles and terraform do it; closed by either of them taken back."""
+def test_policy_makes_a_bucket_public(site: Site, s3: Any, bucket: str) -> None:
+    """Public access needs a policy and no public access block. Undoing either step revokes it.
+
+    Consoles and Terraform take the same two steps.
+    """
     s3.put_object(Bucket=bucket, Key="k", Body=b"for all")
     assert refused(lambda: s3.get_bucket_policy(Bucket=bucket))[:2] == ("NoSuchBucketPolicy", 404)
     assert refused(lambda: s3.put_bucket_policy(Bucket=bucket, Policy=policy(bucket)))[:2] == (
@@ -60,88 +64,98 @@ def test_a_public_bucket_by_policy(site: Site, s3: Any, bucket: str) -> None:
     assert json.loads(s3.get_bucket_policy(Bucket=bucket)["Policy"]) == json.loads(policy(bucket))
     assert s3.get_bucket_policy_status(Bucket=bucket)["PolicyStatus"] == {"IsPublic": True}
     for method in ("GET", "HEAD"):
-        answer = ask(site, method, f"/{bucket}/k")
-        assert (answer.status, answer.header("content-length")) == (200, "7")
+        response = anonymous(site, method, f"/{bucket}/k")
+        assert (response.status, response.header("content-length")) == (200, "7")
     for method, path in (
-        ("GET", f"/{bucket}/absent"),  # that it is absent is told to those who may list
+        ("GET", f"/{bucket}/absent"),  # 404 requires s3:ListBucket
         ("GET", f"/{bucket}?list-type=2"),
         ("PUT", f"/{bucket}/new"),
         ("DELETE", f"/{bucket}/k"),
         ("GET", f"/{bucket}?policy"),
         ("DELETE", f"/{bucket}?policy"),
         ("GET", f"/{bucket}/k?acl"),
-        ("GET", f"/{bucket}/k?versionId=null"),  # s3:GetObjectVersion is another action
+        ("GET", f"/{bucket}/k?versionId=null"),  # requires s3:GetObjectVersion
     ):
-        assert ask(site, method, path).status == 403, (method, path)
-    assert ask(site, "GET", f"/{bucket}/k?response-content-type=a/b").code == "InvalidRequest"
+        assert anonymous(site, method, path).status == 403, (method, path)
+    assert anonymous(site, "GET", f"/{bucket}/k?response-content-type=a/b").code == "InvalidRequest"
 
     s3.put_public_access_block(
         Bucket=bucket, PublicAccessBlockConfiguration={"RestrictPublicBuckets": True}
     )
-    assert ask(site, "GET", f"/{bucket}/k").status == 403
+    assert anonymous(site, "GET", f"/{bucket}/k").status == 403
     s3.delete_public_access_block(Bucket=bucket)
-    assert ask(site, "GET", f"/{bucket}/k").status == 200
+    assert anonymous(site, "GET", f"/{bucket}/k").status == 200
     s3.delete_bucket_policy(Bucket=bucket)
     s3.delete_bucket_policy(Bucket=bucket)
-    assert ask(site, "GET", f"/{bucket}/k").status == 403
+    assert anonymous(site, "GET", f"/{bucket}/k").status == 403
 
 
-def test_the_region_is_no_secret(site: Site, bucket: str) -> None:
-    """s5cmd and others read it from the 403 of a HEAD without a signature; the answer is the same for no bucket."""
+def test_anonymous_head_returns_the_region(site: Site, bucket: str) -> None:
+    """s5cmd and other clients read the region from the 403 response to an anonymous HEAD.
+
+    The response is the same if the bucket does not exist.
+    """
     for name in (bucket, f"{bucket}-absent"):
-        answer = ask(site, "HEAD", f"/{name}")
-        assert (answer.status, answer.header("x-amz-bucket-region")) == (403, "us-east-1")
+        response = anonymous(site, "HEAD", f"/{name}")
+        assert (response.status, response.header("x-amz-bucket-region")) == (403, "us-east-1")
 
 
-def test_listing_tells_what_is_absent(site: Site, s3: Any, bucket: str) -> None:
-    """404 for those who may list, 403 for others (S3 API: GetObject); conditions on the prefix of a listing."""
+def test_list_permission_reveals_missing_keys(site: Site, s3: Any, bucket: str) -> None:
+    """A missing key gives 404 with s3:ListBucket and 403 without it (S3 API: GetObject).
+
+    A condition can also restrict the prefix of a listing.
+    """
     s3.delete_public_access_block(Bucket=bucket)
     s3.put_bucket_policy(Bucket=bucket, Policy=policy(bucket, "s3:GetObject", "s3:ListBucket"))
-    assert ask(site, "GET", f"/{bucket}/absent").code == "NoSuchKey"
-    assert ask(site, "GET", f"/{bucket}?list-type=2").status == 200
+    assert anonymous(site, "GET", f"/{bucket}/absent").code == "NoSuchKey"
+    assert anonymous(site, "GET", f"/{bucket}?list-type=2").status == 200
     below = {"StringLike": {"s3:prefix": "in/*"}}
     s3.put_bucket_policy(Bucket=bucket, Policy=policy(bucket, "s3:ListBucket", Condition=below))
-    assert ask(site, "GET", f"/{bucket}?prefix=in/a").status == 200
+    assert anonymous(site, "GET", f"/{bucket}?prefix=in/a").status == 200
     for query in ("", "?prefix=out/", "?prefix=in"):
-        assert ask(site, "GET", f"/{bucket}{query}").status == 403
+        assert anonymous(site, "GET", f"/{bucket}{query}").status == 403
 
 
-def test_everybody_may_upload(site: Site, s3: Any, bucket: str) -> None:
-    """PUT, batches and forms of nobody: each by its own action, each key by itself; no copies, no multipart uploads."""
+def test_policy_allows_anonymous_uploads(site: Site, s3: Any, bucket: str) -> None:
+    """Anonymous PUTs, batch deletes and forms are authorized per action and per key.
+
+    Anonymous copies and multipart uploads are always denied.
+    """
     s3.delete_public_access_block(Bucket=bucket)
     below = {"Resource": f"arn:aws:s3:::{bucket}/in/*"}
     s3.put_bucket_policy(
         Bucket=bucket, Policy=policy(bucket, "s3:PutObject", "s3:DeleteObject", **below)
     )
-    assert ask(site, "PUT", f"/{bucket}/in/a", body=b"x").status == 200
-    assert ask(site, "PUT", f"/{bucket}/out/a", body=b"x").status == 403
+    assert anonymous(site, "PUT", f"/{bucket}/in/a", body=b"x").status == 200
+    assert anonymous(site, "PUT", f"/{bucket}/out/a", body=b"x").status == 403
     for source in (f"{bucket}/in/a", f"{bucket}-absent/k", f"{bucket}/out/absent"):
-        copied = ask(site, "PUT", f"/{bucket}/in/b", {"x-amz-copy-source": source})
+        copied = anonymous(site, "PUT", f"/{bucket}/in/b", {"x-amz-copy-source": source})
         assert copied.status == 403
         assert b"Anonymous users cannot copy objects" in copied.body
-    begun = ask(site, "POST", f"/{bucket}/in/c?uploads")
-    assert begun.status == 403, "whatever a policy says: nobody could be told to abort it"
-    assert b"Anonymous users cannot initiate multipart uploads" in begun.body
+    created = anonymous(site, "POST", f"/{bucket}/in/c?uploads")
+    assert created.status == 403, "no policy allows an anonymous multipart upload"
+    assert b"Anonymous users cannot initiate multipart uploads" in created.body
     for key, status in (("in/form", 204), ("out/form", 403)):
         form = (
             f'--x\r\nContent-Disposition: form-data; name="key"\r\n\r\n{key}\r\n'
-            '--x\r\nContent-Disposition: form-data; name="file"; filename="f"\r\n\r\nbody\r\n--x--\r\n'
+            '--x\r\nContent-Disposition: form-data; name="file"; filename="f"\r\n\r\n'
+            "body\r\n--x--\r\n"
         ).encode()
         kind = {"Content-Type": "multipart/form-data; boundary=x"}
-        assert ask(site, "POST", f"/{bucket}", kind, form).status == status
+        assert anonymous(site, "POST", f"/{bucket}", kind, form).status == status
     assert s3.get_object(Bucket=bucket, Key="in/form")["Body"].read() == b"body"
     s3.put_object(Bucket=bucket, Key="out/b")
     document = b"<Delete><Object><Key>in/a</Key></Object><Object><Key>out/b</Key></Object></Delete>"
     digest = {"x-amz-checksum-crc32": crc32_base64(document)}
-    answer = ask(site, "POST", f"/{bucket}?delete", digest, document)
-    assert answer.body.count(b"<Deleted><Key>in/a</Key>") == 1
-    assert answer.body.count(b"<Error><Key>out/b</Key><Code>AccessDenied</Code>") == 1
+    response = anonymous(site, "POST", f"/{bucket}?delete", digest, document)
+    assert response.body.count(b"<Deleted><Key>in/a</Key>") == 1
+    assert response.body.count(b"<Error><Key>out/b</Key><Code>AccessDenied</Code>") == 1
     keys = [one["Key"] for one in s3.list_objects_v2(Bucket=bucket)["Contents"]]
     assert keys == ["in/form", "out/b"]
 
 
 def test_the_owner_can_be_denied_but_not_locked_out(s3: Any, bucket: str) -> None:
-    """An explicit denial counts for the owner too; the policy itself stays theirs to read and replace."""
+    """An explicit Deny applies to the owner too, but the owner can still manage the policy."""
     s3.put_bucket_policy(Bucket=bucket, Policy=policy(bucket, "s3:*", Effect="Deny"))
     for call in (
         lambda: s3.put_object(Bucket=bucket, Key="k"),
@@ -157,50 +171,68 @@ def test_the_owner_can_be_denied_but_not_locked_out(s3: Any, bucket: str) -> Non
     s3.put_object(Bucket=bucket, Key="k")
 
 
-def test_conditions_see_the_request(site: Site, s3: Any, bucket: str) -> None:
-    """Referer, address and the like, as public sites use them against hotlinks."""
+def test_policy_conditions_match_request_properties(site: Site, s3: Any, bucket: str) -> None:
+    """Conditions can test the Referer, user agent, source address and time.
+
+    Public sites use such conditions to prevent hotlinking.
+    """
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     s3.delete_public_access_block(Bucket=bucket)
     for condition, met, other in (
-        ({"StringLike": {"aws:Referer": "https://example.org/*"}}, {"Referer": "https://example.org/"}, {}),
+        (
+            {"StringLike": {"aws:Referer": "https://example.org/*"}},
+            {"Referer": "https://example.org/"},
+            {},
+        ),
         ({"StringEquals": {"aws:UserAgent": "me"}}, {"User-Agent": "me"}, {"User-Agent": "you"}),
         ({"IpAddress": {"aws:SourceIp": ["127.0.0.0/8", "::1/128"]}}, {}, None),
         ({"NotIpAddress": {"aws:SourceIp": ["127.0.0.0/8", "::1/128"]}}, None, {}),
         ({"DateGreaterThan": {"aws:CurrentTime": "2020-01-01T00:00:00Z"}}, {}, None),
-    ):  # fmt: skip
+    ):
         s3.put_bucket_policy(Bucket=bucket, Policy=policy(bucket, Condition=condition))
         if met is not None:
-            assert ask(site, "GET", f"/{bucket}/k", met).status == 200, condition
+            assert anonymous(site, "GET", f"/{bucket}/k", met).status == 200, condition
         if other is not None:
-            assert ask(site, "GET", f"/{bucket}/k", other).status == 403, condition
+            assert anonymous(site, "GET", f"/{bucket}/k", other).status == 403, condition
 
 
-def test_conditions_see_tags(site: Site, s3: Any, bucket: str) -> None:
-    """Those that an object has, and those that a request brings, in a header or a document (UG: tagging-and-policies)."""
+def test_policy_conditions_match_tags(site: Site, s3: Any, bucket: str) -> None:
+    """Conditions can test an object's tags, and the tags in a request's header or document.
+
+    Source: S3 User Guide, "Tagging and access control policies".
+    """
     s3.delete_public_access_block(Bucket=bucket)
     s3.put_object(Bucket=bucket, Key="open", Body=b"x", Tagging="level=public")
     s3.put_object(Bucket=bucket, Key="closed", Body=b"x")
     has_tag = {"StringEquals": {"s3:ExistingObjectTag/level": "public"}}
     s3.put_bucket_policy(Bucket=bucket, Policy=policy(bucket, Condition=has_tag))
-    assert [ask(site, "GET", f"/{bucket}/{key}").status for key in ("open", "closed")] == [200, 403]
+    assert [anonymous(site, "GET", f"/{bucket}/{key}").status for key in ("open", "closed")] == [
+        200,
+        403,
+    ]
     s3.delete_object_tagging(Bucket=bucket, Key="open")
-    assert ask(site, "GET", f"/{bucket}/open").status == 403
+    assert anonymous(site, "GET", f"/{bucket}/open").status == 403
 
     brings = {"ForAllValues:StringEquals": {"s3:RequestObjectTagKeys": ["a", "b"]}}
     writes = policy(bucket, "s3:PutObject", "s3:PutObjectTagging", Condition=brings)
     s3.put_bucket_policy(Bucket=bucket, Policy=writes)
     for tags, status in (("a=1&b=2", 200), ("a=1&c=3", 403)):
-        answer = ask(site, "PUT", f"/{bucket}/new", {"x-amz-tagging": tags}, b"x")
-        assert answer.status == status, tags
+        response = anonymous(site, "PUT", f"/{bucket}/new", {"x-amz-tagging": tags}, b"x")
+        assert response.status == status, tags
         rows = "".join(
             f"<Tag><Key>{pair[0]}</Key><Value>{pair[2]}</Value></Tag>" for pair in tags.split("&")
         )
         document = f"<Tagging><TagSet>{rows}</TagSet></Tagging>".encode()
-        assert ask(site, "PUT", f"/{bucket}/closed?tagging", body=document).status == status, tags
+        assert (
+            anonymous(site, "PUT", f"/{bucket}/closed?tagging", body=document).status == status
+        ), tags
 
 
-def test_a_policy_may_ask_for_conditional_writes(s3: Any, bucket: str) -> None:
-    """UG: conditional-writes-enforce; who forgets the condition overwrites nothing, the owner neither."""
+def test_policy_can_require_conditional_writes(s3: Any, bucket: str) -> None:
+    """The policy denies a PUT without If-None-Match, even from the owner.
+
+    Source: S3 User Guide, "Enforce conditional writes on Amazon S3 buckets".
+    """
     unconditional = {
         "Null": {"s3:if-none-match": "true"},
         "Bool": {"s3:ObjectCreationOperation": "true"},
@@ -213,8 +245,8 @@ def test_a_policy_may_ask_for_conditional_writes(s3: Any, bucket: str) -> None:
     s3.upload_part(Bucket=bucket, Key="parts", UploadId=upload, PartNumber=1, Body=b"x")
 
 
-def test_only_over_tls(site: Site, s3: Any, bucket: str) -> None:
-    """What every security guide has in its first policy; over HTTP it leaves the owner the policy alone."""
+def test_policy_can_require_tls(site: Site, s3: Any, bucket: str) -> None:
+    """The common TLS-only policy denies requests over HTTP, but the owner can still delete it."""
     is_tls = site.url().startswith("https")
     insecure = {"Bool": {"aws:SecureTransport": "false"}}
     old = {"NumericLessThan": {"s3:TlsVersion": "1.2"}}
@@ -230,7 +262,10 @@ def test_only_over_tls(site: Site, s3: Any, bucket: str) -> None:
 
 # --- ACLs, ownership, public access block ---------------------------------------------------------
 def test_a_new_bucket_is_closed(s3: Any, bucket: str) -> None:
-    """As AWS makes them since 2023: the owner owns everything, nothing is public, and only ACLs that say so are taken."""
+    """A new bucket has the AWS defaults of 2023: BucketOwnerEnforced and all public access blocked.
+
+    Only ACLs that grant the owner full control and nothing else are accepted.
+    """
     assert s3.get_bucket_ownership_controls(Bucket=bucket)["OwnershipControls"] == ENFORCED
     block = s3.get_public_access_block(Bucket=bucket)["PublicAccessBlockConfiguration"]
     assert set(block.values()) == {True}
@@ -263,7 +298,9 @@ def test_a_new_bucket_is_closed(s3: Any, bucket: str) -> None:
 
 
 def test_public_objects_by_acl(site: Site, s3: Any, bucket: str) -> None:
-    """Ownership controls, then the block, then ACLs, as terraform does it; then back."""
+    """The test sets ownership controls, the public access block and ACLs in Terraform's order, and
+    then reverts them.
+    """
     s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=WRITER)
 
     def put_public() -> None:
@@ -283,9 +320,10 @@ def test_public_objects_by_acl(site: Site, s3: Any, bucket: str) -> None:
         UploadId=upload,
         MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]},
     )
-    s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/open")  # an ACL is never copied
+    # A copy does not inherit the source's ACL.
+    s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/open")
     statuses = {
-        key: ask(site, "GET", f"/{bucket}/{key}").status
+        key: anonymous(site, "GET", f"/{bucket}/{key}").status
         for key in ("open", "closed", "parts", "copy")
     }
     assert statuses == {"open": 200, "closed": 403, "parts": 200, "copy": 403}
@@ -293,7 +331,7 @@ def test_public_objects_by_acl(site: Site, s3: Any, bucket: str) -> None:
     owner = f"id={s3.get_bucket_acl(Bucket=bucket)['Owner']['ID']}"
     everybody = f'uri="{ALL_USERS}"'
     s3.put_object_acl(Bucket=bucket, Key="closed", GrantRead=everybody, GrantFullControl=owner)
-    assert ask(site, "GET", f"/{bucket}/closed").status == 200
+    assert anonymous(site, "GET", f"/{bucket}/closed").status == 200
     acl = s3.get_object_acl(Bucket=bucket, Key="closed")
     given = {(one["Grantee"].get("URI"), one["Permission"]) for one in acl["Grants"]}
     assert given == {(None, "FULL_CONTROL"), (ALL_USERS, "READ")}
@@ -302,12 +340,14 @@ def test_public_objects_by_acl(site: Site, s3: Any, bucket: str) -> None:
         "Grants": [one for one in acl["Grants"] if "ID" in one["Grantee"]],
     }
     s3.put_object_acl(Bucket=bucket, Key="closed", AccessControlPolicy=wanted)
-    assert ask(site, "GET", f"/{bucket}/closed").status == 403
+    assert anonymous(site, "GET", f"/{bucket}/closed").status == 403
 
     s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
-    assert ask(site, "GET", f"/{bucket}").status == 200
-    assert ask(site, "GET", f"/{bucket}/absent").code == "NoSuchKey", "whoever may list is told"
-    assert ask(site, "PUT", f"/{bucket}/new").status == 403
+    assert anonymous(site, "GET", f"/{bucket}").status == 200
+    assert anonymous(site, "GET", f"/{bucket}/absent").code == "NoSuchKey", (
+        "list permission reveals missing keys"
+    )
+    assert anonymous(site, "PUT", f"/{bucket}/new").status == 403
 
     def enforce() -> None:
         s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=ENFORCED)
@@ -315,12 +355,12 @@ def test_public_objects_by_acl(site: Site, s3: Any, bucket: str) -> None:
     assert refused(enforce)[0] == "InvalidBucketAclWithObjectOwnership"
     s3.put_bucket_acl(Bucket=bucket, ACL="private")
     enforce()
-    assert ask(site, "GET", f"/{bucket}/open").status == 403
+    assert anonymous(site, "GET", f"/{bucket}/open").status == 403
     assert len(s3.get_object_acl(Bucket=bucket, Key="open")["Grants"]) == 1
 
 
 def test_grants_one_by_one(site: Site, s3: Any, bucket: str) -> None:
-    """Headers name all grants there are; the owner, left out, still gets at what is theirs (s3.md 1.3)."""
+    """Grant headers define the whole ACL. The owner keeps access even without a grant."""
     s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=WRITER)
     s3.delete_public_access_block(Bucket=bucket)
     everybody = f"uri={ALL_USERS}"
@@ -333,13 +373,15 @@ def test_grants_one_by_one(site: Site, s3: Any, bucket: str) -> None:
     ):
         grants = [(one["Grantee"]["URI"], one["Permission"]) for one in found["Grants"]]
         assert grants == [(ALL_USERS, permission) for permission in permissions]
-    assert ask(site, "GET", f"/{bucket}/k").status == 200
-    assert ask(site, "GET", f"/{bucket}/k?acl").status == 200
-    assert ask(site, "PUT", f"/{bucket}/k?acl", {"x-amz-acl": "private"}).status == 403
-    assert ask(site, "GET", f"/{bucket}").status == 403
-    assert ask(site, "PUT", f"/{bucket}/new", {"x-amz-acl": "public-read"}, b"n").status == 200
-    assert ask(site, "GET", f"/{bucket}/new").body == b"n"
-    assert ask(site, "DELETE", f"/{bucket}/new").status == 204
+    assert anonymous(site, "GET", f"/{bucket}/k").status == 200
+    assert anonymous(site, "GET", f"/{bucket}/k?acl").status == 200
+    assert anonymous(site, "PUT", f"/{bucket}/k?acl", {"x-amz-acl": "private"}).status == 403
+    assert anonymous(site, "GET", f"/{bucket}").status == 403
+    assert (
+        anonymous(site, "PUT", f"/{bucket}/new", {"x-amz-acl": "public-read"}, b"n").status == 200
+    )
+    assert anonymous(site, "GET", f"/{bucket}/new").body == b"n"
+    assert anonymous(site, "DELETE", f"/{bucket}/new").status == 204
     assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == b"x"
     nobody = "0c" * 32
     for call in (
@@ -352,7 +394,10 @@ def test_grants_one_by_one(site: Site, s3: Any, bucket: str) -> None:
 
 
 def test_what_a_bucket_no_longer_configures(s3: Any, bucket: str) -> None:
-    """Taken away, they are told as missing, and mean what AWS means by that: ACLs, and nothing blocked."""
+    """GET of deleted ownership controls or a deleted public access block returns 404.
+
+    As in AWS, ACLs are then enabled and nothing is blocked.
+    """
     s3.delete_bucket_ownership_controls(Bucket=bucket)
     s3.delete_public_access_block(Bucket=bucket)
     for call, code in (
@@ -376,10 +421,10 @@ def test_what_a_bucket_no_longer_configures(s3: Any, bucket: str) -> None:
         ("{owner}{full}{email}{end}", 405, "MethodNotAllowed"),
     ],
 )
-def test_documents_of_acls(
+def test_acl_documents_are_validated(
     site: Site, s3: Any, bucket: str, document: str, status: int, code: str
 ) -> None:
-    """What is taken where the bucket's owner owns everything, and what is no ACL at all (s3.md 1.3)."""
+    """With BucketOwnerEnforced, only a well-formed ACL for the owner alone is accepted."""
     owner = s3.get_bucket_acl(Bucket=bucket)["Owner"]["ID"]
 
     def grant(kind: str, grantee: str) -> str:
@@ -395,5 +440,5 @@ def test_documents_of_acls(
         end="</AccessControlList></AccessControlPolicy>",
     )
     with site.client() as client:
-        answer = client.request("PUT", f"/{bucket}", query=[("acl", "")], body=body.encode())
-    assert (answer.status, answer.code if code else "") == (status, code)
+        response = client.request("PUT", f"/{bucket}", query=[("acl", "")], body=body.encode())
+    assert (response.status, response.code if code else "") == (status, code)

@@ -1,4 +1,4 @@
-"""Bad input gets its exact answer, stores nothing, and leaves the connection usable (s3.md 11)."""
+"""Bad input gets the documented response, stores nothing, and leaves the connection usable."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ def prepared(site: Site) -> str:
 def test_bad_input_gets_its_exact_answer(
     site: Site, prepared: str, row: Row, case: Case, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """The table of bad input, row by row (s3.md 11): status, code, a connection that goes on, a quiet log."""
+    """Each case has the documented status, code and connection state, and logs nothing."""
     with site.client() as client:
         context = Context(client=client, bucket=prepared)
         if case.half_closes and client.tls is not None:
-            # TLS has no half-closed stream: the server hears that all is over, and ends its side too.
+            # TLS has no half-close: the server sees the end of the connection and closes its side.
             with pytest.raises((EOFError, ConnectionResetError)):
                 case.send(context)
             _assert_nothing_is_stored(site, prepared, case)
@@ -52,7 +52,7 @@ def test_bad_input_gets_its_exact_answer(
 
 
 def _assert_nothing_is_stored(site: Site, bucket: str, case: Case) -> None:
-    """But for the one case that is named "accepted"."""
+    """Assert that the key ``new`` does not exist, except after the case named "accepted"."""
     with site.client() as client:
         stored = client.request("GET", f"/{bucket}/new")
         assert stored.status == (200 if case.status == 200 and case.name == "accepted" else 404)
@@ -60,7 +60,7 @@ def _assert_nothing_is_stored(site: Site, bucket: str, case: Case) -> None:
 
 
 def test_every_row_is_named() -> None:
-    """A row of the page is tested or says what it waits for; none is left out silently (s3.md 0)."""
+    """Each row of the table in docs/s3-compatibility.md is tested or says why it is not."""
     page = (Path(__file__).parents[2] / "docs" / "s3-compatibility.md").read_text()
     table, _, _ = page[page.index("| input | answer | state |") :].partition("\n\n")
     lines = table.splitlines()[2:]

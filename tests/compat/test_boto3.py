@@ -1,4 +1,4 @@
-"""SOS through boto3 as people use it: defaults, odd configurations, error classes (s3.md 10)."""
+"""Typical use of boto3, with its default configuration and with several others."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def code_of(error: pytest.ExceptionInfo[ClientError]) -> tuple[str, int]:
 
 @pytest.mark.parametrize("size", [0, 5, 16_384, 100_000, 5 * 1024 * 1024])
 def test_put_get_head_delete(s3: Any, bucket: str, size: int) -> None:
-    """The first thing that anybody tries works, with every checksum default (s3.md 8)."""
+    """The basic operations work with each checksum configuration."""
     data = data_of(size)
 
     stored = s3.put_object(Bucket=bucket, Key="a/b c+d", Body=data, Metadata={"who": "me"})
@@ -74,7 +74,7 @@ def test_put_get_head_delete(s3: Any, bucket: str, size: int) -> None:
 
 
 def test_file_like_bodies(s3: Any, bucket: str) -> None:
-    """boto3 sends Expect for every file-like body (s3.md 10)."""
+    """boto3 sends ``Expect: 100-continue`` for every file-like body."""
     data = data_of(300_000)
 
     s3.put_object(Bucket=bucket, Key="k", Body=io.BytesIO(data))
@@ -89,7 +89,7 @@ def test_file_like_bodies(s3: Any, bucket: str) -> None:
 
 
 def test_ranged_downloads(s3: Any, bucket: str) -> None:
-    """A managed download in ranges, with If-Match, gives the whole (s3.md 10)."""
+    """A managed download, which sends ranged GETs with If-Match, returns the whole object."""
     data = data_of(1_000_000)
     s3.put_object(Bucket=bucket, Key="k", Body=data)
     target = io.BytesIO()
@@ -105,7 +105,7 @@ def test_ranged_downloads(s3: Any, bucket: str) -> None:
 
 
 def test_listings_through_paginators(s3: Any, bucket: str) -> None:
-    """Paginators of both versions, with a delimiter, see every key once (s3.md 6)."""
+    """The V1 and V2 paginators return each key and each common prefix once."""
     names = [f"d{number % 3}/k {number}+é" for number in range(10)]
     for name in names:
         s3.put_object(Bucket=bucket, Key=name, Body=b"")
@@ -125,21 +125,21 @@ def test_listings_through_paginators(s3: Any, bucket: str) -> None:
 
 
 def test_batch_delete(s3: Any, bucket: str) -> None:
-    """delete_objects removes what is there and what is not (s3.md 1.1.7)."""
+    """DeleteObjects reports both existing and missing keys as deleted."""
     for number in range(5):
         s3.put_object(Bucket=bucket, Key=f"k{number}", Body=b"x")
 
-    answer = s3.delete_objects(
+    response = s3.delete_objects(
         Bucket=bucket,
         Delete={"Objects": [{"Key": f"k{number}"} for number in range(7)]},
     )
 
-    assert len(answer["Deleted"]) == 7
+    assert len(response["Deleted"]) == 7
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
 
 
 def test_copy(s3: Any, bucket: str) -> None:
-    """copy_object and the managed copy (which heads first)."""
+    """Both copy_object and the managed copy, which sends HEAD first, keep data and metadata."""
     s3.put_object(Bucket=bucket, Key="from", Body=b"data", Metadata={"a": "1"})
 
     s3.copy_object(Bucket=bucket, Key="to", CopySource={"Bucket": bucket, "Key": "from"})
@@ -151,7 +151,7 @@ def test_copy(s3: Any, bucket: str) -> None:
 
 
 def test_conditional_writes(s3: Any, bucket: str) -> None:
-    """IfNoneMatch and IfMatch, the base of lock files and commits (s3.md 4.3, 10)."""
+    """Lock files and table commits rely on If-None-Match and If-Match."""
     first = s3.put_object(Bucket=bucket, Key="lock", Body=b"1", IfNoneMatch="*")
 
     with pytest.raises(ClientError) as taken:
@@ -167,7 +167,7 @@ def test_conditional_writes(s3: Any, bucket: str) -> None:
 
 @pytest.mark.parametrize("algorithm", ["CRC32", "CRC32C", "CRC64NVME", *HASHES])
 def test_checksum_algorithms(s3: Any, bucket: str, algorithm: str) -> None:
-    """Every algorithm that SDKs offer is verified, stored and shown (s3.md 8)."""
+    """A checksum of each algorithm that SDKs offer is verified, stored and returned."""
     s3.put_object(Bucket=bucket, Key="k", Body=b"data", ChecksumAlgorithm=algorithm)
 
     got = s3.get_object(Bucket=bucket, Key="k", ChecksumMode="ENABLED")
@@ -176,8 +176,8 @@ def test_checksum_algorithms(s3: Any, bucket: str, algorithm: str) -> None:
     assert got[f"Checksum{algorithm}"]
 
 
-def test_a_checksum_that_the_caller_computed(s3: Any, bucket: str) -> None:
-    """MD5 as a checksum is stored and shown like the others, and is more than Content-MD5 (s3.md 8)."""
+def test_precomputed_md5_checksum_is_verified_and_stored(s3: Any, bucket: str) -> None:
+    """Unlike Content-MD5, an MD5 checksum is stored and returned like any other checksum."""
     md5 = base64.b64encode(hashlib.md5(b"data", usedforsecurity=False).digest()).decode()
     s3.put_object(Bucket=bucket, Key="k", Body=b"data", ChecksumMD5=md5)
     assert s3.head_object(Bucket=bucket, Key="k", ChecksumMode="ENABLED")["ChecksumMD5"] == md5
@@ -186,8 +186,8 @@ def test_a_checksum_that_the_caller_computed(s3: Any, bucket: str) -> None:
     assert code_of(wrong) == ("BadDigest", 400)
 
 
-def test_errors_have_their_classes(s3: Any, bucket: str) -> None:
-    """boto3 maps codes to exception classes: they must be exact (s3.md 10)."""
+def test_errors_map_to_boto3_exception_classes(s3: Any, bucket: str) -> None:
+    """boto3 maps error codes to exception classes, so the codes must be exact."""
     with pytest.raises(s3.exceptions.NoSuchKey):
         s3.get_object(Bucket=bucket, Key="none")
     with pytest.raises(s3.exceptions.NoSuchBucket):
@@ -198,18 +198,18 @@ def test_errors_have_their_classes(s3: Any, bucket: str) -> None:
 
 
 def test_presigned_urls(site: Site, s3: Any, bucket: str) -> None:
-    """A URL from generate_presigned_url works in any HTTP client (s3.md 3.3)."""
+    """A URL from generate_presigned_url works with a plain HTTP client."""
     s3.put_object(Bucket=bucket, Key="k", Body=b"shared")
     url = s3.generate_presigned_url("get_object", Params={"Bucket": bucket, "Key": "k"})
 
-    with urllib.request.urlopen(url, context=site.client_tls) as answer:
-        body = answer.read()
+    with urllib.request.urlopen(url, context=site.client_tls) as response:
+        body = response.read()
 
     assert body == b"shared"
 
 
 def test_waiters_and_buckets(s3: Any, bucket: str) -> None:
-    """Waiters poll HEAD: the statuses must be right."""
+    """Waiters poll with HEAD and depend on its status code."""
     s3.get_waiter("bucket_exists").wait(Bucket=bucket)
     s3.put_object(Bucket=bucket, Key="k", Body=b"")
     s3.get_waiter("object_exists").wait(Bucket=bucket, Key="k")

@@ -1,7 +1,7 @@
-"""A person with boto3 who does things in the wrong order, or asks for what is not there yet.
+"""boto3 calls in the wrong order, with unusual keys, or for unsupported features.
 
-Every request goes to the next endpoint (three nodes in turn on a cluster), so what one node was told must
-be the truth on the others.
+Each request goes to the next endpoint, so on a cluster a write through one node must be visible
+through the others.
 """
 
 from __future__ import annotations
@@ -13,18 +13,19 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.compat.conftest import Site, Turns
+from tests.compat.conftest import RoundRobinClient, Site
 
 ODD_KEYS = (
-    *("ünïcode/日本語", "emoji😀", "a b+c", "a%2Fb", "%", "a//b", "//", "/", "/lead", "trail/", ".", ".."),
-    *("../../x", "a/../b", "..%2f", "back\\slash", "tab\tx", "line\nx", "return\rx", "nul\0x", "\x01\x1f\x7f"),
-    *("x" * 1024, "é" * 512, " lead", "trail ", "q?x=1", "#f", "a&b=c;d", "<k>&\"'", "\u202ertl", "\ufffe"),
-    *("NFC\u00e9", "NFDe\u0301", "data.mdb", "?uploads", "`$(x)`", "~", "*", "(a)!", "=", "@"),
+    "ünïcode/日本語", "emoji😀", "a b+c", "a%2Fb", "%", "a//b", "//", "/", "/lead", "trail/", ".",
+    "..", "../../x", "a/../b", "..%2f", "back\\slash", "tab\tx", "line\nx", "return\rx",
+    "nul\0x", "\x01\x1f\x7f", "x" * 1024, "é" * 512, " lead", "trail ", "q?x=1", "#f",
+    "a&b=c;d", "<k>&\"'", "\u202ertl", "\ufffe", "NFC\u00e9", "NFDe\u0301", "data.mdb",
+    "?uploads", "`$(x)`", "~", "*", "(a)!", "=", "@",
 )  # fmt: skip
 
 
-def told(call: Callable[[], Any]) -> tuple[int, str, str]:
-    """Status, code and message of a refusal."""
+def error_of(call: Callable[[], Any]) -> tuple[int, str, str]:
+    """Return the status, code and message of the error that the call raises."""
     with pytest.raises(ClientError) as caught:
         call()
     response = caught.value.response
@@ -32,8 +33,8 @@ def told(call: Callable[[], Any]) -> tuple[int, str, str]:
     return response["ResponseMetadata"]["HTTPStatusCode"], error["Code"], error.get("Message", "")
 
 
-def test_before_there_is_a_bucket(s3: Turns) -> None:
-    """Everything in a bucket that nobody made: 404 with its name, small and large bodies alike (s3.md 9)."""
+def test_operations_on_a_missing_bucket_return_404(s3: RoundRobinClient) -> None:
+    """Each operation on a missing bucket returns 404 NoSuchBucket, whatever the body size."""
     name = "nobody-made-this-bucket"
     calls: list[Callable[[], Any]] = [
         lambda: s3.put_object(Bucket=name, Key="k", Body=b"x"),
@@ -50,26 +51,28 @@ def test_before_there_is_a_bucket(s3: Turns) -> None:
         lambda: s3.copy_object(Bucket=name, Key="k", CopySource=f"{name}/k"),
     ]
     for call in calls:
-        assert told(call)[:2] == (404, "NoSuchBucket")
-    assert told(lambda: s3.head_bucket(Bucket=name))[:2] == (404, "404")
-    assert told(lambda: s3.head_object(Bucket=name, Key="k"))[:2] == (404, "404")
+        assert error_of(call)[:2] == (404, "NoSuchBucket")
+    assert error_of(lambda: s3.head_bucket(Bucket=name))[:2] == (404, "404")
+    assert error_of(lambda: s3.head_object(Bucket=name, Key="k"))[:2] == (404, "404")
 
 
-def test_a_bucket_goes_only_when_it_is_empty_and_comes_back_empty(s3: Turns, bucket: str) -> None:
-    """409 while a key is left; afterwards a bucket of the same name is a new one (s3.md 1.1.4)."""
+def test_only_an_empty_bucket_can_be_deleted_and_recreated(
+    s3: RoundRobinClient, bucket: str
+) -> None:
+    """DeleteBucket returns 409 while a key exists. A recreated bucket is a new bucket."""
     for _ in range(3):
         s3.put_object(Bucket=bucket, Key="k", Body=b"x")
-        assert told(lambda: s3.delete_bucket(Bucket=bucket))[:2] == (409, "BucketNotEmpty")
+        assert error_of(lambda: s3.delete_bucket(Bucket=bucket))[:2] == (409, "BucketNotEmpty")
         s3.delete_object(Bucket=bucket, Key="k")
         s3.delete_bucket(Bucket=bucket)
-        assert told(lambda: s3.get_object(Bucket=bucket, Key="k"))[:2] == (404, "NoSuchBucket")
+        assert error_of(lambda: s3.get_object(Bucket=bucket, Key="k"))[:2] == (404, "NoSuchBucket")
         s3.create_bucket(Bucket=bucket)
         assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
-        assert told(lambda: s3.get_object(Bucket=bucket, Key="k"))[:2] == (404, "NoSuchKey")
+        assert error_of(lambda: s3.get_object(Bucket=bucket, Key="k"))[:2] == (404, "NoSuchKey")
 
 
-def test_odd_keys_live_through_every_operation(s3: Turns, bucket: str) -> None:
-    """Stored, read, copied, presigned, listed and deleted, each on the next endpoint (s3.md 2.2)."""
+def test_unusual_keys_work_in_every_operation(s3: RoundRobinClient, bucket: str) -> None:
+    """Each key is stored, read, copied, listed and deleted, each time through the next endpoint."""
     for key in ODD_KEYS:
         body = key.encode()
         s3.put_object(Bucket=bucket, Key=key, Body=body)
@@ -90,13 +93,15 @@ def test_odd_keys_live_through_every_operation(s3: Turns, bucket: str) -> None:
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
 
 
-def test_presigned_urls_of_odd_keys(site: Site, s3: Turns, bucket: str) -> None:
-    """What the SDK encodes into a URL names the same key as what it signs into a header."""
+def test_presigned_urls_work_for_unusual_keys(
+    site: Site, s3: RoundRobinClient, bucket: str
+) -> None:
+    """The SDK's presigned URL names the same key as its request with a signed header."""
     for key in ODD_KEYS:
         s3.put_object(Bucket=bucket, Key=key, Body=key.encode())
         url = s3.generate_presigned_url("get_object", Params={"Bucket": bucket, "Key": key})
-        with urllib.request.urlopen(url, timeout=20, context=site.client_tls) as answer:
-            assert answer.read() == key.encode()
+        with urllib.request.urlopen(url, timeout=20, context=site.client_tls) as response:
+            assert response.read() == key.encode()
 
 
 @pytest.mark.parametrize(
@@ -117,11 +122,14 @@ def test_presigned_urls_of_odd_keys(site: Site, s3: Turns, bucket: str) -> None:
         (lambda s3, b: s3.put_object(Bucket=b, Key="k", IfMatch="*"), "If-Match"),
     ],
 )  # fmt: skip
-def test_what_is_not_offered_yet_says_so(
-    s3: Turns, bucket: str, call: Callable[[Turns, str], Any], named: str
+def test_unsupported_feature_is_named_in_the_error(
+    s3: RoundRobinClient, bucket: str, call: Callable[[RoundRobinClient, str], Any], named: str
 ) -> None:
-    """501 whose message, all that most tools print, names what was asked for; nothing stored (s3.md 0)."""
-    status, code, message = told(lambda: call(s3, bucket))
+    """The request gets 501 and stores nothing.
+
+    The message names the feature, because most tools print only the message.
+    """
+    status, code, message = error_of(lambda: call(s3, bucket))
     assert (status, code) == (501, "NotImplemented")
     assert named in message
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0

@@ -1,6 +1,6 @@
-"""The requests of two clients that are not run: AWS CLI v2 and DuckDB's httpfs.
+"""Replays the requests of two clients that the suite does not run: AWS CLI v2 and DuckDB's httpfs.
 
-Written from their documentation and that of their SDKs, request by request in their order.
+The requests and their order come from the documentation of the clients and their SDKs.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from tests.compat.conftest import Site
 from tests.support.s3.raw_client import Mode, RawClient, RawResponse
 
 DIGITS = b"123456789"
-CRC64NVME = "rosUhgp5mIg="  # of DIGITS: the check value of its catalogue, ae8b14860a799888
+CRC64NVME = "rosUhgp5mIg="  # The standard check value of CRC-64/NVME for DIGITS, ae8b14860a799888.
 TRAILER = ("x-amz-checksum-crc64nvme", CRC64NVME)
 
 
@@ -23,29 +23,33 @@ def client(site: Site) -> Iterator[RawClient]:
         yield client
 
 
-def upload_id(answer: RawResponse) -> str:
-    assert answer.status == 200, answer
-    found = answer.xml().findtext("UploadId")
+def upload_id(response: RawResponse) -> str:
+    assert response.status == 200, response
+    found = response.xml().findtext("UploadId")
     assert found
     return found
 
 
 def completion(part: RawResponse, checksum: str = "") -> bytes:
-    """The document that ends an upload of one part."""
+    """Return the CompleteMultipartUpload document for an upload with one part."""
     assert part.status == 200, part
     return (
         '<CompleteMultipartUpload xmlns="http://s3.amazonaws.com/doc/2006-03-01/"><Part>'
-        f"<ETag>{part.header('etag')}</ETag>{checksum}<PartNumber>1</PartNumber></Part></CompleteMultipartUpload>"
+        f"<ETag>{part.header('etag')}</ETag>{checksum}<PartNumber>1</PartNumber>"
+        "</Part></CompleteMultipartUpload>"
     ).encode()
 
 
-def listed(answer: RawResponse) -> list[str | None]:
-    assert answer.status == 200, answer
-    return [element.text for element in answer.xml().iter("Key")]
+def listed(response: RawResponse) -> list[str | None]:
+    assert response.status == 200, response
+    return [element.text for element in response.xml().iter("Key")]
 
 
 def test_aws_cli_v2(client: RawClient, bucket: str) -> None:
-    """``aws s3 cp`` of a small and a large file, ``ls``, and back: CRC64NVME in trailers since 2.23."""
+    """Replay ``aws s3 cp`` of a small and a large file, ``aws s3 ls`` and a download.
+
+    Since version 2.23, the CLI sends CRC64NVME checksums in trailers.
+    """
     path = f"/{bucket}/dir/file"
     sdk = {"x-amz-sdk-checksum-algorithm": "CRC64NVME"}
     for mode in (Mode.UNSIGNED_TRAILER, Mode.CHUNKED_TRAILER):
@@ -84,7 +88,9 @@ def test_aws_cli_v2(client: RawClient, bucket: str) -> None:
 
 
 def test_duckdb(client: RawClient, bucket: str) -> None:
-    """``COPY ... TO 's3://...'`` uploads in parts, whatever the size; a read asks for the size, then for ranges."""
+    """``COPY ... TO 's3://...'`` always uses a multipart upload. A read sends HEAD, then ranged
+    GETs.
+    """
     path = f"/{bucket}/year%3D2026/a.parquet"
     text = {"Content-Type": "application/octet-stream"}
     created = client.request("POST", path, query=[("uploads", "")], headers=text)

@@ -1,6 +1,6 @@
-"""Lifecycle rules by boto3, over HTTP, over TLS, and with each request on another of three nodes (s3.md 1.3).
+"""Lifecycle configuration through boto3.
 
-What goes when is in ``tests/unit/catalog/test_lifecycle.py``, on a clock that moves.
+``tests/unit/catalog/test_lifecycle.py`` tests expiration itself, with a simulated clock.
 """
 
 from __future__ import annotations
@@ -27,23 +27,23 @@ RULES = [
 ]
 
 
-def test_rules_come_and_go(s3: Any, bucket: str) -> None:
-    """What a client wrote is what it reads, on every node at once."""
+def test_put_get_and_delete_lifecycle_rules(s3: Any, bucket: str) -> None:
+    """Every node immediately returns the configuration that the client wrote."""
     assert refused(lambda: s3.get_bucket_lifecycle_configuration(Bucket=bucket))[:2] == (
         "NoSuchLifecycleConfiguration",
         404,
     )
     s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": RULES})
-    answer = s3.get_bucket_lifecycle_configuration(Bucket=bucket)
-    assert answer["Rules"] == RULES
-    assert answer["TransitionDefaultMinimumObjectSize"] == "all_storage_classes_128K"
+    response = s3.get_bucket_lifecycle_configuration(Bucket=bucket)
+    assert response["Rules"] == RULES
+    assert response["TransitionDefaultMinimumObjectSize"] == "all_storage_classes_128K"
     s3.delete_bucket_lifecycle(Bucket=bucket)
     s3.delete_bucket_lifecycle(Bucket=bucket)
     assert refused(lambda: s3.get_bucket_lifecycle_configuration(Bucket=bucket))[1] == 404
 
 
-def test_answers_say_when_an_object_goes(s3: Any, bucket: str) -> None:
-    """``x-amz-expiration`` on every answer about a current version; of two rules the earlier one."""
+def test_responses_report_the_expiration_date(s3: Any, bucket: str) -> None:
+    """Responses about a current version have ``x-amz-expiration``. The earliest rule applies."""
     s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": RULES})
     early = s3.put_object(Bucket=bucket, Key="log/k", Body=b"x", Tagging="a=b")["Expiration"]
     late = s3.put_object(Bucket=bucket, Key="k", Body=b"x")["Expiration"]

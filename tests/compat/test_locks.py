@@ -1,6 +1,6 @@
-"""Object lock by boto3, over HTTP, over TLS, and with each request on another of three nodes (s3.md 1.3).
+"""Object Lock through boto3.
 
-What binds until when is in ``tests/unit/catalog/test_locks.py``, on a clock that moves.
+``tests/unit/catalog/test_locks.py`` tests retention periods with a simulated clock.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ FOR_A_DAY = {
 
 @pytest.fixture
 def locked(s3: Any, bucket: str) -> str:
-    """A bucket that was there before it got object lock."""
+    """A bucket on which Object Lock was enabled after creation."""
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     s3.put_object_lock_configuration(Bucket=bucket, ObjectLockConfiguration=ENABLED)
     return bucket
@@ -34,10 +34,10 @@ def remove(s3: Any, bucket: str, key: str, version: str, **more: Any) -> Any:
     return s3.delete_object(Bucket=bucket, Key=key, VersionId=version, **more)
 
 
-def test_a_bucket_made_for_locks(s3: Any) -> None:
-    """Versioned from the first moment, and for ever."""
+def test_bucket_created_with_object_lock_stays_versioned(s3: Any) -> None:
+    """Versioning is enabled from the start and cannot be suspended."""
     name = f"locks-{datetime.now(UTC).timestamp():.6f}"
-    for _ in range(2):  # the second time by a client that missed the answer
+    for _ in range(2):  # The second call is a retry after a lost response.
         s3.create_bucket(Bucket=name, ObjectLockEnabledForBucket=True)
     assert s3.get_object_lock_configuration(Bucket=name)["ObjectLockConfiguration"] == ENABLED
     assert s3.get_bucket_versioning(Bucket=name)["Status"] == "Enabled"
@@ -48,8 +48,8 @@ def test_a_bucket_made_for_locks(s3: Any) -> None:
     s3.delete_bucket(Bucket=name)
 
 
-def test_a_bucket_without_locks(s3: Any, bucket: str) -> None:
-    """Nothing can be locked in it, and it says so; versioning comes first."""
+def test_bucket_without_object_lock_rejects_locks(s3: Any, bucket: str) -> None:
+    """Lock requests fail with specific errors, and enabling Object Lock requires versioning."""
     assert refused(lambda: s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True))[
         :2
     ] == (
@@ -75,8 +75,11 @@ def test_a_bucket_without_locks(s3: Any, bucket: str) -> None:
     )[:2] == ("InvalidBucketState", 409)
 
 
-def test_a_retention_and_who_may_lift_it(s3: Any, locked: str) -> None:
-    """The version stays, a delete marker may hide it; GOVERNANCE yields to whoever asks to bypass it."""
+def test_governance_retention_holds_unless_bypassed(s3: Any, locked: str) -> None:
+    """A retained version cannot be deleted, but a delete marker can hide it.
+
+    A request with BypassGovernanceRetention overrides GOVERNANCE mode.
+    """
     version = s3.put_object(Bucket=locked, Key="k", Body=b"x", **FOR_A_DAY)["VersionId"]
     head = s3.head_object(Bucket=locked, Key="k")
     assert {name: head[name] for name in FOR_A_DAY} == FOR_A_DAY
@@ -109,8 +112,10 @@ def test_a_retention_and_who_may_lift_it(s3: Any, locked: str) -> None:
     assert "Versions" not in s3.list_object_versions(Bucket=locked)
 
 
-def test_a_policy_bounds_retentions(s3: Any, locked: str) -> None:
-    """UG: object-lock-managing, limits of retention periods; by header and by document."""
+def test_policy_limits_retention_periods(s3: Any, locked: str) -> None:
+    """A policy limits retention periods set by header or by document (S3 User Guide, Object
+    Lock).
+    """
     deny = {
         "Effect": "Deny",
         "Principal": "*",
@@ -134,8 +139,11 @@ def test_a_policy_bounds_retentions(s3: Any, locked: str) -> None:
                 call()
 
 
-def test_a_legal_hold_binds_everybody(s3: Any, locked: str) -> None:
-    """Until it is taken off; for copies and uploads in parts too, and never taken from the source of a copy."""
+def test_legal_hold_cannot_be_bypassed(s3: Any, locked: str) -> None:
+    """A legal hold applies until it is removed, also on copies and multipart uploads.
+
+    A copy does not inherit the hold of its source.
+    """
     hold = {"ObjectLockLegalHoldStatus": "ON"}
     upload = create(s3, locked, **hold)
     made = complete(s3, locked, upload, [put_part(s3, locked, upload, 1, b"x")])
@@ -156,8 +164,8 @@ def test_a_legal_hold_binds_everybody(s3: Any, locked: str) -> None:
         remove(s3, locked, name, one)
 
 
-def test_the_default_of_a_bucket(s3: Any, locked: str) -> None:
-    """What a write says itself comes before it."""
+def test_default_retention_applies_to_new_versions(s3: Any, locked: str) -> None:
+    """A write without lock headers gets the bucket's default retention."""
     s3.put_object_lock_configuration(Bucket=locked, ObjectLockConfiguration=DAILY)
     assert s3.get_object_lock_configuration(Bucket=locked)["ObjectLockConfiguration"] == DAILY
     version = s3.put_object(Bucket=locked, Key="k", Body=b"x")["VersionId"]

@@ -1,4 +1,4 @@
-"""``--s3-compat minio``, location constraints, and the hints in the default mode's refusals."""
+"""``--s3-compat minio``, location constraints, and the hints in the default mode's errors."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from botocore.config import Config
 
 from sos.s3.routing.target import S3Settings
 from tests.compat.conftest import Site
-from tests.compat.test_access import ENFORCED, WRITER, ask, policy
+from tests.compat.test_access import ENFORCED, WRITER, anonymous, policy
 from tests.compat.test_multipart import refused
 from tests.support.s3 import endpoint as s3_single
 from tests.support.s3.raw_client import Credentials
@@ -59,7 +59,7 @@ def preflight(site, path, origin=ORIGIN):
         "Access-Control-Request-Method": "PUT",
         "Access-Control-Request-Headers": "Authorization,x-amz-date",
     }
-    return ask(site, "OPTIONS", path, headers)
+    return anonymous(site, "OPTIONS", path, headers)
 
 
 def create_in(s3, constraint):
@@ -72,7 +72,7 @@ def message(call):
     return refused(call)[2]["Message"]
 
 
-# --- CORS -------------------------------------------------------------------------------------------
+# --- CORS -----------------------------------------------------------------------------------------
 def test_preflight_passes_without_rules(start):
     site, _, bucket = start(MINIO)
     for path in (f"/{bucket}/k", f"/{bucket}", "/not-created-yet", "/"):
@@ -92,7 +92,7 @@ def test_responses_and_errors_carry_cors_headers_without_rules(start):
             client.request("GET", "/", headers=origin),
             client.request("GET", f"/{bucket}/missing", headers=origin),
             client.request("GET", "/no-such-bucket/k", headers=origin),
-            ask(site, "GET", f"/{bucket}/k", origin),
+            anonymous(site, "GET", f"/{bucket}/k", origin),
         ]
         assert client.request("GET", f"/{bucket}/k").header("access-control-allow-origin") is None
     assert [response.status for response in responses] == [200, 200, 404, 404, 403]
@@ -108,14 +108,14 @@ def test_own_cors_rules_replace_the_default(start):
     s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": [rule]})
     assert preflight(site, f"/{bucket}/k", "https://app").status == 200
     assert preflight(site, f"/{bucket}/k").status == 403
-    response = ask(site, "GET", f"/{bucket}/k", {"Origin": ORIGIN})
+    response = anonymous(site, "GET", f"/{bucket}/k", {"Origin": ORIGIN})
     assert response.header("access-control-allow-origin") is None
     s3.delete_bucket_cors(Bucket=bucket)
     assert preflight(site, f"/{bucket}/k").status == 200
     assert refused(partial(s3.get_bucket_cors, Bucket=bucket))[0] == "NoSuchCORSConfiguration"
 
 
-def test_refused_preflight_has_one_hint_whatever_the_bucket_has(start):
+def test_rejected_preflight_has_the_same_hint_for_every_bucket(start):
     site, s3, bucket = start(AWS)
     with_rules = site.new_bucket()
     rule = {"AllowedOrigins": ["https://app"], "AllowedMethods": ["GET"]}
@@ -127,7 +127,7 @@ def test_refused_preflight_has_one_hint_whatever_the_bucket_has(start):
     assert "--s3-compat minio" in text
 
 
-# --- regions ----------------------------------------------------------------------------------------
+# --- regions --------------------------------------------------------------------------------------
 def test_minio_mode_accepts_the_constraint_us_east_1(start):
     _, s3, _ = start(MINIO)
     s3.head_bucket(Bucket=create_in(s3, "us-east-1"))
@@ -152,7 +152,7 @@ def test_fixed_region_refuses_other_constraints_with_a_hint(start):
     assert s3.list_buckets(BucketRegion="eu-west-1")["Buckets"] == []
 
 
-# --- owners -----------------------------------------------------------------------------------------
+# --- owners ---------------------------------------------------------------------------------------
 @pytest.mark.parametrize("settings", [AWS, MINIO], ids=["aws", "minio"])
 def test_owners_have_a_display_name_only_in_minio_mode(start, settings):
     _, s3, bucket = start(settings)
@@ -181,7 +181,7 @@ def test_owners_have_a_display_name_only_in_minio_mode(start, settings):
     s3.put_bucket_acl(Bucket=bucket, AccessControlPolicy=acl)
 
 
-# --- documents --------------------------------------------------------------------------------------
+# --- documents ------------------------------------------------------------------------------------
 def test_minio_spellings_of_documents_need_minio_mode(start):
     def calls(settings):
         _, s3, bucket = start(settings)
@@ -207,22 +207,22 @@ def test_status_of_put_bucket_tagging(start, settings, status):
     assert done["ResponseMetadata"]["HTTPStatusCode"] == status
 
 
-# --- public access ----------------------------------------------------------------------------------
+# --- public access --------------------------------------------------------------------------------
 def test_new_bucket_accepts_public_acls_and_policies_in_minio_mode(start):
     site, s3, bucket = start(MINIO)
     s3.put_object(Bucket=bucket, Key="public", Body=b"a", ACL="public-read")
     s3.put_object(Bucket=bucket, Key="private", Body=b"b")
-    assert ask(site, "GET", f"/{bucket}/public").body == b"a"
-    assert ask(site, "GET", f"/{bucket}/private").status == 403
+    assert anonymous(site, "GET", f"/{bucket}/public").body == b"a"
+    assert anonymous(site, "GET", f"/{bucket}/private").status == 403
     block = {"IgnorePublicAcls": True}
     s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration=block)
     s3.put_object(Bucket=bucket, Key="public", Body=b"a", ACL="public-read")
-    assert ask(site, "GET", f"/{bucket}/public").status == 403
+    assert anonymous(site, "GET", f"/{bucket}/public").status == 403
     s3.put_bucket_policy(Bucket=bucket, Policy=policy(bucket))
-    assert ask(site, "GET", f"/{bucket}/private").body == b"b"
+    assert anonymous(site, "GET", f"/{bucket}/private").body == b"b"
 
 
-def test_following_the_hints_lifts_the_refusals(start):
+def test_following_the_hints_resolves_the_errors(start):
     _, s3, bucket = start(AWS)
     put_object = partial(s3.put_object, Bucket=bucket, Key="k", ACL="public-read")
     put_acl = partial(s3.put_bucket_acl, Bucket=bucket, ACL="public-read")
@@ -243,7 +243,7 @@ def test_following_the_hints_lifts_the_refusals(start):
     enforce()
 
 
-def test_only_the_owner_learns_the_cause_of_a_refusal(start):
+def test_only_the_owner_sees_the_cause_of_a_denial(start):
     site, s3, bucket = start(AWS)
     denying = site.new_bucket()
     s3.put_bucket_policy(Bucket=denying, Policy=policy(denying, "s3:PutObject", Effect="Deny"))
@@ -251,8 +251,8 @@ def test_only_the_owner_learns_the_cause_of_a_refusal(start):
     acl = {"x-amz-acl": "public-read"}
     for name in (bucket, denying, "no-such-bucket"):
         for response in (
-            ask(site, "PUT", f"/{name}/k", acl),
-            ask(site, "PUT", f"/{name}?acl", acl),
-            ask(site, "PUT", f"/{name}?policy", body=policy(name).encode()),
+            anonymous(site, "PUT", f"/{name}/k", acl),
+            anonymous(site, "PUT", f"/{name}?acl", acl),
+            anonymous(site, "PUT", f"/{name}?policy", body=policy(name).encode()),
         ):
             assert (response.status, response.xml().findtext("Message")) == (403, "Access Denied")

@@ -1,4 +1,4 @@
-"""Multipart uploads, by boto3 as people use it: over HTTP, over TLS, and with each request on another of three nodes (s3.md 7, 8)."""
+"""Multipart uploads through boto3."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from botocore.exceptions import ClientError
 
 MIB = 1024 * 1024
 PART = 5 * MIB
-# Checksums that cannot be combined from those of parts; boto3 computes all of them but MD5.
+# Checksums that cannot be combined from part checksums. boto3 computes these, but not MD5.
 HASHES: dict[str, Callable[[bytes], bytes]] = {
     "SHA1": lambda data: hashlib.sha1(data, usedforsecurity=False).digest(),
     "SHA256": lambda data: hashlib.sha256(data).digest(),
@@ -51,7 +51,7 @@ def create(s3: Any, bucket: str, key: str = "k", **more: Any) -> str:
 
 
 def put_part(s3: Any, bucket: str, upload: str, number: int, body: bytes, **more: Any) -> Any:
-    answer = s3.upload_part(
+    response = s3.upload_part(
         Bucket=bucket,
         Key=more.pop("Key", "k"),
         UploadId=upload,
@@ -59,7 +59,7 @@ def put_part(s3: Any, bucket: str, upload: str, number: int, body: bytes, **more
         Body=body,
         **more,
     )
-    return {"PartNumber": number, "ETag": answer["ETag"]}
+    return {"PartNumber": number, "ETag": response["ETag"]}
 
 
 def complete(s3: Any, bucket: str, upload: str, parts: list[Any], **more: Any) -> Any:
@@ -83,7 +83,7 @@ def etag_of(pieces: list[bytes]) -> str:
 
 
 def test_upload_file_and_download_file(s3: Any, bucket: str, tmp_path: Any) -> None:
-    """What everybody does with a large file: parts up in threads, ranges down in threads."""
+    """boto3 transfers a large file with parallel part uploads and parallel ranged GETs."""
     data = data_of(3 * PART + 12345)
     source, target = tmp_path / "up", tmp_path / "down"
     source.write_bytes(data)
@@ -102,7 +102,7 @@ def test_upload_file_and_download_file(s3: Any, bucket: str, tmp_path: Any) -> N
 
 
 def test_ranges_and_parts(s3: Any, bucket: str) -> None:
-    """Ranges across the edges of parts, and single parts by number (s3.md 5)."""
+    """A range can cross part boundaries, and a single part can be read by its number."""
     pieces = [data_of(PART, 1), data_of(PART + 3, 2), data_of(7, 3)]
     whole = b"".join(pieces)
     upload = create(s3, bucket)
@@ -118,16 +118,16 @@ def test_ranges_and_parts(s3: Any, bucket: str) -> None:
         (PART - 5, 2 * PART + 8),
         (len(whole) - 3, len(whole)),
     ):
-        answer = s3.get_object(Bucket=bucket, Key="k", Range=f"bytes={start}-{stop - 1}")
-        assert answer["Body"].read() == whole[start:stop]
-        assert answer["ContentRange"] == f"bytes {start}-{stop - 1}/{len(whole)}"
+        response = s3.get_object(Bucket=bucket, Key="k", Range=f"bytes={start}-{stop - 1}")
+        assert response["Body"].read() == whole[start:stop]
+        assert response["ContentRange"] == f"bytes {start}-{stop - 1}/{len(whole)}"
     begin = 0
     for number, piece in enumerate(pieces, 1):
-        answer = s3.get_object(Bucket=bucket, Key="k", PartNumber=number)
-        assert answer["Body"].read() == piece
-        assert answer["PartsCount"] == 3
-        assert answer["ETag"] == etag_of(pieces)
-        assert answer["ContentRange"] == f"bytes {begin}-{begin + len(piece) - 1}/{len(whole)}"
+        response = s3.get_object(Bucket=bucket, Key="k", PartNumber=number)
+        assert response["Body"].read() == piece
+        assert response["PartsCount"] == 3
+        assert response["ETag"] == etag_of(pieces)
+        assert response["ContentRange"] == f"bytes {begin}-{begin + len(piece) - 1}/{len(whole)}"
         head = s3.head_object(Bucket=bucket, Key="k", PartNumber=number)
         assert (head["ContentLength"], head["PartsCount"]) == (len(piece), 3)
         begin += len(piece)
@@ -136,7 +136,7 @@ def test_ranges_and_parts(s3: Any, bucket: str) -> None:
 
 
 def test_invisible_until_completed_and_gone_when_aborted(s3: Any, bucket: str) -> None:
-    """An upload in progress shows in its own lists alone; an aborted one nowhere."""
+    """An upload in progress appears only in upload and part listings, and disappears on abort."""
     upload = create(s3, bucket)
     put_part(s3, bucket, upload, 1, b"one")
     assert refused(lambda: s3.head_object(Bucket=bucket, Key="k"))[1] == 404
@@ -147,7 +147,8 @@ def test_invisible_until_completed_and_gone_when_aborted(s3: Any, bucket: str) -
     assert (part["PartNumber"], part["Size"]) == (1, 3)
 
     s3.abort_multipart_upload(Bucket=bucket, Key="k", UploadId=upload)
-    s3.abort_multipart_upload(Bucket=bucket, Key="k", UploadId=upload)  # again: 204 for a day
+    # A repeated abort returns 204 for one day.
+    s3.abort_multipart_upload(Bucket=bucket, Key="k", UploadId=upload)
 
     assert s3.list_multipart_uploads(Bucket=bucket).get("Uploads", []) == []
     for call in (
@@ -160,15 +161,15 @@ def test_invisible_until_completed_and_gone_when_aborted(s3: Any, bucket: str) -
         assert refused(call)[:2] == ("NoSuchUpload", 404)
 
 
-def test_the_upload_of_another_key_is_none(s3: Any, bucket: str) -> None:
-    """An upload id is bound to bucket and key (s3.md 7)."""
+def test_upload_id_is_invalid_for_another_key(s3: Any, bucket: str) -> None:
+    """An upload id is valid only for its bucket and key."""
     upload = create(s3, bucket)
-    answer = refused(lambda: put_part(s3, bucket, upload, 1, b"x", Key="other"))
-    assert answer[:2] == ("NoSuchUpload", 404)
+    response = refused(lambda: put_part(s3, bucket, upload, 1, b"x", Key="other"))
+    assert response[:2] == ("NoSuchUpload", 404)
 
 
-def test_a_part_again_replaces_it(s3: Any, bucket: str) -> None:
-    """The last in the log wins, and only its ETag is accepted."""
+def test_uploading_a_part_again_replaces_it(s3: Any, bucket: str) -> None:
+    """The part that is last in the log wins, and Complete accepts only its ETag."""
     upload = create(s3, bucket)
     old = put_part(s3, bucket, upload, 1, data_of(100_000, 1))
     new = put_part(s3, bucket, upload, 1, data_of(70_000, 2))
@@ -181,7 +182,9 @@ def test_a_part_again_replaces_it(s3: Any, bucket: str) -> None:
 
 
 def test_complete_again_answers_the_same_even_after_an_overwrite(s3: Any, bucket: str) -> None:
-    """A client that lost the answer asks again: nothing changes, and the answer is that of then (s3.md 7)."""
+    """A client that lost the response retries. It gets the original response, and nothing
+    changes.
+    """
     upload = create(s3, bucket)
     part = put_part(s3, bucket, upload, 1, b"multipart")
     first = complete(s3, bucket, upload, [part])
@@ -193,33 +196,38 @@ def test_complete_again_answers_the_same_even_after_an_overwrite(s3: Any, bucket
     assert read(s3, bucket) == b"later"
     other = {"PartNumber": 2, "ETag": part["ETag"]}
     assert refused(lambda: complete(s3, bucket, upload, [part, other]))[0] == "NoSuchUpload"
-    s3.abort_multipart_upload(Bucket=bucket, Key="k", UploadId=upload)  # 204, and nothing goes
+    # An abort after Complete returns 204 and deletes nothing.
+    s3.abort_multipart_upload(Bucket=bucket, Key="k", UploadId=upload)
     assert read(s3, bucket) == b"later"
 
 
-def test_lists_that_are_refused(s3: Any, bucket: str) -> None:
-    """Order, unknown parts, small parts, sizes: each refusal leaves the upload as it was (s3.md 7)."""
+def test_invalid_part_lists_are_rejected(s3: Any, bucket: str) -> None:
+    """A wrong order, an unknown or small part, or a wrong size fails and leaves the upload
+    intact.
+    """
     upload = create(s3, bucket)
     one = put_part(s3, bucket, upload, 1, b"too small to be the first")
     two = put_part(s3, bucket, upload, 2, b"two")
 
-    def told(parts: list[Any], **more: Any) -> tuple[str, int]:
+    def error_of(parts: list[Any], **more: Any) -> tuple[str, int]:
         return refused(lambda: complete(s3, bucket, upload, parts, **more))[:2]
 
-    assert told([two, one]) == ("InvalidPartOrder", 400)
-    assert told([one, one]) == ("InvalidPartOrder", 400)
-    assert told([{"PartNumber": 3, "ETag": one["ETag"]}]) == ("InvalidPart", 400)
-    assert told([{"PartNumber": 2, "ETag": one["ETag"]}]) == ("InvalidPart", 400)
-    assert told([one, two]) == ("EntityTooSmall", 400)
-    assert told([two], MpuObjectSize=4) == ("InvalidRequest", 400)
-    assert told([two], ChecksumCRC64NVME="AAAAAAAAAAA=") == ("BadDigest", 400)
-    assert told([]) == ("MalformedXML", 400)
-    complete(s3, bucket, upload, [two], MpuObjectSize=3)  # parts that are not listed go
+    assert error_of([two, one]) == ("InvalidPartOrder", 400)
+    assert error_of([one, one]) == ("InvalidPartOrder", 400)
+    assert error_of([{"PartNumber": 3, "ETag": one["ETag"]}]) == ("InvalidPart", 400)
+    assert error_of([{"PartNumber": 2, "ETag": one["ETag"]}]) == ("InvalidPart", 400)
+    assert error_of([one, two]) == ("EntityTooSmall", 400)
+    assert error_of([two], MpuObjectSize=4) == ("InvalidRequest", 400)
+    assert error_of([two], ChecksumCRC64NVME="AAAAAAAAAAA=") == ("BadDigest", 400)
+    assert error_of([]) == ("MalformedXML", 400)
+    complete(s3, bucket, upload, [two], MpuObjectSize=3)  # Unlisted parts are discarded.
     assert read(s3, bucket) == b"two"
 
 
 def test_conditions_are_decided_at_the_end(s3: Any, bucket: str) -> None:
-    """If-None-Match and If-Match on Complete; a key written since Create is a conflict (s3.md 4.3)."""
+    """Complete evaluates If-None-Match and If-Match. A write to the key since Create is a
+    conflict.
+    """
     first, second, third = (create(s3, bucket) for _ in range(3))
     parts = [put_part(s3, bucket, upload, 1, upload.encode()) for upload in (first, second, third)]
 
@@ -238,7 +246,7 @@ def test_conditions_are_decided_at_the_end(s3: Any, bucket: str) -> None:
 
 
 def test_one_of_many_racing_completes_wins(s3: Any, bucket: str) -> None:
-    """N conditional uploads, one object: exactly one is told that it is the one (P5)."""
+    """Of several concurrent conditional uploads to one key, exactly one succeeds (P5)."""
     uploads = [create(s3, bucket, "race") for _ in range(8)]
     parts = [put_part(s3, bucket, upload, 1, upload.encode(), Key="race") for upload in uploads]
 
@@ -260,9 +268,9 @@ def test_one_of_many_racing_completes_wins(s3: Any, bucket: str) -> None:
 
 
 def test_same_upload_completed_and_aborted_at_once(s3: Any, bucket: str) -> None:
-    """Whatever comes first in the log holds; no half of an object is ever seen (s3.md 7)."""
-    for turn in range(4):
-        key = f"turn-{turn}"
+    """The command that is first in the log wins, and a partial object is never visible."""
+    for attempt in range(4):
+        key = f"attempt-{attempt}"
         upload = create(s3, bucket, key)
         part = put_part(s3, bucket, upload, 1, b"whole", Key=key)
 
@@ -290,11 +298,11 @@ def test_same_upload_completed_and_aborted_at_once(s3: Any, bucket: str) -> None
 
 @pytest.mark.parametrize("algorithm", ["CRC32", "CRC32C", *HASHES])
 def test_composite_checksums(s3: Any, bucket: str, algorithm: str) -> None:
-    """Of the checksums of the parts, with their number (s3.md 8)."""
+    """A composite checksum is the checksum of the part checksums, followed by the part count."""
     pieces = [data_of(PART, 1), b"last"]
-    answer = s3.create_multipart_upload(Bucket=bucket, Key="k", ChecksumAlgorithm=algorithm)
-    assert (answer["ChecksumAlgorithm"], answer["ChecksumType"]) == (algorithm, "COMPOSITE")
-    upload = answer["UploadId"]
+    response = s3.create_multipart_upload(Bucket=bucket, Key="k", ChecksumAlgorithm=algorithm)
+    assert (response["ChecksumAlgorithm"], response["ChecksumType"]) == (algorithm, "COMPOSITE")
+    upload = response["UploadId"]
     name = f"Checksum{algorithm}"
     parts, digests = [], b""
     for number, piece in enumerate(pieces, 1):
@@ -328,7 +336,7 @@ def test_composite_checksums(s3: Any, bucket: str, algorithm: str) -> None:
 
 
 def test_full_object_checksums_are_combined(s3: Any, bucket: str) -> None:
-    """Of all bytes, without reading them again; a wrong claim is refused (s3.md 8)."""
+    """The checksum of the whole object is combined from the parts. A wrong value is rejected."""
     pieces = [data_of(PART, 4), data_of(PART, 5), b"end"]
     expected = base64.b64encode(zlib.crc32(b"".join(pieces)).to_bytes(4)).decode()
     upload = create(s3, bucket, ChecksumAlgorithm="CRC32", ChecksumType="FULL_OBJECT")
@@ -346,7 +354,9 @@ def test_full_object_checksums_are_combined(s3: Any, bucket: str) -> None:
 
 
 def test_without_an_algorithm_the_object_has_a_crc64(s3: Any, bucket: str) -> None:
-    """Parts may carry any checksum; the object gets the combined CRC64NVME, equal to that of one PUT (s3.md 8)."""
+    """Whatever checksums the parts have, the object gets the same CRC64NVME as from a single
+    PUT.
+    """
     pieces = [data_of(PART, 6), b"tail"]
     upload = create(s3, bucket)
     parts = [put_part(s3, bucket, upload, at + 1, piece) for at, piece in enumerate(pieces)]
@@ -362,28 +372,31 @@ def test_without_an_algorithm_the_object_has_a_crc64(s3: Any, bucket: str) -> No
     ("algorithm", "kind"),
     [("SHA256", "FULL_OBJECT"), ("SHA1", "FULL_OBJECT"), ("CRC64NVME", "COMPOSITE")],
 )
-def test_pairs_that_cannot_be(s3: Any, bucket: str, algorithm: str, kind: str) -> None:
-    """s3.md 8: not every algorithm has both types."""
-    answer = refused(lambda: create(s3, bucket, ChecksumAlgorithm=algorithm, ChecksumType=kind))
-    assert answer[:2] == ("InvalidRequest", 400)
+def test_invalid_checksum_type_is_rejected(s3: Any, bucket: str, algorithm: str, kind: str) -> None:
+    """Not every algorithm supports both checksum types."""
+    response = refused(lambda: create(s3, bucket, ChecksumAlgorithm=algorithm, ChecksumType=kind))
+    assert response[:2] == ("InvalidRequest", 400)
 
 
 def test_parts_of_another_algorithm_are_refused(s3: Any, bucket: str) -> None:
-    """The upload's algorithm holds for its parts."""
+    """Each part must use the upload's checksum algorithm."""
     upload = create(s3, bucket, ChecksumAlgorithm="SHA256")
-    answer = refused(lambda: put_part(s3, bucket, upload, 1, b"x", ChecksumAlgorithm="CRC32"))
-    assert answer[:2] == ("InvalidRequest", 400)
+    response = refused(lambda: put_part(s3, bucket, upload, 1, b"x", ChecksumAlgorithm="CRC32"))
+    assert response[:2] == ("InvalidRequest", 400)
 
 
-def test_copies_of_parts_and_of_objects_in_parts(s3: Any, bucket: str) -> None:
-    """UploadPartCopy with and without ranges; a copy of the result is one object with a plain MD5 (s3.md 1.1.6, 7)."""
+def test_part_copy_and_copy_of_a_multipart_object(s3: Any, bucket: str) -> None:
+    """UploadPartCopy works with and without a range.
+
+    A copy of the completed object is a single-part object whose ETag is a plain MD5.
+    """
     source = data_of(PART + 100, 8)
     s3.put_object(Bucket=bucket, Key="source", Body=source)
     named = {"Bucket": bucket, "Key": "source"}
     upload = create(s3, bucket)
 
     def copied(number: int, **more: Any) -> Any:
-        answer = s3.upload_part_copy(
+        response = s3.upload_part_copy(
             Bucket=bucket,
             Key="k",
             UploadId=upload,
@@ -391,14 +404,14 @@ def test_copies_of_parts_and_of_objects_in_parts(s3: Any, bucket: str) -> None:
             CopySource=named,
             **more,
         )
-        return {"PartNumber": number, "ETag": answer["CopyPartResult"]["ETag"]}
+        return {"PartNumber": number, "ETag": response["CopyPartResult"]["ETag"]}
 
     parts = [copied(1), copied(2, CopySourceRange="bytes=10-19")]
     for bad in ("bytes=0-", "bytes=5-4", f"bytes=0-{len(source)}"):
         assert refused(partial(copied, 3, CopySourceRange=bad))[0] == "InvalidArgument"
     assert refused(lambda: copied(3, CopySourceIfMatch='"no"'))[:2] == ("PreconditionFailed", 412)
     far = datetime(2098, 1, 1, tzinfo=UTC)
-    parts[0] = copied(1, CopySourceIfModifiedSince=far)  # what has not come yet is ignored
+    parts[0] = copied(1, CopySourceIfModifiedSince=far)  # A future date is ignored.
     complete(s3, bucket, upload, parts)
     whole = source + source[10:20]
     assert read(s3, bucket) == whole
@@ -412,8 +425,10 @@ def test_copies_of_parts_and_of_objects_in_parts(s3: Any, bucket: str) -> None:
     assert s3.head_object(Bucket=bucket, Key="copy")["ETag"] == f'"{md5}"'
 
 
-def test_lists_come_in_pages(s3: Any, bucket: str) -> None:
-    """Uploads by key and then by creation, prefixes rolled up; parts by number (s3.md 6.6, 6.7)."""
+def test_upload_and_part_listings_are_paginated(s3: Any, bucket: str) -> None:
+    """Uploads are ordered by key and then creation time, with common prefixes. Parts are ordered by
+    number.
+    """
     keys = ["a/1", "a/2", "b", "b", "b", "c/" + "k" * 900, "d"]
     made = [(key, create(s3, bucket, key)) for key in keys]
 
@@ -450,7 +465,7 @@ def test_lists_come_in_pages(s3: Any, bucket: str) -> None:
 
 
 def test_a_bucket_with_uploads_can_be_deleted(s3: Any, bucket: str) -> None:
-    """They are aborted with it, and a new bucket of the name has none (s3.md 1.1.4)."""
+    """DeleteBucket aborts the uploads, and a new bucket with the same name has none."""
     upload = create(s3, bucket)
     put_part(s3, bucket, upload, 1, data_of(100_000))
     s3.delete_bucket(Bucket=bucket)
@@ -462,14 +477,14 @@ def test_a_bucket_with_uploads_can_be_deleted(s3: Any, bucket: str) -> None:
 
 @pytest.mark.parametrize("number", [0, 10001])
 def test_part_numbers_have_bounds(s3: Any, bucket: str, number: int) -> None:
-    """1 to 10,000 (UG: qfacts)."""
+    """Part numbers range from 1 to 10,000 (S3 User Guide, multipart upload limits)."""
     upload = create(s3, bucket)
-    answer = refused(lambda: put_part(s3, bucket, upload, number, b"x"))
-    assert answer[:2] == ("InvalidArgument", 400)
+    response = refused(lambda: put_part(s3, bucket, upload, number, b"x"))
+    assert response[:2] == ("InvalidArgument", 400)
 
 
 def test_tiny_and_empty_last_parts(s3: Any, bucket: str) -> None:
-    """pyarrow ends its uploads so; a single empty part makes an empty object."""
+    """pyarrow can end an upload with an empty part. A single empty part makes an empty object."""
     upload = create(s3, bucket)
     parts = [put_part(s3, bucket, upload, 1, data_of(PART)), put_part(s3, bucket, upload, 2, b"")]
     complete(s3, bucket, upload, parts)

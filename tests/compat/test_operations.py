@@ -1,4 +1,4 @@
-"""Each operation by signed requests of an independent client: statuses, headers, documents (s3.md 1)."""
+"""Checks the status, headers and documents of each operation with an independent raw client."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def keys_of(response: RawResponse) -> list[str]:
 def test_every_payload_mode_stores_the_bytes(
     client: RawClient, bucket: str, mode: Mode, size: int
 ) -> None:
-    """What is put is what is got, in each payload mode, HTTP-chunked too (s3.md 3.2)."""
+    """GET returns the bytes of a PUT in each payload mode, also inside HTTP chunked encoding."""
     data = body_of(size)
     trailers = (Mode.CHUNKED_TRAILER, Mode.UNSIGNED_TRAILER)
     trailer = ("x-amz-checksum-crc32", crc32_base64(data)) if mode in trailers else None
@@ -100,8 +100,8 @@ def test_every_payload_mode_stores_the_bytes(
 
 
 @pytest.mark.parametrize("key", ODD_KEYS)
-def test_odd_keys_are_literal(client: RawClient, bucket: str, key: str) -> None:
-    """Keys are decoded once, never folded or normalised, and listed as stored (s3.md 2.2)."""
+def test_unusual_keys_are_not_normalized(client: RawClient, bucket: str, key: str) -> None:
+    """Keys are percent-decoded once, never normalized, and listed as stored."""
     put(client, bucket, key, b"odd")
 
     got = client.request("GET", f"/{bucket}/{key}")
@@ -152,7 +152,7 @@ def test_stored_headers_come_back_as_sent(client: RawClient, bucket: str) -> Non
 def test_metadata_that_is_not_ascii_comes_back_as_encoded_words(
     client: RawClient, bucket: str
 ) -> None:
-    """Raw UTF-8 in metadata is returned as RFC 2047 words (s3.md 1.1.1)."""
+    """Raw UTF-8 in metadata is returned as RFC 2047 encoded words."""
     put(client, bucket, "k", b"x", x_amz_meta_name="Grüße")
 
     value = client.request("HEAD", f"/{bucket}/k").header("x-amz-meta-name")
@@ -174,7 +174,7 @@ def test_metadata_that_is_not_ascii_comes_back_as_encoded_words(
 def test_ranges(
     client: RawClient, bucket: str, wanted: str, content_range: str, slice_: slice
 ) -> None:
-    """One range is answered exactly (s3.md 5)."""
+    """A single range returns exactly the requested bytes."""
     data = b"0123456789"
     put(client, bucket, "k", data)
 
@@ -190,7 +190,7 @@ def test_ranges(
     ("start", "stop"), [(0, 1), (1024 * 1024 - 1, 1024 * 1024 + 1), (2_000_000, 3_145_745)]
 )
 def test_ranges_of_a_blob(client: RawClient, bucket: str, start: int, stop: int) -> None:
-    """Ranges across block edges read and verify only those blocks (s3.md 5)."""
+    """Ranges within a block and across block boundaries return the right bytes."""
     data = body_of(3 * 1024 * 1024 + 17)
     put(client, bucket, "k", data)
 
@@ -201,7 +201,7 @@ def test_ranges_of_a_blob(client: RawClient, bucket: str, start: int, stop: int)
 
 
 def test_range_on_an_empty_object_is_unsatisfiable(client: RawClient, bucket: str) -> None:
-    """Any range on an empty object is 416 with its size (s3.md 5)."""
+    """Any range on an empty object returns 416 with the object's size."""
     put(client, bucket, "k", b"")
 
     got = client.request("GET", f"/{bucket}/k", headers={"range": "bytes=0-0"})
@@ -210,8 +210,8 @@ def test_range_on_an_empty_object_is_unsatisfiable(client: RawClient, bucket: st
     assert got.header("content-range") == "bytes */0"
 
 
-def test_a_plain_object_is_its_own_only_part(client: RawClient, bucket: str) -> None:
-    """partNumber=1 is the whole object as 206; beyond it 416 (s3.md 5)."""
+def test_single_part_object_has_only_part_one(client: RawClient, bucket: str) -> None:
+    """partNumber=1 returns the whole object with 206, and a higher number returns 416."""
     put(client, bucket, "k", b"0123456789")
 
     first = client.request("GET", f"/{bucket}/k", query=[("partNumber", "1")])
@@ -222,7 +222,7 @@ def test_a_plain_object_is_its_own_only_part(client: RawClient, bucket: str) -> 
 
 
 def test_read_conditions(client: RawClient, bucket: str) -> None:
-    """If-* decide 200, 304 and 412 in their order (RFC 9110, 13.2.2; s3.md 4.1)."""
+    """Conditional headers give 200, 304 or 412, with the precedence of RFC 9110, section 13.2.2."""
     etag = put(client, bucket, "k", b"data").header("etag") or ""
     modified = client.request("HEAD", f"/{bucket}/k").header("last-modified") or ""
     old = "Wed, 21 Oct 2015 07:28:00 GMT"
@@ -266,7 +266,7 @@ def test_response_overrides_replace_headers(client: RawClient, bucket: str) -> N
 
 
 def test_checksums_are_shown_on_demand(client: RawClient, bucket: str) -> None:
-    """With x-amz-checksum-mode, a whole object shows its checksum, a range does not (s3.md 8)."""
+    """With x-amz-checksum-mode, a full read returns the checksum and a ranged read does not."""
     data = b"checked"
     digest = base64.b64encode(hashlib.sha256(data).digest()).decode()
     put(client, bucket, "k", data, x_amz_checksum_sha256=digest)
@@ -285,7 +285,7 @@ def test_checksums_are_shown_on_demand(client: RawClient, bucket: str) -> None:
 
 
 def test_write_conditions(client: RawClient, bucket: str) -> None:
-    """Conditional writes and deletes, row by row of the table (s3.md 4.3)."""
+    """Conditional PUT and DELETE give the right status for each condition and object state."""
 
     def write(**headers: str) -> tuple[int, str]:
         named = {name.replace("_", "-"): value for name, value in headers.items()}
@@ -314,7 +314,7 @@ def test_write_conditions(client: RawClient, bucket: str) -> None:
 
 
 def test_a_failed_condition_names_its_header(client: RawClient, bucket: str) -> None:
-    """412 carries Condition (s3.md 4.1, 4.3)."""
+    """The error document of a 412 has a Condition element."""
     put(client, bucket, "k")
 
     refused = client.request("PUT", f"/{bucket}/k", body=b"y", headers={"if-none-match": "*"})
@@ -325,7 +325,9 @@ def test_a_failed_condition_names_its_header(client: RawClient, bucket: str) -> 
 # --- copies ---------------------------------------------------------------------------------------
 @pytest.mark.parametrize("size", [0, 100, 70_000])
 def test_copies(client: RawClient, bucket: str, size: int) -> None:
-    """A copy keeps bytes, metadata and checksum; REPLACE takes the request's (s3.md 1.1.6)."""
+    """A copy keeps the bytes, metadata and checksum. REPLACE uses the request's metadata
+    instead.
+    """
     data = body_of(size)
     put(client, bucket, "source", data, content_type="text/plain", x_amz_meta_a="1")
     source = {"x-amz-copy-source": f"/{bucket}/source"}
@@ -356,7 +358,7 @@ def test_copies(client: RawClient, bucket: str, size: int) -> None:
 
 
 def test_copy_onto_itself_may_change_metadata(client: RawClient, bucket: str) -> None:
-    """A self-copy with REPLACE is how metadata is changed (s3.md 1.1.6)."""
+    """Clients change metadata by copying an object onto itself with REPLACE."""
     put(client, bucket, "k", b"data", x_amz_meta_a="1")
 
     changed = client.request(
@@ -375,7 +377,7 @@ def test_copy_onto_itself_may_change_metadata(client: RawClient, bucket: str) ->
 
 
 def test_copy_failures(client: RawClient, bucket: str) -> None:
-    """Source and destination failures have their own codes (s3.md 1.1.6, 4.2)."""
+    """Each failure of the source or the destination has its own error code."""
     etag = put(client, bucket, "k").header("etag") or ""
 
     def copy(source: str, target: str = "copy", **headers: str) -> tuple[int, str]:
@@ -395,7 +397,7 @@ def test_copy_failures(client: RawClient, bucket: str) -> None:
 
 # --- deletes --------------------------------------------------------------------------------------
 def test_delete_many(client: RawClient, bucket: str) -> None:
-    """One request deletes many keys; failures of a key stand inside the 200 (s3.md 1.1.7)."""
+    """One request deletes many keys. The 200 response lists the keys that failed."""
     for key in ("a", "b", "c%2Fd"):
         put(client, bucket, key)
     document = (
@@ -404,7 +406,7 @@ def test_delete_many(client: RawClient, bucket: str) -> None:
         b"<Object><Key>b</Key><ETag>other</ETag></Object><Object><Key>c/d</Key></Object></Delete>"
     )
 
-    answer = client.request(
+    response = client.request(
         "POST",
         f"/{bucket}",
         query=[("delete", "")],
@@ -412,32 +414,33 @@ def test_delete_many(client: RawClient, bucket: str) -> None:
         headers={"x-amz-checksum-crc32": crc32_base64(document)},
     )
 
-    assert answer.status == 200
-    deleted = [found.findtext("Key") for found in answer.xml().iterfind("Deleted")]
+    assert response.status == 200
+    deleted = [found.findtext("Key") for found in response.xml().iterfind("Deleted")]
     errors = [
-        (found.findtext("Key"), found.findtext("Code")) for found in answer.xml().iterfind("Error")
+        (found.findtext("Key"), found.findtext("Code"))
+        for found in response.xml().iterfind("Error")
     ]
     assert deleted == ["a", "absent", "c/d"]
     assert errors == [("b", "PreconditionFailed")]
     assert keys_of(client.request("GET", f"/{bucket}")) == ["b"]
 
 
-def test_quiet_delete_many_answers_errors_only(client: RawClient, bucket: str) -> None:
-    """Quiet leaves only Error (S3 API: DeleteObjects)."""
+def test_quiet_batch_delete_returns_only_errors(client: RawClient, bucket: str) -> None:
+    """In quiet mode, the response has only Error elements (S3 API: DeleteObjects)."""
     document = b"<Delete><Quiet>true</Quiet><Object><Key>a</Key></Object></Delete>"
     digest = base64.b64encode(hashlib.md5(document, usedforsecurity=False).digest()).decode()
 
-    answer = client.request(
+    response = client.request(
         "POST", f"/{bucket}", query=[("delete", "")], body=document, headers={"content-md5": digest}
     )
 
-    assert answer.status == 200
-    assert list(answer.xml()) == []
+    assert response.status == 200
+    assert list(response.xml()) == []
 
 
 # --- buckets --------------------------------------------------------------------------------------
 def test_buckets(site: Site, client: RawClient) -> None:
-    """Create, create again, head, locate, list, refuse to delete while full, delete (s3.md 1.1)."""
+    """A bucket can be created twice, inspected and listed, and deleted only when it is empty."""
     name = site.new_bucket()
 
     again = client.request("PUT", f"/{name}")
@@ -467,13 +470,16 @@ def test_buckets(site: Site, client: RawClient) -> None:
 
 def test_location_constraint_in_us_east_1(client: RawClient) -> None:
     """An empty constraint is accepted, whether or not the region is fixed."""
-    document = b"<CreateBucketConfiguration><LocationConstraint>%s</LocationConstraint></CreateBucketConfiguration>"
+    document = (
+        b"<CreateBucketConfiguration><LocationConstraint>%s</LocationConstraint>"
+        b"</CreateBucketConfiguration>"
+    )
 
     assert client.request("PUT", "/compat-located", body=document % b"").status == 200
 
 
 def test_list_buckets_by_pages(site: Site, client: RawClient) -> None:
-    """max-buckets pages with a token, prefix filters (s3.md 1.1.3)."""
+    """ListBuckets paginates with max-buckets and a continuation token, and filters by prefix."""
     names = sorted(site.new_bucket() for _ in range(3))
     prefix = ("prefix", "compat-")
     seen: list[str] = []
@@ -513,17 +519,17 @@ def test_list_buckets_by_pages(site: Site, client: RawClient) -> None:
 def test_what_is_not_configured_is_told_truthfully(
     client: RawClient, bucket: str, selector: str, status: int, expected: str
 ) -> None:
-    """GET of a sub-resource that we do not configure (s3.md 1.4); DELETE has nothing to delete."""
+    """GET of an unconfigured subresource returns an empty document or its specific 404."""
     got = client.request("GET", f"/{bucket}", query=[(selector, "")])
 
     assert got.status == status
     assert (got.xml().tag if status == 200 else got.code) == expected
-    if selector not in ("uploads", "object-lock"):  # the latter is for ever
+    if selector not in ("uploads", "object-lock"):  # Object Lock cannot be disabled.
         assert client.request("DELETE", f"/{bucket}", query=[(selector, "")]).status in (204, 501)
 
 
 def test_subresources_of_an_object(client: RawClient, bucket: str) -> None:
-    """An object's tagging is an empty set; of an absent object it is 404 (s3.md 1.4)."""
+    """An untagged object has an empty tag set, and a missing object returns 404."""
     put(client, bucket, "k")
 
     tags = client.request("GET", f"/{bucket}/k", query=[("tagging", "")])
@@ -536,7 +542,7 @@ def test_subresources_of_an_object(client: RawClient, bucket: str) -> None:
 
 # --- listings -------------------------------------------------------------------------------------
 def test_listing_pages_join_to_the_whole(client: RawClient, bucket: str) -> None:
-    """Pages joined are the whole listing, in byte order, without repeats (s3.md 6.1, 6.4)."""
+    """The pages together contain each key and common prefix exactly once."""
     names = [f"{letter}/{number}" for letter in "abc" for number in range(4)] + ["z", "a"]
     for name in names:
         put(client, bucket, name)
@@ -560,7 +566,7 @@ def test_listing_pages_join_to_the_whole(client: RawClient, bucket: str) -> None
 
 
 def test_listing_v1_and_v2_documents(client: RawClient, bucket: str) -> None:
-    """Element order and presence of both versions (s3.md 6.2)."""
+    """V1 and V2 listings have the expected elements in the expected order."""
     for name in ("a", "b/1", "c"):
         put(client, bucket, name)
 
@@ -606,8 +612,8 @@ def test_listing_v1_and_v2_documents(client: RawClient, bucket: str) -> None:
     )
 
 
-def test_listing_of_no_keys(client: RawClient, bucket: str) -> None:
-    """max-keys=0 is an empty page that is not truncated (s3.md 6.1)."""
+def test_listing_with_max_keys_zero(client: RawClient, bucket: str) -> None:
+    """max-keys=0 returns an empty page that is not truncated."""
     put(client, bucket, "a")
 
     page = client.request("GET", f"/{bucket}", query=[("list-type", "2"), ("max-keys", "0")]).xml()
@@ -617,7 +623,7 @@ def test_listing_of_no_keys(client: RawClient, bucket: str) -> None:
 
 
 def test_versions_of_an_unversioned_bucket(client: RawClient, bucket: str) -> None:
-    """Every object is its one version null (s3.md 1.4, 6.5)."""
+    """Each object has one version, whose id is ``null``."""
     put(client, bucket, "a")
     put(client, bucket, "b")
 
@@ -630,9 +636,9 @@ def test_versions_of_an_unversioned_bucket(client: RawClient, bucket: str) -> No
     assert by_id.status == 200
 
 
-# --- who asks -------------------------------------------------------------------------------------
+# --- authentication -------------------------------------------------------------------------------
 def test_presigned_urls(client: RawClient, bucket: str) -> None:
-    """A presigned URL does what it was signed for, until it expires (s3.md 3.3)."""
+    """A presigned URL is valid only for the signed method and within its validity period."""
     put(client, bucket, "k", b"shared")
     signer = client.signer
 
@@ -654,7 +660,7 @@ def test_presigned_urls(client: RawClient, bucket: str) -> None:
 
 
 def test_presigned_put_with_metadata_parameters(client: RawClient, bucket: str) -> None:
-    """x-amz-* parameters of a presigned URL act as headers (s3.md 2.3)."""
+    """The x-amz-* parameters of a presigned URL act as headers."""
     target = client.signer.presign(
         "PUT", client.authority, f"/{bucket}/k", query=[("x-amz-meta-from", "url")]
     )
@@ -669,8 +675,8 @@ def test_presigned_put_with_metadata_parameters(client: RawClient, bucket: str) 
     assert (got.body, got.header("x-amz-meta-from")) == (b"hi", "url")
 
 
-def test_requests_of_strangers(site: Site, bucket: str) -> None:
-    """Wrong keys, signatures, regions and clocks have their own codes (s3.md 3.4)."""
+def test_authentication_failures_have_distinct_codes(site: Site, bucket: str) -> None:
+    """A wrong access key, signature, region or clock each has its own error code."""
 
     def code(credentials: Credentials, now: float | None = None) -> tuple[int, str]:
         with site.client() as client:
@@ -699,7 +705,7 @@ def test_requests_of_strangers(site: Site, bucket: str) -> None:
 
 
 def test_chunk_signatures_are_verified(client: RawClient, bucket: str) -> None:
-    """A changed byte in a signed chunk is found, and nothing is stored (s3.md 3.2)."""
+    """A changed byte in a signed chunk is detected, and nothing is stored."""
     head, sent = client.build("PUT", f"/{bucket}/k", body=body_of(100_000), mode=Mode.CHUNKED)
     changed = bytearray(sent)
     changed[50_000] ^= 1
@@ -712,12 +718,12 @@ def test_chunk_signatures_are_verified(client: RawClient, bucket: str) -> None:
 
 
 def test_request_ids(client: RawClient, bucket: str) -> None:
-    """Each answer has its request id, which the error document repeats (s3.md 1.0)."""
-    answer = client.request("GET", f"/{bucket}/none")
+    """Each response has a request id, which the error document repeats."""
+    response = client.request("GET", f"/{bucket}/none")
 
-    request_id = answer.header("x-amz-request-id") or ""
+    request_id = response.header("x-amz-request-id") or ""
     assert re.fullmatch("[0-9A-Z]{16}", request_id)
-    assert answer.xml().findtext("RequestId") == request_id
-    assert answer.xml().findtext("HostId") == answer.header("x-amz-id-2")
-    assert 40 <= len(answer.header("x-amz-id-2") or "") <= 80
-    assert answer.header("server") == "SOS"
+    assert response.xml().findtext("RequestId") == request_id
+    assert response.xml().findtext("HostId") == response.header("x-amz-id-2")
+    assert 40 <= len(response.header("x-amz-id-2") or "") <= 80
+    assert response.header("server") == "SOS"

@@ -1,4 +1,4 @@
-"""A read by part number says what kind of checksum the object has."""
+"""A read by part number returns the object's checksum type."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Browser forms, made by boto3 as a web application makes them, over HTTP, TLS and three nodes in turn (s3.md 3.5)."""
+"""Browser form uploads (PostObject), signed with boto3 as a web application signs them."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from tests.compat.test_multipart import data_of, read
 BOUNDARY = "----sos-form-7MA4YWxkTrZu0gW"
 
 
-class Answer:
-    def __init__(self, answer: http.client.HTTPResponse) -> None:
-        self.status = answer.status
-        self.headers = answer.headers
-        self.body = answer.read()
+class FormResponse:
+    def __init__(self, received: http.client.HTTPResponse) -> None:
+        self.status = received.status
+        self.headers = received.headers
+        self.body = received.read()
 
     @property
     def code(self) -> str:
@@ -39,24 +39,29 @@ def form(
     name: str = "a file.txt",
     end: bool = True,
 ) -> bytes:
-    """The body that a browser sends."""
+    """Return the multipart/form-data body that a browser would send."""
     parts = [
-        f'--{BOUNDARY}\r\nContent-Disposition: form-data; name="{field}"\r\n\r\n{value}\r\n'.encode()
+        f'--{BOUNDARY}\r\nContent-Disposition: form-data; name="{field}"\r\n\r\n'
+        f"{value}\r\n".encode()
         for field, value in fields.items()
     ]
     if file is not None:
-        head = f'--{BOUNDARY}\r\nContent-Disposition: form-data; name="file"; filename="{name}"\r\nContent-Type: text/plain\r\n\r\n'
+        head = (
+            f'--{BOUNDARY}\r\nContent-Disposition: form-data; name="file"; '
+            f'filename="{name}"\r\nContent-Type: text/plain\r\n\r\n'
+        )
         parts.append(head.encode() + file + b"\r\n")
         if end:
             parts.append(
-                f'--{BOUNDARY}\r\nContent-Disposition: form-data; name="submit"\r\n\r\nUpload\r\n'.encode()
+                f'--{BOUNDARY}\r\nContent-Disposition: form-data; name="submit"\r\n\r\n'
+                "Upload\r\n".encode()
             )
     if end:
         parts.append(f"--{BOUNDARY}--\r\n".encode())
     return b"".join(parts)
 
 
-def send(site: Site, bucket: str, body: bytes, content_type: str = "") -> Answer:
+def send(site: Site, bucket: str, body: bytes, content_type: str = "") -> FormResponse:
     parts = urlsplit(site.url())
     assert parts.hostname is not None
     if parts.scheme == "https":
@@ -67,9 +72,9 @@ def send(site: Site, bucket: str, body: bytes, content_type: str = "") -> Answer
         connection = http.client.HTTPConnection(parts.hostname, parts.port, timeout=20)
     kind = content_type or f"multipart/form-data; boundary={BOUNDARY}"
     connection.request("POST", f"/{bucket}", body=body, headers={"Content-Type": kind})
-    answer = Answer(connection.getresponse())
+    response = FormResponse(connection.getresponse())
     connection.close()
-    return answer
+    return response
 
 
 def signed(s3: Any, bucket: str, key: str = "up/${filename}", **more: Any) -> dict[str, str]:
@@ -79,16 +84,17 @@ def signed(s3: Any, bucket: str, key: str = "up/${filename}", **more: Any) -> di
 
 @pytest.mark.parametrize("size", [0, 5, 16_384, 100_000, 3_000_001])
 def test_a_form_stores_its_file(site: Site, s3: Any, bucket: str, size: int) -> None:
-    """Whatever its size; the file name of the browser goes into the key; what follows the file is ignored."""
-    data = data_of(size) + b"\r\n--" + BOUNDARY.encode()[:10]  # looks like the end, and is not
-    answer = send(site, bucket, form(signed(s3, bucket), data, name="C:\\dir\\ä b.txt"))
-    assert (answer.status, answer.body) == (204, b"")
-    assert answer.headers["ETag"] == f'"{hashlib.md5(data, usedforsecurity=False).hexdigest()}"'
+    """A file of any size is stored. Its name goes into the key, and later fields are ignored."""
+    # The data ends with an incomplete boundary.
+    data = data_of(size) + b"\r\n--" + BOUNDARY.encode()[:10]
+    response = send(site, bucket, form(signed(s3, bucket), data, name="C:\\dir\\ä b.txt"))
+    assert (response.status, response.body) == (204, b"")
+    assert response.headers["ETag"] == f'"{hashlib.md5(data, usedforsecurity=False).hexdigest()}"'
     assert read(s3, bucket, "up/ä b.txt") == data
 
 
 def test_fields_are_stored(site: Site, s3: Any, bucket: str) -> None:
-    """Headers, metadata and tags, as with a PUT."""
+    """A form stores headers, metadata and tags as a PUT does."""
     extra = {
         "Content-Type": "image/png",
         "x-amz-meta-who": "me",
@@ -104,7 +110,7 @@ def test_fields_are_stored(site: Site, s3: Any, bucket: str) -> None:
 
 
 def test_a_form_locks_its_file(site: Site, s3: Any, bucket: str) -> None:
-    """The fields mean what the headers of a PUT mean; in a bucket without locks they are refused."""
+    """Lock fields act like the headers of a PUT. A bucket without Object Lock rejects them."""
     locked = f"{bucket}-locked"
     s3.create_bucket(Bucket=locked, ObjectLockEnabledForBucket=True)
     lock = {
@@ -123,17 +129,17 @@ def test_a_form_locks_its_file(site: Site, s3: Any, bucket: str) -> None:
 @pytest.mark.parametrize(
     ("asked", "given"), [("200", 200), ("201", 201), ("204", 204), ("404", 204)]
 )
-def test_the_status_that_was_asked_for(
+def test_success_action_status_sets_the_status(
     site: Site, s3: Any, bucket: str, asked: str, given: int
 ) -> None:
-    """200, 201 with a document, else 204."""
+    """The status is 200 or 201 (with a document) if the form requests it, and 204 otherwise."""
     more = {"success_action_status": asked}
     fields = signed(s3, bucket, "k", Fields=more, Conditions=[more])
-    answer = send(site, bucket, form(fields))
-    assert answer.status == given
-    assert answer.headers["Location"].endswith(f"/{bucket}/k")
+    response = send(site, bucket, form(fields))
+    assert response.status == given
+    assert response.headers["Location"].endswith(f"/{bucket}/k")
     if given == 201:
-        root = ElementTree.fromstring(answer.body)
+        root = ElementTree.fromstring(response.body)
         assert [child.tag.rpartition("}")[2] for child in root] == [
             "Location",
             "Bucket",
@@ -142,17 +148,17 @@ def test_the_status_that_was_asked_for(
         ]
 
 
-def test_a_redirect_says_what_was_stored(site: Site, s3: Any, bucket: str) -> None:
-    """303 with bucket, key and ETag appended."""
+def test_redirect_identifies_the_stored_object(site: Site, s3: Any, bucket: str) -> None:
+    """The response is a 303 whose Location has the bucket, key and ETag appended."""
     more = {"success_action_redirect": "http://localhost/done?x=1"}
-    answer = send(site, bucket, form(signed(s3, bucket, "k", Fields=more, Conditions=[more])))
-    assert answer.status == 303
-    query = parse_qs(urlsplit(answer.headers["Location"]).query)
+    response = send(site, bucket, form(signed(s3, bucket, "k", Fields=more, Conditions=[more])))
+    assert response.status == 303
+    query = parse_qs(urlsplit(response.headers["Location"]).query)
     assert (query["x"], query["bucket"], query["key"]) == (["1"], [bucket], ["k"])
 
 
-def own_policy(s3: Any, bucket: str, document: object) -> dict[str, str]:
-    """A right signature over a policy of our own: boto3 makes only right ones."""
+def sign_policy(s3: Any, bucket: str, document: object) -> dict[str, str]:
+    """Return form fields that correctly sign any policy. boto3 generates only valid policies."""
     fields = signed(s3, bucket, "k")
     text = document if isinstance(document, str) else json.dumps(document)
     client = s3.clients[0]
@@ -167,8 +173,8 @@ def own_policy(s3: Any, bucket: str, document: object) -> dict[str, str]:
     return fields
 
 
-def test_what_a_policy_does_not_allow(site: Site, s3: Any, bucket: str) -> None:
-    """Section 11: 403 with nothing stored; sizes 400."""
+def test_forms_that_violate_the_policy_are_rejected(site: Site, s3: Any, bucket: str) -> None:
+    """A policy violation returns 403 and a wrong size returns 400. Nothing is stored."""
     good = signed(s3, bucket, "up/${filename}", Conditions=[["content-length-range", 5, 10]])
     for change, status, code in (
         ({"key": "down/x"}, 403, "AccessDenied"),
@@ -183,23 +189,23 @@ def test_what_a_policy_does_not_allow(site: Site, s3: Any, bucket: str) -> None:
         ({"AWSAccessKeyId": "x"}, 400, "InvalidRequest"),
         ({"x-amz-security-token": "x"}, 400, "InvalidToken"),
     ):
-        answer = send(site, bucket, form({**good, **change}))
-        assert (answer.status, answer.code) == (status, code), change
+        response = send(site, bucket, form({**good, **change}))
+        assert (response.status, response.code) == (status, code), change
     assert send(site, bucket, form(good, b"1234")).code == "EntityTooSmall"
     assert send(site, bucket, form(good, b"x" * 11)).code == "EntityTooLarge"
     expired = {"expiration": "2020-01-01T00:00:00Z", "conditions": [{"bucket": bucket}]}
-    assert send(site, bucket, form(own_policy(s3, bucket, expired))).code == "AccessDenied"
-    assert send(site, bucket, form({"key": "k"})).code == "AccessDenied"  # nothing signed
+    assert send(site, bucket, form(sign_policy(s3, bucket, expired))).code == "AccessDenied"
+    assert send(site, bucket, form({"key": "k"})).code == "AccessDenied"  # unsigned
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
 
 
-def test_a_policy_sees_the_name_of_the_file(site: Site, s3: Any, bucket: str) -> None:
-    """S3 API: PostObject: ``${filename}`` is replaced before the policy is asked."""
+def test_policy_is_evaluated_with_the_file_name(site: Site, s3: Any, bucket: str) -> None:
+    """``${filename}`` is replaced before the policy is evaluated (S3 API: PostObject)."""
     signed_fields = [f"$x-amz-{name}" for name in ("algorithm", "credential", "date")]
     begins = [{"bucket": bucket}, ["starts-with", "$key", "invoice-"]]
     begins += [["starts-with", name, ""] for name in signed_fields]
     document = {"expiration": "2099-01-01T00:00:00Z", "conditions": begins}
-    fields = own_policy(s3, bucket, document) | {"key": "${filename}"}
+    fields = sign_policy(s3, bucket, document) | {"key": "${filename}"}
     for name, status in (("invoice-1.pdf", 204), ("letter.pdf", 403)):
         assert send(site, bucket, form(fields, name=name)).status == status, name
     assert [one["Key"] for one in s3.list_objects_v2(Bucket=bucket)["Contents"]] == [
@@ -207,8 +213,8 @@ def test_a_policy_sees_the_name_of_the_file(site: Site, s3: Any, bucket: str) ->
     ]
 
 
-def test_policies_that_are_none(site: Site, s3: Any, bucket: str) -> None:
-    """Section 11: not base64 or JSON, no expiration, no conditions."""
+def test_malformed_policies_are_rejected(site: Site, s3: Any, bucket: str) -> None:
+    """A policy must be a JSON object with a valid expiration and valid conditions."""
     soon = (datetime.datetime.now(datetime.UTC) + datetime.timedelta(hours=1)).isoformat()
     documents: tuple[object, ...] = (
         "not json",
@@ -220,15 +226,17 @@ def test_policies_that_are_none(site: Site, s3: Any, bucket: str) -> None:
         {"expiration": soon, "conditions": [{"key": 5}]},
         {"expiration": soon, "conditions": [["content-length-range", "a", "b"]]},
         {"expiration": soon, "conditions": [["content-length-range", 0, float("inf")]]},
-        {"expiration": soon, "conditions": [["eq", "$key", "\ud800"]]},  # half a character
+        {"expiration": soon, "conditions": [["eq", "$key", "\ud800"]]},  # a lone surrogate
     )
     for document in documents:
-        answer = send(site, bucket, form(own_policy(s3, bucket, document)))
-        assert (answer.status, answer.code) == (400, "InvalidPolicyDocument"), document
+        response = send(site, bucket, form(sign_policy(s3, bucket, document)))
+        assert (response.status, response.code) == (400, "InvalidPolicyDocument"), document
 
 
-def test_forms_that_cannot_be_read(site: Site, s3: Any, bucket: str) -> None:
-    """Section 11: no key, a field of the signature missing, no file, too large, unreadable, cut off."""
+def test_malformed_forms_are_rejected(site: Site, s3: Any, bucket: str) -> None:
+    """A form fails if it lacks the key, a signature field or the file, or if it is too large,
+    malformed or truncated.
+    """
     fields = signed(s3, bucket, "k")
     without = {name: value for name, value in fields.items() if name != "x-amz-date"}
     big = {**fields, "x-ignore-me": "x" * 21_000}
@@ -241,8 +249,8 @@ def test_forms_that_cannot_be_read(site: Site, s3: Any, bucket: str) -> None:
         (form(fields, b"x" * 100, end=False), 400, "MalformedPOSTRequest"),
         (b"--" + BOUNDARY.encode(), 400, "MalformedPOSTRequest"),
     ):
-        answer = send(site, bucket, body)
-        assert (answer.status, answer.code) == (status, code)
+        response = send(site, bucket, body)
+        assert (response.status, response.code) == (status, code)
     assert send(site, bucket, form(fields), "multipart/form-data").code == "MalformedPOSTRequest"
     assert (
         send(site, "no-such-bucket-anywhere", form(signed(s3, "no-such-bucket-anywhere", "k"))).code
@@ -251,8 +259,11 @@ def test_forms_that_cannot_be_read(site: Site, s3: Any, bucket: str) -> None:
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
 
 
-def test_fields_that_no_header_could_hold(site: Site, s3: Any, bucket: str) -> None:
-    """Section 11: CR, LF or NUL in metadata; such an object could not be read again. 501 as for a PUT."""
+def test_fields_that_are_invalid_as_headers_are_rejected(site: Site, s3: Any, bucket: str) -> None:
+    """CR, LF and NUL in metadata are rejected, because GET could not return such a header.
+
+    Unsupported features return 501, as for a PUT.
+    """
     refused = (
         ("Content-Type", "a/b\r\nX-Evil: 1", 400, "InvalidArgument"),
         ("x-amz-meta-a", "b\nc", 400, "InvalidArgument"),
@@ -265,24 +276,24 @@ def test_fields_that_no_header_could_hold(site: Site, s3: Any, bucket: str) -> N
     )
     for name, value, status, code in refused:
         more = {name: value}
-        answer = send(site, bucket, form(signed(s3, bucket, "k", Fields=more, Conditions=[more])))
-        assert (answer.status, answer.code) == (status, code), name
+        response = send(site, bucket, form(signed(s3, bucket, "k", Fields=more, Conditions=[more])))
+        assert (response.status, response.code) == (status, code), name
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
 
 
-def test_a_redirect_to_nowhere_is_ignored(site: Site, s3: Any, bucket: str) -> None:
-    """What was stored is answered as stored."""
+def test_invalid_redirect_url_is_ignored(site: Site, s3: Any, bucket: str) -> None:
+    """The object is already stored, so the response must report success."""
     for redirect in ("http://[", "javascript:alert(1)", "http://x/\r\nX-Evil: 1"):
         more = {"success_action_redirect": redirect}
-        answer = send(site, bucket, form(signed(s3, bucket, "k", Fields=more, Conditions=[more])))
-        assert answer.status == 204, redirect
-        assert "X-Evil" not in answer.headers
+        response = send(site, bucket, form(signed(s3, bucket, "k", Fields=more, Conditions=[more])))
+        assert response.status == 204, redirect
+        assert "X-Evil" not in response.headers
 
 
-def test_two_files(site: Site, s3: Any, bucket: str) -> None:
-    """Section 11: refused, and the first one is not stored either."""
+def test_form_with_two_files_is_rejected(site: Site, s3: Any, bucket: str) -> None:
+    """The request fails, and the first file is not stored either."""
     first = form(signed(s3, bucket, "k"))
     body = first.removesuffix(f"--{BOUNDARY}--\r\n".encode()) + form({}, b"second")
-    answer = send(site, bucket, body)
-    assert (answer.status, answer.code) == (400, "InvalidArgument")
+    response = send(site, bucket, body)
+    assert (response.status, response.code) == (400, "InvalidArgument")
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0

@@ -1,4 +1,4 @@
-"""Real clients against one real node: four scenarios, and the lines to paste of docs/clients.md.
+"""Real clients against one real node: four scenarios and the one-line examples of docs/clients.md.
 
 ``scripts/check.py`` and ``scripts/clients.py --install`` install the clients. Without them, the
 tests are skipped.
@@ -72,7 +72,7 @@ def test_scenario(node_in_mode, name, group):
     assert outcome.result == "passed", outcome.result
 
 
-# --- lines to paste ---------------------------------------------------------------------------------
+# --- lines to paste -------------------------------------------------------------------------------
 @pytest.fixture(scope="module")
 def s3(node_in_mode):
     """A client of the default node, which has the documented bucket with one object."""

@@ -195,7 +195,7 @@ def test_readiness_shows_through_the_proxy(proxy):
     assert status("/_sos/readyz") == 200
     proxy.backend.link.fail_barriers = True
     try:
-        # SOS itself stays alive: a 503 for liveness shows that HAProxy took the node out.
+        # SOS itself is still alive, so a 503 for liveness shows that HAProxy removed the node.
         wait_until(
             lambda: status("/_sos/healthz" if proxy.name == "haproxy" else "/_sos/readyz") == 503
         )

@@ -1,5 +1,4 @@
-"""Tags, CORS and attributes, by boto3 and by hand: over HTTP, over TLS, and with each request on another of three nodes
-(s3.md 1.2, 1.3)."""
+"""Tags, CORS and object attributes, through boto3 and raw requests."""
 
 from __future__ import annotations
 
@@ -21,13 +20,15 @@ MANY = [{"Key": f"k{number}", "Value": "v"} for number in range(11)]
 
 
 def tags_of(s3: Any, bucket: str, key: str = "k", **more: Any) -> dict[str, str]:
-    answer = s3.get_object_tagging(Bucket=bucket, Key=key, **more)
-    return {tag["Key"]: tag["Value"] for tag in answer["TagSet"]}
+    response = s3.get_object_tagging(Bucket=bucket, Key=key, **more)
+    return {tag["Key"]: tag["Value"] for tag in response["TagSet"]}
 
 
-# --- tags of objects --------------------------------------------------------------------------------
-def test_tags_come_and_go(s3: Any, bucket: str) -> None:
-    """With the object, or later; the object stays what it is (S3 API: PutObjectTagging)."""
+# --- tags of objects ------------------------------------------------------------------------------
+def test_put_get_and_delete_object_tags(s3: Any, bucket: str) -> None:
+    """Tags are set on PUT or later. Changing them leaves the object unchanged (S3 API:
+    PutObjectTagging).
+    """
     s3.put_object(Bucket=bucket, Key="k", Body=b"x", Tagging="a=1&b=%C3%A4+c&empty=")
     before = s3.head_object(Bucket=bucket, Key="k")
     assert tags_of(s3, bucket) == {"a": "1", "b": "ä c", "empty": ""}
@@ -42,7 +43,7 @@ def test_tags_come_and_go(s3: Any, bucket: str) -> None:
     for name in ("ETag", "LastModified", "ContentLength"):
         assert after[name] == before[name]
     s3.put_object(Bucket=bucket, Key="k", Body=b"y")
-    assert tags_of(s3, bucket) == {}, "a PUT replaces all of it"
+    assert tags_of(s3, bucket) == {}, "a PUT replaces the tags too"
     for call in (
         lambda: tags_of(s3, bucket, "absent"),
         lambda: s3.put_object_tagging(Bucket=bucket, Key="absent", Tagging={"TagSet": TAGS}),
@@ -51,7 +52,9 @@ def test_tags_come_and_go(s3: Any, bucket: str) -> None:
 
 
 def test_tags_of_copies_and_uploads(s3: Any, bucket: str) -> None:
-    """Copied along unless the directive says REPLACE; an upload's tags are those of its Create."""
+    """A copy keeps the tags unless the directive is REPLACE. An upload takes its tags from
+    Create.
+    """
     s3.put_object(Bucket=bucket, Key="k", Body=b"x", Tagging="a=1")
     source = {"Bucket": bucket, "Key": "k"}
     s3.copy_object(Bucket=bucket, Key="same", CopySource=source, Tagging="ignored=1")
@@ -69,14 +72,14 @@ def test_tags_of_copies_and_uploads(s3: Any, bucket: str) -> None:
 
 
 def test_tags_of_versions(s3: Any, bucket: str) -> None:
-    """Each version has its own; a delete marker has none."""
+    """Each version has its own tags, and a delete marker has none."""
     set_versioning(s3, bucket, "Enabled")
     one = s3.put_object(Bucket=bucket, Key="k", Body=b"1", Tagging="v=1")["VersionId"]
     two = s3.put_object(Bucket=bucket, Key="k", Body=b"2", Tagging="v=2")["VersionId"]
-    answer = s3.put_object_tagging(
+    response = s3.put_object_tagging(
         Bucket=bucket, Key="k", VersionId=one, Tagging={"TagSet": [{"Key": "v", "Value": "old"}]}
     )
-    assert answer["VersionId"] == one
+    assert response["VersionId"] == one
     assert tags_of(s3, bucket, VersionId=one) == {"v": "old"}
     assert tags_of(s3, bucket) == tags_of(s3, bucket, VersionId=two) == {"v": "2"}
     marker = s3.delete_object(Bucket=bucket, Key="k")["VersionId"]
@@ -100,33 +103,33 @@ def test_tags_of_versions(s3: Any, bucket: str) -> None:
         ([{"Key": "k", "Value": "1"}, {"Key": "k", "Value": "2"}], "InvalidTag"),
     ],
 )
-def test_tags_that_cannot_be(s3: Any, bucket: str, tags: list[Any], code: str) -> None:
-    """Section 11: the document and the header alike; nothing is stored."""
+def test_invalid_tags_are_rejected(s3: Any, bucket: str, tags: list[Any], code: str) -> None:
+    """An invalid tag set returns 400 and leaves the existing tags unchanged."""
     s3.put_object(Bucket=bucket, Key="k", Body=b"x", Tagging="a=1")
-    answer = refused(
+    response = refused(
         lambda: s3.put_object_tagging(Bucket=bucket, Key="k", Tagging={"TagSet": tags})
     )
-    assert answer[:2] == (code, 400)
+    assert response[:2] == (code, 400)
     assert tags_of(s3, bucket) == {"a": "1"}
 
 
-def test_headers_that_cannot_be(s3: Any, bucket: str) -> None:
-    """``x-amz-tagging`` that is no query of tags."""
+def test_invalid_tagging_header_is_rejected(s3: Any, bucket: str) -> None:
+    """``x-amz-tagging`` must be a valid query string with distinct keys."""
     for text, code in (
         ("=v", "InvalidArgument"),
         ("%zz=1", "InvalidArgument"),
         ("a=1&a=2", "InvalidArgument"),
     ):
-        answer = refused(
-            lambda text=text: s3.put_object(Bucket=bucket, Key="k", Body=b"", Tagging=text)  # type: ignore[misc]
+        response = refused(
+            lambda text=text: s3.put_object(Bucket=bucket, Key="k", Body=b"", Tagging=text)
         )
-        assert answer[:2] == (code, 400)
+        assert response[:2] == (code, 400)
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
 
 
-# --- tags of buckets --------------------------------------------------------------------------------
+# --- tags of buckets ------------------------------------------------------------------------------
 def test_tags_of_buckets(s3: Any, bucket: str) -> None:
-    """Put, get, delete; none: 404 NoSuchTagSet; gone with the bucket."""
+    """Bucket tags can be put, read and deleted, and do not outlive the bucket."""
     assert refused(lambda: s3.get_bucket_tagging(Bucket=bucket))[:2] == ("NoSuchTagSet", 404)
     s3.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": TAGS})
     assert s3.get_bucket_tagging(Bucket=bucket)["TagSet"] == TAGS
@@ -140,7 +143,7 @@ def test_tags_of_buckets(s3: Any, bucket: str) -> None:
 
 
 def test_a_bucket_begins_with_tags(s3: Any, bucket: str) -> None:
-    """S3 API: CreateBucket; again with tags is a 409 even in us-east-1, where it changes nothing else."""
+    """Repeating CreateBucket with tags returns 409, even in us-east-1 (S3 API: CreateBucket)."""
     name = f"{bucket}-tagged"
     create = partial(s3.create_bucket, Bucket=name, CreateBucketConfiguration={"Tags": TAGS})
     create()
@@ -149,7 +152,7 @@ def test_a_bucket_begins_with_tags(s3: Any, bucket: str) -> None:
 
 
 def test_a_bucket_that_is_there_is_not_opened_by_creating_it(s3: Any, bucket: str) -> None:
-    """S3 API: CreateBucket; again it is a success only if it asks for nothing that the bucket is not."""
+    """A repeated CreateBucket succeeds only if the bucket already has the requested settings."""
     create = partial(s3.create_bucket, Bucket=bucket)
     create()
     create(ACL="private", ObjectOwnership="BucketOwnerEnforced")
@@ -167,9 +170,12 @@ def test_a_bucket_that_is_there_is_not_opened_by_creating_it(s3: Any, bucket: st
     assert refused(partial(writer, ACL="private"))[:2] == ("BucketAlreadyOwnedByYou", 409)
 
 
-# --- attributes -------------------------------------------------------------------------------------
+# --- attributes -----------------------------------------------------------------------------------
 def test_attributes(s3: Any, bucket: str) -> None:
-    """ETag without quotes, checksum with its type, size; parts only of objects in parts (S3 API: GetObjectAttributes)."""
+    """The response has the unquoted ETag, the checksum with its type, and the size.
+
+    Only a multipart object has ObjectParts (S3 API: GetObjectAttributes).
+    """
     s3.put_object(Bucket=bucket, Key="one", Body=b"data", ChecksumAlgorithm="SHA256")
     everything = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"]
     found = s3.get_object_attributes(Bucket=bucket, Key="one", ObjectAttributes=everything)
@@ -209,8 +215,8 @@ def test_attributes(s3: Any, bucket: str) -> None:
     assert [part["PartNumber"] for part in found["ObjectParts"]["Parts"]] == [2]
 
 
-def test_attributes_that_do_not_exist(site: Site, s3: Any, bucket: str) -> None:
-    """Section 11: missing 400 InvalidRequest, unknown 400 InvalidArgument, no object 404."""
+def test_invalid_attribute_requests_are_rejected(site: Site, s3: Any, bucket: str) -> None:
+    """No attributes give InvalidRequest, an unknown one InvalidArgument, and a missing key 404."""
     s3.put_object(Bucket=bucket, Key="k", Body=b"")
     with site.client() as client:
         query, wanted = [("attributes", "")], {"x-amz-object-attributes": "ETag,Color"}
@@ -224,7 +230,7 @@ def test_attributes_that_do_not_exist(site: Site, s3: Any, bucket: str) -> None:
     assert absent[:2] == ("NoSuchKey", 404)
 
 
-# --- cross-origin requests --------------------------------------------------------------------------
+# --- cross-origin requests ------------------------------------------------------------------------
 RULES = [
     {
         "ID": "pages",
@@ -239,7 +245,7 @@ RULES = [
 
 
 def send(site: Site, method: str, path: str, headers: dict[str, str]) -> Any:
-    """An unsigned request, as a browser sends its preflight."""
+    """Send an unsigned request, as a browser does for a preflight."""
     parts = urlsplit(site.url())
     assert parts.hostname is not None
     if parts.scheme == "https":
@@ -249,14 +255,14 @@ def send(site: Site, method: str, path: str, headers: dict[str, str]) -> Any:
     else:
         connection = http.client.HTTPConnection(parts.hostname, parts.port, timeout=20)
     connection.request(method, path, headers=headers)
-    answer = connection.getresponse()
-    answer.read()
+    response = connection.getresponse()
+    response.read()
     connection.close()
-    return answer
+    return response
 
 
 def test_cors_document(s3: Any, bucket: str) -> None:
-    """Put, get, delete; none: 404 NoSuchCORSConfiguration; what cannot be is refused (section 11)."""
+    """CORS rules can be put, read and deleted. Invalid rules are rejected."""
     missing = refused(lambda: s3.get_bucket_cors(Bucket=bucket))
     assert missing[:2] == ("NoSuchCORSConfiguration", 404)
     s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": RULES})
@@ -266,33 +272,33 @@ def test_cors_document(s3: Any, bucket: str) -> None:
         ({"AllowedOrigins": ["*.a.*"], "AllowedMethods": ["GET"]}, "InvalidRequest"),
         ({"AllowedOrigins": [], "AllowedMethods": ["GET"]}, "MalformedXML"),
     ):
-        answer = refused(
-            lambda rule=rule: s3.put_bucket_cors(  # type: ignore[misc]
+        response = refused(
+            lambda rule=rule: s3.put_bucket_cors(
                 Bucket=bucket, CORSConfiguration={"CORSRules": [rule]}
             )
         )
-        assert answer[:2] == (code, 400)
+        assert response[:2] == (code, 400)
     assert s3.get_bucket_cors(Bucket=bucket)["CORSRules"] == RULES
     s3.delete_bucket_cors(Bucket=bucket)
     assert refused(lambda: s3.get_bucket_cors(Bucket=bucket))[0] == "NoSuchCORSConfiguration"
 
 
 def test_preflight(site: Site, s3: Any, bucket: str) -> None:
-    """OPTIONS without a signature: the first rule that matches, or 403 (s3.md 1.3)."""
+    """An unsigned OPTIONS request gets the headers of the first matching rule, or 403."""
     s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": RULES})
     wanted = {
         "Origin": "https://app.example.org",
         "Access-Control-Request-Method": "PUT",
         "Access-Control-Request-Headers": "X-Amz-Date, Content-Type",
     }
-    answer = send(site, "OPTIONS", f"/{bucket}/k", wanted)
-    assert answer.status == 200
-    assert answer.headers["Access-Control-Allow-Origin"] == "https://app.example.org"
-    assert answer.headers["Access-Control-Allow-Methods"] == "PUT, GET"
-    assert answer.headers["Access-Control-Allow-Headers"] == "x-amz-date, content-type"
-    assert answer.headers["Access-Control-Expose-Headers"] == "ETag"
-    assert answer.headers["Access-Control-Max-Age"] == "60"
-    assert "Origin" in answer.headers["Vary"]
+    response = send(site, "OPTIONS", f"/{bucket}/k", wanted)
+    assert response.status == 200
+    assert response.headers["Access-Control-Allow-Origin"] == "https://app.example.org"
+    assert response.headers["Access-Control-Allow-Methods"] == "PUT, GET"
+    assert response.headers["Access-Control-Allow-Headers"] == "x-amz-date, content-type"
+    assert response.headers["Access-Control-Expose-Headers"] == "ETag"
+    assert response.headers["Access-Control-Max-Age"] == "60"
+    assert "Origin" in response.headers["Vary"]
     for change in (
         {"Origin": "https://example.com"},
         {"Access-Control-Request-Method": "DELETE"},
@@ -309,7 +315,7 @@ def test_preflight(site: Site, s3: Any, bucket: str) -> None:
 
 
 def test_real_requests_carry_the_headers(site: Site, s3: Any, bucket: str) -> None:
-    """Errors too; without an Origin nothing (s3.md 1.3)."""
+    """Error responses have CORS headers too. A request without Origin gets none."""
     s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": RULES})
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")
     with site.client() as client:
@@ -318,6 +324,6 @@ def test_real_requests_carry_the_headers(site: Site, s3: Any, bucket: str) -> No
         absent = client.request("GET", f"/{bucket}/no", headers={"origin": "http://other"})
     assert plain.header("access-control-allow-origin") is None
     assert (crossed.status, crossed.body) == (200, b"x")
-    for answer in (crossed, absent):
-        assert answer.header("access-control-allow-origin") == "*"
+    for response in (crossed, absent):
+        assert response.header("access-control-allow-origin") == "*"
     assert absent.status == 404

@@ -27,7 +27,7 @@ NUMBERS = itertools.count()
 
 
 class Store:
-    """An endpoint and a bucket of its own that holds the object ``k``."""
+    """An endpoint with a new bucket that holds the object ``k``."""
 
     def __init__(self, endpoint, raw):
         self.endpoint = endpoint
@@ -64,8 +64,8 @@ class Store:
             "Condition": condition,
         }
         policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]}).encode()
-        answer = self.raw.request("PUT", f"/{self.bucket}", query=[("policy", "")], body=policy)
-        assert answer.status == 204, answer
+        response = self.raw.request("PUT", f"/{self.bucket}", query=[("policy", "")], body=policy)
+        assert response.status == 204, response
 
 
 def make_client(url, region="us-east-1", **config):
@@ -143,7 +143,8 @@ def test_botocore_signs_headers_with_v2(store, v2):
 
 @pytest.mark.parametrize("style", ["path", "virtual"])
 def test_default_boto3_presigns_with_v2(store, style):
-    s3 = make_client(f"http://{DOMAIN}", s3={"addressing_style": style})  # It sends nothing.
+    # This client only presigns URLs.
+    s3 = make_client(f"http://{DOMAIN}", s3={"addressing_style": style})
     put = presign(s3, "put_object", store, Key=ODD_KEY, ContentType="a/b", Metadata={"a": "x y"})
     assert "AWSAccessKeyId=" in put
     assert put.startswith(f"http://{store.bucket}.") == (style == "virtual")
@@ -181,8 +182,8 @@ def test_default_boto3_presigns_with_v2(store, style):
     ],
 )
 def test_the_holder_of_a_v2_url_cannot_add_parameters(store, v2, added):
-    answer = store.send("PUT", f"{presign(v2, 'put_object', store)}&{added}", b"new")
-    assert answer.status == 403, answer
+    response = store.send("PUT", f"{presign(v2, 'put_object', store)}&{added}", b"new")
+    assert response.status == 403, response
     assert store.read() == b"old"
 
 
@@ -268,7 +269,7 @@ def statuses(store, s3):
     ]
 
 
-def test_a_policy_sees_the_signature_version(store, v2, v4):
+def test_policy_can_match_the_signature_version(store, v2, v4):
     store.deny({"StringEquals": {"s3:signatureversion": "AWS"}})
     assert (statuses(store, v2), statuses(store, v4)) == ([403, 403], [200, 204])
     with pytest.raises(v2.exceptions.ClientError, match="AccessDenied"):
@@ -287,8 +288,10 @@ def test_any_region_is_accepted(store, region):
     raw = store.raw
     raw.signer = Signer(replace(raw.credentials, region=region))
     trailer = ("x-amz-checksum-crc32", crc32_base64(b"new"))
-    answer = raw.request("PUT", store.path, body=b"new", mode=Mode.CHUNKED_TRAILER, trailer=trailer)
-    assert answer.status == 200
+    response = raw.request(
+        "PUT", store.path, body=b"new", mode=Mode.CHUNKED_TRAILER, trailer=trailer
+    )
+    assert response.status == 200
     assert store.send("GET", raw.signer.presign("GET", raw.authority, store.path)).body == b"new"
 
 
@@ -308,9 +311,9 @@ def test_a_configured_region_is_required_except_to_discover_it(tmp_path):
                 raw.request("GET", "/media"),
                 raw.request("POST", "/media", headers=kind, body=form(fields)),
             ]
-    for answer in refused:
-        assert answer.status == 400
-        assert "--s3-any-region" in answer.xml().findtext("Message")
+    for response in refused:
+        assert response.status == 400
+        assert "--s3-any-region" in response.xml().findtext("Message")
 
 
 # --- checksums in presigned URLs ------------------------------------------------------------------
@@ -392,8 +395,8 @@ def test_the_payload_hash_is_optional_in_minio_mode(store, minio):
 def test_a_body_without_a_payload_hash_must_be_the_signed_one(minio):
     for signed_body in (b"", b"other"):
         assert like_curl(minio, "PUT", b"new", signed_body).code == "SignatureDoesNotMatch"
-    answer = like_curl(minio, "PUT", b"x" * (BUFFERED_BYTES_MAX + 1))
-    assert (answer.code, b"UNSIGNED-PAYLOAD" in answer.body) == ("InvalidRequest", True)
+    response = like_curl(minio, "PUT", b"x" * (BUFFERED_BYTES_MAX + 1))
+    assert (response.code, b"UNSIGNED-PAYLOAD" in response.body) == ("InvalidRequest", True)
     assert minio.read() == b"old"
 
 
@@ -494,15 +497,15 @@ def test_file_name_in_fields_and_unquoted_names(store, condition, parameters, st
         return b"preamble\r\n" + body.replace(b'name="Key"', b"name=Key")
 
     conditions = f'["starts-with", "$x-amz-meta-name", "{condition}"],'
-    answer = post_policy(store, conditions, {"x-amz-meta-name": "a,]${filename}"}, edit=edit)
-    assert answer.status == 204, answer
+    response = post_policy(store, conditions, {"x-amz-meta-name": "a,]${filename}"}, edit=edit)
+    assert response.status == 204, response
     assert store.raw.request("HEAD", store.path).header("x-amz-meta-name") == stored
 
 
 def test_a_form_sets_the_storage_class_and_its_result_has_no_namespace(store):
     fields = {"x-amz-storage-class": "STANDARD_IA", "success_action_status": "201"}
-    answer = post_policy(store, f"{json.dumps(fields)},", fields)
-    assert b"<PostResponse><Location>" in answer.body
+    response = post_policy(store, f"{json.dumps(fields)},", fields)
+    assert b"<PostResponse><Location>" in response.body
     assert store.raw.request("HEAD", store.path).header("x-amz-storage-class") == "STANDARD_IA"
 
 

@@ -1,11 +1,11 @@
-"""Storage classes are labels: they are stored and returned, and every object is readable at once."""
+"""Storage classes are only labels. SOS stores and returns them, and every object stays readable."""
 
 import pytest
 from botocore.exceptions import ClientError
 
 
 def classes_of(s3, bucket, key):
-    """The class of an object in every place that shows it."""
+    """Return the set of storage classes that all operations report for the object."""
     at = {"Bucket": bucket, "Key": key}
     got = s3.get_object(**at)
     assert got["Body"].read() == b"data"

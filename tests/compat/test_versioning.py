@@ -1,4 +1,4 @@
-"""Versioning, by boto3 as people use it: over HTTP, over TLS, and with each request on another of three nodes (s3.md 1.3, 6.5)."""
+"""Versioning through boto3."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ def set_versioning(s3: Any, bucket: str, status: str) -> None:
 
 
 def put(s3: Any, bucket: str, body: bytes, key: str = "k") -> str:
-    """The version id of the new version; of the null version the answer says nothing."""
+    """Put an object and return its version id. The response omits the id of a null version."""
     version: str = s3.put_object(Bucket=bucket, Key=key, Body=body).get("VersionId", "null")
     return version
 
 
 def listed(s3: Any, bucket: str, **more: Any) -> list[tuple[str, str, bool, bool]]:
-    """(key, version id, is latest, is marker), in the order of the document."""
+    """Return (key, version id, is latest, is delete marker) for each entry of the listing."""
     return [
         (one["Key"], one["VersionId"], one["IsLatest"], one["is_marker"])
         for one in versions(s3.list_object_versions(Bucket=bucket, **more))
@@ -36,40 +36,40 @@ def listed(s3: Any, bucket: str, **more: Any) -> list[tuple[str, str, bool, bool
 
 
 def versions(page: Any) -> list[dict[str, Any]]:
-    """boto3 parts versions from markers: put together as S3 orders them, by key and then by time."""
+    """Return the page's versions followed by its delete markers, which boto3 lists separately."""
     both = [dict(one, is_marker=False) for one in page.get("Versions", [])]
     both += [dict(one, is_marker=True) for one in page.get("DeleteMarkers", [])]
     return both
 
 
-def test_states(s3: Any, bucket: str) -> None:
-    """Never configured, enabled, suspended; there is no way back, and no MFA delete."""
+def test_versioning_state_transitions(s3: Any, bucket: str) -> None:
+    """Versioning can be enabled and suspended but not turned off. MFA delete is unsupported."""
     assert "Status" not in s3.get_bucket_versioning(Bucket=bucket)
     for status in ("Enabled", "Suspended", "Enabled"):
         set_versioning(s3, bucket, status)
         assert s3.get_bucket_versioning(Bucket=bucket)["Status"] == status
-    answer = refused(
+    response = refused(
         lambda: s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Off"})
     )
-    assert answer[:2] == ("MalformedXML", 400)
-    answer = refused(
+    assert response[:2] == ("MalformedXML", 400)
+    response = refused(
         lambda: s3.put_bucket_versioning(
             Bucket=bucket, VersioningConfiguration={"Status": "Enabled", "MFADelete": "Enabled"}
         )
     )
-    assert answer[:2] == ("NotImplemented", 501)
+    assert response[:2] == ("NotImplemented", 501)
 
 
 def test_every_put_is_a_version(s3: Any, versioned: str) -> None:
-    """Each has its id, its bytes and its headers; the last one is current on every node."""
+    """Each version has its own id, bytes and headers. The last version is current on every node."""
     ids = [put(s3, versioned, f"v{number}".encode()) for number in range(4)]
 
     assert len(set(ids)) == 4
     assert read(s3, versioned) == b"v3"
     for number, version in enumerate(ids):
-        answer = s3.get_object(Bucket=versioned, Key="k", VersionId=version)
-        assert answer["Body"].read() == f"v{number}".encode()
-        assert answer["VersionId"] == version
+        response = s3.get_object(Bucket=versioned, Key="k", VersionId=version)
+        assert response["Body"].read() == f"v{number}".encode()
+        assert response["VersionId"] == version
         assert s3.head_object(Bucket=versioned, Key="k", VersionId=version)["ContentLength"] == 2
     assert s3.head_object(Bucket=versioned, Key="k")["VersionId"] == ids[3]
     assert [one[1] for one in listed(s3, versioned)] == ids[::-1]
@@ -77,8 +77,11 @@ def test_every_put_is_a_version(s3: Any, versioned: str) -> None:
     assert s3.list_objects_v2(Bucket=versioned)["KeyCount"] == 1
 
 
-def test_a_delete_hides_and_an_undelete_shows(s3: Any, versioned: str) -> None:
-    """A marker on top; without it the version below is current again (UG: DeletingObjectVersions)."""
+def test_delete_marker_hides_the_object_until_it_is_removed(s3: Any, versioned: str) -> None:
+    """Removing the delete marker makes the previous version current again.
+
+    Source: S3 User Guide, "Deleting object versions from a versioning-enabled bucket".
+    """
     version = put(s3, versioned, b"kept")
 
     deleted = s3.delete_object(Bucket=versioned, Key="k")
@@ -89,7 +92,7 @@ def test_a_delete_hides_and_an_undelete_shows(s3: Any, versioned: str) -> None:
     assert (code, status) == ("NoSuchKey", 404)
     with pytest.raises(Exception, match="404") as caught:
         s3.head_object(Bucket=versioned, Key="k")
-    headers = caught.value.response["ResponseMetadata"]["HTTPHeaders"]  # type: ignore[attr-defined]
+    headers = caught.value.response["ResponseMetadata"]["HTTPHeaders"]
     assert (headers["x-amz-delete-marker"], headers["x-amz-version-id"]) == ("true", marker)
     answer = refused(lambda: s3.get_object(Bucket=versioned, Key="k", VersionId=marker))
     assert answer[:2] == ("MethodNotAllowed", 405)
@@ -106,8 +109,8 @@ def test_a_delete_hides_and_an_undelete_shows(s3: Any, versioned: str) -> None:
     assert read(s3, versioned) == b"kept"
 
 
-def test_a_delete_of_what_is_not_there_makes_a_marker_too(s3: Any, versioned: str) -> None:
-    """s3.md 1.3, Deletes: also for absent keys; each delete is one more."""
+def test_deleting_a_missing_key_creates_a_marker(s3: Any, versioned: str) -> None:
+    """Each DELETE adds a delete marker, even if the key does not exist."""
     first = s3.delete_object(Bucket=versioned, Key="none")
     second = s3.delete_object(Bucket=versioned, Key="none")
     assert first["DeleteMarker"] is second["DeleteMarker"] is True
@@ -119,8 +122,11 @@ def test_a_delete_of_what_is_not_there_makes_a_marker_too(s3: Any, versioned: st
     s3.delete_bucket(Bucket=versioned)
 
 
-def test_ids_that_are_not_there(s3: Any, versioned: str) -> None:
-    """Not ours: 400. Ours and gone: 404, and a delete of it succeeds again (s3.md 1.3)."""
+def test_invalid_and_deleted_version_ids(s3: Any, versioned: str) -> None:
+    """An id that SOS did not issue returns 400. A deleted version returns 404.
+
+    Deleting the version again succeeds.
+    """
     version = put(s3, versioned, b"x")
     put(s3, versioned, b"y")
     s3.delete_object(Bucket=versioned, Key="k", VersionId=version)
@@ -144,13 +150,13 @@ def test_ids_that_are_not_there(s3: Any, versioned: str) -> None:
         assert refused(call)[:2] == ("NoSuchVersion", 404)
 
 
-def test_an_unversioned_bucket_has_null_alone(s3: Any, bucket: str, versioned: str) -> None:
-    """s3.md 1.3: only ``null`` names a version there."""
-    del versioned  # the same bucket: see below
+def test_unversioned_bucket_has_only_null_versions(s3: Any, bucket: str, versioned: str) -> None:
+    """``null`` is the only valid version id in an unversioned bucket."""
+    del versioned  # The fixture enabled versioning on ``bucket``.
     other = f"{bucket}-plain"
     s3.create_bucket(Bucket=other)
-    answer = s3.put_object(Bucket=other, Key="k", Body=b"x")
-    assert "VersionId" not in answer
+    response = s3.put_object(Bucket=other, Key="k", Body=b"x")
+    assert "VersionId" not in response
     assert read(s3, other, VersionId="null") == b"x"
     foreign = put(s3, bucket, b"y")
     got = refused(lambda: s3.get_object(Bucket=other, Key="k", VersionId=foreign))
@@ -160,7 +166,11 @@ def test_an_unversioned_bucket_has_null_alone(s3: Any, bucket: str, versioned: s
 
 
 def test_null_versions_and_the_suspended_state(s3: Any, bucket: str) -> None:
-    """What was written before is ``null``; suspended writes and deletes replace it, and nothing else (UG: suspended)."""
+    """An object written before versioning was enabled has the version id ``null``.
+
+    While versioning is suspended, writes and deletes replace only the null version (S3 User Guide,
+    "Working with objects in a versioning-suspended bucket").
+    """
     s3.put_object(Bucket=bucket, Key="k", Body=b"before")
     set_versioning(s3, bucket, "Enabled")
     first = put(s3, bucket, b"first")
@@ -184,11 +194,11 @@ def test_null_versions_and_the_suspended_state(s3: Any, bucket: str) -> None:
 
 
 def test_delete_many_versions_at_once(s3: Any, versioned: str) -> None:
-    """Ids, markers and plain keys in one request; a made-up id fails alone (s3.md 1.1.7)."""
+    """One request deletes versions, markers and keys. An invalid id fails only its own entry."""
     one, two = put(s3, versioned, b"1"), put(s3, versioned, b"2")
     put(s3, versioned, b"x", "plain")
 
-    answer = s3.delete_objects(
+    response = s3.delete_objects(
         Bucket=versioned,
         Delete={
             "Objects": [
@@ -201,24 +211,24 @@ def test_delete_many_versions_at_once(s3: Any, versioned: str) -> None:
         },
     )
 
-    deleted = {(entry["Key"], entry.get("VersionId")): entry for entry in answer["Deleted"]}
+    deleted = {(entry["Key"], entry.get("VersionId")): entry for entry in response["Deleted"]}
     assert "DeleteMarker" not in deleted["k", one]
     assert deleted["plain", None]["DeleteMarker"] is True
     assert deleted["absent", None]["DeleteMarkerVersionId"]
-    (error,) = answer["Errors"]
+    (error,) = response["Errors"]
     assert (error["Code"], error["VersionId"]) == ("NoSuchVersion", "made-up")
     assert {entry[0] for entry in listed(s3, versioned)} == {"plain", "absent"}
     marker = deleted["plain", None]["DeleteMarkerVersionId"]
-    answer = s3.delete_objects(
+    response = s3.delete_objects(
         Bucket=versioned, Delete={"Objects": [{"Key": "plain", "VersionId": marker}]}
     )
-    (entry,) = answer["Deleted"]
+    (entry,) = response["Deleted"]
     assert (entry["DeleteMarker"], entry["DeleteMarkerVersionId"]) == (True, marker)
     assert read(s3, versioned, "plain") == b"x"
 
 
 def test_copies_of_versions(s3: Any, versioned: str) -> None:
-    """An old version can be made current again; a marker cannot be copied (s3.md 1.1.6, 11)."""
+    """Copying an old version makes it current again. A delete marker cannot be copied."""
     old = put(s3, versioned, b"old")
     put(s3, versioned, b"new")
     source = {"Bucket": versioned, "Key": "k", "VersionId": old}
@@ -236,17 +246,17 @@ def test_copies_of_versions(s3: Any, versioned: str) -> None:
     by_id = {"Bucket": versioned, "Key": "k", "VersionId": marker}
     current = {"Bucket": versioned, "Key": "k"}
     for named, expected in ((by_id, ("InvalidRequest", 400)), (current, ("NoSuchKey", 404))):
-        answer = refused(
-            lambda named=named: s3.copy_object(Bucket=versioned, Key="c", CopySource=named)  # type: ignore[misc]
+        response = refused(
+            lambda named=named: s3.copy_object(Bucket=versioned, Key="c", CopySource=named)
         )
-        assert answer[:2] == expected
+        assert response[:2] == expected
     made_up = f"{versioned}/k?versionId=abc"
-    answer = refused(lambda: s3.copy_object(Bucket=versioned, Key="c", CopySource=made_up))
-    assert answer[:2] == ("InvalidArgument", 400)
+    response = refused(lambda: s3.copy_object(Bucket=versioned, Key="c", CopySource=made_up))
+    assert response[:2] == ("InvalidArgument", 400)
 
 
-def test_conditions_look_at_the_current_version(s3: Any, versioned: str) -> None:
-    """A marker counts as absent (s3.md 4.3)."""
+def test_conditions_apply_to_the_current_version(s3: Any, versioned: str) -> None:
+    """A key whose current version is a delete marker counts as absent."""
     put(s3, versioned, b"one")
     taken = refused(lambda: s3.put_object(Bucket=versioned, Key="k", Body=b"2", IfNoneMatch="*"))
     assert taken[:2] == ("PreconditionFailed", 412)
@@ -258,7 +268,7 @@ def test_conditions_look_at_the_current_version(s3: Any, versioned: str) -> None
 
 
 def test_multipart_makes_versions(s3: Any, versioned: str) -> None:
-    """Complete answers with the version id; parts stay with their version."""
+    """Complete returns the version id, and each version keeps its own parts."""
     ids = []
     for body in (b"first", b"second"):
         upload = create(s3, versioned)
@@ -271,7 +281,7 @@ def test_multipart_makes_versions(s3: Any, versioned: str) -> None:
 
 @pytest.mark.parametrize("size", [1, 2, 3, 1000])
 def test_versions_come_in_pages(s3: Any, bucket: str, size: int) -> None:
-    """By key, the newest first; each exactly once, whatever the page (s3.md 6.5)."""
+    """Each version is listed once, by key and then newest first, for any page size."""
     s3.put_object(Bucket=bucket, Key="a", Body=b"null")
     set_versioning(s3, bucket, "Enabled")
     expected: list[tuple[str, str]] = []
@@ -299,7 +309,9 @@ def test_versions_come_in_pages(s3: Any, bucket: str, size: int) -> None:
 
 
 def test_emptying_a_bucket_page_by_page(s3: Any, bucket: str) -> None:
-    """What every such tool does: list a page, delete it, go on from its markers; nothing is left out."""
+    """Cleanup tools list a page, delete it, and continue from its markers. No version is
+    skipped.
+    """
     s3.put_object(Bucket=bucket, Key="k", Body=b"null")
     set_versioning(s3, bucket, "Enabled")
     for number in range(5):
@@ -324,7 +336,7 @@ def test_emptying_a_bucket_page_by_page(s3: Any, bucket: str) -> None:
 
 
 def test_markers_hide_common_prefixes(s3: Any, versioned: str) -> None:
-    """A prefix shows only while a visible key is below it."""
+    """A common prefix is listed only while a visible key has that prefix."""
     put(s3, versioned, b"x", "gone/a")
     put(s3, versioned, b"x", "gone/b")
     put(s3, versioned, b"x", "here/a")

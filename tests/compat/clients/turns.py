@@ -1,7 +1,8 @@
-"""One endpoint for many nodes: each connection goes to the next node that takes it, as a simple balancer does.
+"""A round-robin TCP load balancer that gives a cluster one endpoint.
 
-It is also a proxy that finds the nodes behind every host name: for clients that put the bucket into it. Plain requests
-through a proxy carry the whole address in their first line, which SOS takes as it is.
+Each connection goes to the next node that accepts it. The balancer also acts as an HTTP proxy that
+maps every host name to the nodes, for clients that use virtual-hosted style. A plain request
+through a proxy has an absolute URL in its request line, which SOS accepts unchanged.
 """
 
 from __future__ import annotations
@@ -16,11 +17,11 @@ _CHUNK = 256 * 1024
 
 
 class Turns:
-    """Forwards connections to ``ports`` on loopback in turn, in a thread of its own. Use as a context manager."""
+    """A context manager whose thread forwards connections round-robin to loopback ``ports``."""
 
     def __init__(self, ports: Sequence[int]) -> None:
         self._ports = ports
-        self._turn = itertools.count()
+        self._counter = itertools.count()
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self.port = 0
@@ -39,19 +40,19 @@ class Turns:
 
     async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         for _ in self._ports:
-            port = self._ports[next(self._turn) % len(self._ports)]
+            port = self._ports[next(self._counter) % len(self._ports)]
             try:
-                onward = await asyncio.open_connection("127.0.0.1", port)
+                upstream = await asyncio.open_connection("127.0.0.1", port)
             except OSError:
                 continue
             self.connections += 1
             first = await reader.read(_CHUNK)
-            # The client waits for the answer before it sends more.
+            # After CONNECT, the client waits for the response before it sends more.
             if first.startswith(b"CONNECT "):
                 writer.write(b"HTTP/1.1 200 Connection established\r\n\r\n")
             else:
-                onward[1].write(first)
-            await asyncio.gather(_copy(reader, onward[1]), _copy(onward[0], writer))
+                upstream[1].write(first)
+            await asyncio.gather(_copy(reader, upstream[1]), _copy(upstream[0], writer))
             return
         writer.close()
 

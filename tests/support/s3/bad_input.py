@@ -1,5 +1,6 @@
-"""The table of bad input (docs: S3 compatibility, "Bad input, exact answer"): every row by its text, with the
-requests that make it and the exact answer. ``LATER`` rows belong to operations that are not offered yet.
+"""The requests and expected responses for the table of bad input in docs/s3-compatibility.md.
+
+Each ``Row`` is matched to the table by the text of its first column.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ KEY = "there"
 
 @dataclass
 class Context:
-    """What a case works on: a connection, a bucket that holds ``KEY`` with ``CONTENT``."""
+    """A connection, and a bucket that holds the object ``KEY`` with the body ``CONTENT``."""
 
     client: RawClient
     bucket: str
@@ -36,9 +37,11 @@ class Context:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Case:
-    """One request and its exact answer. ``element``: a code inside a 200 document.
+    """One request and its expected response.
 
-    ``half_closes``: the client ends its stream and still reads, which TLS cannot do: no answer is due there.
+    ``element`` is an error code inside a 200 response. ``half_closes`` means that the client shuts
+    down its sending side and keeps reading. TLS cannot do that, so no response is expected over
+    TLS.
     """
 
     name: str
@@ -52,11 +55,11 @@ class Case:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Row:
-    """A row of the table, by the text of its first column."""
+    """A row of the table, identified by the text of its first column."""
 
     text: str
     cases: tuple[Case, ...] = ()
-    later: str = ""  # of the row, what belongs to operations that are not offered yet
+    later: str = ""  # Explains the part of the row that is not tested here.
 
 
 def md5_base64(data: bytes) -> str:
@@ -65,7 +68,7 @@ def md5_base64(data: bytes) -> str:
 
 # --- ways to send ---------------------------------------------------------------------------------
 def raw(lines: str, body: bytes = b"") -> Send:
-    """Bytes as they are; nothing here is signed, so it must be refused before authentication."""
+    """Send unsigned raw bytes, which the server must reject before authentication."""
 
     def send(context: Context) -> RawResponse:
         context.client.send(lines.replace("\n", "\r\n").encode("latin-1") + b"\r\n\r\n" + body)
@@ -74,7 +77,7 @@ def raw(lines: str, body: bytes = b"") -> Send:
     return send
 
 
-def ask(
+def signed(
     method: str,
     key: str = "new",
     *,
@@ -87,7 +90,7 @@ def ask(
     transfer_chunked: bool = False,
     content_length: bool = True,
 ) -> Send:
-    """A signed request on the bucket or on a key of it."""
+    """Send a signed request for the bucket or for one of its keys."""
 
     def send(context: Context) -> RawResponse:
         path = f"/{context.bucket}" if on_bucket else context.url(key)
@@ -110,13 +113,13 @@ def ask(
 
 
 _STATEMENT = (
-    '{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::{b}/*",'
-    ' "Condition": {}}'
+    '{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",'
+    ' "Resource": "arn:aws:s3:::{b}/*", "Condition": {}}'
 )
 
 
 def _policy(name: str, text: str, code: str = "MalformedPolicy") -> Case:
-    """A policy for the bucket, whose name stands for ``{b}``."""
+    """Return a case that puts a bucket policy, with ``{b}`` replaced by the bucket name."""
 
     def send(context: Context) -> RawResponse:
         body = text.replace("{b}", context.bucket).encode()
@@ -140,15 +143,15 @@ def in_upload(
     body: bytes = b"",
     mode: Mode = Mode.SIGNED,
 ) -> Send:
-    """A request about an upload that was begun into the key ``new``."""
+    """Create a multipart upload for the key ``new``, and send a request with its upload id."""
 
     def send(context: Context) -> RawResponse:
-        begun = context.client.request("POST", context.url(), query=(("uploads", ""),))
-        upload = begun.xml().findtext("UploadId") or ""
-        asked = ask(
+        created = context.client.request("POST", context.url(), query=(("uploads", ""),))
+        upload = created.xml().findtext("UploadId") or ""
+        request = signed(
             method, key, query=(*query, ("uploadId", upload)), headers=headers, body=body, mode=mode
         )
-        return asked(context)
+        return request(context)
 
     return send
 
@@ -164,14 +167,14 @@ def tagging_document(tags: Sequence[tuple[str, str]]) -> bytes:
 
 
 def _enable_versioning(context: Context) -> None:
-    answer = context.client.request(
+    response = context.client.request(
         "PUT", f"/{context.bucket}", query=(("versioning", ""),), body=VERSIONING_ENABLED
     )
-    assert answer.status == 200, answer
+    assert response.status == 200, response
 
 
 def gone_version(method: str) -> Send:
-    """A request for a version that was there, and was deleted for good."""
+    """Send a request for a version that was permanently deleted."""
 
     def send(context: Context) -> RawResponse:
         _enable_versioning(context)
@@ -186,7 +189,7 @@ def gone_version(method: str) -> Send:
 
 
 def copy_of_a_marker(*, by_version: bool) -> Send:
-    """A copy whose source is a delete marker."""
+    """Send a copy request whose source is a delete marker."""
 
     def send(context: Context) -> RawResponse:
         _enable_versioning(context)
@@ -200,12 +203,12 @@ def copy_of_a_marker(*, by_version: bool) -> Send:
 
 
 def path(method: str, text: str) -> Send:
-    """A signed request for an absolute path."""
+    """Send a signed request for an absolute path."""
     return lambda context: context.client.request(method, text.replace("{b}", context.bucket))
 
 
 def put(headers: Mapping[str, str] | None = None, body: bytes = CONTENT) -> Send:
-    return ask("PUT", headers=headers, body=body)
+    return signed("PUT", headers=headers, body=body)
 
 
 def stream(
@@ -217,7 +220,7 @@ def stream(
     headers: Mapping[str, str] | None = None,
     chunk_bytes: int = 64 * 1024,
 ) -> Send:
-    """A PUT with an aws-chunked body that is changed on its way."""
+    """Send a PUT whose aws-chunked body is modified by ``change`` after signing."""
 
     def send(context: Context) -> RawResponse:
         head, sent = context.client.build(
@@ -239,7 +242,7 @@ def stream(
 
 
 def cut_off(announced: int, body: bytes) -> Send:
-    """A PUT whose sender stops half-way and then waits for the answer."""
+    """Send a PUT with a truncated body, half-close the connection, and read the response."""
 
     def send(context: Context) -> RawResponse:
         head, _ = context.client.build(
@@ -260,7 +263,7 @@ def delete_many(
 ) -> Send:
     if headers is None:
         headers = {"content-md5": md5_base64(document)}
-    return ask(
+    return signed(
         "POST", on_bucket=True, query=[("delete", "")], headers=headers, body=document, mode=mode
     )
 
@@ -287,7 +290,7 @@ def _lifecycle(name: str, *rules: str, code: str = "InvalidArgument") -> Case:
     body = "".join(f"<Rule>{rule}</Rule>" for rule in rules)
     return Case(
         name=f"lifecycle: {name}",
-        send=ask(
+        send=signed(
             "PUT",
             on_bucket=True,
             query=(("lifecycle", ""),),
@@ -300,7 +303,8 @@ def _lifecycle(name: str, *rules: str, code: str = "InvalidArgument") -> Case:
 
 ROWS: tuple[Row, ...] = (
     Row(
-        text="not HTTP/1.x, broken request line or header line; Content-Length and Transfer-Encoding together;"
+        text="not HTTP/1.x, broken request line or header line;"
+        " Content-Length and Transfer-Encoding together;"
         " two different Content-Length; negative, empty or non-digit Content-Length",
         cases=(
             Case(name="version", send=raw("GET / HTTP/2.0\nHost: h"), status=400, closes=True),
@@ -347,11 +351,12 @@ ROWS: tuple[Row, ...] = (
         ),
     ),
     Row(
-        text="headers over 8 KiB; path with bad percent-encoding or bytes not UTF-8; key over 1,024 bytes",
+        text="headers over 8 KiB; path with bad percent-encoding or bytes not UTF-8;"
+        " key over 1,024 bytes",
         cases=(
             Case(
                 name="headers",
-                send=ask("GET", KEY, headers={"x-filler": "f" * 8200}),
+                send=signed("GET", KEY, headers={"x-filler": "f" * 8200}),
                 status=400,
                 code="RequestHeaderSectionTooLarge",
             ),
@@ -363,13 +368,13 @@ ROWS: tuple[Row, ...] = (
             ),
             Case(
                 name="long key GET",
-                send=ask("GET", TOO_LONG_KEY),
+                send=signed("GET", TOO_LONG_KEY),
                 status=400,
                 code="KeyTooLongError",
             ),
             Case(
                 name="long key PUT",
-                send=ask("PUT", TOO_LONG_KEY, body=CONTENT),
+                send=signed("PUT", TOO_LONG_KEY, body=CONTENT),
                 status=400,
                 code="KeyTooLongError",
             ),
@@ -396,40 +401,43 @@ ROWS: tuple[Row, ...] = (
         cases=(
             Case(
                 name="unknown",
-                send=ask("GET", KEY, query=[("x-id", "GetObject")], headers={"x-unknown": "1"}),
+                send=signed("GET", KEY, query=[("x-id", "GetObject")], headers={"x-unknown": "1"}),
                 status=200,
             ),
             Case(
-                name="location on a key", send=ask("GET", KEY, query=[("location", "")]), status=200
+                name="location on a key",
+                send=signed("GET", KEY, query=[("location", "")]),
+                status=200,
             ),
         ),
     ),
     Row(
-        text="two selectors; a selector of 1.4 with PUT; HEAD with a selector; PATCH; POST on an object without"
+        text="two selectors; a selector of 1.4 with PUT; HEAD with a selector; PATCH;"
+        " POST on an object without"
         " a known selector; POST on a bucket, not a form",
         cases=(
             Case(
                 name="two selectors",
-                send=ask("GET", on_bucket=True, query=[("acl", ""), ("policy", "")]),
+                send=signed("GET", on_bucket=True, query=[("acl", ""), ("policy", "")]),
                 status=400,
                 code="InvalidArgument",
             ),
             Case(
                 name="PUT of a selector",
-                send=ask("PUT", on_bucket=True, query=[("website", "")], body=b"<x/>"),
+                send=signed("PUT", on_bucket=True, query=[("website", "")], body=b"<x/>"),
                 status=501,
                 code="NotImplemented",
             ),
             Case(
                 name="HEAD of a selector",
-                send=ask("HEAD", on_bucket=True, query=[("acl", "")]),
+                send=signed("HEAD", on_bucket=True, query=[("acl", "")]),
                 status=405,
             ),
-            Case(name="PATCH", send=ask("PATCH", KEY), status=405, code="MethodNotAllowed"),
-            Case(name="POST object", send=ask("POST", KEY), status=405, code="MethodNotAllowed"),
+            Case(name="PATCH", send=signed("PATCH", KEY), status=405, code="MethodNotAllowed"),
+            Case(name="POST object", send=signed("POST", KEY), status=405, code="MethodNotAllowed"),
             Case(
                 name="POST bucket",
-                send=ask("POST", on_bucket=True),
+                send=signed("POST", on_bucket=True),
                 status=412,
                 code="PreconditionFailed",
             ),
@@ -440,19 +448,20 @@ ROWS: tuple[Row, ...] = (
         cases=(
             Case(
                 name="no length",
-                send=ask("PUT", content_length=False),
+                send=signed("PUT", content_length=False),
                 status=411,
                 code="MissingContentLength",
             ),
             Case(
                 name="no decoded length",
-                send=ask(
+                send=signed(
                     "PUT",
                     body=CONTENT,
                     headers={"x-amz-content-sha256": Mode.UNSIGNED_TRAILER.value},
                     mode=Mode.UNSIGNED,
                 ),
-                status=403,  # the client signed another payload mode: authentication comes first
+                # The client signed another payload mode, and authentication is checked first.
+                status=403,
                 code="SignatureDoesNotMatch",
             ),
             Case(
@@ -469,7 +478,7 @@ ROWS: tuple[Row, ...] = (
             ),
             Case(
                 name="plain chunked",
-                send=ask("PUT", body=CONTENT, transfer_chunked=True),
+                send=signed("PUT", body=CONTENT, transfer_chunked=True),
                 status=501,
                 code="NotImplemented",
             ),
@@ -480,7 +489,7 @@ ROWS: tuple[Row, ...] = (
         cases=(
             Case(
                 name="object",
-                send=ask(
+                send=signed(
                     "PUT", headers={"content-length": str(5 * 1024**3 + 1)}, mode=Mode.UNSIGNED
                 ),
                 status=400,
@@ -500,10 +509,12 @@ ROWS: tuple[Row, ...] = (
                 closes=True,
             ),
         ),
-        later="a copy of a larger source needs more than 5 GiB in the test: tests/unit/catalog/test_rules.py has it",
+        later="a copy of a larger source needs more than 5 GiB in the test:"
+        " tests/unit/catalog/test_rules.py has it",
     ),
     Row(
-        text="body shorter than its length, or cut; aws-chunked framing broken; decoded length not met or exceeded",
+        text="body shorter than its length, or cut; aws-chunked framing broken;"
+        " decoded length not met or exceeded",
         cases=(
             Case(
                 name="cut",
@@ -569,7 +580,8 @@ ROWS: tuple[Row, ...] = (
         ),
     ),
     Row(
-        text="trailer malformed, missing though announced, present though not announced, or another name;"
+        text="trailer malformed, missing though announced, present though not announced, or"
+        " another name;"
         " `x-amz-trailer` missing with the signed trailer token",
         cases=(
             Case(
@@ -619,7 +631,8 @@ ROWS: tuple[Row, ...] = (
         cases=(Case(name="accepted", send=stream(same), status=200),),
     ),
     Row(
-        text="`x-amz-trailer` with an unknown name; streaming token on a configuration PUT, Complete or DeleteObjects",
+        text="`x-amz-trailer` with an unknown name;"
+        " streaming token on a configuration PUT, Complete or DeleteObjects",
         cases=(
             Case(
                 name="unknown trailer",
@@ -641,7 +654,7 @@ ROWS: tuple[Row, ...] = (
             ),
             Case(
                 name="streaming configuration",
-                send=ask(
+                send=signed(
                     "PUT",
                     on_bucket=True,
                     query=(("versioning", ""),),
@@ -654,7 +667,8 @@ ROWS: tuple[Row, ...] = (
         ),
     ),
     Row(
-        text="body and signed SHA-256 differ; Content-MD5 not base64 of 16 bytes, or empty; right form, wrong value",
+        text="body and signed SHA-256 differ; Content-MD5 not base64 of 16 bytes, or empty;"
+        " right form, wrong value",
         cases=(
             Case(
                 name="SHA-256",
@@ -740,7 +754,8 @@ ROWS: tuple[Row, ...] = (
         ),
     ),
     Row(
-        text="DeleteObjects with 0 or over 1,000 objects, or an empty Key; XML with a DOCTYPE, unclosed, or another root",
+        text="DeleteObjects with 0 or over 1,000 objects, or an empty Key;"
+        " XML with a DOCTYPE, unclosed, or another root",
         cases=tuple(
             Case(name=name, send=delete_many(document), status=400, code="MalformedXML")
             for name, document in (
@@ -758,7 +773,7 @@ ROWS: tuple[Row, ...] = (
         cases=(
             Case(
                 name="XML",
-                send=ask(
+                send=signed(
                     "PUT", on_bucket=True, headers={"content-length": "1048577"}, mode=Mode.UNSIGNED
                 ),
                 status=400,
@@ -798,31 +813,40 @@ ROWS: tuple[Row, ...] = (
         ),
     ),
     Row(
-        text="unreadable date in a read condition; `Range` of another form; unsatisfiable; with partNumber",
+        text="unreadable date in a read condition; `Range` of another form; unsatisfiable;"
+        " with partNumber",
         cases=(
             Case(
-                name="date", send=ask("GET", KEY, headers={"if-modified-since": "soon"}), status=200
+                name="date",
+                send=signed("GET", KEY, headers={"if-modified-since": "soon"}),
+                status=200,
             ),
             Case(
-                name="range form", send=ask("GET", KEY, headers={"range": "bytes=3-1"}), status=200
+                name="range form",
+                send=signed("GET", KEY, headers={"range": "bytes=3-1"}),
+                status=200,
             ),
             Case(
-                name="range unit", send=ask("GET", KEY, headers={"range": "lines=1-2"}), status=200
+                name="range unit",
+                send=signed("GET", KEY, headers={"range": "lines=1-2"}),
+                status=200,
             ),
             Case(
                 name="two ranges",
-                send=ask("GET", KEY, headers={"range": "bytes=0-1,3-4"}),
+                send=signed("GET", KEY, headers={"range": "bytes=0-1,3-4"}),
                 status=200,
             ),
             Case(
                 name="unsatisfiable",
-                send=ask("GET", KEY, headers={"range": "bytes=10-"}),
+                send=signed("GET", KEY, headers={"range": "bytes=10-"}),
                 status=416,
                 code="InvalidRange",
             ),
             Case(
                 name="with partNumber",
-                send=ask("GET", KEY, query=[("partNumber", "1")], headers={"range": "bytes=0-1"}),
+                send=signed(
+                    "GET", KEY, query=[("partNumber", "1")], headers={"range": "bytes=0-1"}
+                ),
                 status=400,
                 code="InvalidRequest",
             ),
@@ -833,7 +857,7 @@ ROWS: tuple[Row, ...] = (
         cases=tuple(
             Case(
                 name=text,
-                send=ask("GET", KEY, query=[("partNumber", text)]),
+                send=signed("GET", KEY, query=[("partNumber", text)]),
                 status=400,
                 code="InvalidArgument",
             )
@@ -841,23 +865,24 @@ ROWS: tuple[Row, ...] = (
         ),
     ),
     Row(
-        text="`versionId` empty (unsure); not `null` on an unversioned bucket; not ours; ours, gone",
+        text="`versionId` empty (unsure); not `null` on an unversioned bucket; not ours;"
+        " ours, gone",
         cases=(
             Case(
                 name="empty",
-                send=ask("DELETE", KEY, query=[("versionId", "")]),
+                send=signed("DELETE", KEY, query=[("versionId", "")]),
                 status=400,
                 code="InvalidArgument",
             ),
             Case(
                 name="not null",
-                send=ask("GET", KEY, query=[("versionId", "v1")]),
+                send=signed("GET", KEY, query=[("versionId", "v1")]),
                 status=400,
                 code="InvalidArgument",
             ),
             Case(
                 name="DELETE not ours",
-                send=ask("DELETE", KEY, query=[("versionId", "v1")]),
+                send=signed("DELETE", KEY, query=[("versionId", "v1")]),
                 status=400,
                 code="InvalidArgument",
             ),
@@ -878,7 +903,7 @@ ROWS: tuple[Row, ...] = (
         cases=tuple(
             Case(
                 name=name,
-                send=ask("PUT", headers={"x-amz-copy-source": source}),
+                send=signed("PUT", headers={"x-amz-copy-source": source}),
                 status=400,
                 code="InvalidArgument",
             )
@@ -913,19 +938,19 @@ ROWS: tuple[Row, ...] = (
         cases=(
             Case(
                 name="onto itself",
-                send=ask("PUT", KEY, headers={"x-amz-copy-source": "/{b}/there"}),
+                send=signed("PUT", KEY, headers={"x-amz-copy-source": "/{b}/there"}),
                 status=400,
                 code="InvalidRequest",
             ),
             Case(
                 name="with a body",
-                send=ask("PUT", headers={"x-amz-copy-source": "/{b}/there"}, body=b"body"),
+                send=signed("PUT", headers={"x-amz-copy-source": "/{b}/there"}, body=b"body"),
                 status=400,
                 code="InvalidRequest",
             ),
             Case(
                 name="directive",
-                send=ask(
+                send=signed(
                     "PUT",
                     headers={"x-amz-copy-source": "/{b}/there", "x-amz-metadata-directive": "MOVE"},
                 ),
@@ -951,11 +976,12 @@ ROWS: tuple[Row, ...] = (
         ),
     ),
     Row(
-        text="max-keys / max-uploads / max-parts not int32, negative; encoding-type other than url; bad token",
+        text="max-keys / max-uploads / max-parts not int32, negative;"
+        " encoding-type other than url; bad token",
         cases=tuple(
             Case(
                 name=f"{name}={value}",
-                send=ask("GET", on_bucket=True, query=[("list-type", "2"), (name, value)]),
+                send=signed("GET", on_bucket=True, query=[("list-type", "2"), (name, value)]),
                 status=400,
                 code="InvalidArgument",
             )
@@ -994,13 +1020,13 @@ ROWS: tuple[Row, ...] = (
                 code="MalformedXML",
             ),
             Case(
-                name="part that is not there",
+                name="missing part",
                 send=in_upload("POST", body=complete_document("1", "0" * 32)),
                 status=400,
                 code="InvalidPart",
             ),
             Case(
-                name="number that is none",
+                name="invalid part number",
                 send=in_upload("POST", body=complete_document("one", "0" * 32)),
                 status=400,
                 code="MalformedXML",
@@ -1013,7 +1039,7 @@ ROWS: tuple[Row, ...] = (
             ),
             Case(
                 name="made up",
-                send=ask("GET", query=(("uploadId", "made-up"),)),
+                send=signed("GET", query=(("uploadId", "made-up"),)),
                 status=404,
                 code="NoSuchUpload",
             ),
@@ -1024,7 +1050,7 @@ ROWS: tuple[Row, ...] = (
         cases=tuple(
             Case(
                 name=name,
-                send=ask("GET", KEY, query=(("attributes", ""),), headers=headers),
+                send=signed("GET", KEY, query=(("attributes", ""),), headers=headers),
                 status=400,
                 code=code,
             )
@@ -1036,12 +1062,13 @@ ROWS: tuple[Row, ...] = (
         ),
     ),
     Row(
-        text="over 10 tags; key empty, over 128, `aws:`; bad character; duplicate; `x-amz-tagging` not parseable",
+        text="over 10 tags; key empty, over 128, `aws:`; bad character; duplicate;"
+        " `x-amz-tagging` not parseable",
         cases=(
             *tuple(
                 Case(
                     name=name,
-                    send=ask("PUT", KEY, query=(("tagging", ""),), body=tagging_document(tags)),
+                    send=signed("PUT", KEY, query=(("tagging", ""),), body=tagging_document(tags)),
                     status=400,
                     code=code,
                 )
@@ -1085,7 +1112,7 @@ ROWS: tuple[Row, ...] = (
         cases=tuple(
             Case(
                 name=f"versioning: {name}",
-                send=ask(
+                send=signed(
                     "PUT",
                     on_bucket=True,
                     query=(("versioning", ""),),
@@ -1103,7 +1130,7 @@ ROWS: tuple[Row, ...] = (
         + tuple(
             Case(
                 name=f"lock: {name}",
-                send=ask("PUT", KEY, query=((selector, ""),), body=document.encode()),
+                send=signed("PUT", KEY, query=((selector, ""),), body=document.encode()),
                 status=400,
                 code="MalformedXML",
             )
@@ -1131,11 +1158,13 @@ ROWS: tuple[Row, ...] = (
         cases=tuple(
             Case(
                 name=name,
-                send=ask(
+                send=signed(
                     "PUT",
                     on_bucket=True,
                     query=(("cors", ""),),
-                    body=f"<CORSConfiguration><CORSRule>{rule}</CORSRule></CORSConfiguration>".encode(),
+                    body=(
+                        f"<CORSConfiguration><CORSRule>{rule}</CORSRule></CORSConfiguration>"
+                    ).encode(),
                 ),
                 status=400,
                 code=code,
@@ -1149,7 +1178,8 @@ ROWS: tuple[Row, ...] = (
         ),
     ),
     Row(
-        text="policy: not JSON, no `{` first, bad version, effect, action, resource, principal, condition; over 20 KiB",
+        text="policy: not JSON, no `{` first, bad version, effect, action, resource, principal,"
+        " condition; over 20 KiB",
         cases=(
             _policy("not JSON", "{"),
             _policy("no { first", "[]"),
@@ -1188,14 +1218,15 @@ ROWS: tuple[Row, ...] = (
             ),
             Case(
                 name="bypass",
-                send=ask("DELETE", headers={"x-amz-bypass-governance-retention": "true"}),
+                send=signed("DELETE", headers={"x-amz-bypass-governance-retention": "true"}),
                 status=400,
                 code="InvalidArgument",
             ),
         ),
     ),
     Row(
-        text="OPTIONS without Origin / no matching rule; `x-amz-expected-bucket-owner` of another account",
+        text="OPTIONS without Origin / no matching rule;"
+        " `x-amz-expected-bucket-owner` of another account",
         cases=(
             Case(
                 name="no Origin",
@@ -1206,14 +1237,15 @@ ROWS: tuple[Row, ...] = (
             Case(
                 name="no rule",
                 send=raw(
-                    "OPTIONS /b/k HTTP/1.1\nHost: h\nOrigin: http://a\nAccess-Control-Request-Method: GET"
+                    "OPTIONS /b/k HTTP/1.1\nHost: h\nOrigin: http://a\n"
+                    "Access-Control-Request-Method: GET"
                 ),
                 status=403,
                 code="AccessForbidden",
             ),
             Case(
                 name="owner",
-                send=ask("GET", KEY, headers={"x-amz-expected-bucket-owner": "1" * 64}),
+                send=signed("GET", KEY, headers={"x-amz-expected-bucket-owner": "1" * 64}),
                 status=403,
                 code="AccessDenied",
             ),
@@ -1228,11 +1260,13 @@ def _send_other_body(context: Context) -> RawResponse:
     return context.client.receive()
 
 
-# Rows that need to reach into the cluster; tested in test_bad_days.py.
+# Rows that are tested in other files. Those that need cluster internals are in
+# tests/integration/test_s3_failures.py.
 ELSEWHERE = (
     "bucket deleted while the body arrives; leader lost, no majority, disk full",
     # tests/compat/test_post_form.py
-    "POST form: no `key`; policy without its signature fields, or the reverse; no or two files (seen)"
+    "POST form: no `key`; policy without its signature fields, or the reverse;"
+    " no or two files (seen)"
     " / fields over 20 KiB / form unreadable",
     "POST policy: not base64 or JSON, no expiration, no conditions / expired, a condition fails,"
     " an unlisted field / file too small, too large",

@@ -1,4 +1,4 @@
-"""An encoder of aws-chunked bodies, written from the AWS pages alone, to test the decoder against."""
+"""An aws-chunked encoder for testing the decoder, written only from the AWS documentation."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def _sign(kind: str, previous: str, rest: str) -> str:
 def encode(
     chunks: Sequence[bytes], *, signed: bool, trailer: str | None = None, name: str = TRAILER
 ) -> bytes:
-    """``chunks`` and the closing one, with a trailer of value ``trailer``."""
+    """Encode ``chunks``, the final empty chunk, and a trailer with the value ``trailer``."""
     previous, out = SEED, b""
     for chunk in [*chunks, b""]:
         line = f"{len(chunk):x}"
@@ -49,7 +49,7 @@ def encode(
 def decode(
     pieces: Sequence[bytes], *, decoded_bytes: int, signed: bool, trailer_name: str | None = None
 ) -> tuple[bytes, str | None]:
-    """Feed ``pieces``; the object's bytes and the trailer's value."""
+    """Decode ``pieces``, and return the object's bytes and the trailer's value."""
     decoder = AwsChunkedDecoder(
         decoded_bytes=decoded_bytes,
         trailer_name=trailer_name,

@@ -1,7 +1,8 @@
-"""Thousands of connections that want nothing good, from a process of their own: idle, slow to ask, to send, to read.
+"""A process that opens thousands of idle, slow or garbage-sending connections to a test server.
 
-``python -m tests.support.s3.flood HOST PORT COUNT SECONDS KIND...`` opens ``COUNT`` of each kind, one JSON line when all are
-open, another at the end: for each kind how many the server closed, and the second in which it closed the last.
+``python -m tests.support.s3.flood HOST PORT COUNT SECONDS KIND...`` opens ``COUNT`` connections of
+each kind and prints a JSON line when all are open. A second line at the end gives, for each kind,
+how many connections the server closed and their longest lifetime in seconds.
 """
 
 from __future__ import annotations
@@ -23,15 +24,16 @@ from tests.support.s3.load_client import UNSIGNED, Credentials, signed_head
 
 CREDENTIALS: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
 BUCKET: Final = "crowd"
-LARGE: Final = "large"  # an object that no socket buffer holds
+LARGE: Final = "large"  # an object larger than any socket buffer
 _BATCH: Final = 200
-_PACE_S: Final = 1.0
-_DRIP: Final = b"x-a: b\r\n"  # never the end of a head; as a body, far less than anybody needs
+_DRIP_INTERVAL_S: Final = 1.0
+# These bytes never complete a request head, and as a body they are far below any minimum rate.
+_DRIP: Final = b"x-a: b\r\n"
 
 
 @dataclass(slots=True, kw_only=True)
-class Guest:
-    """One connection."""
+class FloodConnection:
+    """One connection, with the times at which it was opened and closed."""
 
     kind: str
     connection: socket.socket
@@ -39,7 +41,7 @@ class Guest:
     closed_s: float | None = None
 
 
-def _first_words(kind: str, host: str) -> bytes:
+def _initial_bytes(kind: str, host: str) -> bytes:
     path = f"/{BUCKET}/{LARGE}"
     match kind:
         case "idle":
@@ -58,27 +60,30 @@ def _first_words(kind: str, host: str) -> bytes:
     raise ValueError(f"no such kind: {kind}")
 
 
-def _open(kind: str, host: str, port: int) -> Guest:
+def _open(kind: str, host: str, port: int) -> FloodConnection:
     connection = socket.socket()
     if kind == "slow-reader":
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
     connection.settimeout(10.0)
     connection.connect((host, port))
-    with suppress(ConnectionError):  # refused as soon as it was there
-        connection.sendall(_first_words(kind, f"{host}:{port}"))
+    with suppress(ConnectionError):  # The server may close the connection at once.
+        connection.sendall(_initial_bytes(kind, f"{host}:{port}"))
     connection.setblocking(False)
-    return Guest(kind=kind, connection=connection, opened_s=time.monotonic())
+    return FloodConnection(kind=kind, connection=connection, opened_s=time.monotonic())
 
 
-def _is_over(guest: Guest) -> bool:
-    """Whether the server ended it. Who does not read learns that from its first byte that is refused."""
-    if guest.kind == "slow-reader":
+def _is_closed(client: FloodConnection) -> bool:
+    """Return whether the server closed the connection.
+
+    A slow reader never reads, so it detects the close from the socket's error state.
+    """
+    if client.kind == "slow-reader":
         try:
-            return guest.connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) != 0
+            return client.connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) != 0
         except OSError:
             return True
     try:
-        return guest.connection.recv(4096) == b""
+        return client.connection.recv(4096) == b""
     except BlockingIOError:
         return False
     except OSError:
@@ -86,45 +91,48 @@ def _is_over(guest: Guest) -> bool:
 
 
 def main() -> None:
-    """See the module."""
+    """Open the connections, keep them slow, and report which ones the server closes."""
     host, port, count, seconds, *kinds = sys.argv[1:]
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    guests = []
+    clients = []
     for number in range(int(count)):
-        guests += [_open(kind, host, int(port)) for kind in kinds]
+        clients += [_open(kind, host, int(port)) for kind in kinds]
         if number % _BATCH == 0:
-            time.sleep(0.01)  # the listener's queue is not what this is about
-    _tell({"open": len(guests)})
+            time.sleep(0.01)  # Avoid overflowing the listen backlog, which is not under test.
+    _report({"open": len(clients)})
     end = time.monotonic() + float(seconds)
     selector = selectors.EpollSelector()
-    for guest in guests:
-        selector.register(guest.connection, selectors.EVENT_READ, guest)
+    for client in clients:
+        selector.register(client.connection, selectors.EVENT_READ, client)
     drip_at = 0.0
-    living = len(guests)
-    while living and time.monotonic() < end:
+    open_count = len(clients)
+    while open_count and time.monotonic() < end:
         ready = [key.data for key, _ in selector.select(0.1) if key.data.kind != "slow-reader"]
         if time.monotonic() >= drip_at:
-            drip_at = time.monotonic() + _PACE_S
-            for guest in guests:
-                if guest.closed_s is None and guest.kind in ("slow-head", "slow-body"):
+            drip_at = time.monotonic() + _DRIP_INTERVAL_S
+            for client in clients:
+                if client.closed_s is None and client.kind in ("slow-head", "slow-body"):
                     with suppress(OSError):
-                        guest.connection.send(_DRIP)
-            ready += [g for g in guests if g.kind == "slow-reader" and g.closed_s is None]
-        for guest in ready:
-            if guest.closed_s is None and _is_over(guest):
-                guest.closed_s = time.monotonic()
-                selector.unregister(guest.connection)
-                guest.connection.close()
-                living -= 1
-    told = {}
+                        client.connection.send(_DRIP)
+            ready += [g for g in clients if g.kind == "slow-reader" and g.closed_s is None]
+        for client in ready:
+            if client.closed_s is None and _is_closed(client):
+                client.closed_s = time.monotonic()
+                selector.unregister(client.connection)
+                client.connection.close()
+                open_count -= 1
+    summary = {}
     for kind in kinds:
-        lives = [g.closed_s - g.opened_s for g in guests if g.kind == kind and g.closed_s]
-        told[kind] = {"closed": len(lives), "last_s": round(max(lives, default=0.0), 1)}
-    _tell(told)
+        lifetimes_s = [g.closed_s - g.opened_s for g in clients if g.kind == kind and g.closed_s]
+        summary[kind] = {
+            "closed": len(lifetimes_s),
+            "last_s": round(max(lifetimes_s, default=0.0), 1),
+        }
+    _report(summary)
 
 
-def _tell(document: Mapping[str, object]) -> None:
+def _report(document: Mapping[str, object]) -> None:
     sys.stdout.write(json.dumps(document) + "\n")
     sys.stdout.flush()
 

@@ -1,4 +1,7 @@
-"""The signed client of tests and benches: the product's own (``sos/tools/prove/client.py``), independent of the server's code."""
+"""Re-exports the signing client of ``sos prove`` for tests and benchmarks.
+
+That client shares no code with the server.
+"""
 
 from sos.tools.prove.client import (
     EMPTY_SHA256,

@@ -1,8 +1,8 @@
-"""A small S3 client of our own for tests: signs by hand, speaks bytes over a socket, hides nothing.
+"""A small S3 client for tests that signs requests itself and writes raw bytes to a socket.
 
-Written from the SigV4 pages alone and sharing no code with ``sos``, so that a mistake in the server's
-signature code cannot hide in the client. It can also send what no SDK would: broken framing, cut bodies,
-wrong signatures. Every payload mode of s3.md 3.2, over HTTP and TLS.
+It is written only from the SigV4 documentation and shares no code with ``sos``, so it cannot mask a
+bug in the server's signature code. It supports every payload mode, over HTTP and TLS. It can also
+send what no SDK would: broken framing, truncated bodies and wrong signatures.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ VERSIONING_ENABLED = b"<VersioningConfiguration><Status>Enabled</Status></Versio
 
 
 class Mode(Enum):
-    """How a body travels (SigV4: sigv4-streaming and its trailer form)."""
+    """The SigV4 payload mode, which determines how the body is encoded and signed."""
 
     SIGNED = "signed"
     UNSIGNED = "UNSIGNED-PAYLOAD"
@@ -41,7 +41,7 @@ class Mode(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RawResponse:
-    """One answer as it came."""
+    """An HTTP response as it was received."""
 
     status: int
     reason: str
@@ -59,7 +59,7 @@ class RawResponse:
         return (self.header("connection") or "").lower() == "close"
 
     def xml(self) -> ElementTree.Element:
-        """The document, with namespaces cut off."""
+        """Parse the body as XML and strip the S3 namespace from the tags."""
         root = ElementTree.fromstring(self.body)
         for element in root.iter():
             element.tag = element.tag.removeprefix(S3_NAMESPACE)
@@ -67,7 +67,7 @@ class RawResponse:
 
     @property
     def code(self) -> str:
-        """The error code, or an empty text."""
+        """The S3 error code, or an empty string."""
         if self.status < 400 or not self.body:
             return ""
         return self.xml().findtext("Code") or ""
@@ -140,7 +140,7 @@ class Signer:
         stamp: str,
         signed: Sequence[str] | None = None,
     ) -> tuple[str, str]:
-        """The header's value and the signature in it; signs every header unless told which."""
+        """Return the Authorization value and its signature. By default, all headers are signed."""
         names = sorted(headers) if signed is None else sorted(signed)
         signature = self.sign(stamp, self.canonical(method, path, query, headers, names, payload))
         value = (
@@ -206,7 +206,7 @@ class Signer:
         return hmac.new(self.key(stamp), text.encode(), hashlib.sha256).hexdigest()
 
 
-# The sub-resources of the tests that Signature Version 2 signs (S3 user guide, botocore).
+# The subresources in the tests that Signature Version 2 signs (S3 User Guide, botocore).
 V2_SIGNED = {
     *("accelerate", "acl", "analytics", "cors", "delete", "inventory", "lifecycle", "location"),
     *("logging", "metrics", "notification", "object-lock", "partNumber", "policy", "replication"),
@@ -243,7 +243,7 @@ def unsigned_chunks(
 
 
 def transfer_chunks(data: bytes, chunk_bytes: int = CHUNK_BYTES) -> bytes:
-    """HTTP's own chunking around a body."""
+    """Encode a body with HTTP chunked transfer encoding."""
     pieces = [data[at : at + chunk_bytes] for at in range(0, len(data), chunk_bytes)]
     return b"".join(b"%x\r\n%s\r\n" % (len(piece), piece) for piece in pieces) + b"0\r\n\r\n"
 
@@ -285,7 +285,7 @@ class RawClient:
             self._socket = None
         self._received = b""
 
-    # --- requests as S3 wants them ----------------------------------------------------------------
+    # --- signed requests --------------------------------------------------------------------------
     def build(
         self,
         method: str,
@@ -301,7 +301,7 @@ class RawClient:
         target: str | None = None,
         content_length: bool = True,
     ) -> tuple[bytes, bytes]:
-        """Head and body of a signed request. ``path`` is sent, and signed, exactly as given."""
+        """Return the head and body of a signed request. ``path`` is sent and signed as given."""
         stamp = self.signer.stamp()
         all_headers = {"host": self.authority, "x-amz-date": stamp}
         payload = hashlib.sha256(body).hexdigest() if mode is Mode.SIGNED else mode.value
@@ -346,7 +346,7 @@ class RawClient:
         target: str | None = None,
         content_length: bool = True,
     ) -> RawResponse:
-        """Send one signed request and read its answer."""
+        """Send one signed request and read its response."""
         head, sent = self.build(
             method,
             path,
@@ -374,7 +374,7 @@ class RawClient:
         return self._socket
 
     def send(self, data: bytes) -> None:
-        """Send bytes as they are. A server that closed early is no error here: the answer tells."""
+        """Send raw bytes. An early close is ignored, because the server's response explains it."""
         with contextlib.suppress(BrokenPipeError, ConnectionResetError):
             self.connect().sendall(data)
 
@@ -382,7 +382,7 @@ class RawClient:
         self.connect().shutdown(socket.SHUT_WR)
 
     def receive(self, method: str = "GET") -> RawResponse:
-        """The next answer; a 100 is an answer too. Raises: EOFError when the server closed."""
+        """Read the next response, which may be a 100. Raise EOFError if the server closed."""
         head = self._read_until(b"\r\n\r\n")
         lines = head.decode("utf-8", "replace").split("\r\n")
         _, status_text, reason = lines[0].split(" ", 2)
@@ -398,7 +398,7 @@ class RawClient:
         return response
 
     def is_closed_by_server(self) -> bool:
-        """Whether the server ends the connection now (waits for it)."""
+        """Wait for the next byte, and return whether the server closed the connection instead."""
         if self._socket is None:
             return True
         try:

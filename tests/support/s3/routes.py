@@ -54,11 +54,11 @@ class Route:
 
 
 def _bucket(method: str, status: int, code: str = "", **more: object) -> Route:
-    return Route(method=method, path=f"/{BUCKET}", status=status, code=code, **more)  # type: ignore[arg-type]
+    return Route(method=method, path=f"/{BUCKET}", status=status, code=code, **more)
 
 
 def _object(method: str, status: int, code: str = "", key: str = KEY, **more: object) -> Route:
-    return Route(method=method, path=f"/{BUCKET}/{key}", status=status, code=code, **more)  # type: ignore[arg-type]
+    return Route(method=method, path=f"/{BUCKET}/{key}", status=status, code=code, **more)
 
 
 def _of(selector: str) -> Pairs:

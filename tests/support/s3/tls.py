@@ -14,7 +14,7 @@ _LOOPBACK = x509.IPAddress(ipaddress.ip_address("127.0.0.1"))
 
 
 def make_certificate(directory: Path) -> tuple[Path, Path]:
-    """Paths of a self-signed certificate for 127.0.0.1 and its key."""
+    """Write a self-signed certificate for 127.0.0.1 and its key, and return their paths."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = _name("127.0.0.1")
     builder = _builder(name, name, key.public_key(), is_authority=True)
@@ -23,9 +23,10 @@ def make_certificate(directory: Path) -> tuple[Path, Path]:
 
 
 def make_signed_certificate(directory: Path, domain: str) -> tuple[Path, Path, Path]:
-    """Paths of an authority's certificate, of one that it signed for 127.0.0.1, ``domain`` and ``*.domain``, and of its key.
+    """Return the paths of a new CA certificate, a server certificate signed by it, and its key.
 
-    Some clients refuse a certificate that signs others as that of a server.
+    The server certificate is valid for 127.0.0.1, ``domain`` and ``*.domain``. Some clients reject
+    a CA certificate as a server certificate.
     """
     authority_key = ec.generate_private_key(ec.SECP256R1())
     authority = _name("SOS tests")

@@ -12,14 +12,14 @@ echo one > "up/with space"; echo two > "up/sub/a+b"; echo three > "up/größe"; 
 aws s3 mb "s3://$SOS_BUCKET" > /dev/null
 aws s3 sync up "s3://$SOS_BUCKET/dir" --quiet
 again="$(aws s3 sync up "s3://$SOS_BUCKET/dir")"
-test -z "$again" || { echo "not so: a second sync copies nothing: $again"; exit 1; }
+test -z "$again" || { echo "check failed: a second sync copies nothing: $again"; exit 1; }
 aws s3 sync "s3://$SOS_BUCKET/dir" down --quiet
 diff -r up down
 aws s3 cp "s3://$SOS_BUCKET/dir/big" "s3://$SOS_BUCKET/copy" --quiet
 aws s3 mv "s3://$SOS_BUCKET/copy" "s3://$SOS_BUCKET/moved" --quiet
 aws s3 cp "s3://$SOS_BUCKET/moved" - | cmp - up/big
 test "$(aws s3 ls "s3://$SOS_BUCKET/" --recursive | wc -l)" = 6
-# Without -f: again after a broken connection, 408, 429 and 5xx, never after an answer such as 403 or 404.
+# Without -f, curl retries after a broken connection, 408, 429 and 5xx, but not after 403 or 404.
 curl -s --retry 9 --retry-all-errors -o shared "$(aws s3 presign "s3://$SOS_BUCKET/dir/sub/a+b")"
 grep -qx two shared
 aws s3api put-object --bucket "$SOS_BUCKET" --key lock --body up/empty --if-none-match '*' > /dev/null
@@ -29,8 +29,9 @@ aws s3api put-bucket-versioning --bucket "$SOS_BUCKET" --versioning-configuratio
 aws s3api put-object-tagging --bucket "$SOS_BUCKET" --key moved --tagging 'TagSet=[{Key=a,Value=b}]'
 aws s3api get-object-attributes --bucket "$SOS_BUCKET" --key moved --object-attributes ETag ObjectParts | grep -q ETag
 aws s3api put-bucket-versioning --bucket "$SOS_BUCKET" --versioning-configuration Status=Suspended
-# Public by policy, then by ACLs (new buckets refuse both until they are told otherwise), then closed again.
-# curl empties the file before it asks again, and fails where that is /dev/null.
+# Make objects public by policy, then by ACL, then private again. A new bucket rejects both methods
+# until its settings are changed.
+# curl truncates the output file before a retry, which fails if the file is /dev/null.
 open() { curl -s --retry 9 --retry-all-errors -o answer -w '%{http_code}' "$SOS_ENDPOINT/$SOS_BUCKET/$1"; }
 policy='{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::'$SOS_BUCKET'/dir/*"}]}'
 if aws s3api put-bucket-policy --bucket "$SOS_BUCKET" --policy "$policy" 2> err; then exit 1; fi

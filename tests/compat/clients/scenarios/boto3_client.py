@@ -1,4 +1,4 @@
-"""boto3: files in parts, odd names, copies, conditional creation, deletes of many."""
+"""boto3: multipart transfers, unusual keys, copies, conditional writes and batch deletes."""
 
 import io
 import sys
@@ -24,7 +24,7 @@ listed = [
 ]
 check(
     sorted(listed, key=str.encode) == sorted((f"odd/{n}" for n in ODD_NAMES), key=str.encode),
-    "the listing has every odd name",
+    "the listing has every unusual key",
 )
 for name in ODD_NAMES:
     check(s3.get_object(Bucket=BUCKET, Key=f"odd/{name}")["Body"].read() == name.encode(), name)
@@ -39,11 +39,11 @@ check(s3.head_object(Bucket=BUCKET, Key="copy")["ContentLength"] == len(big), "a
 s3.put_object(Bucket=BUCKET, Key="lock", Body=b"me", IfNoneMatch="*")
 try:
     s3.put_object(Bucket=BUCKET, Key="lock", Body=b"you", IfNoneMatch="*")
-    sys.exit("not so: the second conditional creation is refused")
+    sys.exit("check failed: the second conditional creation is refused")
 except ClientError as error:
     check(error.response["ResponseMetadata"]["HTTPStatusCode"] == 412, "412")
-check(s3.get_object(Bucket=BUCKET, Key="lock")["Body"].read() == b"me", "the first one stays")
+check(s3.get_object(Bucket=BUCKET, Key="lock")["Body"].read() == b"me", "the first write is kept")
 answer = s3.delete_objects(Bucket=BUCKET, Delete={"Objects": [{"Key": key} for key in listed]})
-check(len(answer["Deleted"]) == len(listed), "deletes of many")
-check(s3.list_objects_v2(Bucket=BUCKET)["KeyCount"] == 3, "what is left")
+check(len(answer["Deleted"]) == len(listed), "batch delete")
+check(s3.list_objects_v2(Bucket=BUCKET)["KeyCount"] == 3, "three objects remain")
 print(boto3.__version__)

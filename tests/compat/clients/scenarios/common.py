@@ -1,6 +1,7 @@
-"""What every scenario of a Python client shares: where the store is, odd names, data that tells itself apart.
+"""Settings, unusual keys and test data that all Python client scenarios share.
 
-Runs in the environment of the client, not in that of SOS: only the standard library may be imported here.
+This module runs in the client's environment, not in that of SOS, so it may import only the standard
+library.
 """
 
 from __future__ import annotations
@@ -14,12 +15,13 @@ HOST = ENDPOINT.partition("//")[2]
 ACCESS_KEY = os.environ["AWS_ACCESS_KEY_ID"]
 SECRET_KEY = os.environ["AWS_SECRET_ACCESS_KEY"]
 REGION = "us-east-1"
-IS_VIRTUAL = os.environ.get("SOS_STYLE") == "virtual"  # the bucket goes into the host name
+# In virtual-hosted style, the bucket is part of the host name.
+IS_VIRTUAL = os.environ.get("SOS_STYLE") == "virtual"
 BUCKET = os.environ["SOS_BUCKET"]
 WORK = Path(os.environ["SOS_WORK"])
 MIB = 1024 * 1024
 
-# Names that people and programs really give files; each distinct, none of them folded into another.
+# Unusual file names that occur in practice. The server must keep all of them distinct.
 ODD_NAMES = [
     "plain.txt",
     "with space.txt",
@@ -44,12 +46,12 @@ ODD_NAMES = [
 
 
 def data(size: int, seed: int = 0) -> bytes:
-    """Bytes that differ by seed."""
+    """Return ``size`` bytes that depend on the seed."""
     block = hashlib.sha256(f"{seed}".encode()).digest()
     return (block * (size // len(block) + 1))[:size]
 
 
 def check(condition: object, what: str) -> None:
-    """A scenario ends at the first thing that is not as it must be."""
+    """End the scenario with an error unless the condition holds."""
     if not condition:
-        raise SystemExit(f"not so: {what}")
+        raise SystemExit(f"check failed: {what}")

@@ -1,4 +1,4 @@
-"""deltalake: writers at the same time; every commit that was acknowledged is in the table, none twice."""
+"""deltalake: with concurrent writers, each acknowledged commit is in the table exactly once."""
 
 import os
 from concurrent.futures import ProcessPoolExecutor
@@ -22,14 +22,14 @@ WRITERS, COMMITS = 4, 6
 
 
 def write(writer: int) -> list[int]:
-    """The numbers whose commit was acknowledged."""
+    """Append rows, and return the numbers whose commit was acknowledged."""
     done = []
-    for turn in range(COMMITS):
-        number = writer * 1000 + turn
+    for commit in range(COMMITS):
+        number = writer * 1000 + commit
         rows = pa.table({"n": pa.array([number], pa.int64())})
         try:
             deltalake.write_deltalake(TABLE, rows, mode="append", storage_options=OPTIONS)
-        except Exception as error:  # a commit that was refused did not happen
+        except Exception as error:  # A failed commit is not counted.
             print(f"writer {writer}: {type(error).__name__}: {error}"[:200])
             continue
         done.append(number)
@@ -52,6 +52,7 @@ if __name__ == "__main__":
     check(len(done) >= WRITERS * COMMITS // 2, f"most commits succeed: {len(done)}")
     check(table.version() == len(found) - 1, "versions without gaps")
     print(deltalake.__version__, flush=True)
-    # deltalake 1.6.6 with pyarrow often aborts while the interpreter ends ("terminate called without an active
-    # exception"), also where no node restarts. All that is checked here is checked by now.
+    # deltalake 1.6.6 with pyarrow often aborts during interpreter shutdown ("terminate called
+    # without an active exception"), even if no node restarts. All checks have passed, so skip the
+    # shutdown.
     os._exit(0)

@@ -13,7 +13,7 @@ from django.core.files.storage import default_storage as storage
 
 
 def fetch(url):
-    """GET ``url``, again after no response and after 503: a node may be restarting."""
+    """GET ``url``. Retry after no response or a 503, because a node may be restarting."""
     for _ in range(20):
         try:
             with urllib.request.urlopen(url, timeout=30) as response:

@@ -1,4 +1,5 @@
-// AWS SDK for Go v2: the upload manager, odd names, conditional creation, presigned, delete many.
+// AWS SDK for Go v2: the upload manager, unusual keys, conditional writes, presigned URLs and
+// batch delete.
 package main
 
 import (
@@ -33,7 +34,7 @@ func must(err error) {
 	}
 }
 
-// net/http does not repeat by itself: again after no answer and 503, never after other bytes.
+// net/http does not retry. Retry after no response or a 503, but never after a wrong body.
 func fetch(url string) string {
 	answer := "no answer"
 	for attempt := 0; attempt < 20; attempt++ {
@@ -82,7 +83,7 @@ func main() {
 			objects = append(objects, types.ObjectIdentifier{Key: one.Key})
 		}
 	}
-	check(len(objects) == len(names), "the listing has every odd name")
+	check(len(objects) == len(names), "the listing has every unusual key")
 	for _, name := range names {
 		answer, err := client.GetObject(ctx, &s3.GetObjectInput{Bucket: bucket, Key: aws.String("odd/" + name)})
 		must(err)
@@ -112,7 +113,7 @@ func main() {
 	objects = append(objects, types.ObjectIdentifier{Key: aws.String("big")}, types.ObjectIdentifier{Key: aws.String("lock")})
 	gone, err := client.DeleteObjects(ctx, &s3.DeleteObjectsInput{Bucket: bucket, Delete: &types.Delete{Objects: objects}})
 	must(err)
-	check(len(gone.Deleted) == len(objects) && len(gone.Errors) == 0, "deletes of many")
+	check(len(gone.Deleted) == len(objects) && len(gone.Errors) == 0, "batch delete")
 	_, err = client.DeleteBucket(ctx, &s3.DeleteBucketInput{Bucket: bucket})
 	must(err)
 	fmt.Println(aws.SDKVersion)

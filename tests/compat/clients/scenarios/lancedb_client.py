@@ -16,8 +16,8 @@ db = lancedb.connect(
     },
 )
 table = db.create_table("t", [{"id": n, "vector": [float(n), 1.0]} for n in range(100)])
-for turn in range(5):
-    table.add([{"id": 100 + turn, "vector": [1000.0 + turn, 1.0]}])
+for batch in range(5):
+    table.add([{"id": 100 + batch, "vector": [1000.0 + batch, 1.0]}])
 check(table.count_rows() == 105, "rows")
 check(table.search([1004.0, 1.0]).limit(1).to_list()[0]["id"] == 104, "the nearest one")
 check(db.open_table("t").version == table.version, "versions")

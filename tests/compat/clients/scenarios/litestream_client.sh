@@ -2,7 +2,8 @@
 set -Eeuo pipefail
 trap 'echo "line $LINENO: $BASH_COMMAND" >&2' ERR
 cd "$SOS_WORK"
-unset AWS_CA_BUNDLE # litestream refuses to start with it; SSL_CERT_FILE names the same authority
+# litestream does not start with this variable set. SSL_CERT_FILE names the same CA.
+unset AWS_CA_BUNDLE
 curl -sf --retry 9 --retry-all-errors -o /dev/null -X PUT -d '' -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' --aws-sigv4 aws:amz:us-east-1:s3 --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" "$SOS_ENDPOINT/$SOS_BUCKET"
 cat > litestream.yml <<YML
 dbs:

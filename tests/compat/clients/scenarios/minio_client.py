@@ -1,4 +1,6 @@
-"""minio (Python): buckets, small and multipart objects, stat, copy, compose, lists, tags, versioning, remove many."""
+"""minio-py: buckets, small and multipart objects, stat, copy, compose, listings, tags, versioning
+and batch deletes.
+"""
 
 import io
 
@@ -12,7 +14,7 @@ client = minio.Minio(
     endpoint=HOST, access_key=ACCESS_KEY, secret_key=SECRET_KEY, secure=ENDPOINT.startswith("https")
 )
 client.make_bucket(bucket_name=BUCKET)
-check(client.bucket_exists(bucket_name=BUCKET), "the bucket is there")
+check(client.bucket_exists(bucket_name=BUCKET), "the bucket exists")
 for name in ODD_NAMES:
     client.put_object(
         bucket_name=BUCKET,
@@ -24,7 +26,7 @@ names = {
     one.object_name
     for one in client.list_objects(bucket_name=BUCKET, prefix="odd/", recursive=True)
 }
-check(names == {f"odd/{name}" for name in ODD_NAMES}, "the listing has every odd name")
+check(names == {f"odd/{name}" for name in ODD_NAMES}, "the listing has every unusual key")
 big = data(17 * MIB)
 client.put_object(
     bucket_name=BUCKET, object_name="big", data=io.BytesIO(big), length=-1, part_size=5 * MIB

@@ -1,4 +1,6 @@
-"""obstore (object_store): create, update, ranges, multipart, copy-if-not-exists, rename, lists from an offset."""
+"""obstore (object_store): conditional writes, ranges, multipart uploads, copy, rename and listing
+from an offset.
+"""
 
 import boto3
 import obstore
@@ -20,7 +22,9 @@ for name in ODD_NAMES:
     if len(name) < 900:
         obstore.put(store, f"odd/{name.strip('/')}", name.encode())
 listed = sorted(one["path"] for page in obstore.list(store, prefix="odd") for one in page)
-check(len(listed) == len([n for n in ODD_NAMES if len(n) < 900]), "the listing has every odd name")
+check(
+    len(listed) == len([n for n in ODD_NAMES if len(n) < 900]), "the listing has every unusual key"
+)
 big = data(29 * MIB)
 obstore.put(store, "big", big, use_multipart=True, chunk_size=5 * MIB)
 check(obstore.get(store, "big").bytes() == big, "29 MiB in parts")
@@ -32,7 +36,7 @@ check(
 obstore.put(store, "once", b"1", mode="create")
 try:
     obstore.put(store, "once", b"2", mode="create")
-    check(False, "create is refused when the key is there")
+    check(False, "create is refused when the key exists")
 except AlreadyExistsError:
     pass
 head = obstore.head(store, "once")
@@ -42,12 +46,12 @@ try:
     check(False, "update with a stale ETag is refused")
 except PreconditionError:
     pass
-check(obstore.get(store, "once").bytes() == b"3", "the update that was right")
+check(obstore.get(store, "once").bytes() == b"3", "the update with the current ETag is kept")
 obstore.copy(store, "once", "twice", overwrite=True)
 obstore.rename(store, "twice", "thrice")
 check(obstore.get(store, "thrice").bytes() == b"3", "copied and renamed")
 after = sorted(one["path"] for page in obstore.list(store, offset="once") for one in page)
 check(after == ["thrice"], "a list from an offset")
 obstore.delete(store, ["big", "once", "thrice", *listed])
-check([one for page in obstore.list(store) for one in page] == [], "deletes of many")
+check([one for page in obstore.list(store) for one in page] == [], "batch delete")
 print(obstore.__version__)

@@ -1,4 +1,4 @@
-# OpenTofu: state in the store with its lock file; a second apply at the same time is kept out.
+# OpenTofu: keeps its state and lock file in SOS. The lock rejects a concurrent apply.
 set -Eeuo pipefail
 trap 'echo "line $LINENO: $BASH_COMMAND" >&2' ERR
 cd "$SOS_WORK"
@@ -31,7 +31,7 @@ mkfifo gate
 tofu apply -no-color -auto-approve -var "wait=cat $PWD/gate" > first.log 2>&1 &
 first=$!
 until grep -q "Provisioning with" first.log; do read -rt 0.1 <> <(:) || :; done
-if tofu apply -no-color -auto-approve -var wait=false > second.log 2>&1; then echo "not so: a second apply is kept out" >&2; exit 1; fi
+if tofu apply -no-color -auto-approve -var wait=false > second.log 2>&1; then echo "check failed: a second apply is locked out" >&2; exit 1; fi
 grep -q "Error acquiring the state lock" second.log
 echo go > gate
 wait "$first"

@@ -1,4 +1,4 @@
-"""pyarrow's own S3 file system: every write is a multipart upload; datasets, moves, deletes."""
+"""pyarrow's S3 file system, where each write is a multipart upload: datasets, moves, deletes."""
 
 import os
 

@@ -1,4 +1,4 @@
-"""pyiceberg: a table in the store with its catalog in SQLite beside the test; appends and reads."""
+"""pyiceberg: appends to and reads a table in SOS whose Iceberg catalog is a local SQLite file."""
 
 import boto3
 import pyarrow as pa

@@ -1,12 +1,14 @@
-# rclone: 1,000 files with odd names, sync and check both ways, parts, move, cat, rcat, purge.
+# rclone: 1,000 files with unusual keys, sync and check both ways, parts, move, cat, rcat, purge.
 set -Eeuo pipefail
 trap 'echo "line $LINENO: $BASH_COMMAND" >&2' ERR
 cd "$SOS_WORK"
-unset AWS_CA_BUNDLE  # the SDK in rclone 1.60 refuses it with rclone's own transport; SSL_CERT_FILE is for all Go programs
+# The SDK in rclone 1.60 rejects this variable when rclone uses its own transport. All Go programs
+# read SSL_CERT_FILE instead.
+unset AWS_CA_BUNDLE
 export RCLONE_CONFIG=/dev/null RCLONE_S3_PROVIDER=Other RCLONE_S3_ENV_AUTH=true RCLONE_S3_ENDPOINT="$SOS_ENDPOINT"
 export RCLONE_S3_LIST_URL_ENCODE=true RCLONE_S3_UPLOAD_CUTOFF=5M RCLONE_S3_CHUNK_SIZE=5M RCLONE_S3_REGION=us-east-1
 if test "${SOS_STYLE:-}" = virtual; then export RCLONE_S3_FORCE_PATH_STYLE=false; fi
-# Version 1 listings of rclone 1.60 decode the last key of a page twice, and lose one that holds a "%".
+# With V1 listings, rclone 1.60 decodes a page's last key twice and loses a key that contains "%".
 export RCLONE_S3_LIST_VERSION=2
 python3 - <<'PY'
 import os, random

@@ -26,7 +26,7 @@ test "$(s3 ls -r "s3://$SOS_BUCKET" | wc -l)" = 5
 s3 info "s3://$SOS_BUCKET/moved" > /dev/null
 s3 du "s3://$SOS_BUCKET" > /dev/null
 s3 multipart "s3://$SOS_BUCKET" > /dev/null
-# A new bucket is closed to ACLs; told by s3cmd, and its policy too. What is private already may be said again.
+# A new bucket rejects public ACLs but accepts a private one. s3cmd also manages the bucket policy.
 s3 -q setacl --acl-private -r "s3://$SOS_BUCKET/dir/sub"
 if s3 setacl --acl-public "s3://$SOS_BUCKET/moved" 2> err; then exit 1; fi
 grep -q AccessControlListNotSupported err

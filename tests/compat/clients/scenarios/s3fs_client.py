@@ -1,4 +1,4 @@
-"""s3fs with pandas and pyarrow: files, directories, moves, exclusive creation, parquet there and back."""
+"""s3fs with pandas and pyarrow: files, directories, moves, exclusive creation and Parquet."""
 
 import pandas as pd
 import s3fs
@@ -8,12 +8,12 @@ fs = s3fs.S3FileSystem(endpoint_url=ENDPOINT)
 fs.mkdir(BUCKET)
 for name in ODD_NAMES:
     if "?" in name:
-        continue  # s3fs reads "?versionId" out of paths
+        continue  # s3fs would parse this as the start of "?versionId".
     fs.pipe(f"{BUCKET}/odd/{name}", name.encode())
 found = set(fs.find(f"{BUCKET}/odd"))
 check(
     found == {f"{BUCKET}/odd/{name}" for name in ODD_NAMES if "?" not in name},
-    "find has every odd name",
+    "find has every unusual key",
 )
 big = data(60 * MIB)
 with fs.open(f"{BUCKET}/big", "wb", block_size=5 * MIB) as file:

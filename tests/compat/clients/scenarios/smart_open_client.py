@@ -1,4 +1,4 @@
-"""smart_open: streams there and back, in parts, gzip, seeks."""
+"""smart_open: streaming reads and writes, multipart uploads, gzip and seeks."""
 
 import boto3
 import smart_open

@@ -1,4 +1,5 @@
-# Terraform's AWS provider: a public bucket by policy, one by ACL, with versions, lifecycle, CORS and tags; nothing left to change; destroy.
+# Terraform's AWS provider: creates buckets that are public by policy and by ACL, with versioning,
+# lifecycle rules, CORS and tags. It checks that a second plan is empty, and then destroys them.
 set -Eeuo pipefail
 trap 'echo "line $LINENO: $BASH_COMMAND" >&2' ERR
 cd "$SOS_WORK"

@@ -1,4 +1,5 @@
-// AWS SDK for Java v2: odd names, multipart by hand, downloads by part number, conditional creation, delete many.
+// AWS SDK for Java v2: unusual keys, low-level multipart upload, downloads by part number,
+// conditional writes and batch delete.
 import java.net.URI;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -13,7 +14,7 @@ import software.amazon.awssdk.services.s3.model.*;
 public class Client {
     static void check(boolean condition, String what) {
         if (!condition) {
-            System.err.println("not so: " + what);
+            System.err.println("check failed: " + what);
             System.exit(1);
         }
     }
@@ -33,7 +34,7 @@ public class Client {
         List<ObjectIdentifier> found = new ArrayList<>();
         s3.listObjectsV2Paginator(b -> b.bucket(bucket).maxKeys(3)).contents()
                 .forEach(one -> found.add(ObjectIdentifier.builder().key(one.key()).build()));
-        check(found.size() == names.size(), "the listing has every odd name");
+        check(found.size() == names.size(), "the listing has every unusual key");
         for (String name : names) {
             check(s3.getObjectAsBytes(b -> b.bucket(bucket).key("odd/" + name)).asUtf8String().equals(name), name);
         }
@@ -62,7 +63,7 @@ public class Client {
         found.add(ObjectIdentifier.builder().key("big").build());
         found.add(ObjectIdentifier.builder().key("lock").build());
         var gone = s3.deleteObjects(b -> b.bucket(bucket).delete(d -> d.objects(found)));
-        check(gone.deleted().size() == found.size() && gone.errors().isEmpty(), "deletes of many");
+        check(gone.deleted().size() == found.size() && gone.errors().isEmpty(), "batch delete");
         s3.deleteBucket(b -> b.bucket(bucket));
         System.out.println(VersionInfo.SDK_VERSION);
     }
