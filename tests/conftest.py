@@ -1,4 +1,4 @@
-"""What holds for every test run."""
+"""Settings, hooks and fixtures for every test run."""
 
 from __future__ import annotations
 
@@ -14,27 +14,29 @@ import pytest
 from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.faults import points
 
-# Images for containers often turn compiled modules off. Nodes that compile them at each start take more than twice the CPU.
+# Container images often disable bytecode caching. Nodes that compile their modules at every start
+# use more than twice the CPU.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
-    # A run in the background of a script ignores Ctrl-C, and so would every node and command that a test starts.
+    # A script's background job ignores SIGINT, and every process that a test starts would inherit
+    # that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """What this machine can break, as far as this run asked for it."""
-    asked = sys.modules.get("tests.support.faults.capabilities")
-    for line in asked.table() if asked is not None else ():
+    """Print the fault injection capabilities that this run probed."""
+    capabilities = sys.modules.get("tests.support.faults.capabilities")
+    for line in capabilities.table() if capabilities is not None else ():
         terminalreporter.write_line(line)
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _failpoints_acted(
+def _failpoints_fired(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[None]:
-    """A file that is there to reach failpoints has reached them all at its end (faults.md 3.1: a fault must fire)."""
+    """Fail a test file that did not trigger all the failpoints that it is listed for."""
     if not points.expected_of(request.path):
         yield
         return
@@ -42,10 +44,12 @@ def _failpoints_acted(
     with points.recorded(record):
         yield
     options = request.config.option
-    is_whole = not (options.keyword or any("::" in argument for argument in request.config.args))
-    if is_whole and not request.session.testsfailed:
+    ran_all_tests = not (
+        options.keyword or any("::" in argument for argument in request.config.args)
+    )
+    if ran_all_tests and not request.session.testsfailed:
         missing = points.missing_of(request.path, record)
-        assert not missing, f"armed, and never reached: {sorted(missing)}"
+        assert not missing, f"failpoints that were armed but never fired: {sorted(missing)}"
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -60,7 +64,7 @@ def pytest_unconfigure() -> None:
 
 
 def pytest_collection_finish() -> None:
-    """Each simulated run ends with a full collection, which need not walk all modules and tests again."""
+    """Freeze modules and tests, so that the full GC after each simulated run skips them."""
     gc.collect()
     gc.freeze()
-    gc.set_threshold(50_000, 20, 20)  # as in a node
+    gc.set_threshold(50_000, 20, 20)  # The same thresholds as in a node.

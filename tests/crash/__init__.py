@@ -1,0 +1,1 @@
+"""Tests that crash a process or cut its power at chosen points and check the recovery."""

@@ -1,4 +1,4 @@
-"""A blob write killed at every failpoint, and its power-loss states (faults 1, 2, 6-8; section 3.4)."""
+"""Kills a blob write at every failpoint, and checks the states that a power loss leaves."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ async def _read(files: BlobFiles, blob_id: BlobId) -> bytes | None:
 
 @pytest.mark.parametrize("pieces", [1, 8])
 @pytest.mark.parametrize(
-    ("point", "is_whole"),
+    ("point", "is_complete"),
     [
         ("put.spool.created", False),
         ("put.spool.written", False),
@@ -74,8 +74,10 @@ async def _read(files: BlobFiles, blob_id: BlobId) -> bytes | None:
         ("gc.before_unlink", True),
     ],
 )
-def test_killed_at_every_failpoint(tmp_path: Path, point: str, is_whole: bool, pieces: int) -> None:
-    """P1, P14: after SIGKILL there is the whole blob or none, and the next start removes what was half written."""
+def test_killed_at_every_failpoint(
+    tmp_path: Path, point: str, is_complete: bool, pieces: int
+) -> None:
+    """P1, P14: after SIGKILL the blob is complete or absent, and start-up removes partial files."""
     prepare_directories(str(tmp_path))
 
     killed = subprocess.run(
@@ -92,14 +94,14 @@ def test_killed_at_every_failpoint(tmp_path: Path, point: str, is_whole: bool, p
 
     assert killed.returncode == -signal.SIGKILL
     assert (b"stored" in killed.stdout) == (point == "gc.before_unlink")
-    assert leftovers == (0 if is_whole else 1)
-    assert content == (_content(pieces) if is_whole else None)
+    assert leftovers == (0 if is_complete else 1)
+    assert content == (_content(pieces) if is_complete else None)
     assert list((tmp_path / TEMPORARY).iterdir()) == []
 
 
 @pytest.mark.parametrize("pieces", [1, 8])
 def test_no_leftovers_without_a_kill(tmp_path: Path, pieces: int) -> None:
-    """The control run of the test above: the writer itself stores, drops and leaves only its lock."""
+    """Control for the test above: without a kill, the writer stores and drops the blob."""
     prepare_directories(str(tmp_path))
     done = subprocess.run(
         [sys.executable, "-c", _WRITER, str(tmp_path), "", str(pieces)],
@@ -132,7 +134,7 @@ async def _store(files: BlobFiles, blob_id: BlobId, content: bytes) -> None:
 
 @pytest.mark.parametrize("seed", range(15))
 def test_power_loss_after_commit(seed: int) -> None:
-    """P1: what ``commit`` returned survives a power cut that loses everything unsynced, torn as it likes."""
+    """P1: a committed blob survives a power loss that drops or tears any unsynced data."""
     rng = random.Random(seed)
     content = rng.randbytes(rng.choice([100, 700_000, 2 * MIB + 3]))
     disk = _simulated()
@@ -143,13 +145,13 @@ def test_power_loss_after_commit(seed: int) -> None:
     try:
         found = asyncio.run(_read(_files(disk), BLOB))
     except Corruption as damage:
-        raise AssertionError("an acknowledged blob is damaged by a power cut") from damage
+        raise AssertionError("an acknowledged blob is corrupt after a power loss") from damage
     assert found == content
 
 
-def _bundle(rng: random.Random) -> list[SmallBlob]:
+def _batch(rng: random.Random) -> list[SmallBlob]:
     blobs = []
-    for number in range(1, 9):  # two to a directory
+    for number in range(1, 9):  # Two blobs share each directory.
         data = rng.randbytes(rng.choice([20_000, 90_000]))
         blob_id = BlobId(bytes(14) + bytes((number, number // 2)))
         blobs.append(SmallBlob(blob_id=blob_id, data=data, crc=crc64nvme(data)))
@@ -158,9 +160,9 @@ def _bundle(rng: random.Random) -> list[SmallBlob]:
 
 @pytest.mark.parametrize("seed", range(10))
 def test_power_loss_after_a_bundle(seed: int) -> None:
-    """P1, P12: each of the small blobs that a resync stored together survives a power cut, as one that came alone."""
+    """P1, P12: every small blob that a resync stored in a batch survives a power loss."""
     rng = random.Random(seed)
-    blobs, disk = _bundle(rng), _simulated()
+    blobs, disk = _batch(rng), _simulated()
     asyncio.run(_files(disk).store_small(blobs))
 
     disk.power_loss(rng)
@@ -170,17 +172,17 @@ def test_power_loss_after_a_bundle(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_power_loss_in_a_bundle(seed: int) -> None:
-    """P7: cut before its end, each blob of a bundle is whole, absent, or known as damaged."""
+def test_power_loss_during_a_batch(seed: int) -> None:
+    """P7: after an interrupted batch, each blob is complete, absent or detected as corrupt."""
     rng = random.Random(seed)
-    blobs, disk = _bundle(rng), _simulated()
+    blobs, disk = _batch(rng), _simulated()
     files, left = _files(disk), rng.randrange(70)
 
     def count_down() -> None:
         nonlocal left
         left -= 1
         if left < 0:
-            raise DiskFull(errno.ENOSPC, "the end")
+            raise DiskFull(errno.ENOSPC, "simulated")
 
     disk.on_change = count_down
     with suppress(DiskFull):
@@ -194,29 +196,29 @@ def test_power_loss_in_a_bundle(seed: int) -> None:
             assert asyncio.run(_read(after, blob.blob_id)) in (None, blob.data)
 
 
-@pytest.mark.parametrize("is_bundled", [False, True])
-def test_a_neighbours_failed_sync_of_the_directory_counts(is_bundled: bool) -> None:
-    """P12, scenario 40: it may have lost this name too, and the next sync of the directory succeeds."""
+@pytest.mark.parametrize("is_batched", [False, True])
+def test_a_neighbours_failed_sync_of_the_directory_counts(is_batched: bool) -> None:
+    """P12: another writer's failed sync may have lost this name, yet the next sync succeeds."""
     disk, path = _simulated(), blob_path("/blobs", BLOB)
     files = _files(disk)
 
-    def neighbour() -> None:
+    def concurrent_writer() -> None:
         if disk.exists(path):
             disk.on_change = None
             disk.fail("fsync_directory", 1, "eio")
             with suppress(FatalStop):
                 disk.fsync_directory(os.path.dirname(path))
 
-    disk.on_change = neighbour
-    bundle = [SmallBlob(blob_id=BLOB, data=b"x", crc=crc64nvme(b"x"))]
+    disk.on_change = concurrent_writer
+    batch = [SmallBlob(blob_id=BLOB, data=b"x", crc=crc64nvme(b"x"))]
 
     with pytest.raises(FatalStop):
-        asyncio.run(files.store_small(bundle) if is_bundled else _store(files, BLOB, b"x"))
+        asyncio.run(files.store_small(batch) if is_batched else _store(files, BLOB, b"x"))
 
 
 @pytest.mark.parametrize("sync", ["file", "directory"])
 def test_power_loss_control(sync: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The test above sees what it is for: without the sync of the file, or of its directory, blobs are lost (M5, M6)."""
+    """Control (M5, M6): without the sync of the file or its directory, blobs are lost."""
     lost = 0
     for seed in range(20):
         rng = random.Random(seed)
@@ -240,7 +242,7 @@ def test_power_loss_control(sync: str, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("seed", range(15))
 def test_power_loss_at_any_call(seed: int) -> None:
-    """P1, P7: cut at a random failing call, the new blob is whole, absent or known as damaged, and the old one is whole."""
+    """P1, P7: a power loss during a write never yields wrong bytes or harms an older blob."""
     rng = random.Random(seed)
     old, new = rng.randbytes(3000), rng.randbytes(1_500_000)
     disk = _simulated()
@@ -265,8 +267,12 @@ def test_power_loss_at_any_call(seed: int) -> None:
     assert asyncio.run(_read(after, OLD)) == old
 
 
-def test_a_copy_that_is_sound_in_memory_alone_goes_to_quarantine() -> None:
-    """P7, scenario 47: a resync reads past the page cache; what it found bad must not stay a holder that gives nothing."""
+def test_replica_intact_only_in_the_page_cache_is_quarantined() -> None:
+    """P7: a replica that is corrupt on disk is quarantined even if the page cache is intact.
+
+    A resync bypasses the page cache, so the node would otherwise stay listed as a location that
+    cannot serve the blob.
+    """
     disk = _simulated()
     files = _files(disk)
     asyncio.run(_store(files, BLOB, bytes(2 * MIB)))
@@ -277,8 +283,8 @@ def test_a_copy_that_is_sound_in_memory_alone_goes_to_quarantine() -> None:
     assert asyncio.run(files.quarantine(BLOB))
 
 
-def test_a_copy_leaves_nothing_for_the_syncs_of_others() -> None:
-    """Decision 101: what it has written is durable, long before it is whole."""
+def test_resync_syncs_each_block_as_it_writes() -> None:
+    """A resync syncs as it writes, so its dirty pages do not slow down other writers' syncs."""
     disk, block = _simulated(), random.Random(1).randbytes(MIB)
 
     async def begin() -> None:
@@ -293,8 +299,8 @@ def test_a_copy_leaves_nothing_for_the_syncs_of_others() -> None:
     assert crc64nvme(inode.durable) == crc64nvme(block)
 
 
-def test_a_copy_that_waits_for_its_disk_does_without_those_syncs() -> None:
-    """Decision 101: on a slow disk they would be its limit. Here all blocks come at once."""
+def test_disk_bound_resync_skips_intermediate_syncs() -> None:
+    """Intermediate syncs would limit a resync on a slow disk. Here all blocks arrive at once."""
     disk = _simulated()
 
     async def copy() -> None:
@@ -311,32 +317,33 @@ def test_a_copy_that_waits_for_its_disk_does_without_those_syncs() -> None:
 
 
 @pytest.mark.parametrize("failing", ["rename", "fdatasync", "fsync"])
-def test_a_begun_copy_counts_as_the_disk_has_it(failing: str) -> None:
-    """P12, scenario 40: after a failed sync memory goes on to show what the disk lost; a copy must not go on with that."""
+def test_partial_download_resumes_from_the_bytes_on_disk(failing: str) -> None:
+    """P12: a resumed download ignores cached data that the disk lost in a failed sync."""
     content = random.Random(1).randbytes(3 * MIB)
     disk = _simulated()
     disk.stale_cache = True
 
-    async def one_life() -> None:
+    async def first_run() -> None:
         sink = _files(disk).create(BLOB, is_copy=True)
         disk.fail(failing, 1, "eio")
-        # What fills no block is written at the end, before the last sync.
+        # A trailing partial block is written at the end, before the last sync.
         cut = len(content) - (MIB // 2 if failing == "fsync" else 0)
         await sink.write(content[:cut])
         await sink.write(content[cut:])
         with pytest.raises(FatalStop):
             await sink.commit()
 
-    async def next_life() -> bytes:
+    async def second_run() -> bytes:
         async with _files(disk).create(BLOB, is_copy=True) as sink:
             assert await sink.go_on(len(content), unthrottled) == len(content)
             return sink.crc64
 
-    asyncio.run(one_life())
+    asyncio.run(first_run())
     disk.crash()
     (token,) = (name for name in disk.listing("/blobs/tmp") if "." not in name)
     (name,) = disk.listing(f"/blobs/tmp/{token}")
-    disk.rename(f"/blobs/tmp/{token}/{name}", f"/blobs/{BEGUN}/{BLOB.hex()}")  # as a start does
-    crc = asyncio.run(next_life())
+    # Start-up does the same.
+    disk.rename(f"/blobs/tmp/{token}/{name}", f"/blobs/{BEGUN}/{BLOB.hex()}")
+    crc = asyncio.run(second_run())
 
     assert (crc == crc64nvme(content).to_bytes(8, "big")) == (failing == "rename")

@@ -1,4 +1,7 @@
-"""Every disk call of a PUT, and some of a first start: killed there, power gone there, EIO, no space (``faults.md`` 3.4)."""
+"""Injects a kill, power loss, EIO or ENOSPC at each disk call of a PUT.
+
+The calls of a first start are sampled.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from tests.support.node_sim.schedule import listening
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize(("path", "every"), [("put", 1), ("first_start", 11), ("multipart", 1)])
 def test_nothing_is_lost_whichever_call_fails(path: str, every: int, kind: str) -> None:
-    """P1 P19; scenarios 2 to 8, 15, 38, 40: the node comes back, and what it acknowledged is there."""
+    """P1, P19: the node recovers with every write that it acknowledged."""
     calls = sample(path, 128)[::every]
 
     assert len(calls) >= 8
@@ -23,8 +26,8 @@ def test_nothing_is_lost_whichever_call_fails(path: str, every: int, kind: str) 
 
 
 @pytest.mark.parametrize("kind", WRITE_KINDS)
-def test_nothing_is_lost_whichever_write_is_left_unfinished(kind: str) -> None:
-    """P1 P19; scenario 43: each write of a PUT finds room for a half, or is told to come again (EAGAIN)."""
+def test_incomplete_write_call_loses_nothing(kind: str) -> None:
+    """P1, P19: each write call of a PUT runs out of space halfway, or fails with EAGAIN."""
     calls = writes("put")
 
     assert len(calls) >= 4
@@ -33,8 +36,8 @@ def test_nothing_is_lost_whichever_write_is_left_unfinished(kind: str) -> None:
 
 
 @pytest.mark.parametrize("call", ["rename", "unlink"])
-def test_a_delete_gives_space_back_although_it_found_none(call: str) -> None:
-    """P14, scenario 38: on a full disk a new name needs room, and where blocks are copied on write an unlink does."""
+def test_delete_frees_space_despite_enospc(call: str) -> None:
+    """P14: on a full disk a rename can fail, and so can an unlink on a copy-on-write disk."""
     run = Run(PATHS["delete"])
     disk = run.machine.disk
     with listening(run.cluster), closing(run.cluster):
@@ -44,7 +47,7 @@ def test_a_delete_gives_space_back_although_it_found_none(call: str) -> None:
         fault = disk.fail(call, 1, "enospc", part="/blobs/")
 
         run.delete("blob")
-        run.cluster.world.run_for(8.0)  # long before a sweep would come by
+        run.cluster.world.run_for(8.0)  # This is much shorter than the interval between GC sweeps.
 
         assert fault.hits
         files = [path for path in disk.names if not disk.is_directory(path)]
@@ -52,13 +55,13 @@ def test_a_delete_gives_space_back_although_it_found_none(call: str) -> None:
 
 
 def test_a_coordinator_loses_power_ahead_of_slow_replicas() -> None:
-    """P1, P12; scenario 2: at each call of a PUT whose other copies are sent long before they are durable."""
+    """P1, P12: power fails at each call of a PUT whose other replicas are not yet durable."""
     for call in sample("put_ahead", 128):
         run_path("put_ahead", call, "power")
 
 
-def test_lost_bytes_are_noticed() -> None:
-    """The control: a row in the catalog is not enough."""
+def test_check_detects_a_lost_blob() -> None:
+    """Control: the check fails if the catalog row exists but the blob is gone."""
     run = Run(PATHS["put"])
     with listening(run.cluster), closing(run.cluster):
         run.begin()
@@ -75,26 +78,26 @@ def test_lost_bytes_are_noticed() -> None:
 
 @pytest.mark.parametrize("call", range(1, 12, 2))
 def test_a_wiped_node_that_loses_power_in_its_start_elects_nobody(call: int) -> None:
-    """P16, scenario 54: whatever is left of its new identity, it is not the voter that had the write."""
+    """P16: however much of its new identity survives, the node cannot vote as its old self."""
     run = Run(PATHS["member"])
     cluster, wiped = run.cluster, run.machine
-    knowing, ignorant, _ = cluster.machines.values()
+    current, stale, _ = cluster.machines.values()
     with listening(cluster), closing(cluster):
         run.begin()
-        ignorant.kill()
+        stale.kill()
         run.until(lambda: cluster.leader() is not None)
         run.put("known to two", 100)
-        knowing.kill()
+        current.kill()
         wiped.wipe()
         wiped.crash_in, wiped.crash_takes_power = call, True
-        ignorant.start()
+        stale.start()
         wiped.start()
         run.until(lambda: not wiped.is_up)
 
         wiped.start()
 
         assert not cluster.world.wait_for(lambda: cluster.leader() is not None, 8.0)
-        knowing.start()
+        current.start()
         run.until(cluster.is_whole)
         assert run.stored
         run.check()

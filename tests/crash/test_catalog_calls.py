@@ -1,7 +1,8 @@
-"""Loops over the system calls of LMDB in a real node: each write and sync of the catalog's file is its last, or fails.
+"""Fails each write and sync that LMDB makes in a real node, or kills the node at that call.
 
-The node is the only member, so nobody can heal what it loses. Of its first start and its first commits; one call of each
-kind, and with ``SOS_TEST_ALL_POINTS=1`` all of them.
+The node is the only member, so no peer can restore what it loses. The calls are those of the first
+start and the first commits. By default one call per kind of fault is tested, and with
+``SOS_TEST_ALL_POINTS=1`` all of them.
 """
 
 from __future__ import annotations
@@ -30,7 +31,8 @@ from tests.support.faults.capabilities import needs
 
 pytestmark = needs("strace")
 _KILL, _EIO, _ENOSPC = "signal=SIGKILL", "error=EIO", "error=ENOSPC"
-# Up to the third commit. The first pwrite64 makes the file; a commit is writev, fdatasync, and pwrite64 of a meta page.
+# The calls up to the third commit. The first pwrite64 creates the file. A commit is a writev, an
+# fdatasync, and a pwrite64 of a meta page.
 _CALLS: Final = {"pwrite64": 8, "writev": 3, "fdatasync": 6, "fsync": 1, "fallocate": 1}
 _ALL: Final = [
     (call, number, fault)
@@ -39,63 +41,67 @@ _ALL: Final = [
     for fault in (_KILL, _EIO, _ENOSPC)
 ]
 _SOME: Final = [("pwrite64", 2, _EIO), ("writev", 3, _ENOSPC), ("fdatasync", 6, _KILL)]
-# No commit, so the node starts again (decision 111); and strace counts the calls of each new core from one.
-_NO_ROOM_FOR_THE_FILE: Final = ("pwrite64", 1, _ENOSPC)
+# This call is not part of a commit, so the node restarts its core. strace counts the calls of each
+# new core from one, so the fault repeats.
+_ENOSPC_AT_CREATION: Final = ("pwrite64", 1, _ENOSPC)
 _WRITES_MAX: Final = 50
 
 
 @pytest.mark.parametrize(
     ("call", "number", "fault"), _ALL if "SOS_TEST_ALL_POINTS" in os.environ else _SOME
 )
-def test_nothing_is_lost_whichever_call_of_the_catalog_fails(
-    tmp_path: Path, call: str, number: int, fault: str
-) -> None:
-    """Scenarios 9, 15, 40; P1, P19, P21, P22: the next start completes it, or begins afresh."""
-    with Cluster(tmp_path, count=1) as alone:
-        (node,) = alone.nodes
+def test_failed_lmdb_call_loses_nothing(tmp_path: Path, call: str, number: int, fault: str) -> None:
+    """P1, P19, P21, P22: the next start completes the interrupted work or starts over."""
+    with Cluster(tmp_path, count=1) as cluster:
+        (node,) = cluster.nodes
         trace = tmp_path / "trace"
         node.prefix = (
             *("strace", "-D", "-f", "-o", str(trace), "-P", f"{node.data}/catalog/1/data.mdb"),
             *("-e", f"trace={call}", "-e", f"inject={call}:{fault}:when={number}"),
         )
-        alone.start_node(node)
+        cluster.start_node(node)
         process = node.process
         assert process is not None
 
-        def has_struck() -> bool:
-            told = trace.read_text()
-            return "(INJECTED)" in told or (fault == _KILL and "killed by SIGKILL" in told)
+        def has_fired() -> bool:
+            output = trace.read_text()
+            return "(INJECTED)" in output or (fault == _KILL and "killed by SIGKILL" in output)
 
-        if (call, number, fault) == _NO_ROOM_FOR_THE_FILE:
-            alone.wait(lambda: "starts again by itself" in node.log_tail(), "it waits for room")
+        if (call, number, fault) == _ENOSPC_AT_CREATION:
+            cluster.wait(
+                lambda: "starts again by itself" in node.log_tail(), "the node waits for space"
+            )
             written = {}
         else:
-            written = _write_until(node, has_struck)
+            written = _write_until(node, has_fired)
 
-        # Room is asked for ahead, and again later.
-        if (call, number, fault) in (_NO_ROOM_FOR_THE_FILE, ("fallocate", 1, _ENOSPC)):
-            alone.stop_node(node)
+        # A failed allocation of space is retried later, so the node keeps running.
+        if (call, number, fault) in (_ENOSPC_AT_CREATION, ("fallocate", 1, _ENOSPC)):
+            cluster.stop_node(node)
         else:
             assert process.wait(timeout=30) == (128 + 9 if fault == _KILL else EXIT_DISK)
-        assert has_struck()
+        assert has_fired()
         assert "Traceback" not in node.log_path.read_text()
         node.process, node.prefix = None, ()
-        alone.start()
+        cluster.start()
         if not written:
             make_bucket(node)
         assert put(node, "later", b"later") == 200
-        check_all(alone, {**written, "later": b"later"})
+        check_all(cluster, {**written, "later": b"later"})
 
 
-def _write_until(node: TestNode, has_struck: Callable[[], bool]) -> dict[str, bytes]:
-    """What was acknowledged by then. Each read makes the catalog commit."""
+def _write_until(node: TestNode, has_fired: Callable[[], bool]) -> dict[str, bytes]:
+    """Write until the fault fires and return the acknowledged objects.
+
+    Each write is followed by a read, which forces a catalog commit.
+    """
     process, written = node.process, {}
     assert process is not None
-    until(lambda: process.poll() is not None or node.is_ready(), "it serves, or has ended", 40.0)
+    until(lambda: process.poll() is not None or node.is_ready(), "the node serves or exits", 40.0)
     with suppress(OSError):
         request(node, "PUT", f"/{BUCKET}")
         for number in range(_WRITES_MAX):
-            if has_struck():
+            if has_fired():
                 break
             key = f"key-{number}"
             if put(node, key, content(key, 9 * KIB)) == 200:

@@ -1,9 +1,12 @@
-"""Every state that a crash may leave of the catalog's database is readable, and none is a torn one.
+"""Every crash state of the catalog database is readable and consistent.
 
-The database file is recorded after each commit. LMDB writes a transaction as: data pages, fdatasync, one meta
-page; with ``metasync=False`` that meta page reaches the disk with the next fdatasync. So a power cut during commit
-k leaves: all of commit k-1 but perhaps its meta page, any part of the data pages of k, torn at sectors, and the
-meta page of k only if all of those are there.
+The database file is recorded after each commit. LMDB commits by writing the data pages, calling
+fdatasync, and writing one meta page. With ``metasync=False``, that meta page becomes durable with
+the next fdatasync. A power loss during commit k therefore leaves:
+
+- all of commit k-1, except possibly its meta page;
+- any part of the data pages of k, torn at sector boundaries;
+- the meta page of k only if all of those data pages are present.
 """
 
 from __future__ import annotations
@@ -58,7 +61,7 @@ for line in sys.stdin:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Recording:
-    """The file after each commit, the applied index it then holds, and the one that the log is compacted by."""
+    """For each commit: the file, its applied index, and the durable index for log compaction."""
 
     files: list[bytes]
     indexes: list[int]
@@ -74,7 +77,7 @@ class Recording:
 
 
 def workload(log: Log, generator: random.Random) -> Iterator[Command]:
-    """Puts of both kinds, overwrites, copies and deletes, so that pages are freed and used again."""
+    """Yield inline and blob puts, copies and deletes, so that pages are freed and reused."""
     for _ in range(generator.randrange(1, 5)):
         number = generator.randrange(10_000_000)
         key = f"key-{generator.randrange(12)}"
@@ -108,7 +111,7 @@ def recording(tmp_path_factory: pytest.TempPathFactory) -> Recording:
 
 
 def write_pages(base: bytes, pages: dict[int, bytes]) -> bytes:
-    """The file with these pages written; what lies between its end and them is zero."""
+    """Return ``base`` with ``pages`` written to it. Any gap is filled with zeros."""
     content = bytearray(base)
     for page, data in pages.items():
         end = (page + 1) * PAGE
@@ -118,7 +121,7 @@ def write_pages(base: bytes, pages: dict[int, bytes]) -> bytes:
 
 
 def torn(pages: dict[int, bytes], base: bytes, generator: random.Random) -> dict[int, bytes]:
-    """A random part of unsynced page writes: each page there, absent, or some of its sectors."""
+    """Return a random outcome of unsynced writes: each page is complete, absent or torn."""
     result = {}
     for page, data in pages.items():
         fate = generator.randrange(3)
@@ -137,7 +140,10 @@ def torn(pages: dict[int, bytes], base: bytes, generator: random.Random) -> dict
 
 
 def states_of(recording: Recording, commit: int, *, synced: bool) -> Iterator[bytes]:
-    """Files that a power cut during ``commit`` may leave; ``synced=False``: as if LMDB never called fdatasync."""
+    """Yield the files that a power loss during ``commit`` can leave.
+
+    ``synced=False`` models an LMDB that never calls fdatasync.
+    """
     generator = random.Random(commit)
     changed = recording.pages_changed(commit)
     data = {page: content for page, content in changed.items() if page not in META_PAGES}
@@ -161,7 +167,10 @@ def states_of(recording: Recording, commit: int, *, synced: bool) -> Iterator[by
 
 
 def check_states(tmp_path: Path, states: Iterator[tuple[int, bytes]]) -> list[tuple[int, object]]:
-    """(commit, applied index or what is wrong) of each state; a child that dies of a signal is its answer too."""
+    """Verify each state in a subprocess and return (commit, applied index or error) pairs.
+
+    If a signal kills the subprocess, that is reported as the state's error.
+    """
     answers: list[tuple[int, object]] = []
     child = _start()
     path = tmp_path / "state"
@@ -194,7 +203,7 @@ def _stop(child: subprocess.Popen[str]) -> None:
 
 
 def test_every_crash_state_is_readable_and_whole(tmp_path: Path, recording: Recording) -> None:
-    """P1, P12, P22: ``metasync=False`` takes back at most the commit before; no state is unreadable (design 8)."""
+    """P1, P12, P22: every state is readable, and at most the previous commit is rolled back."""
     commits = range(2, len(recording.files))
 
     answers = check_states(
@@ -209,7 +218,7 @@ def test_every_crash_state_is_readable_and_whole(tmp_path: Path, recording: Reco
     assert len(answers) > 500
     for commit, answer in answers:
         assert answer in recording.indexes[commit - 2 : commit + 1], (commit, answer)
-        assert int(str(answer)) >= recording.durable[commit - 1], "the log may not reach back to it"
+        assert int(str(answer)) >= recording.durable[commit - 1], "the state predates the log"
     assert {recording.indexes.index(int(str(answer))) - commit for commit, answer in answers} == {
         -2,
         -1,
@@ -220,7 +229,7 @@ def test_every_crash_state_is_readable_and_whole(tmp_path: Path, recording: Reco
 def test_without_fdatasync_the_same_check_finds_torn_states(
     tmp_path: Path, recording: Recording
 ) -> None:
-    """A check that never failed is none: were data pages not synced before the meta page, states would be torn."""
+    """Control: the check finds torn states if data pages are not synced before the meta page."""
     commits = range(2, 8)
 
     answers = check_states(
@@ -260,7 +269,7 @@ def entries() -> list[Entry]:
 def test_a_core_killed_in_apply_continues_where_its_catalog_stands(
     tmp_path: Path, point: str
 ) -> None:
-    """P22: effects and applied index are one transaction; replaying the rest gives the same digests."""
+    """P22: effects and applied index commit atomically, so a replay gives the same digests."""
     path = tmp_path / "catalog"
     CatalogStore.create(path, formation()).close()
     whole = CatalogStore.create(tmp_path / "whole", formation())
@@ -289,7 +298,7 @@ def test_a_core_killed_in_apply_continues_where_its_catalog_stands(
 def test_a_copy_is_durable_before_it_is_the_current_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P1, P22, protocols.md 6: a power cut after the pointer's change finds the bytes that it names."""
+    """P1, P22: the snapshot is synced before the ``current`` pointer refers to it."""
     store = CatalogStore.create(tmp_path / "catalog", formation())
     store.copy_snapshot(tmp_path / "copy")
     copy_inode = (tmp_path / "copy").stat().st_ino

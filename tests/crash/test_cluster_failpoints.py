@@ -1,7 +1,8 @@
-"""kill -9 of a real node at each failpoint of a resync, a joining, a journal's compaction and its reset by a copy.
+"""Kills a real node at each failpoint of resync, join, log compaction and log reset.
 
-What dies at the other failpoints of a running cluster: ``test_member_kill`` (member entries), ``test_return`` (copies of
-the catalog, large blobs), ``test_scrub`` (repairs), ``test_returning_kill`` (wiped directories), ``test_put_failpoints``.
+Other failpoints of a running cluster are covered by ``test_member_kill`` (membership entries),
+``test_catch_up`` (catalog snapshots, large blobs), ``test_scrub`` (repairs), ``test_rebuild_kill``
+(wiped directories) and ``test_put_failpoints``.
 """
 
 from __future__ import annotations
@@ -44,18 +45,18 @@ SMALL_JOURNAL = {
     "SOS_TEST_JOURNAL_KEPT_BYTES": str(64 * KIB),
     "SOS_TEST_JOURNAL_SEGMENT_BYTES": str(128 * KIB),
 }
-STORED: dict[str, bytes] = {}  # every acknowledged write of this module to its cluster
+STORED: dict[str, bytes] = {}  # Every acknowledged write to this module's cluster.
 
 
-def test_the_list_of_points_is_whole() -> None:
-    """A test enumerates the failpoints and fails for one that nothing reaches."""
+def test_every_failpoint_has_a_case() -> None:
+    """Fails if a failpoint in this area is added without a test case."""
     prefixes = ("resync.bundle.", "resync.before_report", "compact.", "join.", RESET)
     assert {*POINTS, *JOINING} == {name for name in NAMES if name.startswith(prefixes)}
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes with the points armed behind gates; every test leaves it whole."""
+    """Three nodes with the failpoints armed behind gates. Each test leaves them healthy."""
     with Cluster(tmp_path_factory.mktemp("points"), environment=SMALL_JOURNAL) as running:
         for node in running.nodes:
             node.environment["SOS_FAILPOINTS"] = ";".join(
@@ -71,7 +72,7 @@ def _gate(node: TestNode, point: str) -> Path:
 
 
 def _follower(cluster: Cluster) -> tuple[TestNode, TestNode]:
-    """One that does not lead, and the leader."""
+    """Return a follower and the leader."""
     leader = cluster.leader()
     return next(node for node in cluster.nodes if node is not leader), leader
 
@@ -88,8 +89,8 @@ def _segments(node: TestNode) -> set[str]:
     return {path.name for path in (node.data / "journal").glob("*.seg")}
 
 
-def _dies(cluster: Cluster, node: TestNode, point: str) -> None:
-    """The node's core dies at ``point`` and the node with it; then it starts again."""
+def _restart_after_kill(cluster: Cluster, node: TestNode, point: str) -> None:
+    """Wait until the node exits because its core died at ``point``, then restart it."""
     assert node.process is not None
     assert node.process.wait(timeout=60) != 0
     node.process = None
@@ -97,41 +98,43 @@ def _dies(cluster: Cluster, node: TestNode, point: str) -> None:
     cluster.start_node(node)
 
 
-def _check_whole(
+def _check_healthy(
     cluster: Cluster, node: TestNode, written: dict[str, bytes], *, members: int = 3
 ) -> None:
-    """All in sync, every acknowledged object right, nothing half done, and the members that were wanted."""
+    """Check sync state, acknowledged objects, temporary files and the member list."""
     cluster.wait_in_sync()
     check_disk(node)
     check_all(cluster, written)
-    until(lambda: temporary_files(node) == [], "nothing is half written", 10.0)
+    until(lambda: temporary_files(node) == [], "no temporary file is left", 10.0)
     status = cluster.leader().status()
     assert status is not None
     assert {row["name"] for row in status["members"]} == {f"n{n + 1}" for n in range(members)}
 
 
 @pytest.mark.parametrize("point", RESYNC)
-def test_a_resync_goes_on_after_its_target_died_with_a_bundle(cluster: Cluster, point: str) -> None:
-    """P12, P14: kill -9 around the syncs of many small blobs: none is counted too early, none that was whole comes again."""
-    away, leader = _follower(cluster)
-    away.kill()
+def test_resync_resumes_after_a_kill_during_a_batch(cluster: Cluster, point: str) -> None:
+    """P12, P14: after a kill around a batch sync, no blob is reported early or fetched twice."""
+    follower, leader = _follower(cluster)
+    follower.kill()
     written = _write(leader, point, count=24, size=20 * KIB)
-    before = blobs_on_disk(away)
-    _gate(away, point).touch()
+    before = blobs_on_disk(follower)
+    _gate(follower, point).touch()
 
-    cluster.start_node(away)
-    gateway = cluster.wait(lambda: away.children().get("gateway-0"), "the gateway runs")
+    cluster.start_node(follower)
+    gateway = cluster.wait(lambda: follower.children().get("gateway-0"), "the gateway runs")
     cluster.wait(
-        lambda: away.children().get("gateway-0") not in (None, gateway), "it died", deadline_s=40
+        lambda: follower.children().get("gateway-0") not in (None, gateway),
+        "the gateway is restarted",
+        deadline_s=40,
     )
-    had = {blob: _inode(away, blob) for blob in blobs_on_disk(away) - before}
+    had = {blob: _inode(follower, blob) for blob in blobs_on_disk(follower) - before}
     assert bool(had) == (point != "resync.bundle.synced")
-    _gate(away, point).unlink()
+    _gate(follower, point).unlink()
 
-    _check_whole(cluster, away, written)
-    assert {blob: _inode(away, blob) for blob in had} == had
-    pulled = pulled_blobs(away)  # by the gateway that lives now
-    # The bundle that it died with was whole, with or without names, and had two blobs at least.
+    _check_healthy(cluster, follower, written)
+    assert {blob: _inode(follower, blob) for blob in had} == had
+    pulled = pulled_blobs(follower)  # This counts only pulls by the restarted gateway.
+    # The interrupted batch was complete, whether renamed or not, and had at least two blobs.
     assert pulled <= len(written) - max(len(had), 2)
 
 
@@ -140,8 +143,8 @@ def _inode(node: TestNode, blob: BlobId) -> int:
 
 
 @pytest.mark.parametrize("point", COMPACTION)
-def test_a_node_goes_on_after_it_died_in_a_compaction(cluster: Cluster, point: str) -> None:
-    """P1: a journal without its oldest part, or with it once more, still holds all that the catalog needs."""
+def test_node_recovers_from_a_kill_during_log_compaction(cluster: Cluster, point: str) -> None:
+    """P1: the log has all entries that the catalog needs, with or without its oldest segment."""
     victim, leader = _follower(cluster)
     wait_in_sync(cluster, victim)
     _gate(victim, point).touch()
@@ -152,28 +155,28 @@ def test_a_node_goes_on_after_it_died_in_a_compaction(cluster: Cluster, point: s
         if victim.process.poll() is not None:
             break
 
-    _dies(cluster, victim, point)
+    _restart_after_kill(cluster, victim, point)
 
-    _check_whole(cluster, victim, written)
+    _check_healthy(cluster, victim, written)
 
 
-def test_a_node_goes_on_after_it_died_with_its_journal_half_reset(cluster: Cluster) -> None:
-    """Scenario 11: the copy of the catalog is in force, the old journal not quite gone."""
-    away, leader = _follower(cluster)
-    away.kill()
+def test_node_recovers_from_a_kill_during_log_reset(cluster: Cluster) -> None:
+    """The node dies after the snapshot is installed but before the old log is fully removed."""
+    follower, leader = _follower(cluster)
+    follower.kill()
     old = _segments(leader)
     written = _write(leader, "reset", count=40, size=15 * KIB)
-    until(lambda: not old & _segments(leader), "the log reaches back no more", 20.0)
-    _gate(away, RESET).touch()
+    until(lambda: not old & _segments(leader), "the old log segments are deleted", 20.0)
+    _gate(follower, RESET).touch()
 
-    cluster.start_node(away)
-    _dies(cluster, away, RESET)
+    cluster.start_node(follower)
+    _restart_after_kill(cluster, follower, RESET)
 
-    _check_whole(cluster, away, written)
+    _check_healthy(cluster, follower, written)
 
 
-def test_a_new_node_joins_although_it_died_twice(cluster: Cluster) -> None:
-    """P16: kill -9 before and after it knows where it belongs: the next start joins the same cluster, as one member."""
+def test_new_node_joins_despite_two_kills(cluster: Cluster) -> None:
+    """P16: a node killed before and after it records its cluster joins it as one member."""
     new = cluster.new_node("n4", join=cluster.nodes[:3])
     with _adding(cluster.nodes[0], new) as command:
         for point in JOINING:
@@ -186,14 +189,14 @@ def test_a_new_node_joins_although_it_died_twice(cluster: Cluster) -> None:
             _gate(new, point).unlink()
         cluster.start_node(new)
         assert command.wait(timeout=60) == 0
-    _check_whole(cluster, new, {}, members=4)
+    _check_healthy(cluster, new, {}, members=4)
     for key, body in STORED.items():
         assert get_settled(new, key).body == body
 
 
 @contextmanager
 def _adding(asked: TestNode, new: TestNode) -> Iterator[subprocess.Popen[bytes]]:
-    """`sos member add`, which goes on until the new one is a member."""
+    """Run `sos member add` in the background. It exits once the new node is a member."""
     arguments = member_arguments(asked, "add", f"{new.name}={address_of(new)}")
     command = subprocess.Popen(
         [sys.executable, "-m", "sos", *arguments],

@@ -1,6 +1,7 @@
-"""Real nodes die in the middle of commands that change many rows: Complete, Abort, DeleteObjects, CopyObject.
+"""Kills real nodes during multi-row commands: Complete, Abort, DeleteObjects and CopyObject.
 
-Between two rows of each, and before its answer; with ``SOS_TEST_ALL_POINTS=1`` at every other point of its way, too.
+A node dies between two rows of the command, or before the response is sent. With
+``SOS_TEST_ALL_POINTS=1``, the other failpoints on the command's path are tested too.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ from tests.support.cluster.objects import (
 )
 from tests.support.faults.gates import arm, gate_of, restart
 
-_BEFORE_ANSWER: Final = "ack.before_send"  # of a gateway; the others are the leader's
+# This failpoint is in a gateway. The others are in the leader's core.
+_BEFORE_RESPONSE: Final = "ack.before_send"
 _MORE: Final = (
     *("raft.propose.before", "raft.propose.after"),
     *("journal.append.before_sync", "journal.append.after_sync"),
@@ -35,21 +37,21 @@ _MORE: Final = (
 )
 POINTS: Final = (
     "apply.in_command",
-    _BEFORE_ANSWER,
+    _BEFORE_RESPONSE,
     *(_MORE if "SOS_TEST_ALL_POINTS" in os.environ else ()),
 )
 
-Shown = tuple[bytes | int | None, ...]
+Observed = tuple[bytes | int | None, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Command:
-    """One request, and all that clients see of it through a node: ``before`` or ``after``, nothing between."""
+    """A request and the only two states that clients may observe: ``before`` and ``after``."""
 
     send: Callable[[], Reply]
-    look: Callable[[TestNode], Shown]
-    before: Shown
-    after: Shown
+    observe: Callable[[TestNode], Observed]
+    before: Observed
+    after: Observed
 
 
 def _body(node: TestNode, key: str) -> bytes | None:
@@ -67,13 +69,13 @@ def _end_upload(node: TestNode, key: str, method: str, document: bytes, then: by
         part = request(node, "PUT", path, query=f"partNumber={number}&{upload}", body=b"new")
         assert part.status == 200, part
 
-    def look(at: TestNode) -> Shown:
+    def observe(at: TestNode) -> Observed:
         body, parts = _body(at, key), request(at, "GET", path, query=upload)
         return body, parts.status, parts.body.count(b"<Part>")
 
     return Command(
         send=lambda: request(node, method, path, query=upload, body=document),
-        look=look,
+        observe=observe,
         before=(b"old", 200, 2),
         after=(then, 404, 0),
     )
@@ -100,7 +102,7 @@ def delete_many(node: TestNode, key: str) -> Command:
         send=lambda: request(
             node, "POST", f"/{BUCKET}", query="delete=", body=document, headers=(md5,)
         ),
-        look=lambda at: tuple(_body(at, one) for one in keys),
+        observe=lambda at: tuple(_body(at, one) for one in keys),
         before=(b"old",) * len(keys),
         after=(None,) * len(keys),
     )
@@ -112,7 +114,7 @@ def copy(node: TestNode, key: str) -> Command:
     source = ("x-amz-copy-source", f"/{BUCKET}/{key}-source")
     return Command(
         send=lambda: request(node, "PUT", f"/{BUCKET}/{key}", headers=(source,)),
-        look=lambda at: (_body(at, f"{key}-source"), _body(at, key)),
+        observe=lambda at: (_body(at, f"{key}-source"), _body(at, key)),
         before=(b"new", b"old"),
         after=(b"new", b"new"),
     )
@@ -133,12 +135,12 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 def test_a_command_is_whole_or_absent(
     cluster: Cluster, prepare: Callable[[TestNode, str], Command], point: str
 ) -> None:
-    """Scenario 13; P3, P5: every node shows all of it or nothing, and what its answer said."""
+    """P3, P5: all nodes show all of the command or none of it, consistent with its response."""
     leader = cluster.leader()
     coordinator = next(node for node in cluster.nodes if node is not leader)
-    victim, process = (coordinator, "gateway-0") if point == _BEFORE_ANSWER else (leader, "core")
+    victim, process = (coordinator, "gateway-0") if point == _BEFORE_RESPONSE else (leader, "core")
     command = prepare(coordinator, f"{prepare.__name__}-{point}")
-    assert command.look(leader) == command.before
+    assert command.observe(leader) == command.before
     pid = victim.children()[process]
 
     gate_of(victim, point).touch()
@@ -149,14 +151,14 @@ def test_a_command_is_whole_or_absent(
         gate_of(victim, point).unlink()
     restart(cluster, victim, process, pid)
 
-    shown = {command.look(node) for node in cluster.nodes}
-    if status in (200, 204) or point == _BEFORE_ANSWER:
-        assert shown == {command.after}
+    observed = {command.observe(node) for node in cluster.nodes}
+    if status in (200, 204) or point == _BEFORE_RESPONSE:
+        assert observed == {command.after}
     elif status == 503:
-        assert shown == {command.before}
+        assert observed == {command.before}
     else:
         assert status in (None, 500)
-        assert shown in ({command.before}, {command.after})
+        assert observed in ({command.before}, {command.after})
 
 
 def _status(command: Command) -> int | None:

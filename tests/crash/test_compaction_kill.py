@@ -1,4 +1,4 @@
-"""A real node is killed at each failpoint while it writes its catalog anew, on a disk that is nearly full."""
+"""Kills a real node at each failpoint of catalog compaction, on a nearly full disk."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def _catalog_bytes(node: TestNode) -> int:
 
 
 def _leave_free_pages(cluster: Cluster, node: TestNode) -> dict[str, bytes]:
-    """Nearly all of its small objects are deleted, and it is stopped; those that are left."""
+    """Write inline objects, delete most of them, stop the node and return the remaining ones."""
     cluster.start()
     make_bucket(node)
     stored = {f"k{n}": content(f"k{n}", 16 * KIB) for n in range(300)}
@@ -41,8 +41,8 @@ def _leave_free_pages(cluster: Cluster, node: TestNode) -> dict[str, bytes]:
     return stored
 
 
-def test_a_compaction_goes_on_after_each_kill(tmp_path: Path) -> None:
-    """P1: each start finds one whole catalog; in the end the old one and all copies have given their room back."""
+def test_catalog_compaction_resumes_after_each_kill(tmp_path: Path) -> None:
+    """P1: each start finds a complete catalog, and the old and partial files are freed."""
     cluster = Cluster(tmp_path, count=1)
     (node,) = cluster.nodes
     node.data.mkdir()

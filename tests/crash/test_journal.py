@@ -1,7 +1,7 @@
-"""Every crash state of journal and vote (faults.md 3.4), on the simulated disk.
+"""Tests every crash state of the journal and vote file on the simulated disk.
 
-A script runs once; at each change of the disk a copy is kept, with what was promised until then. Then the
-power is cut at each copy in every way that the disk knows, and the journal is opened again.
+A script runs once. After each change, the disk is copied together with the promises made so far.
+Each copy then loses power in every way that the disk models, and the journal is reopened.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ Vote = tuple[int, str | None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Point:
-    """A place to crash at: the disk, and what recovery may find."""
+    """A crash point: the disk, and the states that recovery may find."""
 
     disk: SimDisk
-    promised: list[Entry]  # as of the last sync that returned
-    meant: list[Entry]  # what the journal in memory says
-    votes: tuple[Vote, ...]  # the last one saved, and the one that is being saved
-    floor: int  # entries before this index may be dropped, or be back
+    promised: list[Entry]  # The log as of the last completed sync.
+    in_memory: list[Entry]  # The log in memory.
+    votes: tuple[Vote, ...]  # The last saved vote, and the vote being saved, if any.
+    floor: int  # Entries before this index may be dropped or may reappear.
     resetting: bool
 
 
 class Recorder:
-    """Runs operations on a journal and keeps every point to crash at."""
+    """Runs operations on a journal and records every crash point."""
 
     def __init__(self, *, segment_bytes: int = 1536) -> None:
         self.disk = SimDisk()
@@ -44,7 +44,7 @@ class Recorder:
         self.points: list[Point] = []
         self.segment_bytes = segment_bytes
         self.promised: list[Entry] = []
-        self.meant: list[Entry] = []
+        self.in_memory: list[Entry] = []
         self.votes: tuple[Vote, ...] = ((0, None),)
         self.floor = 1
         self.resetting = False
@@ -56,7 +56,7 @@ class Recorder:
             Point(
                 disk=self.disk.clone(),
                 promised=list(self.promised),
-                meant=list(self.meant),
+                in_memory=list(self.in_memory),
                 votes=self.votes,
                 floor=self.floor,
                 resetting=self.resetting,
@@ -65,24 +65,24 @@ class Recorder:
 
     def add(self, count: int, *, term: int, size: int = 60) -> None:
         for _ in range(count):
-            index = self.meant[-1][1] + 1 if self.meant else 1
+            index = self.in_memory[-1][1] + 1 if self.in_memory else 1
             entry = (b"%d/%d:" % (index, term)).ljust(size, b"."), index, term
-            self.meant.append(entry)
+            self.in_memory.append(entry)
             self.journal.add(*entry)
 
     def sync(self) -> None:
         self.journal.sync()
-        self.promised = list(self.meant)
+        self.promised = list(self.in_memory)
         self._keep()
 
     def cut(self, index: int) -> None:
-        """Delete from ``index`` on."""
-        del self.meant[index - self.meant[0][1] :]
+        """Delete the entries from ``index`` on."""
+        del self.in_memory[index - self.in_memory[0][1] :]
         self.journal.deleteEntriesFrom(index - self.journal.first_index)
 
     def reset(self, index: int, *, term: int, size: int = 60) -> None:
         new = [(b"%d" % at * size, at, term) for at in (index - 1, index)]
-        self.meant = list(new)
+        self.in_memory = list(new)
         self.resetting = True
         self.journal.reset_to(new)
         self.resetting = False
@@ -118,35 +118,35 @@ def open_small(disk: SimDisk, segment_bytes: int = 1536) -> FileJournal:
 
 
 def recover(disk: SimDisk) -> FileJournal:
-    """Start after a crash, which is never damage."""
+    """Open the journal after a crash, which must never be reported as damage."""
     try:
         return open_small(disk)
     except JournalDamaged as refusal:
-        raise AssertionError("a power cut is taken for damage") from refusal
+        raise AssertionError("a power loss was reported as damage") from refusal
 
 
-def may_be(found: list[Entry], point: Point) -> bool:
-    """Whether recovery may find this: the promised log, or a step on the way to the one that is meant."""
-    found, promised, meant = (
+def is_valid_recovery(found: list[Entry], point: Point) -> bool:
+    """Return whether ``found`` is the synced log or a step from it towards the in-memory log."""
+    found, promised, in_memory = (
         [entry for entry in log if entry[1] >= point.floor]
-        for log in (found, point.promised, point.meant)
+        for log in (found, point.promised, point.in_memory)
     )
     if point.resetting or found == promised:
-        return found in (promised, meant)
+        return found in (promised, in_memory)
     common = 0
-    for old, new in zip(promised, meant, strict=False):
+    for old, new in zip(promised, in_memory, strict=False):
         if old != new:
             break
         common += 1
-    return len(found) >= common and found == meant[: len(found)]
+    return len(found) >= common and found == in_memory[: len(found)]
 
 
 def check(point: Point, state: SimDisk) -> FileJournal:
-    """The oracle: it starts, what was synced is there, the vote is not older than any answer."""
+    """The oracle: the journal opens with all synced entries and the last acknowledged vote."""
     journal = recover(state)
     found = journal[:]
     assert not found or found[0][1] <= point.floor or point.resetting
-    assert may_be(found, point), (found, point.promised, point.meant)
+    assert is_valid_recovery(found, point), (found, point.promised, point.in_memory)
     assert (journal.getCurrentTerm(), journal.getVotedForNodeId()) in point.votes
     assert journal.synced_index == journal.last_index
     return journal
@@ -158,7 +158,7 @@ def contents(disk: SimDisk) -> dict[str, bytes]:
 
 
 def script_append(run: Recorder) -> None:
-    """First start, groups of entries, several segments."""
+    """Start from an empty journal and append batches across several segments."""
     run.add(1, term=0)
     run.vote(1, "n1@00")
     run.sync()
@@ -174,7 +174,7 @@ def script_append(run: Recorder) -> None:
 
 
 def script_truncate(run: Recorder) -> None:
-    """Conflicting tails are replaced: by equal sizes, by fewer, over segment borders, twice."""
+    """Replace conflicting tails: with equal and fewer entries, across segments, and twice."""
     run.add(1, term=0)
     run.sync()
     run.add(12, term=0)
@@ -185,7 +185,7 @@ def script_truncate(run: Recorder) -> None:
     run.vote(3, None)
     run.add(6, term=3)
     run.sync()
-    run.cut(15)  # the new leader's entry has a lower term than the one it replaces
+    run.cut(15)  # The new leader's entry has a lower term than the one it replaces.
     run.vote(4, None)
     run.add(1, term=2)
     run.sync()
@@ -203,7 +203,7 @@ def script_truncate(run: Recorder) -> None:
 
 
 def script_reset(run: Recorder) -> None:
-    """Snapshots are installed over a log, with entries that fill more than a segment."""
+    """Install snapshots over a log, with entries that fill more than a segment."""
     for count in (1, 20, 20):
         run.add(count, term=0)
         run.sync()
@@ -219,7 +219,7 @@ def script_reset(run: Recorder) -> None:
 
 
 def script_drop(run: Recorder) -> None:
-    """Old segments go while new ones come; a truncation in between."""
+    """Drop old segments while adding new ones, with a truncation in between."""
     run.add(1, term=0)
     run.sync()
     run.vote(2, "n3@11")
@@ -227,20 +227,20 @@ def script_drop(run: Recorder) -> None:
         run.add(10, term=2)
         run.sync()
         run.progress()
-        run.drop(run.meant[-1][1] - 4)
+        run.drop(run.in_memory[-1][1] - 4)
     run.vote(3, None)
     run.add(3, term=2)
     run.sync()
-    run.cut(run.meant[-1][1] - 1)
+    run.cut(run.in_memory[-1][1] - 1)
     run.add(1, term=3)
     run.sync()
     run.add(12, term=3)
     run.sync()
-    run.drop(run.meant[-1][1])
+    run.drop(run.in_memory[-1][1])
 
 
 def script_vote(run: Recorder) -> None:
-    """Terms and votes, with an empty log at first."""
+    """Save terms and votes, starting with an empty log on disk."""
     run.add(1, term=0)
     for term in (1, 2, 7):
         run.vote(term, None)
@@ -254,9 +254,9 @@ SCRIPTS = [script_append, script_truncate, script_reset, script_drop, script_vot
 
 @pytest.mark.parametrize("script", SCRIPTS)
 def test_every_crash_state_recovers(script: Callable[[Recorder], None]) -> None:
-    """P1, P9: Guards promise 1: after a power cut at any point, the log starts and holds all that was synced.
+    """P1, P9: after a power loss at any point, the log opens with everything that was synced.
 
-    Also: a second recovery changes nothing, and after one the journal takes entries that survive.
+    A second recovery changes nothing, and entries appended after a recovery are durable.
     """
     run = Recorder()
     script(run)
@@ -270,12 +270,12 @@ def test_every_crash_state_recovers(script: Callable[[Recorder], None]) -> None:
             assert second[:] == first[:]
             assert contents(state) == after_first
             if (at + number) % 5 == 0:
-                _goes_on(second, state)
+                _check_later_appends(second, state)
     assert states > 300, states
 
 
-def _goes_on(journal: FileJournal, disk: SimDisk) -> None:
-    """What is appended after a recovery survives, and nothing comes back behind it."""
+def _check_later_appends(journal: FileJournal, disk: SimDisk) -> None:
+    """Check that entries appended after recovery survive and no old entry reappears after them."""
     index = max(journal.last_index, 0) + 1
     term = journal.getCurrentTerm() + 1
     journal.add(b"after".ljust(60, b"."), index, term - 1)
@@ -291,8 +291,8 @@ def _goes_on(journal: FileJournal, disk: SimDisk) -> None:
 
 
 @pytest.mark.parametrize("script", SCRIPTS)
-def test_crashes_of_the_recovery_recover(script: Callable[[Recorder], None]) -> None:
-    """Guards faults.md 3.4 (twice): a crash while recovering is recovered from as well."""
+def test_crash_during_recovery_is_recovered(script: Callable[[Recorder], None]) -> None:
+    """The journal also recovers from a crash during recovery."""
     run = Recorder()
     script(run)
     rng = random.Random(1)
@@ -312,10 +312,10 @@ def test_crashes_of_the_recovery_recover(script: Callable[[Recorder], None]) -> 
 
 
 @pytest.mark.parametrize("script", SCRIPTS)
-def test_a_killed_process_loses_nothing_it_wrote_and_torn_tails_are_cut(
+def test_kill_loses_nothing_and_torn_tails_are_truncated(
     script: Callable[[Recorder], None],
 ) -> None:
-    """Guards faults.md 3.1.3: kill -9 keeps the page cache; random power cuts after it lose no promise."""
+    """SIGKILL keeps the page cache, and a power loss after the restart loses nothing."""
     run = Recorder()
     script(run)
     rng = random.Random(7)
@@ -324,7 +324,7 @@ def test_a_killed_process_loses_nothing_it_wrote_and_torn_tails_are_cut(
         killed = point.disk.clone()
         killed.crash()
         journal = check(point, killed)
-        for _ in range(24):  # one of 400 draws tears a tail
+        for _ in range(24):  # About one draw in 400 tears a tail.
             cut = killed.clone()
             cut.power_loss(rng)
             assert open_small(cut)[:] == journal[:]
@@ -335,8 +335,8 @@ def test_a_killed_process_loses_nothing_it_wrote_and_torn_tails_are_cut(
         assert torn > 0
 
 
-def test_without_syncs_the_oracle_complains() -> None:
-    """Guards the test itself: with syncs that do nothing, promised entries are missing."""
+def test_oracle_detects_missing_syncs() -> None:
+    """Control: if syncs do nothing, the oracle finds that promised entries are missing."""
     run = Recorder()
     run.disk.ignore_syncs = True
     script_append(run)

@@ -1,4 +1,4 @@
-"""SIGKILL at every failpoint of journal and vote, in a process of its own on a real disk."""
+"""Kills a subprocess at every failpoint of the journal and vote file, on a real disk."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ except FatalStop as stop:
 
 
 def run_writer(path: Path, specification: str) -> tuple[int, int, set[int]]:
-    """Exit code, last index that was promised, terms that may stand in the vote file."""
+    """Return the exit code, the last synced index, and the terms that the vote file may hold."""
     ended = subprocess.run(
         [sys.executable, "-c", WRITER, str(path), armed(specification)],
         capture_output=True,
@@ -80,10 +80,10 @@ POINTS = [
 
 @pytest.mark.parametrize(("action", "count"), [("kill", 1), ("kill", 3), ("eio", 2), ("enospc", 2)])
 @pytest.mark.parametrize("point", POINTS)
-def test_what_was_promised_before_the_end_is_there_after_it(
+def test_acknowledged_entries_and_votes_survive_a_failure(
     tmp_path: Path, point: str, action: str, count: int
 ) -> None:
-    """Guards promise 1: killed or failed at any point, the restart holds entries and votes promised."""
+    """After a kill or I/O error at any failpoint, all acknowledged entries and votes survive."""
     exit_code, synced, terms = run_writer(tmp_path, f"{point}={action}:{count}")
 
     journal = reopen(tmp_path)

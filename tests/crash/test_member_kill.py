@@ -1,4 +1,4 @@
-"""The leader is killed at each failpoint of a member change; whoever leads next carries it through."""
+"""Kills the leader at each failpoint of a membership change. The next leader completes it."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ def _gate(node: TestNode, point: str) -> Path:
     return node.data.with_suffix(f".{point}")
 
 
-def test_the_list_of_points_is_whole() -> None:
-    """A test enumerates the failpoints and fails for one that nothing reaches."""
+def test_every_failpoint_has_a_case() -> None:
+    """Fails if a failpoint in this area is added without a test case."""
     assert set(POINTS) == {name for name in NAMES if name.startswith("member.")}
 
 
 def test_a_change_goes_on_whoever_dies(tmp_path: Path) -> None:
-    """P1, P12, P16: the command ends with done although its leader died in the middle; nothing is lost."""
+    """P1, P12, P16: the command succeeds although the leader dies midway, and nothing is lost."""
     with Cluster(tmp_path) as cluster:
         for node in cluster.nodes:
             node.environment["SOS_FAILPOINTS"] = ";".join(
@@ -49,7 +49,7 @@ def test_a_change_goes_on_whoever_dies(tmp_path: Path) -> None:
 
 
 def _killed_at(cluster: Cluster, point: str, *arguments: str) -> None:
-    """Run a change whose leader dies at ``point``; then that node comes back."""
+    """Run a membership change whose leader dies at ``point``, then restart that node."""
     leader = cluster.leader()
     asked = next(node for node in cluster.nodes if node is not leader)
     gate = _gate(leader, point)

@@ -1,7 +1,7 @@
-"""A process of the real command line is killed at each failpoint on the path of a PUT, and restarted.
+"""Kills and restarts a process of a real node at each failpoint on the path of a PUT.
 
-One cluster serves all cases: every point is armed from the start behind a gate, a file that the case makes. The
-gate's directory is the node's own, so a case says whose process dies.
+All cases share one cluster. Every failpoint is armed at start-up behind a gate, a file that the
+case creates. Each node has its own gate directory, so a case chooses which node's process dies.
 """
 
 from __future__ import annotations
@@ -35,28 +35,30 @@ from tests.support.cluster.objects import (
 from tests.support.faults.gates import arm, gate_of, restart
 
 INLINE, ONE_BLOCK, BLOCKS = 3000, 20 * KIB, 3 * MIB // 2
-ORPHAN_AGE_S = 8.0  # longer than any upload here takes, and short enough to see the sweep
+# Longer than any upload here, but short enough for the test to observe the sweep.
+ORPHAN_AGE_S = 8.0
 SETTINGS = {
     "SOS_TEST_ORPHAN_AGE_S": str(ORPHAN_AGE_S),
     "SOS_TEST_SWEEP_PERIOD_S": "0.5",
     "SOS_TEST_UNLINK_DELAY_S": "0.5",
-    "SOS_TEST_JOURNAL_SEGMENT_BYTES": str(64 * KIB),  # a segment ends every few PUTs
+    "SOS_TEST_JOURNAL_SEGMENT_BYTES": str(64 * KIB),  # The log switches segments every few PUTs.
 }
 PUT_PATH = ("put.", "raft.propose.", "journal.", "apply.", "ack.")
 
 
 @dataclass(frozen=True)
 class Case:
-    """Who dies at which point of a PUT of ``size`` bytes; ``after``: what the key must show then, if it is certain."""
+    """Which process dies at which failpoint during a PUT of ``size`` bytes."""
 
     point: str
-    who: str  # coordinator, replica: a gateway; leader, follower: a core
+    role: str  # "coordinator" and "replica" kill a gateway. "leader" and "follower" kill a core.
     size: int
-    after: str = ""  # "old", "new"; "": by the answer
+    # The value that the key must have afterwards: "old", "new", or "" if the response decides.
+    after: str = ""
 
     def __str__(self) -> str:
         kind = {INLINE: "inline", ONE_BLOCK: "block", BLOCKS: "blocks"}[self.size]
-        return f"{self.point}-{self.who}-{kind}"
+        return f"{self.point}-{self.role}-{kind}"
 
 
 CASES = (
@@ -110,7 +112,7 @@ def _points_of_a_put() -> list[str]:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes with every point of a PUT armed behind its gate."""
+    """Three nodes with every failpoint of a PUT armed behind its gate."""
     with Cluster(tmp_path_factory.mktemp("put"), environment=SETTINGS) as running:
         for node in running.nodes:
             arm(node, _points_of_a_put())
@@ -121,7 +123,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @dataclass
 class Acknowledged:
-    """What every later read must show; kept over all cases of the file."""
+    """The objects that every later read must return, accumulated over all cases in this file."""
 
     bodies: dict[str, bytes]
 
@@ -131,22 +133,23 @@ def acknowledged() -> Acknowledged:
     return Acknowledged({})
 
 
-def test_every_point_of_a_put_has_a_case() -> None:
-    """faults.md 3.7: a point that no scenario reaches fails."""
+def test_every_put_failpoint_has_a_case() -> None:
+    """Fails if a failpoint of a PUT is added without a test case."""
     assert {case.point for case in CASES} == set(_points_of_a_put())
 
 
 @pytest.mark.parametrize("case", CASES, ids=str)
 def test_killed_at(cluster: Cluster, acknowledged: Acknowledged, case: Case) -> None:
-    """Scenarios 1 to 9; P1, P3, P5: acknowledged is readable everywhere, anything else is whole or absent, and equal."""
+    """P1, P3, P5: acknowledged writes survive, others are atomic, and all nodes agree."""
     leader = cluster.leader()
     coordinator, other = (node for node in cluster.nodes if node is not leader)
     victim = {"coordinator": coordinator, "replica": other, "leader": leader, "follower": other}[
-        case.who
+        case.role
     ]
-    process = "core" if case.who in ("leader", "follower") else "gateway-0"
+    process = "core" if case.role in ("leader", "follower") else "gateway-0"
     key = str(case)
-    old = None if case.size == ONE_BLOCK else content(f"{key}-old", case.size)  # a new key
+    # The one-block cases write a new key.
+    old = None if case.size == ONE_BLOCK else content(f"{key}-old", case.size)
     if old is not None:
         put_ok(leader, key, old)
     pid = victim.children()[process]
@@ -155,7 +158,7 @@ def test_killed_at(cluster: Cluster, acknowledged: Acknowledged, case: Case) -> 
 
     possible: list[bytes | None] = [old]
     try:
-        # Only every few PUTs ends a segment; all other points are met by the first.
+        # Only some PUTs switch segments. The first PUT reaches all other failpoints.
         for attempt in range(40):
             new = content(f"{key}-{attempt}", case.size)
             status = put(coordinator, key, new)
@@ -185,7 +188,7 @@ def test_killed_at(cluster: Cluster, acknowledged: Acknowledged, case: Case) -> 
 
 
 def test_a_retry_after_the_answer_was_lost(cluster: Cluster, acknowledged: Acknowledged) -> None:
-    """Scenario 5: committed, the answer lost: a plain retry is stored again, one that wants a new key gets 412."""
+    """After a commit with a lost response, a plain retry succeeds and If-None-Match gets 412."""
     leader = cluster.leader()
     coordinator = next(node for node in cluster.nodes if node is not leader)
     gate = gate_of(coordinator, "ack.before_send")
@@ -209,11 +212,11 @@ def test_a_retry_after_the_answer_was_lost(cluster: Cluster, acknowledged: Ackno
     acknowledged.bodies["lost-answer"] = b"again"
 
 
-@pytest.mark.parametrize("who", ["coordinator", "replica"])
-def test_an_io_error_of_a_blob_sync_ends_the_node(
-    cluster: Cluster, acknowledged: Acknowledged, who: str
+@pytest.mark.parametrize("role", ["coordinator", "replica"])
+def test_blob_io_error_stops_the_node(
+    cluster: Cluster, acknowledged: Acknowledged, role: str
 ) -> None:
-    """Scenario 40; P19: the process stops with its own exit code and acknowledges nothing after the error."""
+    """P19: the node exits with EXIT_DISK and acknowledges nothing after the error."""
     victim, other = cluster.nodes[2], cluster.nodes[0]
     assert cluster.stop_node(victim) == 0
     gate = gate_of(victim, "eio")
@@ -223,15 +226,15 @@ def test_an_io_error_of_a_blob_sync_ends_the_node(
     cluster.wait_ready()
     process = victim.process
     assert process is not None
-    key, body = f"eio-{who}", content(f"eio-{who}", BLOCKS)
+    key, body = f"eio-{role}", content(f"eio-{role}", BLOCKS)
     gate.touch()
 
-    status = put(victim if who == "coordinator" else other, key, body)
+    status = put(victim if role == "coordinator" else other, key, body)
 
-    if who == "coordinator":
+    if role == "coordinator":
         assert status is None
     else:
-        assert status == 200  # a quorum without it
+        assert status == 200  # The other two nodes form a quorum.
         acknowledged.bodies[key] = body
     assert process.wait(timeout=20) == EXIT_DISK
     victim.process = None
@@ -245,7 +248,7 @@ def test_an_io_error_of_a_blob_sync_ends_the_node(
 def test_afterwards_all_is_kept_and_only_garbage_is_swept(
     cluster: Cluster, acknowledged: Acknowledged
 ) -> None:
-    """P1, P13, P14; scenarios 2, 3, 14: what the cases left behind goes, what is named stays, on every node."""
+    """P1, P13, P14: every node removes the orphans of earlier cases and keeps referenced blobs."""
     for node in cluster.nodes:
         wait_in_sync(cluster, node)
 

@@ -1,4 +1,4 @@
-"""SIGKILL at every failpoint between damage and an empty member, in a process of its own on a real disk."""
+"""Kills a subprocess at every failpoint while it resets a damaged member, on a real disk."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from sos.host.disk import SystemDisk
 from tests.support.faults.points import armed
 from tests.support.samples.catalog import formation
 
-# What a core does first, up to a directory that it may use.
+# The start-up steps of a core, up to the point where its directory is usable.
 STARTER = """
 import sys
 from sos.base import failpoints
@@ -58,15 +58,18 @@ def _start(path: Path, specification: str) -> int:
     return done.returncode
 
 
-def test_the_list_of_points_is_whole() -> None:
-    """A test enumerates the failpoints and fails for one that nothing reaches."""
+def test_every_failpoint_has_a_case() -> None:
+    """Fails if a failpoint in this area is added without a test case."""
     reached = {point.partition("=")[0] for point in POINTS}
     assert reached == {name for name in NAMES if name.startswith("wipe.")}
 
 
 @pytest.mark.parametrize("point", POINTS)
-def test_it_comes_back_once_whatever_was_killed(tmp_path: Path, point: str) -> None:
-    """P16, protocols.md 1.2: after the restart it is new and empty, the damage in quarantine, blobs kept, note gone."""
+def test_interrupted_rebuild_creates_one_new_incarnation(tmp_path: Path, point: str) -> None:
+    """P16: after a restart, the node is empty and has exactly one new incarnation.
+
+    The damaged parts are in quarantine, the blobs are kept, and the damage note is removed.
+    """
     disk, path = SystemDisk(), tmp_path / "n1"
     path.mkdir()
     old = DataDirectory.create(disk, str(path), name="n1", ids=ManualIds())
@@ -81,23 +84,23 @@ def test_it_comes_back_once_whatever_was_killed(tmp_path: Path, point: str) -> N
     assert first is not None
     assert _start(path, "") == 0
 
-    back = DataDirectory.load(disk, str(path), name="n1")
-    assert back is not None
-    assert back.identity.node != old.identity.node
+    restarted = DataDirectory.load(disk, str(path), name="n1")
+    assert restarted is not None
+    assert restarted.identity.node != old.identity.node
     if first.identity.node != old.identity.node:
-        assert back.identity.node == first.identity.node
-    assert back.wiped_parts() == ()
+        assert restarted.identity.node == first.identity.node
+    assert restarted.wiped_parts() == ()
     assert os.listdir(path / "journal") == os.listdir(path / "catalog") == ["incarnation"]
     assert (path / "blobs" / "blob").read_bytes() == b"old"
-    (aside,) = quarantine.list_aside(disk, str(path))
-    assert (Path(aside.path) / "journal" / "vote").read_bytes() == b"old"
-    assert (Path(aside.path) / "catalog" / "current").read_bytes() == b"old"
+    (quarantined,) = quarantine.list_aside(disk, str(path))
+    assert (Path(quarantined.path) / "journal" / "vote").read_bytes() == b"old"
+    assert (Path(quarantined.path) / "catalog" / "current").read_bytes() == b"old"
     assert not (path / "damaged").exists()
 
 
 @pytest.mark.parametrize("point", ["wipe.after_identity", "wipe.after_part"])
-def test_rejoin_that_was_cut_short_is_repeated(tmp_path: Path, point: str) -> None:
-    """P16: the blobs stay where a member gives them back from, and the only copy stays marked as that."""
+def test_interrupted_rejoin_can_be_repeated(tmp_path: Path, point: str) -> None:
+    """P16: the blobs stay in place for the member to serve, and the only-copy marker is kept."""
     disk, path = SystemDisk(), str(tmp_path)
     old = DataDirectory.create(disk, path, name="n1", ids=ManualIds())
     old.write_formed(cluster_id=b"c" * 16, record=encode_formation(formation()))
@@ -123,5 +126,5 @@ def test_rejoin_that_was_cut_short_is_repeated(tmp_path: Path, point: str) -> No
     rejoin()
 
     assert (tmp_path / "blobs" / "blob").read_bytes() == b"old"
-    (aside,) = quarantine.list_aside(disk, path)
-    assert aside.why.startswith(quarantine.ONLY_COPY)
+    (quarantined,) = quarantine.list_aside(disk, path)
+    assert quarantined.why.startswith(quarantine.ONLY_COPY)

@@ -1,6 +1,7 @@
-"""Crash states of every path that writes (``faults.md`` 3.4), recorded from whole nodes, each recovered by a node's start.
+"""Records every write path on complete nodes and starts a node on each crash state.
 
-``SOS_STATES_SHARE`` of all states is tried (1.0: all, see ``scripts/crash_states.py``), for ``SOS_STATES_SECONDS`` at most.
+``SOS_STATES_SHARE`` is the fraction of states to test, and ``SOS_STATES_SECONDS`` limits the time.
+``scripts/crash_states.py`` tests all states.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ STATES_MIN = 300
 
 @pytest.fixture(scope="module")
 def recording(tmp_path_factory: pytest.TempPathFactory) -> list[Operation]:
-    """Needs strace; the nodes' files lie below the temporary directory."""
+    """Record the write paths with strace, using nodes in a temporary directory."""
     home = tmp_path_factory.mktemp("recorded")
     (home / "nodes").mkdir()
     return record("tests.support.crash.recorded", home / "nodes", home / "calls")
@@ -28,7 +29,7 @@ def recording(tmp_path_factory: pytest.TempPathFactory) -> list[Operation]:
 
 @pytest.mark.timeout(SECONDS + 240)
 def test_a_node_recovers_from_every_crash_state(recording: list[Operation]) -> None:
-    """P1 P9 P11 P12 P22: a node starts on whatever a crash left, with all that it had promised."""
+    """P1, P9, P11, P12, P22: a node starts on any crash state and keeps all its promises."""
     tried = try_states(recording, share=SHARE, seconds=SECONDS)
 
     assert not tried.problems, tried.problems
@@ -42,8 +43,8 @@ def test_a_node_recovers_from_every_crash_state(recording: list[Operation]) -> N
     "pattern",
     ["/journal/0", "/journal/vote", "/blobs/tmp/", r"/blobs/[0-9a-f]{2}$", "/catalog/"],
 )
-def test_a_sync_that_is_left_out_is_found(recording: list[Operation], pattern: str) -> None:
-    """M5 to M10: a check that never failed is none."""
+def test_omitted_sync_is_detected(recording: list[Operation], pattern: str) -> None:
+    """Control for mutants M5 to M10: the check fails when a sync is omitted."""
     tried = try_states(
         without_syncs(recording, pattern),
         share=0.2,
@@ -63,10 +64,8 @@ def test_a_sync_that_is_left_out_is_found(recording: list[Operation], pattern: s
         (b"7  copy_file_range(3<%s>, NULL, 4<%s>, NULL, 5, 0) = 5", "copy_file_range"),
     ],
 )
-def test_a_call_that_nobody_models_ends_the_recording(
-    tmp_path: Path, line: bytes, what: str
-) -> None:
-    """A write that goes unnoticed would make every state built from the recording a lie."""
+def test_unmodelled_call_aborts_the_recording(tmp_path: Path, line: bytes, what: str) -> None:
+    """An unnoticed write would invalidate every state built from the recording."""
     name = "".join(f"\\x{byte:02x}" for byte in f"{tmp_path}/n1/file".encode()).encode()
 
     with pytest.raises(NotModelled, match=what):

@@ -1,4 +1,4 @@
-"""What `sos recover` makes of a damaged directory, on real files (protocols.md 3.7)."""
+"""Tests `sos recover` on damaged directories with real files (docs/internals/recovery.md)."""
 
 from __future__ import annotations
 
@@ -67,11 +67,11 @@ BODY = b"a small body"
 
 
 class _Killed(BaseException):
-    """The command ends here."""
+    """Simulates the command being killed."""
 
 
 class _DyingDisk(SystemDisk):
-    """Ends the command instead of its ``at``-th change of a name."""
+    """Allows ``at`` directory changes and kills the command at the next one."""
 
     def __init__(self, at: int) -> None:
         self._left = at
@@ -97,9 +97,9 @@ class _DyingDisk(SystemDisk):
 def _member(
     path: Path, *, first: int = 1, last: int = LAST, is_listed: bool = True
 ) -> FormationRecord:
-    """A member whose log goes on after its catalog; ``first``, ``last``: where its journal begins and ends.
+    """Create a member whose log spans ``first`` to ``last``, by default beyond its catalog.
 
-    ``is_listed``: else its list has another incarnation of it.
+    If ``is_listed`` is false, the member list names a different incarnation of the node.
     """
     disk = SystemDisk()
     directory = DataDirectory.create(disk, str(path), name="n1", ids=SystemIds())
@@ -154,7 +154,7 @@ def _damage_identity(path: Path) -> None:
 
 
 def _older_journal(path: Path) -> None:
-    """Sound in itself, and of a time before the last entry of the catalog."""
+    """Advance the catalog beyond the end of the otherwise intact journal."""
     store = CatalogStore.open(path / "catalog")
     later = range(APPLIED + 1, LAST + 2)
     store.apply([LogEntry(index=i, term=1, kind=EntryKind.NOOP, payload=b"") for i in later])
@@ -162,13 +162,13 @@ def _older_journal(path: Path) -> None:
 
 
 def _forked_journal(path: Path) -> None:
-    """Of an earlier term, and longer than what the catalog has applied since: its end was never committed."""
+    """Advance the catalog in a newer term, so that the journal has a longer, uncommitted tail."""
     with closing(CatalogStore.open(path / "catalog")) as store:
         store.apply([LogEntry(index=APPLIED + 1, term=2, kind=EntryKind.NOOP, payload=b"")])
 
 
 def _note(path: Path) -> None:
-    """Damage that only others saw."""
+    """Leave a note about damage that only other members detected."""
     found = DataDirectory.load(SystemDisk(), str(path), name="n1")
     assert found is not None
     note = Note(incarnation=found.identity.incarnation, why="catalogs differ")
@@ -183,7 +183,7 @@ def _recover(path: Path, disk: SystemDisk | None = None, *, is_sure: bool = True
 
 
 def _check_starts(path: Path, applied: int) -> None:
-    """As a start does: whole, in a new epoch, and the journal goes on where the catalog ends."""
+    """Check as start-up does: no damage, a new epoch, and a journal that continues the catalog."""
     disk = SystemDisk()
     directory = DataDirectory.load(disk, str(path), name="n1")
     assert directory is not None
@@ -207,7 +207,8 @@ CASES = [
     (_damage_vote, 3, Use.VOTE, True, APPLIED, LAST),
     (lambda path: (path / "journal" / "vote").unlink(), 1, Use.VOTE, True, APPLIED, LAST),
     (_older_journal, 1, Use.CATALOG, False, LAST + 1, LAST + 1),
-    (lambda _: None, APPLIED + 1, Use.CATALOG, False, APPLIED, APPLIED),  # an older catalog
+    # The catalog is older than the start of the journal.
+    (lambda _: None, APPLIED + 1, Use.CATALOG, False, APPLIED, APPLIED),
     (_forked_journal, 1, Use.CATALOG, False, APPLIED + 1, APPLIED + 1),
     (_note, 3, Use.ALL, False, APPLIED, LAST),
     (_damage_identity, 1, Use.ALL, False, APPLIED, LAST),
@@ -224,7 +225,7 @@ def test_what_is_left_is_used(
     applied: int,
     last: int,
 ) -> None:
-    """The whole log before all; a catalog alone, with what it lacks told."""
+    """Recovery prefers a complete log. With only a catalog, it reports what may be missing."""
     _member(tmp_path, first=first)
     damage(tmp_path)
 
@@ -234,13 +235,16 @@ def test_what_is_left_is_used(
     assert (survey.salvage.use, survey.salvage.is_whole) == (use, is_whole)
     assert (survey.applied_index, survey.last_index) == (applied, last)
     assert len(survey.members.members) == 3
-    # until another survivor told what came after, a second recover says that it may be lost
+    # A second recover still warns of lost entries, until another survivor reports the log's end.
     assert _recover(tmp_path, is_sure=False).lacks_after == (None if is_whole else last)
     _check_starts(tmp_path, applied)
 
 
-def test_a_remade_identity_leaves_room_for_later_starts(tmp_path: Path) -> None:
-    """Its boot number is the clock's seconds, and the upper half of the sequence of holder reports, which has 63 bits."""
+def test_recreated_identity_has_boot_numbers_to_spare(tmp_path: Path) -> None:
+    """The boot number comes from the clock's seconds and must leave room for later starts.
+
+    It forms the upper half of the 63-bit sequence number of replica reports.
+    """
     _member(tmp_path)
     _damage_identity(tmp_path)
     in_2040 = ManualClock(wall_ms=2_210_000_000_000)
@@ -259,13 +263,13 @@ def _epoch(path: Path) -> int:
 
 
 def _damage_branch(path: Path) -> None:
-    """A key that parts two leaves; every row is sound."""
+    """Corrupt a separator key in a branch page. Every row stays intact."""
     with closing(CatalogStore.open(path / "catalog")) as store:
         run(store, Log(index=APPLIED, requests=APPLIED), *(put(f"many-{n:03}") for n in range(99)))
     file = path / "catalog" / "1" / "data.mdb"
     data = bytearray(file.read_bytes())
     found = re.finditer(rb"many-\d{3}", data)
-    # The flags of an LMDB page: 1 is a branch.
+    # Byte 10 of an LMDB page holds its flags, and 1 marks a branch page.
     data[next(one.start() for one in found if data[one.start() // 4096 * 4096 + 10] == 1) + 5] += 1
     file.write_bytes(data)
 
@@ -277,17 +281,17 @@ def _damage_body_and_lose_key(path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("damage", "told"),
+    ("damage", "expected"),
     [
         (_damage_body, "LOST: the bytes of 1 small objects"),
         (_damage_body_and_lose_key, "MAY BE LOST: a change of an access key"),
         (_damage_branch, "nothing that was acknowledged is lost"),
     ],
 )
-def test_mending_tells_what_it_costs(
-    tmp_path: Path, damage: Callable[[Path], None], told: str
+def test_catalog_repair_reports_what_is_lost(
+    tmp_path: Path, damage: Callable[[Path], None], expected: str
 ) -> None:
-    """Decision 95: the record sum says whether it is only that."""
+    """The record sum shows whether the repair lost anything besides inline bodies."""
     _member(tmp_path, first=3)
     damage(tmp_path)
 
@@ -295,23 +299,23 @@ def test_mending_tells_what_it_costs(
 
     assert survey.salvage is not None
     assert survey.salvage.use is Use.MENDED
-    assert _picture(survey, replace(plan, may_lose=False))[-1].startswith(told)
+    assert _picture(survey, replace(plan, may_lose=False))[-1].startswith(expected)
     probe(tmp_path / "catalog")
 
 
 @pytest.mark.parametrize(
-    ("part", "only", "told"),
+    ("part", "only", "expected"),
     [(b"the-key", ["n1"], "cannot be mended"), (BODY, ["n1", "n2"], "with this node alone")],
 )
-def test_only_bodies_are_given_up_and_only_by_the_last_one(
-    tmp_path: Path, part: bytes, only: list[str], told: str
+def test_repair_drops_only_bodies_and_only_for_a_sole_survivor(
+    tmp_path: Path, part: bytes, only: list[str], expected: str
 ) -> None:
-    """Decision 95: an object must not vanish, and a mended catalog differs from that of another survivor."""
+    """An object must not vanish, and a repaired catalog would differ from another survivor's."""
     _member(tmp_path, first=3)
     _damage_body(tmp_path, part)
     before = {*tmp_path.rglob("*"), tmp_path / "lock"}
 
-    with pytest.raises(StartRefused, match=told):
+    with pytest.raises(StartRefused, match=expected):
         recover(SystemDisk(), str(tmp_path), only, clock=ManualClock(), is_sure=True)
 
     assert set(tmp_path.rglob("*")) == before
@@ -320,10 +324,10 @@ def test_only_bodies_are_given_up_and_only_by_the_last_one(
 @pytest.mark.parametrize(
     "damage", [_damage_catalog, _damage_journal, _damage_identity, _damage_body]
 )
-def test_a_command_that_was_cut_short_is_repeated(
+def test_interrupted_recovery_can_be_repeated(
     tmp_path: Path, damage: Callable[[Path], None]
 ) -> None:
-    """P16: wherever it ends, no start uses the directory before the command has ended once; it ends in one epoch."""
+    """P16: no start uses the directory until the command completes, always in the same epoch."""
     epochs = set()
     for at in itertools.count():
         path = tmp_path / str(at)
@@ -344,8 +348,11 @@ def test_a_command_that_was_cut_short_is_repeated(
             return
 
 
-def test_a_follower_that_was_cut_short_stays_in_the_epoch_of_the_others(tmp_path: Path) -> None:
-    """P16: with the note of its damage left over, the repeated command began another epoch, and ended the others."""
+def test_interrupted_follower_stays_in_the_shared_epoch(tmp_path: Path) -> None:
+    """P16: a leftover damage note must not make the retry begin another epoch.
+
+    A newer epoch would stop the other members.
+    """
     for at in itertools.count():
         path = tmp_path / str(at)
         path.mkdir()
@@ -362,10 +369,10 @@ def test_a_follower_that_was_cut_short_stays_in_the_epoch_of_the_others(tmp_path
             return
 
 
-def test_rejoin_touches_nothing_of_a_node_that_started_while_it_asked(
+def test_rejoin_changes_nothing_if_the_node_starts_during_the_prompt(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A supervisor tries again every few seconds; the look for the members cleans up as a start does."""
+    """A supervisor may start the node at any time, and reading the member list deletes files."""
     _member(tmp_path)
     coming = tmp_path / "catalog" / "incoming" / "copy"
     coming.parent.mkdir()
@@ -383,26 +390,26 @@ def test_rejoin_touches_nothing_of_a_node_that_started_while_it_asked(
     assert coming.exists()
 
 
-def test_verify_reads_the_blobs_that_an_emptied_member_kept(tmp_path: Path) -> None:
-    """They may be the last copies; and a journal that no start has made yet is no damage."""
+def test_verify_checks_the_blobs_kept_by_rejoin(tmp_path: Path) -> None:
+    """These blobs may be the last replicas. A journal that does not exist yet is not damage."""
     _member(tmp_path)
     prepare_directories(str(tmp_path / "blobs"))
-    rotten = Path(blob_path(str(tmp_path / "blobs"), blob_id(1)))
-    rotten.write_bytes(b"rot" * 99)
+    corrupt = Path(blob_path(str(tmp_path / "blobs"), blob_id(1)))
+    corrupt.write_bytes(b"rot" * 99)
     rejoin([str(tmp_path), "--force", "--yes"], standalone_mode=False)
-    told: list[Progress] = []
+    updates: list[Progress] = []
 
-    report = verify_directory(tmp_path, on_progress=told.append)
+    report = verify_directory(tmp_path, on_progress=updates.append)
 
-    assert [tmp_path / one.where for one in report.findings if one.is_damage] == [rotten]
-    assert told[-1].done == told[-1].total == 1
+    assert [tmp_path / one.where for one in report.findings if one.is_damage] == [corrupt]
+    assert updates[-1].done == updates[-1].total == 1
 
 
 @pytest.mark.parametrize(
     "damage", [lambda _: None, _damage_catalog, _damage_journal, _damage_identity]
 )
 def test_whatever_is_left_tells_the_members(tmp_path: Path, damage: Callable[[Path], None]) -> None:
-    """Protocols.md 3.7: `sos rejoin` asks, mostly for a damaged directory; a copy tells as well as the original."""
+    """`sos rejoin` needs the member list, usually from a damaged directory or a copy of one."""
     (tmp_path / "original").mkdir()
     record = _member(tmp_path / "original")
     shutil.copytree(tmp_path / "original", tmp_path / "copy")
@@ -412,8 +419,8 @@ def test_whatever_is_left_tells_the_members(tmp_path: Path, damage: Callable[[Pa
         assert listed == frozenset(member.node for member in record.members)
 
 
-def test_a_directory_of_no_use_gets_one_advice(tmp_path: Path) -> None:
-    """Not that of a start as well, which names the command that has just refused."""
+def test_unusable_directory_error_does_not_advise_recover(tmp_path: Path) -> None:
+    """The error omits the start-up advice, which would name the command that just refused."""
     _member(tmp_path)
     _damage_journal(tmp_path)
     _damage_catalog(tmp_path)
@@ -424,8 +431,11 @@ def test_a_directory_of_no_use_gets_one_advice(tmp_path: Path) -> None:
     assert "sos recover" not in str(refused.value)
 
 
-def test_a_learner_goes_on_if_nothing_else_is_left(tmp_path: Path) -> None:
-    """Decision 108: only alone, with its address, and told that it may lack writes and ends nobody."""
+def test_learner_can_be_recovered_as_a_last_resort(tmp_path: Path) -> None:
+    """A learner can be recovered only alone and with its address.
+
+    The operator is warned that it may lack writes and that the other nodes would not stop.
+    """
     record = _member(tmp_path, is_listed=False)
     run_only = partial(recover, SystemDisk(), str(tmp_path), clock=ManualClock(), is_sure=True)
     own, other = "n1=10.0.0.1:7000", record.members[1].node
@@ -443,10 +453,13 @@ def test_a_learner_goes_on_if_nothing_else_is_left(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("is_listed", [True, False], ids=["member", "learner"])
-def test_what_was_put_aside_and_never_healed_is_the_only_copy(
+def test_learners_quarantined_catalog_is_marked_as_the_only_copy(
     tmp_path: Path, is_listed: bool
 ) -> None:
-    """P16: that catalog may be newer than all that the learner was sent; the sweep took the files that only it names."""
+    """P16: a learner's quarantined catalog may be newer than everything that it has received.
+
+    The sweep must not delete the blobs that only that catalog references.
+    """
     disk, path = SystemDisk(), str(tmp_path)
     _member(tmp_path, is_listed=is_listed)
     (tmp_path / "quarantine" / "before" / "catalog").mkdir(parents=True)
@@ -456,8 +469,8 @@ def test_what_was_put_aside_and_never_healed_is_the_only_copy(
     assert quarantine.has_only_copy(disk, path) != is_listed
 
 
-def test_a_learner_goes_on_that_died_right_after_it_installed_a_copy(tmp_path: Path) -> None:
-    """Decision 108: its journal is still empty, and its catalog has everything. It was refused as no member."""
+def test_learner_killed_after_a_snapshot_install_can_be_recovered(tmp_path: Path) -> None:
+    """The learner's journal is still empty but its catalog is complete, so it is accepted."""
     _member(tmp_path, last=1, is_listed=False)
     entries = ((NO_OP, APPLIED - 1, 1), (NO_OP, APPLIED, 1))
     with closing(CatalogStore.open(tmp_path / "catalog")) as store:
@@ -471,8 +484,8 @@ def test_a_learner_goes_on_that_died_right_after_it_installed_a_copy(tmp_path: P
     assert (plan.is_apart, survey.salvage, survey.last_index) == (True, None, APPLIED)
 
 
-def test_blobs_that_no_survivor_has_are_told(tmp_path: Path) -> None:
-    """P1: two of three have every entry, but a member votes before it has the blobs."""
+def test_blobs_missing_on_all_survivors_are_reported(tmp_path: Path) -> None:
+    """P1: two of three members have every entry, but a member votes before it has the blobs."""
     own, second, third = (member.node for member in _member(tmp_path).members)
     store = CatalogStore.open(tmp_path / "catalog")
     log = Log(index=APPLIED, requests=APPLIED)
@@ -489,10 +502,8 @@ def test_blobs_that_no_survivor_has_are_told(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("is_listed", [True, False], ids=["founder", "learner"])
-def test_blobs_of_entries_that_are_not_applied_yet_are_told(
-    tmp_path: Path, is_listed: bool
-) -> None:
-    """P1: the log goes on after the catalog, and nobody sends new blobs to a learner. They were not counted."""
+def test_missing_blobs_of_unapplied_entries_are_reported(tmp_path: Path, is_listed: bool) -> None:
+    """P1: blobs of unapplied entries count too, and a learner is not sent new blobs."""
     _, second, third = (
         one.node for one in _member(tmp_path, last=APPLIED, is_listed=is_listed).members
     )
@@ -518,10 +529,10 @@ def test_blobs_of_entries_that_are_not_applied_yet_are_told(
 
 
 @pytest.mark.parametrize("is_as_installed", [False, True])
-def test_verify_calls_a_journal_behind_its_catalog_what_a_start_does(
+def test_verify_and_startup_agree_on_a_journal_behind_its_catalog(
     tmp_path: Path, is_as_installed: bool
 ) -> None:
-    """Scenario 53: only a start right after the install of a copy sets it right, however long ago the last one was."""
+    """Start-up repairs such a journal only if the catalog is exactly at its installed snapshot."""
     _member(tmp_path)
     _older_journal(tmp_path)
     index = LAST + 1 if is_as_installed else APPLIED
@@ -540,17 +551,17 @@ def test_verify_calls_a_journal_behind_its_catalog_what_a_start_does(
     ]
 
 
-def test_rot_beside_a_copy_that_was_installed_long_ago_is_no_damage(tmp_path: Path) -> None:
-    """Only a start right after the install reads anything from that file; no repair would make it again."""
+def test_corrupt_boundary_file_of_an_old_snapshot_is_ignored(tmp_path: Path) -> None:
+    """Only the first start after an install reads this file, and no repair would recreate it."""
     _member(tmp_path)
     (tmp_path / "catalog" / "1" / "boundary").write_bytes(b"rot" * 10)
     assert _recover(tmp_path, is_sure=False).salvage is None
 
 
-def test_no_process_for_the_first_look_is_a_shortage(
+def test_failed_fork_for_the_probe_is_a_resource_shortage(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Scenario 45: a start under a limit of processes ended with a traceback."""
+    """If the process limit prevents the catalog probe, the exit code reports a shortage."""
     _member(tmp_path)
 
     def fork() -> int:
@@ -563,10 +574,10 @@ def test_no_process_for_the_first_look_is_a_shortage(
     assert refused.value.exit_code == EXIT_SHORT
 
 
-def test_a_sector_that_cannot_be_read_tells_nothing(
+def test_unreadable_sector_gives_no_member_list(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Fault 40: `sos rejoin` is for disks like this one, and a damaged node goes on waiting."""
+    """`sos rejoin` must work on a failing disk, and a damaged node must keep waiting."""
     _member(tmp_path)
 
     def read(*_: object) -> bytes:
@@ -578,23 +589,23 @@ def test_a_sector_that_cannot_be_read_tells_nothing(
 
 @pytest.mark.parametrize("part", PARTS)
 @pytest.mark.parametrize(
-    "rot",
+    "corrupt_mark",
     [lambda mark: bytes(len(mark)), lambda mark: (b"1" if mark[:1] == b"0" else b"0") + mark[1:]],
 )
-def test_a_rotten_mark_costs_no_part(
-    tmp_path: Path, part: str, rot: Callable[[bytes], bytes]
+def test_corrupt_incarnation_mark_can_be_repaired(
+    tmp_path: Path, part: str, corrupt_mark: Callable[[bytes], bytes]
 ) -> None:
-    """The only member was "no survivor" for one bit: the refusal now has the command that mends it."""
+    """One flipped bit must not disqualify the only member. The error gives the repair command."""
     _member(tmp_path, first=3)
     mark = tmp_path / part / MARK_NAME
-    sound = mark.read_bytes()
-    mark.write_bytes(rot(sound))
+    original = mark.read_bytes()
+    mark.write_bytes(corrupt_mark(original))
 
     with pytest.raises(StartRefused) as refused:
         _recover(tmp_path)
 
-    assert f"`echo {sound.decode().strip()} > {mark}`" in str(refused.value)
-    mark.write_bytes(sound)
+    assert f"`echo {original.decode().strip()} > {mark}`" in str(refused.value)
+    mark.write_bytes(original)
     assert _recover(tmp_path).last_index == LAST
     _check_starts(tmp_path, APPLIED)
 
@@ -604,7 +615,8 @@ def test_a_rotten_mark_costs_no_part(
     [
         lambda path: (path / "catalog" / "current").write_bytes(b""),
         lambda path: (path / "catalog" / "current").write_bytes(b"3\n"),
-        lambda path: (path / "catalog" / "current").write_bytes(b"0\n"),  # a look deleted "1"
+        # Inspecting the directory must not delete generation "1" as obsolete.
+        lambda path: (path / "catalog" / "current").write_bytes(b"0\n"),
         lambda path: (path / "catalog" / "current").unlink(),
         lambda path: (path / "catalog" / MARK_NAME).unlink(),
         lambda path: (path / "blobs" / MARK_NAME).unlink(),
@@ -612,10 +624,10 @@ def test_a_rotten_mark_costs_no_part(
         lambda path: shutil.rmtree(path / "blobs"),
     ],
 )
-def test_the_last_member_is_told_how_to_write_a_small_file_again(
+def test_error_gives_the_command_that_recreates_a_small_file(
     tmp_path: Path, damage: Callable[[Path], None]
 ) -> None:
-    """For two bytes it was sent to its backup, with all its objects sound, or lost its last writes."""
+    """A damaged two-byte file must not force a restore from backup or lose the last writes."""
     path = tmp_path / "my data"
     path.mkdir()
     _member(path, first=3)
@@ -631,8 +643,8 @@ def test_the_last_member_is_told_how_to_write_a_small_file_again(
     _check_starts(path, APPLIED)
 
 
-def test_nobody_is_told_to_claim_the_blobs_of_another_node(tmp_path: Path) -> None:
-    """The sweep would delete them."""
+def test_error_never_advises_claiming_another_nodes_blobs(tmp_path: Path) -> None:
+    """The sweep would delete those blobs."""
     _member(tmp_path, first=3)
     (tmp_path / "blobs" / MARK_NAME).write_text("0123456789abcdef\n")
 
@@ -640,8 +652,8 @@ def test_nobody_is_told_to_claim_the_blobs_of_another_node(tmp_path: Path) -> No
         _recover(tmp_path)
 
 
-def test_a_bad_file_of_another_member_is_not_taken_for_the_own_catalog(tmp_path: Path) -> None:
-    """It sent to the backup whoever had only copied that file in part."""
+def test_bad_bodies_from_file_is_not_blamed_on_the_local_catalog(tmp_path: Path) -> None:
+    """An incomplete copy of that file must not lead to the advice to restore from a backup."""
     _member(tmp_path, first=3)
     _damage_body(tmp_path)
     (short := tmp_path / "short").write_bytes((tmp_path / "catalog/1/data.mdb").read_bytes()[:8192])
@@ -658,10 +670,10 @@ def test_a_bad_file_of_another_member_is_not_taken_for_the_own_catalog(tmp_path:
 
 
 @pytest.mark.parametrize("is_there", [True, False])
-def test_a_damaged_body_is_taken_from_the_damaged_catalog_of_another_member(
+def test_corrupt_body_is_restored_from_another_damaged_catalog(
     tmp_path: Path, is_there: bool
 ) -> None:
-    """Decision 95: each member had lost another body, and whichever went on gave one up that the others had."""
+    """Each member may have lost a different body, so a body that another one has is restored."""
     for name in ("own", "same", "other"):
         (tmp_path / name).mkdir()
         _member(tmp_path / name, first=3)
@@ -680,8 +692,8 @@ def test_a_damaged_body_is_taken_from_the_damaged_catalog_of_another_member(
     _check_starts(own, APPLIED)
 
 
-def test_without_log_and_catalog_it_is_no_survivor(tmp_path: Path) -> None:
-    """Said with what was found, and nothing is touched."""
+def test_node_without_log_and_catalog_cannot_be_recovered(tmp_path: Path) -> None:
+    """The error says what was found, and the directory is unchanged."""
     _member(tmp_path, first=3)
     _damage_catalog(tmp_path)
     assert listed_members(SystemDisk(), str(tmp_path), ManualClock()) is None

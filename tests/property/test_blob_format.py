@@ -1,4 +1,4 @@
-"""Blob files for any body, any cut into pieces, any range, any damage (design 9)."""
+"""Property tests of blob files over arbitrary bodies, chunkings, ranges and corruption."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ UNIT = b"".join(i.to_bytes(4, "big") for i in range(BLOCK_BYTES))
 @given(
     size=SIZES, cuts=st.lists(st.integers(0, 2 * BLOCK_BYTES + 2), max_size=6), known=st.booleans()
 )
-def test_pieces_do_not_matter(size: int, cuts: list[int], known: bool) -> None:
-    """The table depends on the bytes, not on how they came, nor on whether their checksums were given along."""
+def test_checksums_do_not_depend_on_chunking(size: int, cuts: list[int], known: bool) -> None:
+    """The checksum table depends only on the bytes, not on chunking or precomputed checksums."""
     body = UNIT[:size]
     borders = sorted({0, size, *(cut for cut in cuts if cut < size)})
     whole, pieces = BlockChecksums(), BlockChecksums()
@@ -57,7 +57,7 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> tuple[BlobFiles, Path]:
 def test_any_range_and_any_damage(
     files: tuple[BlobFiles, Path], size: int, data: st.DataObject
 ) -> None:
-    """P7: a range is its bytes or an error, for any range, before and after any byte of the file changed."""
+    """P7: a range read returns the right bytes. After any byte is corrupted, it may also fail."""
     blob_files, directory = files
     body = UNIT[:size]
     start = data.draw(st.integers(0, size))

@@ -1,4 +1,4 @@
-"""Whatever bytes come, a parser of requests reads them or refuses them by name, in time that grows with their size."""
+"""Every parser accepts its input or raises a declared error, in time linear in the size."""
 
 from __future__ import annotations
 
@@ -11,19 +11,20 @@ from tests.support.fuzz.parsers import PARSERS, verdict
 
 INPUTS = 300
 LONG_BYTES = 32 * 1024
-LONG_S_MAX = 2.0  # of the processor; what is linear takes hundredths, what is quadratic minutes
+# CPU time. Linear parsers need hundredths of a second and quadratic ones need minutes.
+LONG_S_MAX = 2.0
 
 
 @pytest.mark.parametrize("name", sorted(PARSERS))
-def test_damaged_input_is_read_or_refused(name: str) -> None:
-    """The kept corpus, and inputs made from it: the same ones in each run (scripts/fuzz.py makes others)."""
+def test_mutated_input_is_parsed_or_rejected(name: str) -> None:
+    """Runs the corpus and a fixed set of mutations. scripts/fuzz.py generates other inputs."""
     bad = list(search(PARSERS[name], load(name), seed=1, ends=lambda count: count == INPUTS))
     assert bad == []
 
 
 @pytest.mark.parametrize("name", sorted(PARSERS))
-def test_time_is_linear(name: str) -> None:
-    """Regular expressions that go back and forth, and buffers copied per byte, would show here."""
+def test_parse_time_is_linear(name: str) -> None:
+    """Detects backtracking regular expressions and buffers that are copied for each byte."""
     for data in load(name)[:2]:
         for start in {0, len(data) // 4, len(data) // 2}:
             for piece in (data[start : start + 1], data[start : start + 7], data[start:]):

@@ -1,4 +1,4 @@
-"""The journal against a plain list, with crashes in between; and rot of every file, bit by bit."""
+"""Compares the journal with a list model across crashes, and corrupts each byte of its files."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def open_small(disk: SimDisk, *, cache_bytes: int = 700) -> FileJournal:
 
 
 class JournalMachine(RuleBasedStateMachine):
-    """``model``: the log; ``durable``: how it was when the last sync returned."""
+    """``model`` is the expected log, and ``durable`` is its value after the last sync."""
 
     @initialize(cache_bytes=st.sampled_from([0, 700, 100_000]))
     def start(self, cache_bytes: int) -> None:
@@ -162,9 +162,9 @@ TestJournalMachine.settings = settings(
 )
 
 
-# --- rot ------------------------------------------------------------------------------------------
+# --- corruption -----------------------------------------------------------------------------------
 def _written() -> tuple[SimDisk, list[Entry]]:
-    """Three segments, one of them superseded in part, and a last batch of three entries."""
+    """Write three segments, one partly superseded, that end in a batch of three entries."""
     disk = SimDisk()
     disk.mkdir(DIRECTORY)
     disk.fsync_directory("/")
@@ -187,45 +187,45 @@ def _files(disk: SimDisk) -> list[str]:
     return [f"{DIRECTORY}/{name}" for name in disk.listing(DIRECTORY)]
 
 
-def test_every_flipped_bit_is_found_or_harms_nothing() -> None:
-    """Guards faults.md 3.2: rot never changes the log; unnoticed it may only shorten the last batch."""
+def test_every_flipped_bit_is_detected_or_harmless() -> None:
+    """Corruption never alters an entry. If undetected, it can only shorten the last batch."""
     disk, entries = _written()
-    noticed = 0
+    detected = 0
     for path in _files(disk):
         for byte in range(len(disk.content(path))):
-            rotten = disk.clone()
-            rotten.flip_bit(path, 8 * byte + byte % 8)
+            corrupt = disk.clone()
+            corrupt.flip_bit(path, 8 * byte + byte % 8)
             try:
-                found = open_small(rotten)
+                found = open_small(corrupt)
             except JournalDamaged:
-                noticed += 1
+                detected += 1
                 continue
             assert found[:] == entries or (
                 len(found) >= len(entries) - 3 and found[:] == entries[: len(found)]
             )
             assert (found.getCurrentTerm(), found.getVotedForNodeId()) == (2, "n1@00")
-    assert noticed > 3000
+    assert detected > 3000
 
 
-def test_with_the_progress_noted_no_flipped_bit_takes_an_entry() -> None:
-    """Guards: a second after the last batch, rot in it is told from a torn tail as well."""
+def test_flipped_bit_loses_no_entry_once_progress_is_saved() -> None:
+    """Once progress is saved, corruption of the last batch is not mistaken for a torn tail."""
     disk, entries = _written()
     journal = open_small(disk)
     journal.setRaftCommitIndex(25)
     journal.onOneSecondTimer()
     for path in _files(disk):
         for byte in range(len(disk.content(path))):
-            rotten = disk.clone()
-            rotten.flip_bit(path, 8 * byte + byte % 8)
+            corrupt = disk.clone()
+            corrupt.flip_bit(path, 8 * byte + byte % 8)
             try:
-                found = open_small(rotten)
+                found = open_small(corrupt)
             except JournalDamaged:
                 continue
             assert found[:] == entries or path.endswith("/progress")
 
 
-def test_every_truncation_is_found_or_harms_nothing() -> None:
-    """Guards faults.md 3.2: a file that ends early is never taken for a shorter log."""
+def test_every_truncation_is_detected_or_harmless() -> None:
+    """A truncated file is never mistaken for a shorter log."""
     disk, entries = _written()
     for path in _files(disk):
         for size in range(len(disk.content(path))):
@@ -240,7 +240,7 @@ def test_every_truncation_is_found_or_harms_nothing() -> None:
 
 
 def test_stale_bytes_in_reserved_space_are_never_entries() -> None:
-    """Guards faults.md 3.4 (stale): records of other segments behind the tail do not come back."""
+    """Records of other segments that appear after the tail are not recovered as entries."""
     disk, entries = _written()
     *others, last = [path for path in _files(disk) if path.endswith(".seg")]
     end = HEADER_BYTES + sum(RECORD_BYTES + len(entry[0]) for entry in entries[20:])
@@ -261,8 +261,8 @@ def test_stale_bytes_in_reserved_space_are_never_entries() -> None:
 
 
 @given(st.binary(max_size=700), st.integers(0, 20))
-def test_parsers_take_any_bytes(data: bytes, offset: int) -> None:
-    """Guards faults.md 3.2: arbitrary bytes give "no", never an exception."""
+def test_parsers_never_raise_on_arbitrary_bytes(data: bytes, offset: int) -> None:
+    """The parsers reject arbitrary bytes without raising an exception."""
     parse_header(data)
     parse_header(data.ljust(512, b"\0")[:512])
     parse_vote(data, INCARNATION)
@@ -276,7 +276,7 @@ def test_parsers_take_any_bytes(data: bytes, offset: int) -> None:
     st.integers(1, 2**40),
 )
 def test_records_round_trip_in_their_segment_only(entries: list[Entry], segment_id: int) -> None:
-    """Guards: what is written parses as written, and in no other segment."""
+    """Records parse back unchanged in their own segment and are invalid in any other."""
     seed = segment_seed(INCARNATION, segment_id)
     data = encode_records(entries, seed=seed, durable_offset=512)
     at = 0

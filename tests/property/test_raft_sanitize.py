@@ -27,7 +27,7 @@ class Log:
 
 
 @st.composite
-def meetings(draw: st.DrawFn) -> tuple[Log, int, Append, list[int]]:
+def append_cases(draw: st.DrawFn) -> tuple[Log, int, Append, list[int]]:
     """Generate a follower, its commit index, and an append from a leader with all committed
     entries.
     """
@@ -35,7 +35,7 @@ def meetings(draw: st.DrawFn) -> tuple[Log, int, Append, list[int]]:
     own = sorted(draw(st.lists(st.integers(4, 6), max_size=5)))
     theirs = sorted(draw(st.lists(st.integers(7, 9), max_size=5)))
     first = draw(st.integers(1, 4))
-    leader = common + theirs  # entry 1 is leader[0]
+    leader = common + theirs  # Entry 1 is leader[0].
     log = Log(first, (common + own)[first - 1 :] or [9])
     commit_index = draw(st.integers(0, len(common)))
     prev = draw(st.integers(1, len(leader)))
@@ -44,12 +44,12 @@ def meetings(draw: st.DrawFn) -> tuple[Log, int, Append, list[int]]:
     return log, commit_index, Append(9, 0, prev, leader[prev - 1], terms, [b"\x01"] * count), leader
 
 
-@given(meetings())
+@given(append_cases())
 def test_a_verdict_keeps_what_matches_and_takes_the_rest(
-    meeting: tuple[Log, int, Append, list[int]],
+    append_case: tuple[Log, int, Append, list[int]],
 ) -> None:
     """P1, P10: log matching holds after every append, and no matching entry is ever dropped."""
-    log, commit_index, message, leader = meeting
+    log, commit_index, message, leader = append_case
     before = dict(enumerate(log.terms, log.first_index))
     end = message.prev_index + len(message.terms)
 

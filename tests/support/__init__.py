@@ -1,0 +1,1 @@
+"""Harnesses, simulators, fault injectors and checkers that the tests share."""

@@ -1,4 +1,4 @@
-"""The ledger of long runs: one JSON line for each, in ``docs/ledger.jsonl``, so that figures name what made them."""
+"""Records each long run as a JSON line in ``docs/ledger.jsonl``, so that figures have a source."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ LEDGER: Final = REPOSITORY / "docs" / "ledger.jsonl"
 
 
 def append(command: str, figures: Mapping[str, object]) -> None:
-    """Write down a run: the day, the commit (``+`` if something was changed since), the command, what came of it."""
+    """Append the date, commit, command and results of a run.
+
+    The commit ends in ``+`` if the source has uncommitted changes.
+    """
     row = {
         "day": time.strftime("%Y-%m-%d", time.gmtime()),
         "commit": _commit(),

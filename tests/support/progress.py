@@ -1,4 +1,4 @@
-"""What a person sees of a long run while it lasts: a line a minute, on standard error."""
+"""Progress output for long runs: one line per minute on standard error."""
 
 from __future__ import annotations
 
@@ -11,14 +11,16 @@ _EVERY_S: Final = 60.0
 
 
 class Progress:
-    """Made when the work begins."""
+    """Prints progress with the time elapsed since its construction."""
 
     def __init__(self) -> None:
-        self._started_s = self._told_s = time.monotonic()
+        self._started_s = self._printed_s = time.monotonic()
 
     def tell(self, so_far: Callable[[], str]) -> None:
-        """Print ``so_far()`` if the last line is a minute old. Call it as often as you like."""
+        """Print ``so_far()`` if the last line is at least a minute old. Frequent calls are
+        cheap.
+        """
         now = time.monotonic()
-        if now - self._told_s >= _EVERY_S:
-            self._told_s = now
+        if now - self._printed_s >= _EVERY_S:
+            self._printed_s = now
             sys.stderr.write(f"{(now - self._started_s) / 60:.0f} min: {so_far()}\n")

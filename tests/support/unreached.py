@@ -1,10 +1,11 @@
-"""The failure of a test that did not get as far as what it judges."""
+"""The error for a test that failed before it reached the behaviour under test."""
 
 from __future__ import annotations
 
 
 class Unreached(AssertionError):
-    """A node did not start, or ended, a fault could not be made, or something did not come about in time.
+    """A node failed to start or exited, a fault could not be injected, or a wait timed out.
 
-    It fails a test as any assertion does, but says nothing of the promise that the test guards: no mutant is caught by it.
+    This fails a test like any assertion. It says nothing about the promise under test, so it does
+    not count as catching a mutant.
     """

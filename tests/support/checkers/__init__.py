@@ -1,1 +1,4 @@
-"""Checkers that judge recorded histories; they know nothing of SOS and import nothing of it."""
+"""Consistency checkers for recorded histories, which see only client requests and responses.
+
+Read ``judging`` first: it combines the linearizability checker with the ``witness`` check.
+"""

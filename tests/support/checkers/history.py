@@ -1,4 +1,4 @@
-"""The history that the checkers judge: the product's own (``sos/tools/prove/history.py``)."""
+"""The history types that the checkers use, re-exported from ``sos.tools.prove.history``."""
 
 from __future__ import annotations
 
@@ -12,5 +12,5 @@ __all__ = ["ANY", "NONE", "READS", "WRITES", "Kind", "Op", "groups", "verdict", 
 
 
 def write_history(path: Path, ops: Iterable[Op]) -> None:
-    """JSON lines, so that a failed run can be judged again."""
+    """Write a history as JSON lines, so that a failed run can be checked again."""
     path.write_text("".join(to_json(op) + "\n" for op in ops))

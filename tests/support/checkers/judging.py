@@ -1,4 +1,4 @@
-"""One verdict over a history, the same in simulation and on real nodes."""
+"""Runs all checks on a history, the same way for simulated and real nodes."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from tests.support.checkers.history import Kind, Op
 
 
 def judge(ops: Sequence[Op]) -> Iterator[tuple[str, str]]:
-    """Promise and what broke it: "P2", "P6" or "P8"; "load" where too many orders are possible to decide at all."""
+    """Yield (promise, explanation) for each violation of "P2", "P6" or "P8".
+
+    The promise is "load" if the history has too many possible orders to decide.
+    """
     report = linearizability.check(ops)
     for group, culprit in report.violations:
         yield "P6" if culprit.kind is Kind.LIST else "P2", linearizability.explain(group, culprit)

@@ -1,4 +1,4 @@
-"""The per-key checker: the product's own (``sos/tools/prove/linearizability.py``)."""
+"""The per-key linearizability checker, re-exported from ``sos.tools.prove.linearizability``."""
 
 from sos.tools.prove.linearizability import EXPANSIONS_MAX, Report, check, explain
 

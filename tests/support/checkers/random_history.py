@@ -1,6 +1,9 @@
-"""Random histories, true and false, and the whole model once more in the plainest way: what the checkers are judged by.
+"""Random valid and invalid histories, and a brute-force reference model, to test the checkers.
 
-.venv/bin/python -m tests.support.checkers.random_history 250000      # so many against brute force, then 100 planted lies
+This command compares the checker with brute force on 250,000 histories, and then runs it on 100
+histories with an injected anomaly:
+
+    .venv/bin/python -m tests.support.checkers.random_history 250000
 """
 
 from __future__ import annotations
@@ -23,7 +26,7 @@ _CONDITIONAL = frozenset({Kind.CONDITIONAL_PUT, Kind.CONDITIONAL_DELETE})
 
 
 def effect(state: dict[str, str], op: Op) -> tuple[Seen, ...]:
-    """Apply ``op`` to ``state`` in place, and tell its possible answers (the first is the usual one)."""
+    """Apply ``op`` to ``state`` in place and return its valid responses, the usual one first."""
     if op.kind is Kind.LIST:
         return ({key: state[key] for key in op.keys if key in state},)
     if op.kind in (Kind.GET, Kind.HEAD):
@@ -74,12 +77,12 @@ def _upload_effect(state: dict[str, str], op: Op) -> tuple[Seen, ...]:
 
 
 def seen(op: Op) -> Seen:
-    """What the client was told."""
+    """Return the response that the client received."""
     return dict(op.listed) if op.listed is not None else op.answer
 
 
-def brute(state: dict[str, str], left: list[Op]) -> bool:
-    """Try every order."""
+def brute_force(state: dict[str, str], left: list[Op]) -> bool:
+    """Return whether any order of the operations in ``left`` explains their responses."""
     certain = [op.returned for op in left if op.returned is not None]
     if not certain:
         return True
@@ -89,14 +92,14 @@ def brute(state: dict[str, str], left: list[Op]) -> bool:
         for value in op.choices or (op.value,):
             after = dict(state)
             answers = effect(after, replace(op, value=value))
-            is_told = op.returned is None or seen(op) in answers
-            if is_told and brute(after, left[:n] + left[n + 1 :]):
+            is_explained = op.returned is None or seen(op) in answers
+            if is_explained and brute_force(after, left[:n] + left[n + 1 :]):
                 return True
     return False
 
 
 def draw(r: random.Random, n: int, keys: list[str], kind: Kind, etag: Callable[[], str]) -> Op:
-    """One op without its answer. ``etag``: draws a value for a condition."""
+    """Draw one operation without a response. ``etag`` draws the value for a condition."""
     op = Op(id=n, kind=kind, key=r.choice(keys), value=f"v{n}", called=0, returned=0)
     if kind is Kind.CONDITIONAL_PUT:
         return replace(op, condition=r.choice([NONE, etag()]))
@@ -120,7 +123,7 @@ def draw(r: random.Random, n: int, keys: list[str], kind: Kind, etag: Callable[[
 
 
 def small(r: random.Random) -> list[Op]:
-    """A short history with drawn answers: most are impossible."""
+    """Return a short history with random responses. Most such histories are not linearizable."""
     size = r.randint(2, 7)
     keys = r.choice([["a"], ["a", "b"]])
     with_uploads = r.random() < 0.3
@@ -175,7 +178,7 @@ def _last_value(last: dict[str, str], key: str) -> str:
 
 
 def correct_store(seed: int, *, size: int, groups: int, group_keys: int, clients: int) -> list[Op]:
-    """The history of a correct store: each op takes effect at one moment between its call and its return."""
+    """Return a valid history, in which each operation takes effect between call and return."""
     r = random.Random(seed)
     free = [(r.random(), client) for client in range(clients)]
     names = [[f"{g}/{i}" for i in range(group_keys)] for g in range(groups)]
@@ -216,8 +219,8 @@ def correct_store(seed: int, *, size: int, groups: int, group_keys: int, clients
     return ops
 
 
-def plant(r: random.Random, ops: list[Op]) -> list[Op]:
-    """One lie: a stale read, a read that misses a write, a false success or a false refusal."""
+def inject_anomaly(r: random.Random, ops: list[Op]) -> list[Op]:
+    """Inject one anomaly: a stale read, a missed write, a false success or a false rejection."""
     for op in r.sample(ops, len(ops)):
         if op.returned is None:
             continue
@@ -228,29 +231,32 @@ def plant(r: random.Random, ops: list[Op]) -> list[Op]:
                 if x.kind is Kind.PUT and x.key == op.key and x.returned and x.returned < op.called
             ]
             choices = [v for v in [None, *earlier[-5:-1]] if v != op.answer] or ["never written"]
-            lie = replace(op, answer=r.choice(choices))
+            anomaly = replace(op, answer=r.choice(choices))
         elif op.kind in _CONDITIONAL:
-            lie = replace(op, answer="412" if op.answer == "ok" else "ok")
+            anomaly = replace(op, answer="412" if op.answer == "ok" else "ok")
         else:
             continue
-        return [lie if x is op else x for x in ops]
-    raise AssertionError("a history without a reply cannot lie")
+        return [anomaly if x is op else x for x in ops]
+    raise AssertionError("the history has no response that could be falsified")
 
 
-def liars(count: int) -> Iterator[list[Op]]:
-    """Histories of 2,000 ops with one lie in each."""
+def anomalous_histories(count: int) -> Iterator[list[Op]]:
+    """Yield histories of 2,000 operations with one anomaly each."""
     for seed in range(count):
         ops = correct_store(seed, size=2_000, groups=20, group_keys=1, clients=8)
-        yield plant(random.Random(seed), ops)
+        yield inject_anomaly(random.Random(seed), ops)
 
 
 def compare_with_brute_force(seed: int, count: int) -> int:
-    """Judge ``count`` small histories both ways; how many were impossible. Raises: AssertionError where they differ."""
+    """Assert that the checker and brute force agree on ``count`` small histories.
+
+    Returns the number of histories that were not linearizable.
+    """
     r = random.Random(seed)
     impossible = 0
     for _ in range(count):
         ops = small(r)
-        truth = brute({}, ops)
+        truth = brute_force({}, ops)
         assert linearizability.check(ops).holds == truth, ops
         impossible += not truth
     return impossible
@@ -261,11 +267,11 @@ def main() -> None:
     started = time.monotonic()
     impossible = compare_with_brute_force(time.time_ns(), count)
     sys.stdout.write(
-        f"{count} random histories, {impossible} of them impossible: the checker and brute force agree "
-        f"({time.monotonic() - started:.0f} s)\n"
+        f"{count} random histories, {impossible} of them not linearizable: "
+        f"the checker and brute force agree ({time.monotonic() - started:.0f} s)\n"
     )
-    found = sum(not linearizability.check(ops).holds for ops in liars(100))
-    sys.stdout.write(f"planted lies found: {found} of 100 (the rest are legal by overlap)\n")
+    found = sum(not linearizability.check(ops).holds for ops in anomalous_histories(100))
+    sys.stdout.write(f"injected anomalies found: {found} of 100 (the rest are linearizable)\n")
     raise SystemExit(0 if found >= 96 else 1)
 
 

@@ -1,8 +1,9 @@
-"""Whole listings, page by page, while others write (``faults.md`` 2.5).
+"""Checks paginated listings that run concurrently with writes.
 
-Each page is the catalog at one moment, so it says something of every key between the one before it and its last: there,
-with that value, or not there. That is one listing of each key alone, and the checker of single keys judges it: a key that was there
-all the time and is missing is found, as is one that never was. What is left is the order, in which nothing can come twice.
+Each page reflects the catalog at one moment. For every key in its range, it shows either a value or
+that the key is absent. A page therefore converts to one single-key listing per key, which the
+per-key checker can verify. That detects both a missing key that existed throughout and a listed key
+that never existed. A separate check of the key order rules out duplicates.
 """
 
 from __future__ import annotations
@@ -16,14 +17,17 @@ from tests.support.checkers.history import Kind, Op
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Page:
-    """One answer. It tells of the keys in ``(after, last]``; ``last is None``: of all behind ``after``."""
+    """One listing response, covering the keys in ``(after, last]``.
+
+    If ``last`` is None, the page covers all keys greater than ``after``.
+    """
 
     id: int
     called: float
     returned: float
     after: str
     last: str | None
-    listed: tuple[tuple[str, str], ...]  # key and value, as they stood in the answer
+    listed: tuple[tuple[str, str], ...]  # (key, value) pairs in response order.
     node: str = ""
     position: tuple[int, int] | None = None
 
@@ -34,7 +38,7 @@ class Page:
 
 
 def disorder(walk: Sequence[Page]) -> list[str]:
-    """Keys that do not come in ascending order of their UTF-8 bytes, over all pages of one walk."""
+    """Report the keys that break ascending UTF-8 byte order across the pages of one listing."""
     keys = [(key, page) for page in walk for key, _ in page.listed]
     return [
         f"page {page.id} of {page.node} shows {later!r} after {earlier!r}"
@@ -44,13 +48,19 @@ def disorder(walk: Sequence[Page]) -> list[str]:
 
 
 def reads(pages: Iterable[Page], keys: Iterable[str]) -> Iterator[Op]:
-    """What the pages say of ``keys``, and of whatever else they showed, each as a listing of that key alone."""
+    """Convert pages to single-key listings, for ``keys`` and any other keys that they show."""
     known = set(keys)
     for page in pages:
         listed = dict(page.listed)
         for key in sorted(known | listed.keys()):
             if key in listed or page.covers(key):
                 yield Op(
-                    id=page.id, kind=Kind.LIST, keys=(key,), called=page.called, returned=page.returned,
-                    listed={key: listed[key]} if key in listed else {}, node=page.node, position=page.position,
-                )  # fmt: skip
+                    id=page.id,
+                    kind=Kind.LIST,
+                    keys=(key,),
+                    called=page.called,
+                    returned=page.returned,
+                    listed={key: listed[key]} if key in listed else {},
+                    node=page.node,
+                    position=page.position,
+                )

@@ -1,7 +1,8 @@
-"""The witness check: every answer names the log position it reflects; n log n, any number of keys.
+"""The witness check, which uses the log position in each response. It takes O(n log n) time.
 
-It believes the positions that the server tells (``x-sos-index`` in test mode) and checks that they explain every
-answer, never go back in real time, and are used once.
+The check trusts the positions that the server reports (``x-sos-index`` in test mode) and works for
+any number of keys. It verifies that the positions explain every response, never decrease in real
+time, and are unique among writes.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from tests.support.checkers.history import WRITES, Kind, Op, verdict
 
 
 def check(ops: Iterable[Op]) -> list[str]:
-    """What is wrong, a line each; empty if the positions explain the whole history."""
+    """Return one line per violation, or an empty list if the positions explain the history."""
     known = [op for op in ops if op.position is not None]
     return _replay(known) + freshness(known)
 
@@ -70,10 +71,11 @@ def _apply(state: dict[str, str], op: Op) -> list[str]:
 
 
 def freshness(ops: Iterable[Op]) -> list[str]:
-    """P8: an op may not reflect a position below one acknowledged before it was sent; a write's is strictly above.
+    """P8: check that no operation reflects a position below one acknowledged before it was sent.
 
-    Needs no position of every write: what is known must not go back. A refused write may have been refused from a
-    view, so it counts as a read.
+    A write's position must be strictly greater. Operations without a known position are skipped. A
+    rejected write counts as a read, because the rejection may have been decided from a catalog
+    view.
     """
     problems = []
     known = [op for op in ops if op.position is not None]
@@ -90,6 +92,7 @@ def freshness(ops: Iterable[Op]) -> list[str]:
         took_effect = op.kind in WRITES and op.answer not in ("412", "404")
         if position < highest or (position == highest and took_effect and highest != (0, 0)):
             problems.append(
-                f"{op.kind.value} {op.id} of {op.key} stands at {position}, {highest} was acknowledged before"
+                f"{op.kind.value} {op.id} of {op.key} is at position {position}, "
+                f"but {highest} was acknowledged before"
             )
     return problems

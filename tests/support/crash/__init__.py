@@ -1,0 +1,1 @@
+"""Records disk calls, enumerates crash states and recovers them. Read ``replay`` first."""

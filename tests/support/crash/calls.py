@@ -1,7 +1,8 @@
-"""Loops over the disk calls of a path: each one fails, or is the last of its process, and nothing acknowledged is lost.
+"""Injects a fault at each disk call of a write path and checks that no acknowledged write is lost.
 
-The nodes are those of the simulation, so that a run takes a part of a second. What LMDB does to its own files is not
-among the calls (``test_catalog_calls.py`` has these).
+The call either fails or is the last one before a crash. The nodes are simulated, so a run takes a
+fraction of a second. LMDB's calls on its own files are not covered here; see
+``test_catalog_calls.py``.
 """
 
 from __future__ import annotations
@@ -26,21 +27,21 @@ from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.schedule import listening
 
 KINDS: Final = ("kill", "power", "eio", "enospc")
-WRITE_KINDS: Final = ("short", "eagain")  # these count the writes alone
+WRITE_KINDS: Final = ("short", "eagain")  # Faults that apply only to write calls.
 _NEVER: Final = 1 << 40
-_WHOLE_S: Final = 90.0
+_WAIT_S: Final = 90.0
 _HEADERS: Final = StoredHeaders()
 _KEY: Final = AccessKeyId(ACCESS_KEY)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Path:
-    """What runs while calls fail. ``node``: whose calls."""
+    """A workload that runs while disk calls fail on the node named ``node``."""
 
     nodes: int
     node: str
     act: Callable[[Run], None]
-    prepare: Callable[[Run], None] = lambda _: None  # before anything fails
+    prepare: Callable[[Run], None] = lambda _: None  # Runs before the fault is armed.
     is_first_start: bool = False
 
 
@@ -50,25 +51,35 @@ class Run:
     def __init__(self, path: Path, seed: int = 1, cluster_type: type[Cluster] = Cluster) -> None:
         self.cluster = cluster_type(seed, nodes=path.nodes)
         self.machine = self.cluster.machines[path.node]
-        self.stored: dict[str, str] = {}  # key -> ETag of what was acknowledged, "" for a delete
-        self.asked: Machine | None = None  # None: the last one that serves
-        self.answered_at = 0.0  # when ``ask`` had its last answer, in virtual seconds
+        # The last acknowledged ETag of each key, or "" after a delete.
+        self.stored: dict[str, str] = {}
+        # The node that receives requests. None selects the last serving gateway.
+        self.asked: Machine | None = None
+        # The virtual time in seconds at which ``ask`` received its last response.
+        self.answered_at = 0.0
         self._number = 0
 
     def begin(self) -> None:
-        """All nodes serve, and there is a bucket."""
+        """Start the cluster, wait until it is healthy, and create the bucket."""
         self.cluster.start()
         self.until(self.cluster.is_whole)
         self.ask(lambda cases: cases.buckets.create(cases.sessions.internal(), _KEY, BUCKET))
 
     def until(self, condition: Callable[[], bool]) -> None:
-        """Raises: AssertionError with how everybody stands, or the first broken promise."""
-        reached = self.cluster.world.wait_for(condition, _WHOLE_S, step_s=0.05)
+        """Run the simulation until ``condition`` holds.
+
+        Raises AssertionError with the first violated promise, or with the state of all nodes on a
+        timeout.
+        """
+        reached = self.cluster.world.wait_for(condition, _WAIT_S, step_s=0.05)
         self.cluster.watch.check()
         assert reached, self.cluster.standing()
 
     def ask(self, ask: Callable[[UseCases], Any]) -> Any:
-        """The answer of a gateway, whichever is there; an exception, or None if it died, is one too."""
+        """Run a use case on a serving gateway.
+
+        Returns its result, the exception that it raised, or None if the gateway died.
+        """
         self.until(lambda: bool(self.cluster.serving()))
         gateway = self.cluster.serving()[-1] if self.asked is None else self.asked.gateways[0]
 
@@ -82,19 +93,19 @@ class Run:
         return answers[0] if answers else None
 
     def put(self, key: str, size: int, condition: WriteCondition = ALWAYS) -> Any:
-        """Returns: as ``ask``."""
+        """Write an object and return the outcome as ``ask`` does."""
         self._number += 1
         data = body_of(self._number, size)
         request = PutRequest(target=_target(key), headers=_HEADERS, condition=condition)
         body = Body(data, 0.0, tells_length=True)
         answer = self.ask(lambda cases: cases.objects.put(cases.sessions.internal(), request, body))
-        self.stored.pop(key, None)  # unknown, unless it was acknowledged
+        self.stored.pop(key, None)  # The value is unknown unless this write is acknowledged.
         if getattr(answer, "etag", None) is not None:
             self.stored[key] = etag_of(data)
         return answer
 
     def roles(self) -> tuple[Machine, Machine, Machine]:
-        """The leader of three, and the others, once all of them have the blob of the key "before"."""
+        """Return the leader and both followers once all hold the blob of the key "before"."""
         self.put("before", 20_000)
         self.until(self.cluster.is_whole)
         leader = self.cluster.leader()
@@ -113,16 +124,17 @@ class Run:
             self.stored[key] = ""
 
     def check(self) -> None:
-        """Everything acknowledged is there."""
+        """Assert that every acknowledged write is readable."""
         for key, etag in self.stored.items():
             got = self.ask(partial(_read, key))
-            if got is None or isinstance(got, Unavailable):  # the one fault may strike only now
+            # The single injected fault may fire as late as this read.
+            if got is None or isinstance(got, Unavailable):
                 self.until(self.cluster.is_whole)
                 got = self.ask(partial(_read, key))
             assert got == etag, f"P1: {key} is {got!r}, {etag or 'a delete'} was acknowledged"
 
     def check_everywhere(self) -> None:
-        """Once all are whole, everything acknowledged is read through each gateway."""
+        """Wait for a healthy cluster, then read every acknowledged write through each gateway."""
         self.until(self.cluster.is_whole)
         for gateway in self.cluster.serving():
             for key, etag in self.stored.items():
@@ -132,7 +144,10 @@ class Run:
 
 
 async def _read(key: str, cases: UseCases) -> str | Rejection:
-    """The ETag of an object that can be read to its end, by its bytes unless it has parts; empty if there is none."""
+    """Read an object to its end and return its ETag, or "" if the key does not exist.
+
+    The ETag is computed from the bytes, except for a multipart object.
+    """
     found = await cases.reader.find(cases.sessions.internal(), _target(key), with_body=True)
     if isinstance(found, Rejection):
         return "" if found is Rejection.NO_SUCH_KEY else found
@@ -152,8 +167,8 @@ def _put(run: Run) -> None:
     run.put("blob", 20_000)
 
 
-def _slow_the_others(run: Run) -> None:
-    """For a while only the coordinator's copy is durable."""
+def _pause_other_gateways(run: Run) -> None:
+    """Pause the other gateways so that only the coordinator's replica is durable for a while."""
     run.put("connects", 20_000)
     for machine in run.cluster.machines.values():
         if machine is not run.machine:
@@ -162,14 +177,14 @@ def _slow_the_others(run: Run) -> None:
 
 
 def _overwrite(run: Run) -> None:
-    """The files of what is replaced and deleted go."""
+    """Overwrite and delete an object, then wait until its blob files are removed."""
     run.put("blob", 20_000)
     run.put("blob", 30_000)
     run.delete("blob")
     run.cluster.world.run_for(6.0)
 
 
-def _hand_over(run: Run) -> None:
+def _transfer_leadership(run: Run) -> None:
     leader = run.cluster.leader()
     if leader is not None and leader.member is not None:
         leader.member.raft.transfer_leadership()
@@ -177,7 +192,7 @@ def _hand_over(run: Run) -> None:
 
 
 def _miss_a_blob(run: Run) -> None:
-    """It gets it when it is back."""
+    """Write a blob while the node is down, so that it must resync after its restart."""
     run.machine.kill()
     run.put("owed", 20_000)
     run.cluster.world.run_for(3.0)
@@ -190,7 +205,7 @@ def _multipart(run: Run) -> None:
 
 
 def _fall_behind(run: Run) -> None:
-    """It misses more than the log keeps."""
+    """Keep the node down for more entries than the log retains."""
     run.machine.kill()
     for number in range(150):
         run.put(f"missed-{number % 3}", 9_000)
@@ -203,7 +218,7 @@ def _lose_disk(run: Run) -> None:
 
 
 def _segments(run: Run) -> None:
-    """The log goes on in another file, and old ones go."""
+    """Write enough to switch log segments and delete old ones."""
     for number in range(40):
         run.put(f"inline-{number % 3}", 5_000)
 
@@ -213,9 +228,9 @@ PATHS: Final = {
     "first_start_of_three": Path(nodes=3, node="n2", act=lambda run: None, is_first_start=True),
     "put": Path(nodes=3, node="n1", act=_put),
     "put_elsewhere": Path(nodes=3, node="n3", act=_put),
-    "put_ahead": Path(nodes=3, node="n3", act=_put, prepare=_slow_the_others),
+    "put_ahead": Path(nodes=3, node="n3", act=_put, prepare=_pause_other_gateways),
     "delete": Path(nodes=3, node="n1", act=_overwrite),
-    "vote": Path(nodes=3, node="n1", act=_hand_over),
+    "vote": Path(nodes=3, node="n1", act=_transfer_leadership),
     "return": Path(nodes=3, node="n2", act=lambda run: None, prepare=_miss_a_blob),
     "multipart": Path(nodes=3, node="n1", act=_multipart),
     "segments": Path(nodes=3, node="n2", act=_segments),
@@ -225,9 +240,10 @@ PATHS: Final = {
 
 
 def run_path(name: str, call: int, kind: str) -> list[tuple[str, str]]:
-    """Run a path; its ``call``-th change of the node's disk fails as ``kind`` says. Returns: each change, and its file.
+    """Run a path and inject the fault ``kind`` at the ``call``-th change of the node's disk.
 
-    Raises: AssertionError (also a Violation): a promise was broken, or the cluster did not come back.
+    Returns the operation and file of each change. Raises AssertionError (or its subclass Violation)
+    if a promise is violated or the cluster does not recover.
     """
     path = PATHS[name]
     run = Run(path)
@@ -237,7 +253,7 @@ def run_path(name: str, call: int, kind: str) -> list[tuple[str, str]]:
                 run.begin()
             path.prepare(run)
             changed = run.machine.disk.changed = []
-            has_struck = _arm(run, call, kind)
+            has_fired = _arm(run, call, kind)
             run.cluster.keep_up(lambda: 0.2)
             if path.is_first_start:
                 run.cluster.start()
@@ -245,14 +261,14 @@ def run_path(name: str, call: int, kind: str) -> list[tuple[str, str]]:
             run.until(run.cluster.is_whole)
             changes = changed[:]
             run.check()
-            assert call == _NEVER or has_struck(), "the fault did not strike"
+            assert call == _NEVER or has_fired(), "the fault did not fire"
         finally:
             run.cluster.close()
     return changes
 
 
 def _arm(run: Run, call: int, kind: str) -> Callable[[], bool]:
-    """Returns: what tells whether the fault has struck."""
+    """Arm the fault and return a function that reports whether it has fired."""
     machine = run.machine
     if kind not in ("kill", "power"):
         fault = machine.disk.fail("pwrite" if kind in WRITE_KINDS else ANY_CHANGE, call, kind)
@@ -263,17 +279,21 @@ def _arm(run: Run, call: int, kind: str) -> Callable[[], bool]:
 
 
 def writes(name: str) -> range:
-    """The calls of a path for ``WRITE_KINDS``: all."""
+    """Return the numbers of all write calls of a path, for use with ``WRITE_KINDS``."""
     operations = [operation for operation, _ in run_path(name, _NEVER, "kill")]
     return range(1, 1 + operations.count("pwrite"))
 
 
 def sample(name: str, every: int) -> list[int]:
-    """The calls of a path to try: all, but of the loops over the 256 directories of blobs the ends and each ``every``-th turn."""
-    left_out = frozenset(FAN_OUT) - {*FAN_OUT[::every], FAN_OUT[-1]}
+    """Return the numbers of the calls at which to inject a fault.
+
+    All calls are included, except in loops over the 256 blob directories. Those contribute their
+    first, last and each ``every``-th iteration.
+    """
+    skipped = frozenset(FAN_OUT) - {*FAN_OUT[::every], FAN_OUT[-1]}
     files = [file.rpartition("/")[2] for _, file in run_path(name, _NEVER, "kill")]
     return [
         at + 1
         for at, file in enumerate(files)
-        if file not in left_out or files[at - 1] != FAN_OUT[FAN_OUT.index(file) - 1]
+        if file not in skipped or files[at - 1] != FAN_OUT[FAN_OUT.index(file) - 1]
     ]

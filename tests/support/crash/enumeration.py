@@ -1,9 +1,16 @@
-"""Every state that a crash may leave of one node's directory, from its recorded operations (``faults.md`` 3.4).
+"""Enumerates the states in which a crash can leave a node's directory, from recorded operations.
 
-What a sync covered stays; of the rest any part may be there. Tried are: all of it (*prefix*), none (*bare*), each write
-*lost* or *alone*, *torn* at a sector and at a page, *zeroed*, *stale* (older bytes of the same kind of file in its place),
-each prefix of the changes of *names* with and without the bytes, changes of names lost in one directory only (*free*: stricter
-than ext4 and xfs), and *random* parts.
+Synced data always survives, and any part of the unsynced data may. The kinds of state are:
+
+- prefix: all unsynced changes survive.
+- bare: no unsynced change survives.
+- lost, alone: one write is missing, or is the only one that survives.
+- torn: one write is split at a sector or page boundary.
+- zeroed: the file grew, but the data of one write did not reach the disk.
+- stale: older bytes of the same kind of file appear in place of one write.
+- names: a prefix of the directory changes survives, with or without the file data.
+- free: the changes of one directory are lost, which is stricter than ext4 and XFS.
+- random: a random subset survives.
 """
 
 from __future__ import annotations
@@ -32,12 +39,17 @@ _PAGE_BYTES: Final = 4096
 _RANDOM: Final = 3
 _PENDING_MAX: Final = 24
 Names = dict[str, Inode | str]
-Kept = Mapping[int, Sequence[Change]]  # inode number -> the unsynced changes that arrived
+# Maps an inode number to its unsynced changes that reached the disk.
+Kept = Mapping[int, Sequence[Change]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class State:
-    """One directory after a crash: path -> bytes, or None for a directory. ``key`` is equal for equal states."""
+    """A directory after a crash.
+
+    ``files`` maps each path to its bytes, or to None for a directory. Equal states have the same
+    ``key``.
+    """
 
     kind: str
     key: bytes
@@ -50,12 +62,12 @@ class Directory:
 
     disk: SimDisk = field(default_factory=SimDisk)
     _digests: dict[tuple[int, bytes], tuple[bytes, bytes]] = field(default_factory=dict)
-    _is_new: bool = False  # something changed since the states were told
-    _old: bytes = b""  # of the last write that was synced: what a recycled block may show
+    _has_changed: bool = False  # Whether the disk changed since the last call of ``states``.
+    _stale_data: bytes = b""  # Data of the last synced write, which a recycled block may expose.
 
     @classmethod
     def after(cls, state: State) -> Directory:
-        """As a machine finds it that was without power: all that is there is durable."""
+        """Return the directory after a power loss that left ``state``; everything is durable."""
         directory = cls()
         for path, content in state.files.items():
             if content is not None:
@@ -68,11 +80,12 @@ class Directory:
         return directory
 
     def replay(self, operation: Operation) -> None:
-        """One more operation; its paths begin with a slash."""
+        """Apply one operation, whose paths start with a slash."""
         disk, path = self.disk, operation.path
-        self._is_new |= operation.kind != "sync"
+        self._has_changed |= operation.kind != "sync"
         match operation.kind:
-            case "create" if not disk.exists(path):  # else it is older than the recording
+            # A file that already exists predates the recording.
+            case "create" if not disk.exists(path):
                 disk.create(path)
             case "write":
                 inode = disk._file(path)
@@ -104,31 +117,33 @@ class Directory:
         inode = self.disk._file(path)
         writes = [change for change in inode.unsynced if isinstance(change, Write)]
         if writes:
-            self._old = max((write.data for write in writes), key=len)
+            self._stale_data = max((write.data for write in writes), key=len)
         inode.sync()
         self._digests = {
             key: value for key, value in self._digests.items() if key[0] != inode.number
         }
 
-    # --- states -------------------------------------------------------------------------------------
-    def as_it_is(self) -> State:
-        """The plain crash: everything so far, nothing after."""
+    # --- states -----------------------------------------------------------------------------------
+    def current_state(self) -> State:
+        """Return the state in which every operation so far has reached the disk."""
         return self._state("prefix", self.disk.pending, self._everything())
 
     def states(self, rng: random.Random) -> Iterator[Callable[[], State]]:
-        """All that a power cut may leave now, to be made before the next is asked for. Equal ones may come twice.
+        """Yield a factory for each state that a power loss could leave now.
 
-        None when nothing but syncs came since they were told: there are only fewer of them then.
+        Call each factory before requesting the next one. States may repeat. Nothing is yielded if
+        only syncs happened since the last call, because a sync only removes possible states.
         """
-        if not self._is_new:
+        if not self._has_changed:
             return
-        self._is_new = False
+        self._has_changed = False
         disk, whole = self.disk, self._everything()
-        if len(disk.pending) > _PENDING_MAX:  # a file system writes the oldest by itself
+        # A file system writes back its oldest changes without a sync.
+        if len(disk.pending) > _PENDING_MAX:
             disk.durable_names = _names_after(disk.durable_names, disk.pending[:-_PENDING_MAX])
             disk.pending = disk.pending[-_PENDING_MAX:]
         pending = disk.pending
-        yield self.as_it_is
+        yield self.current_state
         yield partial(self._state, "bare", [], {})
         for count in range(len(pending)):
             yield partial(self._state, "names", pending[:count], whole)
@@ -159,28 +174,28 @@ class Directory:
             return
         size = len(change.data)
         for cut in (SECTOR_BYTES, _PAGE_BYTES, size - size % SECTOR_BYTES):
-            border = cut - change.offset % SECTOR_BYTES  # a sector arrives whole or not at all
-            if 0 < border < size:
+            boundary = cut - change.offset % SECTOR_BYTES  # Sector writes are atomic.
+            if 0 < boundary < size:
                 end = Resize(change.offset + size, grow_only=True)
-                yield instead("torn", [Write(change.offset, change.data[:border]), end])
-                yield instead("torn", [Write(change.offset + border, change.data[border:])])
+                yield instead("torn", [Write(change.offset, change.data[:boundary]), end])
+                yield instead("torn", [Write(change.offset + boundary, change.data[boundary:])])
         yield instead("zeroed", [Resize(change.offset + size, grow_only=True)])
-        if self._old and change.offset >= len(inode.durable):
-            old = (self._old * (size // len(self._old) + 1))[:size]
+        if self._stale_data and change.offset >= len(inode.durable):
+            old = (self._stale_data * (size // len(self._stale_data) + 1))[:size]
             yield instead("stale", [Write(change.offset, old)])
 
     def _everything(self) -> dict[int, Sequence[Change]]:
         return {inode.number: inode.unsynced for inode in self.disk._inodes() if inode.unsynced}
 
     def _state(self, kind: str, renamed: Sequence[NameChange], kept: Kept) -> State:
-        """What is durable, with these changes of names and of files."""
+        """Return the durable state plus the given directory changes and file changes."""
         names = _names_after(self.disk.durable_names, renamed)
         files: dict[str, bytes | None] = {}
         digests: list[bytes] = []
         for path in sorted(names):
             entry = names[path]
             if path != "/" and (path.rpartition("/")[0] or "/") not in names:
-                continue  # what lost its directory is lost too
+                continue  # An entry is lost together with its parent directory.
             if isinstance(entry, str):
                 files[path] = None
                 digests.append(b"/")
@@ -192,7 +207,7 @@ class Directory:
         return State(kind=kind, key=key, files=files)
 
     def _settled(self, inode: Inode, changes: Sequence[Change]) -> tuple[bytes, bytes]:
-        """Digest and bytes of a file of which ``changes`` arrived."""
+        """Return the digest and content of a file after ``changes`` reached the disk."""
         if not changes and (known := self._digests.get((inode.number, b""))) is not None:
             return known
         content = bytearray(inode.durable)

@@ -1,7 +1,8 @@
-"""The program whose system calls are recorded: whole nodes on real files, through every path that writes.
+"""The program whose system calls are recorded: complete nodes run each write path on real files.
 
-``python -m tests.support.crash.recorded DIR``: one process, virtual time, no threads, so that the order of its calls is the order
-of events. What nodes promise to others leaves as a line on standard output, and so stands among the calls.
+Usage: ``python -m tests.support.crash.recorded DIR SEED``. The program uses one process, virtual
+time and no threads, so its calls are in the order of events. Each promise that a node makes to
+another node is printed to standard output, which places it among the recorded calls.
 """
 
 from __future__ import annotations
@@ -34,25 +35,25 @@ _HEADERS = StoredHeaders()
 
 
 def mark(*words: object) -> None:
-    """A line among the recorded calls."""
+    """Print a marker line, which appears among the recorded calls."""
     os.write(1, (" ".join(map(str, words)) + "\n").encode())
 
 
 class HardDisk(SystemDisk):
-    """Real files, with what a machine of the simulation asks of its disk."""
+    """Real files, with the extra methods that a simulated machine needs from its disk."""
 
     def has_pending(self, path: str) -> bool:
         return True
 
     def open_directory(self, path: str) -> AbstractContextManager[None]:
-        return nullcontext()  # no sync fails here
+        return nullcontext()  # Syncs never fail on this disk.
 
     def power_loss(self, rng: object) -> None:
-        """Only a machine that is wiped afterwards loses its power here."""
+        """Do nothing, because a machine here loses power only just before it is wiped."""
 
 
 class RealMachine(Machine):
-    """A machine whose files are real."""
+    """A simulated machine that stores real files."""
 
     def _make_disk(self) -> None:
         data = Path(self.config.node.data)
@@ -62,15 +63,15 @@ class RealMachine(Machine):
         self.disk = cast(SimDisk, HardDisk())
 
     def write_back(self) -> None:
-        """The recording has what was synced, and nothing else."""
+        """Do nothing, so that only explicit syncs make data durable in the recording."""
 
     def moves(self, old: str, new: str) -> None:
         if new.startswith(f"{self.blobs}/tmp/"):
             mark("dropped", self.name, old.rpartition("/")[2])
 
 
-class Marks(Watch):
-    """Says what nodes promise, at the moment when the promise leaves."""
+class MarkerWatch(Watch):
+    """Prints a marker for each promise at the moment when a node sends it."""
 
     def opened(self, machine: Machine) -> None:
         mark("formed", machine.name, machine.node_id)
@@ -82,7 +83,7 @@ class Marks(Watch):
         super().applied(machine, entry, results, chain)
 
     def _check_durable(self, entry: Entry, majority: int) -> None:
-        """The states tell."""
+        """Do nothing, because recovery from the crash states checks durability."""
 
     def _check_blob(self, body: BlobBody, majority: int, index: int) -> None:
         holders = [node.partition("@")[0] for node in body.holders]
@@ -106,15 +107,19 @@ class Marks(Watch):
 
 class RealCluster(Cluster):
     machine_type = RealMachine
-    watch_type = Marks
+    watch_type = MarkerWatch
 
 
-class Paths:
-    """One path after the other; ``mark path NAME NODE...`` begins one, whose states on these nodes are tried."""
+class WritePaths:
+    """Runs the write paths in sequence.
+
+    The marker ``path NAME NODE...`` starts a path and lists the nodes whose crash states are
+    tested.
+    """
 
     def __init__(self, directory: str, seed: int) -> None:
         self.cluster = RealCluster(seed, home=Path(directory))
-        self._chance = random.Random(seed)  # other sizes give other states
+        self._rng = random.Random(seed)  # Different object sizes produce different crash states.
         self._numbers = 0
 
     def run(self) -> None:
@@ -129,7 +134,7 @@ class Paths:
                 cases.sessions.internal(), AccessKeyId(ACCESS_KEY), BUCKET
             ),
         )
-        mark("path", "put", "n1", "n2")  # as coordinator, and as replica
+        mark("path", "put", "n1", "n2")  # n1 is the coordinator and n2 receives a replica.
         for size in (100, 17_000, 600_000):
             self._put("n1", "key", size)
         mark("path", "segments", "n2")
@@ -143,7 +148,7 @@ class Paths:
         self._delete("n1", "key")
         cluster.world.run_for(6.0)
         mark("path", "vote", "n1", "n2", "n3")
-        self._hand_over()
+        self._transfer_leadership()
         mark("path", "resync", "n3")
         cluster.machines["n3"].kill()
         for number in range(3):
@@ -170,7 +175,7 @@ class Paths:
         self.cluster.watch.check()
 
     def _ask(self, name: str, ask: Callable[[UseCases], Any]) -> Any:
-        """The answer of a use case at ``name``."""
+        """Run a use case on the node ``name`` and return its result."""
         gateway = next(one for one in self.cluster.serving() if one.machine.name == name)
         answers = self.cluster.call(ask, gateway)
         self._until(lambda: bool(answers))
@@ -181,7 +186,7 @@ class Paths:
 
     def _body(self, size: int) -> Body:
         self._numbers += 1
-        size -= self._chance.randrange(size // 10)
+        size -= self._rng.randrange(size // 10)
         return Body(body_of(self._numbers, size), 0.0, tells_length=True)
 
     def _put(self, name: str, key: str, size: int) -> None:
@@ -198,7 +203,7 @@ class Paths:
             lambda cases: cases.objects.delete(cases.sessions.internal(), target, WriteCondition()),
         )
 
-    def _hand_over(self) -> None:
+    def _transfer_leadership(self) -> None:
         leader = self.cluster.leader()
         assert leader is not None
         assert leader.member is not None
@@ -207,7 +212,7 @@ class Paths:
 
 
 def main() -> None:
-    Paths(sys.argv[1], int(sys.argv[2])).run()
+    WritePaths(sys.argv[1], int(sys.argv[2])).run()
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""System calls of a program on the files of one directory, from strace, as operations of a disk.
+"""Records a program's system calls on one directory with strace and parses them into operations.
 
-A call on a tracked file that is not known here stops the recording: a write that nobody models would make every state
-built from it a lie.
+An unknown call on a tracked file aborts the recording, because a write that is not modelled would
+invalidate every state built from it.
 """
 
 from __future__ import annotations
@@ -16,13 +16,14 @@ from pathlib import Path
 from typing import Final, Literal
 
 _TRACED: Final = "%file,%desc,msync,mmap,io_uring_setup,sync"
-_UNREAD: Final = "read,pread64,readv,preadv,preadv2"  # their data would be most of the log
+# The data of these calls would dominate the trace, so strace does not decode it.
+_UNDECODED: Final = "read,pread64,readv,preadv,preadv2"
 _LINE: Final = re.compile(rb"^\d+\s+(\w+)\((.*)\)\s+= (-?\d+)")
 _TEXT: Final = re.compile(rb'"((?:\\x[0-9a-f]{2})*)"(\.\.\.)?')
 _OPENED: Final = re.compile(rb"(-?\d+|AT_FDCWD)<((?:\\x[0-9a-f]{2})*)>")
 _NUMBER: Final = re.compile(rb"-?\d+$")
-# They change nothing that a power cut could take back, or nothing that a start looks at.
-_HARMLESS: Final = frozenset(
+# These calls change nothing that a power loss could undo, or nothing that start-up reads.
+_IGNORED: Final = frozenset(
     [
         "close",
         "fstat",
@@ -65,7 +66,7 @@ _HARMLESS: Final = frozenset(
         "lgetxattr",
     ]
 )
-# LMDB makes its content anew: what is stored through the mapping counts for nothing.
+# LMDB reinitializes this file, so writes through its mapping do not matter.
 _LOCK_FILE: Final = "lock.mdb"
 
 Kind = Literal[
@@ -74,30 +75,36 @@ Kind = Literal[
 
 
 class NotModelled(Exception):
-    """The recorded program did something to its files that this module does not know."""
+    """The recorded program made a call on its files that this module does not model."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Operation:
-    """One change, sync, or line that the program printed (``mark``). ``path`` is relative to the tracked directory."""
+    """One change, one sync, or one line that the program printed (``mark``).
+
+    ``path`` is relative to the tracked directory.
+    """
 
     kind: Kind
     path: str = ""
-    other: str = ""  # the new name of a rename; the text of a mark
-    offset: int = 0  # of a write; the size of a resize
+    other: str = ""  # The new name for a rename, or the text for a mark.
+    offset: int = 0  # The offset for a write, or the size for a resize.
     data: bytes = b""
-    is_synced: bool = False  # the file was opened with O_DSYNC or O_SYNC
+    is_synced: bool = False  # The file was opened with O_DSYNC or O_SYNC.
 
     def inside(self) -> Operation:
-        """As seen from within the first directory of its path, which is a node's."""
+        """Return the operation with paths relative to their first component, a node's directory."""
         path, other = self.path.partition("/")[2], self.other.partition("/")[2]
         return replace(self, path=f"/{path}", other=f"/{other}")
 
 
 def record(module: str, directory: Path, log: Path, *, seed: int = 1) -> list[Operation]:
-    """Run ``python -m MODULE DIRECTORY SEED`` under strace. Raises: NotModelled, CalledProcessError."""
+    """Run ``python -m MODULE DIRECTORY SEED`` under strace and return its operations.
+
+    Raises NotModelled or CalledProcessError.
+    """
     command = ["strace", "-f", "-q", "-y", "-xx", "-s", str(1 << 20), "-o", str(log)]
-    command += ["--seccomp-bpf", "-e", f"trace={_TRACED}", "-e", f"raw={_UNREAD}"]
+    command += ["--seccomp-bpf", "-e", f"trace={_TRACED}", "-e", f"raw={_UNDECODED}"]
     subprocess.run(
         [*command, sys.executable, "-m", module, str(directory), str(seed)],
         check=True,
@@ -116,23 +123,24 @@ def _text(escaped: bytes) -> bytes:
 class _Parser:
     def __init__(self, directory: str) -> None:
         self._root = f"{directory}/"
-        self._offsets: dict[int, int] = {}  # descriptor -> position of plain writes
-        self._synced: set[int] = set()  # descriptors whose writes are durable at once
+        # The file position of each descriptor, for ``write`` and ``writev``.
+        self._offsets: dict[int, int] = {}
+        self._synced: set[int] = set()  # Descriptors whose writes are durable immediately.
         self._files: set[str] = set()
 
     def parse(self, lines: Iterable[bytes]) -> Iterator[Operation]:
-        """A call that another thread came between counts where it ended."""
-        begun: dict[bytes, bytes] = {}
+        """Parse a trace. A call that strace split across two lines is ordered by its completion."""
+        unfinished: dict[bytes, bytes] = {}
         for line in lines:
             thread = line.split(None, 1)[0]
             if (at := line.find(b" <unfinished ...>")) >= 0:
-                begun[thread] = line[:at]
+                unfinished[thread] = line[:at]
                 continue
             if (at := line.find(b" resumed>")) >= 0:
-                line = begun.pop(thread) + line[at + len(b" resumed>") :]
+                line = unfinished.pop(thread) + line[at + len(b" resumed>") :]
             match = _LINE.match(line)
             if match is None or match[3].startswith(b"-"):
-                continue  # a signal, an exit, or a call that failed
+                continue  # The line reports a signal, an exit or a failed call.
             yield from self._call(match[1].decode(), match[2], int(match[3]))
 
     def _call(self, call: str, arguments: bytes, result: int) -> Iterator[Operation]:
@@ -145,7 +153,7 @@ class _Parser:
         if call in ("open", "openat", "creat"):
             yield from self._open(arguments, own, result)
             return
-        if call in _HARMLESS:
+        if call in _IGNORED:
             return
         if call == "mmap":
             self._check_mapping(arguments)
@@ -219,7 +227,7 @@ class _Parser:
             yield Operation(kind="resize", path=path, offset=0)
 
     def _names(self, arguments: bytes, own: str, descriptor: int) -> list[str]:
-        """The absolute paths that a call names."""
+        """Return the absolute paths in a call's arguments."""
         names = [_text(match[1]).decode(errors="replace") for match in _TEXT.finditer(arguments)]
         return [os.path.normpath(os.path.join(own or "/", name)) for name in names if name]
 
@@ -227,12 +235,12 @@ class _Parser:
         parts = []
         for match in _TEXT.finditer(arguments):
             if match[2]:
-                raise NotModelled("a write longer than strace tells")
+                raise NotModelled("strace truncated the data of a write")
             parts.append(_text(match[1]))
         return b"".join(parts)[:count]
 
     def _check_mapping(self, arguments: bytes) -> None:
-        """Stores through a mapping are invisible: our code writes with ``pwrite``."""
+        """Reject writable shared mappings, whose stores strace cannot see. SOS uses ``pwrite``."""
         if b"MAP_SHARED" not in arguments or b"PROT_WRITE" not in arguments:
             return
         for match in _OPENED.finditer(arguments):

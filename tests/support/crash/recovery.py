@@ -1,7 +1,8 @@
-"""The real start of a node on a directory that a crash left, and what must be true of it then.
+"""Runs a node's real start-up on a directory left by a crash, and checks the node's promises.
 
-``python -m tests.support.crash.recovery``: answers one line of JSON for each it reads, so that a directory which ends the process
-by a signal is told apart. The start is that of ``sos.node.core_main`` and ``sos.node.gateway``, without sockets.
+``python -m tests.support.crash.recovery`` writes one JSON line for each line that it reads. It runs
+as a subprocess so that a directory that causes a fatal signal can be identified. The start-up steps
+are those of ``sos.node.core_main`` and ``sos.node.gateway``, without sockets.
 """
 
 from __future__ import annotations
@@ -35,39 +36,40 @@ from sos.raft.log.journal import FileJournal
 from sos.raft.node import RaftNode
 from tests.support.node_sim.cluster import node_config
 
-ANY_SIZE: Final = -1  # of a blob whose size nobody told with it
+ANY_SIZE: Final = -1  # The size of a blob that was reported without one.
 
 
 @dataclass(slots=True)
 class Promises:
-    """What one node had told others when it died. Indexes are those of the log."""
+    """What a node had promised to other nodes when it crashed. Indexes are log indexes."""
 
     node: str = ""
     has_formed: bool = False
     term: int = 0
     voted_for: str = ""
-    holds: int = 0  # acknowledged to a leader, or applied here
+    holds: int = 0  # The highest index that the node acknowledged to a leader or applied.
     holds_term: int = 0
-    committed: int = 0  # by anybody
-    chains: dict[int, str] = field(default_factory=dict)  # index -> digest of the catalog there
-    blobs: dict[str, int] = field(default_factory=dict)  # named by a command as being here -> bytes
+    committed: int = 0  # The highest index that any node committed.
+    chains: dict[int, str] = field(default_factory=dict)  # The catalog digest at each index.
+    # The size of each blob that a command lists as stored on this node.
+    blobs: dict[str, int] = field(default_factory=dict)
 
     def as_json(self) -> str:
         return json.dumps(asdict(self))
 
     @classmethod
     def from_json(cls, text: str) -> Promises:
-        told = json.loads(text)
-        told["chains"] = {int(index): chain for index, chain in told["chains"].items()}
-        return cls(**told)
+        fields = json.loads(text)
+        fields["chains"] = {int(index): chain for index, chain in fields["chains"].items()}
+        return cls(**fields)
 
 
-class Broken(Exception):
-    """A promise is not kept."""
+class PromiseViolated(Exception):
+    """The recovered node violates a promise."""
 
 
 class SameDisk(SystemDisk):
-    """The directory is where it was: only a copy has other inodes than its identity tells."""
+    """Reports the inode recorded in the identity file, so the directory does not look copied."""
 
     def _file(self, fd: int, path: str) -> SystemFile:
         return _SameFile(fd, path)
@@ -85,19 +87,20 @@ class _SameFile(SystemFile):
 
 
 class _NoLinks:
-    """Nobody is connected."""
+    """A transport without connected peers."""
 
     def send(self, peer: str, frame: bytes, /) -> bool:
         return False
 
     def flush(self) -> None:
-        """Nothing waits."""
+        """Do nothing, because no frame is ever queued."""
 
 
 def recover(directory: str, promises: Promises, *, blobs: bool = True) -> None:
-    """Start on ``directory`` and look; ``blobs``: also as a gateway does, which costs as much as all the rest.
+    """Start a node on ``directory`` and check ``promises``.
 
-    Raises: Broken, and whatever a start raises, which is as bad.
+    ``blobs`` also runs a gateway's start-up, which doubles the cost. Raises PromiseViolated if a
+    promise is violated. Any exception from the start-up itself is also a failure.
     """
     config = node_config(directory, promises.node.partition("@")[0])
     disk = SameDisk()
@@ -107,7 +110,7 @@ def recover(directory: str, promises: Promises, *, blobs: bool = True) -> None:
         identity = opened.directory.identity
         if not isinstance(identity.formation, Formed):
             if promises.has_formed:
-                raise Broken("P9: the node forgot its cluster")
+                raise PromiseViolated("P9: the node lost its formation record")
             return
         journal = startup.open_log(config, opened.directory, disk=disk)
         if has_catalog(opened.directory):
@@ -142,14 +145,18 @@ def _check_log(
     )
     term, voted_for = journal.getCurrentTerm(), journal.getVotedForNodeId()
     if term < promises.term:
-        raise Broken(f"P9: term {term} after a vote in {promises.term}")
+        raise PromiseViolated(f"P9: term {term} after a vote in {promises.term}")
     if term == promises.term and promises.voted_for not in ("", voted_for):
-        raise Broken(f"P9: in term {term} it voted for {promises.voted_for}, now for {voted_for}")
+        raise PromiseViolated(
+            f"P9: in term {term} the vote was {promises.voted_for}, now {voted_for}"
+        )
     applied = store.applied()[0]
     if max(applied, journal.last_index) < promises.holds:
-        raise Broken(f"P1: the log ends at {journal.last_index}, {promises.holds} was acknowledged")
+        raise PromiseViolated(
+            f"P1: the log ends at {journal.last_index}, {promises.holds} was acknowledged"
+        )
     if not journal.first_index <= applied + 1 <= journal.last_index + 1:
-        raise Broken(
+        raise PromiseViolated(
             f"P22: applied {applied}, log {journal.first_index} to {journal.last_index} is detached"
         )
     _check_chain(store, promises)
@@ -165,13 +172,13 @@ def _check_chain(store: CatalogStore, promises: Promises) -> None:
     with store.view() as view:
         chain = view.digests().chain.hex()
     if promises.chains.get(applied, chain) != chain:
-        raise Broken(f"P11: another digest at {applied}")
+        raise PromiseViolated(f"P11: the catalog digest differs at index {applied}")
 
 
 def _remove_leftovers(directory: str, disk: SameDisk) -> None:
     blobs = f"{directory}/blobs"
     prepare_directories(blobs, disk)
-    files = BlobFiles(blobs, on_fatal=_never, disk=disk, reserve_bytes=0)
+    files = BlobFiles(blobs, on_fatal=_raise, disk=disk, reserve_bytes=0)
     files._remove_leftovers()
     files.close()
 
@@ -183,36 +190,36 @@ def _check_blobs(directory: str, disk: SameDisk, promises: Promises) -> None:
         try:
             opened = OpenedFile(disk, blob_path(blobs, blob), blob)
         except (FileNotFoundError, SosError) as error:
-            raise Broken(f"P12: blob {name}: {error}") from error
+            raise PromiseViolated(f"P12: blob {name}: {error}") from error
         opened.verify_all()
         if size_bytes not in (ANY_SIZE, opened.layout.size_bytes):
-            raise Broken(f"P7: blob {name} has {opened.layout.size_bytes} bytes")
+            raise PromiseViolated(f"P7: blob {name} has {opened.layout.size_bytes} bytes")
         opened.close()
 
 
-def _never(error: SosError) -> None:
+def _raise(error: SosError) -> None:
     raise error
 
 
-def _answer(question: dict[str, Any], promises: Promises) -> str:
-    """What is wrong; empty if nothing is."""
+def _handle(request: dict[str, Any], promises: Promises) -> str:
+    """Return the problem found, or "" if there is none."""
     try:
-        recover(question["directory"], promises, blobs=question["twice"])
-        if question["twice"]:  # a second start changes nothing
-            recover(question["directory"], promises)
+        recover(request["directory"], promises, blobs=request["twice"])
+        if request["twice"]:  # A second start must pass the same checks.
+            recover(request["directory"], promises)
     except (Exception, SystemExit) as error:  # noqa: BLE001 - a start may raise nothing at all
         return f"{type(error).__name__}: {error}"
     return ""
 
 
 def main() -> None:
-    log._threshold = 100
+    log.configure(level="error")
     promises = Promises()
     for line in sys.stdin:
-        question = json.loads(line)
-        if "promises" in question:
-            promises = Promises.from_json(Path(question["promises"]).read_text())
-        sys.stdout.write(json.dumps(_answer(question, promises)) + "\n")
+        request = json.loads(line)
+        if "promises" in request:
+            promises = Promises.from_json(Path(request["promises"]).read_text())
+        sys.stdout.write(json.dumps(_handle(request, promises)) + "\n")
         sys.stdout.flush()
 
 

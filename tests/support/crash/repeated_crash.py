@@ -1,6 +1,7 @@
-"""The power goes again while a node recovers: its start is recorded, and has crash states of its own.
+"""A second power loss during recovery: records a node's start and enumerates its crash states.
 
-``python -m tests.support.crash.repeated_crash DIR`` is the program that is recorded: a start on each ``DIR/N``, which has to keep ``DIR/N.json``.
+The recorded program is ``python -m tests.support.crash.repeated_crash DIR``. It starts a node on
+each ``DIR/N`` and checks the promises in ``DIR/N.json``.
 """
 
 from __future__ import annotations
@@ -22,12 +23,15 @@ from tests.support.crash.stage import Stage
 def states_of_recovery(
     crashed: Sequence[tuple[State, Promises]], home: Path, rng: random.Random
 ) -> Iterator[tuple[State, Promises]]:
-    """Whatever a second crash may leave of each of ``crashed``, on which a start must succeed; equal states come once."""
+    """Yield each distinct state that a crash during recovery from ``crashed`` can leave.
+
+    Recovery must succeed on every state in ``crashed``.
+    """
     with tempfile.TemporaryDirectory(dir=home) as temporary:
         nodes = Path(temporary) / "nodes"
         nodes.mkdir()
         for number, (state, promises) in enumerate(crashed):
-            Stage(nodes / str(number)).become(state)
+            Stage(nodes / str(number)).materialize(state)
             (nodes / f"{number}.json").write_text(promises.as_json())
         operations = record("tests.support.crash.repeated_crash", nodes, Path(temporary) / "calls")
     for name, own in groupby(operations, key=lambda operation: operation.path.partition("/")[0]):
@@ -39,7 +43,7 @@ def states_of_recovery(
                 found += [make() for make in directory.states(rng)]
             directory.replay(operation.inside())
             if operation.kind != "sync":
-                found.append(directory.as_it_is())
+                found.append(directory.current_state())
         found += [make() for make in directory.states(rng)]
         for state in found:
             if state.key not in seen:
@@ -48,8 +52,8 @@ def states_of_recovery(
 
 
 def main() -> None:
-    for told in sorted(Path(sys.argv[1]).glob("*.json")):
-        recover(str(told.with_suffix("")), Promises.from_json(told.read_text()))
+    for promises_file in sorted(Path(sys.argv[1]).glob("*.json")):
+        recover(str(promises_file.with_suffix("")), Promises.from_json(promises_file.read_text()))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Builds the states of a recording on a file system in memory and has each recovered."""
+"""Builds the crash states of a recording on an in-memory file system and recovers each one."""
 
 from __future__ import annotations
 
@@ -24,21 +24,23 @@ PATHS: Final = (
     *("first_start", "put", "segments", "multipart", "delete"),
     *("vote", "resync", "snapshot", "install", "members"),
 )
-_TWICE_SHARE: Final = 0.1  # of the states: a second start follows the first
-_AGAIN_SHARE: Final = 0.01  # of the states: the start itself crashes
-_AGAIN_BATCH: Final = 50  # starts in one recording: the program takes a second to load
+_SECOND_START_SHARE: Final = 0.1  # The share of states on which the node is started twice.
+_SECOND_CRASH_SHARE: Final = 0.01  # The share of states whose recovery crashes too.
+# Recoveries per recording. They are batched because the program takes a second to load.
+_SECOND_CRASH_BATCH: Final = 50
 
 
 @dataclass(slots=True)
-class Tried:
-    """What came of a recording's states."""
+class RecoveryResults:
+    """The results of recovering the crash states of a recording."""
 
-    states: Counter[str] = field(default_factory=Counter)  # by path
+    states: Counter[str] = field(default_factory=Counter)  # Counted by write path.
     kinds: Counter[str] = field(default_factory=Counter)
-    problems: dict[str, list[str]] = field(default_factory=dict)  # what is wrong -> where
-    # Of the states: one may come under several promises.
+    # Maps each problem to the states that showed it.
+    problems: dict[str, list[str]] = field(default_factory=dict)
+    # Keys of the distinct states. One state may be tested under several sets of promises.
     keys: set[bytes] = field(default_factory=set)
-    is_whole: bool = False  # the time was enough for all
+    is_whole: bool = False  # Whether all states were tested within the time limit.
 
     @property
     def count(self) -> int:
@@ -46,12 +48,12 @@ class Tried:
 
 
 class Enumeration:
-    """States of a recording in their order, each with what its node had promised by then."""
+    """The crash states of a recording in order, each with its node's promises up to then."""
 
     def __init__(
         self, operations: Iterable[Operation], *, share: float, seed: int, paths: Collection[str]
     ) -> None:
-        """``share`` of all states of ``paths``, drawn."""
+        """Sample the fraction ``share`` of the states of ``paths`` at random."""
         self._paths = paths
         self._share = share
         self._operations = operations
@@ -62,8 +64,9 @@ class Enumeration:
         self._watched: frozenset[str] = frozenset()
 
     def __iter__(self) -> Iterator[tuple[str, State, Promises]]:
-        """(path, state, promises); equal states under equal promises come once."""
-        seen: dict[tuple[bytes, int], Promises] = {}  # kept, or later ones would get their ids
+        """Yield (path, state, promises), skipping repeats of a state under the same promises."""
+        # The values keep the objects alive, so that their ``id`` is not reused.
+        seen: dict[tuple[bytes, int], Promises] = {}
         for operation in self._operations:
             for node, state in self._next(operation):
                 promises = self._promises[node]
@@ -75,7 +78,7 @@ class Enumeration:
     def _next(self, operation: Operation) -> Iterator[tuple[str, State]]:
         if operation.kind == "mark":
             words = operation.other.split()
-            yield from self._told(words)
+            yield from self._on_marker(words)
             return
         node, _, rest = operation.path.partition("/")
         if not rest and operation.kind != "sync":
@@ -84,21 +87,21 @@ class Enumeration:
             return
         directory = self._directories.get(node)
         if directory is None:
-            return  # its machine was wiped
+            return  # The node's machine was wiped.
         is_watched = node in self._watched
         if is_watched and operation.kind == "sync":
-            yield from self._drawn(node)
+            yield from self._sampled(node)
         directory.replay(operation.inside())
         if is_watched and operation.kind != "sync" and self._rng.random() < self._share:
-            yield node, directory.as_it_is()
+            yield node, directory.current_state()
 
-    def _drawn(self, node: str) -> Iterator[tuple[str, State]]:
+    def _sampled(self, node: str) -> Iterator[tuple[str, State]]:
         for make in self._directories[node].states(self._rng):
             if self._rng.random() < self._share:
                 yield node, make()
 
-    def _told(self, words: list[str]) -> Iterator[tuple[str, State]]:
-        """A promise; from now on every state has to keep it."""
+    def _on_marker(self, words: list[str]) -> Iterator[tuple[str, State]]:
+        """Process a marker. Every later state must keep the promise that it records."""
         match words:
             case ["path", path, *nodes]:
                 self.path, self._watched = path, frozenset(nodes if path in self._paths else ())
@@ -126,10 +129,10 @@ class Enumeration:
                 kept = self._promises[node].blobs
                 self._promise(node, blobs={b: size for b, size in kept.items() if b != blob})
             case _:
-                raise AssertionError(f"no such mark: {words}")
+                raise AssertionError(f"unknown marker: {words}")
         for node in sorted(self._watched & self._directories.keys()):
             if len(words) > 1 and node in words and words[0] != "applied":
-                yield from self._drawn(node)
+                yield from self._sampled(node)
 
     def _applied(self, node: str, index: int, chain: str) -> None:
         for promises in self._promises.values():
@@ -143,7 +146,7 @@ class Enumeration:
 
 
 def without_syncs(operations: Iterable[Operation], pattern: str) -> Iterator[Operation]:
-    """The recording of a program that forgot to sync the paths that match."""
+    """Yield the recording as if the program never synced the paths that match ``pattern``."""
     for operation in operations:
         if re.search(pattern, operation.path) is None:
             yield operation
@@ -159,9 +162,12 @@ def try_states(
     seed: int = 1,
     paths: Collection[str] = PATHS,
     stops_at_problem: bool = False,
-) -> Tried:
-    """Recover a ``share`` of all states of ``paths``, and all states of some of these recoveries, for at most ``seconds``."""
-    tried, rng, started = Tried(), random.Random(seed), time.monotonic()
+) -> RecoveryResults:
+    """Recover a ``share`` of the crash states of ``paths``, for at most ``seconds``.
+
+    For a sample of these recoveries, all crash states of the recovery itself are tested too.
+    """
+    tried, rng, started = RecoveryResults(), random.Random(seed), time.monotonic()
     base = "/dev/shm" if Path("/dev/shm").is_dir() else None
     home = Path(tempfile.mkdtemp(prefix="sos-states-", dir=base))
     worker, stage = Worker(home), Stage(home / "state")
@@ -176,7 +182,7 @@ def try_states(
     def states() -> Iterator[tuple[str, State, Promises]]:
         for one in Enumeration(operations, share=share, seed=seed, paths=paths):
             yield one
-            yield from recoveries(at_least=_AGAIN_BATCH)
+            yield from recoveries(at_least=_SECOND_CRASH_BATCH)
         yield from recoveries(at_least=1)
         tried.is_whole = True
 
@@ -184,8 +190,8 @@ def try_states(
         for path, state, promises in states():
             if time.monotonic() - started > seconds or (stops_at_problem and tried.problems):
                 break
-            stage.become(state)
-            problem = worker.recover(stage.root, promises, twice=rng.random() < _TWICE_SHARE)
+            stage.materialize(state)
+            problem = worker.recover(stage.root, promises, twice=rng.random() < _SECOND_START_SHARE)
             tried.states[path] += 1
             tried.kinds[state.kind] += 1
             tried.keys.add(state.key)
@@ -193,8 +199,9 @@ def try_states(
                 tried.problems.setdefault(problem.replace(str(stage.root), "DIR"), []).append(
                     f"{path}, {state.kind}, state {tried.count}"
                 )
-            elif path != "recovery" and rng.random() < _AGAIN_SHARE:
-                again.append((state, replace(promises)))  # what is committed now, not later
+            elif path != "recovery" and rng.random() < _SECOND_CRASH_SHARE:
+                # Copy the promises, because the commit index advances later.
+                again.append((state, replace(promises)))
             progress.tell(lambda: f"{tried.count} states, {len(tried.problems)} problems")
     finally:
         worker.close()

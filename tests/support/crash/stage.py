@@ -1,4 +1,4 @@
-"""Where a crash state becomes real files, and the process that starts a node on them."""
+"""Writes a crash state to real files and starts a node on them in a worker process."""
 
 from __future__ import annotations
 
@@ -15,41 +15,45 @@ from sos.blob.store.layout import FAN_OUT
 from tests.support.crash.enumeration import State
 from tests.support.crash.recovery import Promises
 
-_START_S_MAX: Final = 120.0  # a start that hangs is a finding, too
+_START_S_MAX: Final = 120.0  # A start that hangs is reported as a problem.
 _FAN_OUT: Final = frozenset(FAN_OUT)
 
 
 class Stage:
-    """One directory that becomes one state after the other; what recovery changed in it is put right."""
+    """A directory that is reused for successive states, undoing whatever recovery changed."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
         root.mkdir()
         self._files: dict[
             str, tuple[bytes, tuple[int, int, int]]
-        ] = {}  # what was written, and how it looked
+        ] = {}  # The content and fingerprint of each file that was written.
         self._directories: set[str] = {"/"}
 
-    def become(self, state: State) -> None:
-        """Make the directory what ``state`` says."""
+    def materialize(self, state: State) -> None:
+        """Update the directory to match ``state``."""
         wanted = {path: content for path, content in state.files.items() if path != "/"}
         unwanted = [
             (path, is_directory)
             for path, is_directory in self._found()
             if path not in wanted or (wanted[path] is None) != is_directory
         ]
-        for path, is_directory in sorted(unwanted, reverse=True):  # a directory after what it holds
+        # Reverse order removes a directory's contents first.
+        for path, is_directory in sorted(unwanted, reverse=True):
             self._remove(path, is_directory)
         for path, content in wanted.items():
             if content is None:
                 if path not in self._directories:
                     os.mkdir(f"{self.root}{path}", 0o700)
                     self._directories.add(path)
-            elif not self._is(path, content):
+            elif not self._has_content(path, content):
                 self._write(path, content)
 
     def _found(self) -> list[tuple[str, bool]]:
-        """All names that may not belong here. A start changes nothing among the blobs themselves."""
+        """Return (path, is directory) for every entry that may need to be removed.
+
+        The blob fan-out directories are not scanned, because start-up does not change them.
+        """
         found = [(path, False) for path in self._files]
         self._directories = {"/"}
         queue = [""]
@@ -76,11 +80,11 @@ class Stage:
             if os.path.lexists(full):
                 os.unlink(full)
 
-    def _is(self, path: str, content: bytes) -> bool:
+    def _has_content(self, path: str, content: bytes) -> bool:
         known = self._files.get(path)
         return (
             known is not None
-            and known[1] == _look(f"{self.root}{path}")
+            and known[1] == _fingerprint(f"{self.root}{path}")
             and (known[0] is content or known[0] == content)
         )
 
@@ -88,11 +92,11 @@ class Stage:
         full = f"{self.root}{path}"
         with open(full, "wb") as file:
             file.write(content)
-        self._files[path] = (content, _look(full))
+        self._files[path] = (content, _fingerprint(full))
 
 
-def _look(path: str) -> tuple[int, int, int]:
-    """How a file looks that nobody touched."""
+def _fingerprint(path: str) -> tuple[int, int, int]:
+    """Return the inode, modification time and size, which reveal whether a file changed."""
     try:
         found = os.stat(path)
     except FileNotFoundError:
@@ -101,7 +105,7 @@ def _look(path: str) -> tuple[int, int, int]:
 
 
 class Worker:
-    """A process that recovers directories; another one when it dies."""
+    """A subprocess that recovers directories. It is restarted if it dies."""
 
     def __init__(self, home: Path) -> None:
         self._file = home / "promises"
@@ -114,18 +118,18 @@ class Worker:
             stdout=subprocess.PIPE,
             text=True,
         )
-        self._told: Promises | None = None
+        self._sent_promises: Promises | None = None
 
     def recover(self, directory: Path, promises: Promises, *, twice: bool) -> str:
-        """What is wrong after a start on ``directory``; empty if nothing is."""
-        question = {"directory": str(directory), "twice": twice}
-        if promises is not self._told:
+        """Start a node on ``directory`` and return the problem found, or "" if there is none."""
+        request = {"directory": str(directory), "twice": twice}
+        if promises is not self._sent_promises:
             self._file.write_text(promises.as_json())
-            self._told = promises
-            question["promises"] = str(self._file)
+            self._sent_promises = promises
+            request["promises"] = str(self._file)
         assert self._process.stdin is not None
         assert self._process.stdout is not None
-        self._process.stdin.write(json.dumps(question) + "\n")
+        self._process.stdin.write(json.dumps(request) + "\n")
         self._process.stdin.flush()
         if not select.select([self._process.stdout], [], [], _START_S_MAX)[0]:
             self._process.kill()
@@ -135,7 +139,7 @@ class Worker:
         code = self._process.wait(10)
         self.close()
         self._start()
-        return f"the process ended with {code}"
+        return f"the recovery process exited with {code}"
 
     def close(self) -> None:
         with self._process:

@@ -1,4 +1,4 @@
-"""A multipart upload whose object consists of the first of two parts, so that the other one goes."""
+"""A multipart upload that completes with the first of two parts, so the second is discarded."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ _PART_BYTES: Final = 30_000
 
 
 def upload(ask: Callable[[Callable[[UseCases], Any]], Any], target: Target) -> Any:
-    """The answer to Complete, or to the step that failed. ``ask``: the answer of a use case at some gateway."""
+    """Run the upload and return the result of Complete, or of the step that failed.
+
+    ``ask`` runs a use case on some gateway and returns its result.
+    """
     data = body_of(0, _PART_BYTES)
     created = ask(
         lambda cases: cases.uploads.create(

@@ -1,0 +1,1 @@
+"""Fault injectors for disks, networks and processes. Read ``simdisk`` and ``links`` first."""

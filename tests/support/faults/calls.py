@@ -1,4 +1,4 @@
-"""System calls that fail in this process, for ``monkeypatch.setattr(os, ...)``."""
+"""Failing replacements for system calls, for use with ``monkeypatch.setattr(os, ...)``."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import NoReturn
 
 
 def failing(number: int) -> Callable[..., NoReturn]:
-    """Stands for any call, and fails with ``errno`` ``number``."""
+    """Return a function that takes any arguments and raises OSError with errno ``number``."""
 
     def call(*_: object) -> NoReturn:
         raise OSError(number, os.strerror(number))

@@ -1,9 +1,13 @@
-"""What this machine lets a test break, found out by doing and undoing it: a program that is there proves nothing.
+"""Detects which faults this machine can inject, by injecting and undoing each one.
 
-``needs("wires")`` skips a test with the probe's own words. ``SOS_FAULTS_REQUIRE=all``, or a list of names, makes a
-missing ability an error instead: for machines that are meant to have it. ``SOS_FAULTS_WITHOUT=wires,power`` does as if these
-were missing: shows the fallbacks. ``python -m tests.support.faults.capabilities`` prints the table; a test run prints it at its
-end for what it asked.
+An installed tool does not prove that the fault works. ``needs("wires")`` skips a test with the
+probe's error message. Two variables change this:
+
+- ``SOS_FAULTS_REQUIRE`` (``all`` or a list of names) makes a missing capability an error.
+- ``SOS_FAULTS_WITHOUT=wires,power`` treats those as missing, which exercises the fallbacks.
+
+``python -m tests.support.faults.capabilities`` prints the full table. A test run ends by printing
+the rows that it used.
 """
 
 from __future__ import annotations
@@ -34,8 +38,12 @@ _PORT: Final = 10_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ability:
-    """``probe`` raises with the reason if it does not work here. ``fallback``: what weaker thing takes its place."""
+class Capability:
+    """A fault injection capability.
+
+    ``probe`` raises an error with the reason if the capability is missing. ``fallback`` describes
+    the weaker substitute.
+    """
 
     what: str
     probe: Callable[[], None]
@@ -47,7 +55,7 @@ def _try_jail() -> None:
 
 
 def _try_wires() -> None:
-    """A datagram arrives, is dropped one way while the other way works, and arrives again."""
+    """Check that a one-way partition drops a datagram in that direction only, until healed."""
     with ExitStack() as stack:
         wires = Wires(["one", "two"])
         stack.callback(wires.close)
@@ -64,9 +72,9 @@ def _try_wires() -> None:
         one.sendto(b"lost", two.getsockname())
         _passes(two, one)
         give_up_s = time.monotonic() + 2.0
-        while fault.hits() != 1:  # on its way, if the machine is busy
+        while fault.hits() != 1:  # On a busy machine the packet may still be in transit.
             if time.monotonic() > give_up_s:
-                raise OSError(f"of one dropped packet {fault.hits()} were counted")
+                raise OSError(f"expected 1 dropped packet, counted {fault.hits()}")
         fault.heal()
         _passes(one, two)
 
@@ -74,7 +82,7 @@ def _try_wires() -> None:
 def _passes(source: socket.socket, target: socket.socket) -> None:
     source.sendto(b"here", target.getsockname())
     if target.recv(16) != b"here":
-        raise OSError("a packet that was dropped arrived")
+        raise OSError("a packet arrived that should have been dropped")
 
 
 def _try_late_packets() -> None:
@@ -91,7 +99,7 @@ def _try_tmpfs() -> None:
 
 
 def _try_power_cut() -> None:
-    """What was synced is there afterwards, what was not is gone."""
+    """Check that a power loss keeps a synced file and loses an unsynced one."""
     with tempfile.TemporaryDirectory() as directory:
         volume = Volume(
             image=Path(directory, "image"), target=Path(directory, "disk"), size_bytes=16 * _MIB
@@ -106,18 +114,18 @@ def _try_power_cut() -> None:
             volume.cut_power()
             volume.restore()
             if os.listdir(volume.target) != ["synced"]:
-                raise OSError(f"after a power cut there is {os.listdir(volume.target)}")
+                raise OSError(f"unexpected files after a power loss: {os.listdir(volume.target)}")
         finally:
             volume.unmount()
 
 
 def _try_strace() -> None:
-    """One sync fails, and only under it."""
+    """Check that strace can make ``fsync`` fail in a traced process."""
     program = "import os; os.fsync(os.open('.', os.O_RDONLY))"
     inject = ("strace", "-f", "-qq", "-o", os.devnull, "-e", "inject=fsync:error=EIO")
     done = subprocess.run([*inject, sys.executable, "-c", program], capture_output=True, text=True)
     if "Input/output error" not in done.stderr:
-        raise OSError(f"strace made no sync fail: {done.stderr.strip()[-200:]}")
+        raise OSError(f"strace did not make fsync fail: {done.stderr.strip()[-200:]}")
 
 
 def _try_clock() -> None:
@@ -125,72 +133,75 @@ def _try_clock() -> None:
 
 
 def _succeeds(*command: str) -> None:
-    """Raises: OSError."""
+    """Run ``command`` and raise OSError if it is missing or fails."""
     if shutil.which(command[0]) is None:
         raise OSError(f"{command[0]} is not installed")
     done = subprocess.run(command, capture_output=True, text=True)
     if done.returncode != 0:
-        raise OSError(done.stderr.strip() or f"{command[0]} ended with {done.returncode}")
+        raise OSError(done.stderr.strip() or f"{command[0]} exited with {done.returncode}")
 
 
-# A run in here leaves nothing behind, however it ends: the kernel ends its processes, mounts and networks with it.
-# The shell in between is the first process of its world and buries what others leave.
+# A command prefix that leaves nothing behind however the run ends, because the kernel removes its
+# processes, mounts and networks. The shell is PID 1 of the namespace and reaps orphans.
 JAIL: Final = (
     *("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"),
     *("sh", "-c", 'ip link set lo up; "$@"; exit $?', "sh"),
 )
 ABILITIES: Final = {
-    "jail": Ability(
-        what="processes, mounts and networks of its own", probe=_try_jail,
-        fallback="the run tidies up itself, unless it is killed",
+    "jail": Capability(
+        what="private PID, mount and network namespaces", probe=_try_jail,
+        fallback="the run cleans up after itself unless it is killed",
     ),
-    "wires": Ability(
+    "wires": Capability(
         what="network namespaces, packets dropped one way", probe=_try_wires,
-        fallback="TCP proxies: silence, delay and resets, but no lost packets",
+        fallback="TCP proxies: stalls, delays and resets, but no packet loss",
     ),
-    "late-packets": Ability(
-        what="packets held back and reordered", probe=_try_late_packets,
+    "late-packets": Capability(
+        what="delayed and reordered packets", probe=_try_late_packets,
         fallback="TCP proxies delay whole streams",
     ),
-    "tmpfs": Ability(what="a small disk that runs full", probe=_try_tmpfs),
-    "power": Ability(what="ext4 that loses power", probe=_try_power_cut),
-    "strace": Ability(what="system calls that fail or take long", probe=_try_strace),
-    "clock": Ability(what="another monotonic clock", probe=_try_clock),
+    "tmpfs": Capability(what="a small disk that can be filled", probe=_try_tmpfs),
+    "power": Capability(what="ext4 that loses power", probe=_try_power_cut),
+    "strace": Capability(what="system calls that fail or stall", probe=_try_strace),
+    "clock": Capability(what="a shifted monotonic clock", probe=_try_clock),
 }  # fmt: skip
-_asked: dict[str, str | None] = {}
+_probed: dict[str, str | None] = {}
 
 
 @cache
 def missing(name: str) -> str | None:
-    """Why ``name`` does not work here, in the words of what failed; None if it does."""
+    """Return the probe's error message if ``name`` is missing, or None if it works."""
     try:
         if name in os.environ.get("SOS_FAULTS_WITHOUT", "").split(","):
-            raise OSError("SOS_FAULTS_WITHOUT names it")
+            raise OSError("disabled by SOS_FAULTS_WITHOUT")
         ABILITIES[name].probe()
     except (OSError, subprocess.SubprocessError) as error:
         why = str(error) or repr(error)
-        _asked[name] = why
+        _probed[name] = why
         return why
-    _asked[name] = None
+    _probed[name] = None
     return None
 
 
 def needs(*names: str) -> pytest.MarkDecorator:
-    """Skip a test where one of ``names`` is missing. Raises: RuntimeError where that is required."""
+    """Return a mark that skips a test if any capability in ``names`` is missing.
+
+    Raises RuntimeError if ``SOS_FAULTS_REQUIRE`` requires the missing capability.
+    """
     required = os.environ.get("SOS_FAULTS_REQUIRE", "").split(",")
     for name in names:
         why = missing(name)
         if why is not None:
             if "all" in required or name in required:
-                raise RuntimeError(f"SOS_FAULTS_REQUIRE asks for {name}, which fails here: {why}")
+                raise RuntimeError(f"SOS_FAULTS_REQUIRE requires {name}, which is missing: {why}")
             return pytest.mark.skip(reason=f"needs {name} ({ABILITIES[name].what}): {why}")
     return pytest.mark.skipif(False, reason="")
 
 
 def table(names: list[str] | None = None) -> list[str]:
-    """One line for each ability; ``names``: default those that were asked for."""
+    """Return one line per capability in ``names``, by default those probed so far."""
     lines = []
-    for name in _asked if names is None else names:
+    for name in _probed if names is None else names:
         ability, why = ABILITIES[name], missing(name)
         state = "works" if why is None else f"missing: {why}"
         instead = "" if why is None else f"; instead: {ability.fallback or 'skipped'}"

@@ -1,18 +1,18 @@
-"""Other bytes in a file that a process has open, or mapped."""
+"""Corrupts a file in place, so that a process that has it open or mapped sees the change."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 
-def write_over(path: Path, sound: bytes, rotten: bytes) -> None:
-    """In place, from where ``sound`` first stands. Raises: ValueError, if it stands nowhere."""
-    at = path.read_bytes().index(sound)
+def write_over(path: Path, original: bytes, replacement: bytes) -> None:
+    """Overwrite the first occurrence of ``original``. Raises ValueError if there is none."""
+    at = path.read_bytes().index(original)
     with path.open("r+b") as file:
         file.seek(at)
-        file.write(rotten)
+        file.write(replacement)
 
 
 def rot_body(catalog: Path, body: bytes) -> None:
-    """One bit of a small body of more than 100 bytes, in the file of a catalog."""
+    """Flip one bit of an inline body, longer than 100 bytes, in a catalog file."""
     write_over(catalog, body[:101], body[:100] + bytes([body[100] ^ 1]))

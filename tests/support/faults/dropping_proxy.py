@@ -18,7 +18,7 @@ class DroppingProxy(socketserver.ThreadingTCPServer):
     def __init__(self, ports):
         super().__init__(("127.0.0.1", 0), _Relay)
         self.ports = itertools.cycle(ports)
-        self.drops = []  # for each response that is still to be lost, what happens meanwhile
+        self.drops = []  # One callback for each response that is still to be dropped.
         self.endpoint = f"http://127.0.0.1:{self.server_address[1]}"
 
     def drop_next_response(self, meanwhile=lambda: None):

@@ -1,4 +1,7 @@
-"""Failpoints of running nodes: each is armed from the start behind a gate, a file that a test makes when its time has come."""
+"""Triggers failpoints in running nodes.
+
+Each failpoint is armed at start-up behind a gate, a file that the test creates to activate it.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +13,12 @@ from tests.support.cluster.nodes import Cluster, TestNode
 
 
 def gate_of(node: TestNode, point: str) -> Path:
-    """While this file exists, ``point`` acts in ``node``."""
+    """Return the file whose existence activates ``point`` in ``node``."""
     return node.data.with_suffix(".gates") / point
 
 
 def arm(node: TestNode, points: Iterable[str], action: str = "kill") -> None:
-    """For the next start of ``node``."""
+    """Arm ``points`` behind their gates for the next start of ``node``."""
     gate_of(node, "").mkdir(parents=True, exist_ok=True)
     node.environment["SOS_FAILPOINTS"] = ";".join(
         f"{point}={action}@{gate_of(node, point)}" for point in points
@@ -23,7 +26,11 @@ def arm(node: TestNode, points: Iterable[str], action: str = "kill") -> None:
 
 
 def restart(cluster: Cluster, victim: TestNode, process: str, pid: int) -> None:
-    """A supervisor starts a gateway again by itself; with its core the node ends, and is started by us."""
+    """Bring back a killed process and wait until the cluster is ready.
+
+    The supervisor restarts a gateway itself. The whole node exits with its core, so this function
+    starts it again.
+    """
     if process == "core":
         assert victim.process is not None
         assert victim.process.wait(timeout=20) == 128 + signal.SIGKILL

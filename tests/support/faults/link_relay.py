@@ -1,4 +1,4 @@
-"""Stands between the gateways of a real node and its core, and breaks their socket at a frame of a chosen kind."""
+"""A relay between a real node's gateway and core that disconnects at a chosen kind of frame."""
 
 from __future__ import annotations
 
@@ -13,11 +13,14 @@ from typing import Final
 from sos.link.path import SOCKET_NAME, LinkAddress
 from sos.link.protocol import FrameBuffer, Kind, encode_frame
 
-_LOOK_S: Final = 0.1
+_POLL_S: Final = 0.1
 
 
 class LinkRelay:
-    """Takes the place of the socket in ``data``, which moves to ``aside``, for one gateway from its next connection on."""
+    """Replaces the core's socket in ``data`` and moves the original to ``aside``.
+
+    The relay serves one gateway, starting with that gateway's next connection.
+    """
 
     def __init__(self, data: Path, aside: Path) -> None:
         os.rename(data / SOCKET_NAME, aside / SOCKET_NAME)
@@ -30,12 +33,12 @@ class LinkRelay:
         self._thread.start()
 
     def break_at(self, *plan: tuple[Kind, float]) -> None:
-        """For each (kind, share) in turn: of the next such frame that share arrives, then the connection ends."""
+        """For each (kind, share), forward that share of the next such frame and disconnect."""
         self._plan = list(plan)
 
     @property
     def has_struck(self) -> bool:
-        """All of the plan."""
+        """Whether every planned disconnect has happened."""
         return not self._plan
 
     def close(self) -> None:
@@ -46,17 +49,17 @@ class LinkRelay:
 
     def _run(self) -> None:
         while not self._is_closed:
-            if select.select([self._listener], [], [], _LOOK_S)[0]:
+            if select.select([self._listener], [], [], _POLL_S)[0]:
                 gateway, _ = self._listener.accept()
                 with gateway, suppress(ConnectionError), self._core.connect() as core:
                     core.setblocking(True)
                     self._relay(gateway, core)
 
     def _relay(self, gateway: socket.socket, core: socket.socket) -> None:
-        ways = {gateway: (FrameBuffer(), core), core: (FrameBuffer(), gateway)}
+        directions = {gateway: (FrameBuffer(), core), core: (FrameBuffer(), gateway)}
         while not self._is_closed:
-            for source in select.select(list(ways), [], [], _LOOK_S)[0]:
-                frames, target = ways[source]
+            for source in select.select(list(directions), [], [], _POLL_S)[0]:
+                frames, target = directions[source]
                 data = source.recv(1 << 16)
                 if not data:
                     return

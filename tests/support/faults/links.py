@@ -1,7 +1,8 @@
-"""What can be done to the network between nodes, whatever makes it: namespaces (``wires``) or proxies (``proxy``).
+"""The interface for network faults, implemented by namespaces (``wires``) and by ``proxy``.
 
-A direction is ``(source, target)``: the way of the bytes, whoever dialled. Faults overlap freely: each is a value of its
-own, counts what it touched, and may be healed twice. Both implementations pass ``tests/chaos/test_links.py``.
+A direction ``(source, target)`` is the way in which bytes flow, whichever side connected. Faults
+may overlap. Each is an independent object that counts its hits and may be healed twice. Both
+implementations pass ``tests/chaos/test_links.py``.
 """
 
 from __future__ import annotations
@@ -14,18 +15,20 @@ Direction = tuple[str, str]
 
 
 class NetworkFault(Protocol):
-    """One fault that is in force until it is healed."""
+    """A fault that stays active until it is healed."""
 
     def hits(self) -> int:
-        """Packets, or pieces of a stream, that it touched; also after it was healed."""
+        """Return the number of packets or stream chunks affected. This also works after
+        ``heal``.
+        """
 
     def heal(self) -> None:
-        """End it; nothing happens the second time."""
+        """End the fault. A second call does nothing."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Place:
-    """Where a node lives: the host it listens at, what its command begins with, what its environment needs."""
+    """How to run a node on this network: its listen host, command prefix and environment."""
 
     host: str
     prefix: tuple[str, ...] = ()
@@ -33,28 +36,28 @@ class Place:
 
 
 class Links(Protocol):
-    """All links between the nodes of a cluster. What one cannot do raises ``NotPossibleHere`` with the reason."""
+    """The links between the nodes of a cluster. An unsupported fault raises ``NotPossibleHere``."""
 
     def cut(self, directions: Iterable[Direction]) -> NetworkFault:
-        """Silence, as with a pulled cable: no byte arrives, no connection ends."""
+        """Drop all traffic silently, like an unplugged cable. No connection is closed."""
 
     def reset(self, one: str, other: str) -> int:
-        """End every connection between two nodes by RST; how many ends were hit."""
+        """Reset (RST) every connection between two nodes and return the number of sockets hit."""
 
     def delay(
         self, directions: Iterable[Direction], *, delay_s: float, jitter_s: float
     ) -> NetworkFault:
-        """Everything arrives later; with jitter, packets overtake each other where there are packets."""
+        """Delay all traffic. In a packet-level implementation, jitter also reorders packets."""
 
     def lose(self, directions: Iterable[Direction], *, percent: int) -> NetworkFault:
-        """A share of the packets never arrives."""
+        """Drop ``percent`` percent of the packets."""
 
     def narrow(self, name: str, *, bytes_s: int) -> NetworkFault:
-        """What ``name`` sends goes at this pace."""
+        """Limit the outgoing bandwidth of the node ``name``."""
 
 
 class NotPossibleHere(Exception):
-    """This implementation cannot make that fault; the text says why."""
+    """The implementation cannot inject this fault. The message gives the reason."""
 
 
 # --- shapes of partitions -------------------------------------------------------------------------
@@ -63,12 +66,12 @@ def between(one: str, other: str) -> list[Direction]:
 
 
 def around(name: str, names: Sequence[str]) -> list[Direction]:
-    """All that goes to or from ``name``."""
+    """Return all directions to and from ``name``."""
     return [way for other in names if other != name for way in between(name, other)]
 
 
 def apart(groups: Sequence[Sequence[str]]) -> list[Direction]:
-    """All that goes from one group to another."""
+    """Return all directions between different groups."""
     return [
         (source, target)
         for group in groups
@@ -80,7 +83,10 @@ def apart(groups: Sequence[Sequence[str]]) -> list[Direction]:
 
 
 def ring(names: Sequence[str]) -> list[Direction]:
-    """All but what goes between neighbours: with five nodes each sees a majority, and no two the same."""
+    """Return all directions except those between neighbours in a ring.
+
+    With five nodes, each node then reaches a different majority.
+    """
     count = len(names)
     return [
         (names[a], names[b])

@@ -1,4 +1,4 @@
-"""A name server that answers only when a test says so."""
+"""A DNS resolver stub that responds only when the test allows it."""
 
 from __future__ import annotations
 
@@ -9,17 +9,20 @@ from typing import Any, Final
 import pytest
 
 NAME: Final = "node.invalid"
-_HANGS_S: Final = 5.0
+_TIMEOUT_S: Final = 5.0
 
 
 def slow_names(monkeypatch: pytest.MonkeyPatch) -> threading.Semaphore:
-    """``NAME`` is loopback; each look-up of it waits for a release of what is returned, or fails after seconds."""
-    turns, look_up = threading.Semaphore(0), socket.getaddrinfo
+    """Resolve ``NAME`` to loopback, once for each release of the returned semaphore.
+
+    A lookup that is not released fails after a few seconds.
+    """
+    permits, look_up = threading.Semaphore(0), socket.getaddrinfo
 
     def slowly(host: str, *rest: Any, **options: Any) -> object:
-        if host == NAME and not turns.acquire(timeout=_HANGS_S):
+        if host == NAME and not permits.acquire(timeout=_TIMEOUT_S):
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
         return look_up("127.0.0.1" if host == NAME else host, *rest, **options)
 
     monkeypatch.setattr(socket, "getaddrinfo", slowly)
-    return turns
+    return permits

@@ -1,7 +1,8 @@
-"""Network namespaces without names: each is held by a descriptor, so the kernel removes it with the process that made it.
+"""Anonymous network namespaces.
 
-A thread can step into one (``entered``): the sockets, threads and processes that it makes there belong to it.
-Needs root, and iproute2 for what ``run`` is asked to do.
+Only a descriptor keeps a namespace alive, so the kernel removes it when its creator exits. A thread
+can enter a namespace with ``entered``; the sockets, threads and processes that it then creates
+belong to the namespace. This needs root, and iproute2 for the commands given to ``run``.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
 
 class NetworkNamespace:
-    """A network of its own, with loopback up."""
+    """A new network namespace with its loopback interface up."""
 
     def __init__(self) -> None:
         home = os.open(_OWN, os.O_RDONLY | os.O_CLOEXEC)
@@ -35,17 +36,17 @@ class NetworkNamespace:
 
     @property
     def path(self) -> str:
-        """A file that names it, for commands, as long as it is open here."""
+        """A path by which commands can refer to the namespace until it is closed."""
         return f"/proc/{os.getpid()}/fd/{self._descriptor}"
 
     @property
     def prefix(self) -> tuple[str, ...]:
-        """In front of a command: runs it inside, as the same process."""
+        """A command prefix that runs the command in the namespace without forking."""
         return ("nsenter", f"--net={self.path}")
 
     @contextmanager
     def entered(self) -> Iterator[None]:
-        """This thread is inside meanwhile, and so is what it starts."""
+        """Move the current thread, and whatever it starts, into the namespace for the block."""
         home = os.open(_OWN, os.O_RDONLY | os.O_CLOEXEC)
         try:
             _call(_LIBC.setns(self._descriptor, _CLONE_NEWNET), "setns")
@@ -57,7 +58,7 @@ class NetworkNamespace:
             os.close(home)
 
     def run(self, *command: str, stdin: str | None = None) -> str:
-        """What ``command`` prints when it runs inside. Raises: OSError with what it complained about."""
+        """Run ``command`` in the namespace and return its output. Raises OSError if it fails."""
         with self.entered():
             done = subprocess.run(command, input=stdin, capture_output=True, text=True)
         if done.returncode != 0:
@@ -65,7 +66,7 @@ class NetworkNamespace:
         return done.stdout
 
     def close(self) -> None:
-        """Let go of it; it ends with the last process inside."""
+        """Release the namespace. The kernel removes it when its last process exits."""
         os.close(self._descriptor)
 
 

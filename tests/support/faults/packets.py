@@ -1,7 +1,8 @@
-"""Holds packets of a netfilter queue back for a while: delay, jitter and reordering where the kernel has no netem.
+"""Holds packets in a netfilter queue to add delay, jitter and reordering without netem.
 
-The protocol is nfnetlink_queue (linux/netfilter/nfnetlink_queue.h), spoken over a netlink socket: the kernel tells
-the number of each packet that waits, and lets it go when that number comes back with a verdict.
+The protocol is nfnetlink_queue (linux/netfilter/nfnetlink_queue.h) over a netlink socket. The
+kernel reports the id of each queued packet, and releases the packet when it receives a verdict for
+that id.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ _WAITING_MAX: Final = 16_384
 
 
 class PacketHolder:
-    """A queue of the network namespace in which it is made. What waits when it is healed goes on at once."""
+    """Delays a queue of the current network namespace. ``heal`` releases all held packets."""
 
     def __init__(self, queue: int, *, delay_s: float, jitter_s: float) -> None:
         self._queue = queue
@@ -74,11 +75,11 @@ class PacketHolder:
             self._release(packet)
 
     def _arrived(self) -> list[int]:
-        """The numbers of packets that began to wait."""
+        """Return the ids of newly queued packets."""
         try:
             data = self._socket.recv(1 << 16)
         except OSError:
-            return []  # the kernel had more to tell than the buffer holds: those packets are lost, as packets are
+            return []  # The socket buffer overflowed, which amounts to ordinary packet loss.
         found = []
         at = 0
         while at + _HEAD.size <= len(data):
@@ -102,7 +103,7 @@ class PacketHolder:
         _, kind, _, _, _ = _HEAD.unpack_from(answer)
         (error,) = struct.unpack_from("=i", answer, _HEAD.size)
         if kind == _ERROR and error != 0:
-            raise OSError(-error, "nfnetlink_queue refuses")
+            raise OSError(-error, "nfnetlink_queue rejected the configuration")
 
     def _message(self, kind: int, flags: int, attributes: bytes) -> bytes:
         body = struct.pack(">BBH", 0, 0, self._queue) + attributes

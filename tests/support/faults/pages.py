@@ -1,4 +1,4 @@
-"""Where things lie in a file of LMDB, for tests that let them rot."""
+"""Locates structures in an LMDB file, for tests that corrupt them."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 
 def free_root(file: Path) -> int:
-    """The offset of the page at which the list of free pages begins."""
+    """Return the offset of the root page of the free list."""
     data = file.read_bytes()
     _, root = max(
         (struct.unpack_from("=Q", data, meta + 144), struct.unpack_from("=Q", data, meta + 80))
@@ -18,5 +18,5 @@ def free_root(file: Path) -> int:
 
 
 def free_number(file: Path) -> int:
-    """The offset of the number of one free page, in a list that fits into its root."""
+    """Return the offset of one page number in a free list that fits in its root page."""
     return free_root(file) + mmap.PAGESIZE - 8

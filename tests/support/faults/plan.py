@@ -1,4 +1,4 @@
-"""A schedule of faults as values, so that what one layer finds can be tried in another, and a failed run again."""
+"""Fault schedules as plain values, so that a failure can be replayed, in any test layer."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ STREAMS: Final = ("network", "disk", "process", "clock", "load", "schedule")
 
 
 class Streams:
-    """One seeded source of chance for each purpose: a new draw in one does not shift the others."""
+    """One seeded random generator per purpose, so that a new draw does not shift the others."""
 
     def __init__(self, seed: int) -> None:
         self._streams = {name: random.Random(f"{seed}/{name}") for name in STREAMS}
@@ -24,16 +24,17 @@ class Streams:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fault:
-    """One planned fault. ``target``: a role ("leader", "follower", "any") or a node's name.
+    """One planned fault. ``target`` is a role ("leader", "follower", "any") or a node name.
 
-    Times are seconds after the fault's turn has come: real nodes take as long as they take to come back.
+    Times count from the start of the fault's step in the schedule, because real nodes take an
+    unpredictable time to recover from the previous step.
     """
 
     kind: str
     target: str
     start_s: float
     stop_s: float
-    seed: int  # of everything else that is drawn for it
+    seed: int  # Seeds all other random choices for this fault.
     parameters: dict[str, float] = field(default_factory=dict)
 
     def plain(self) -> str:
@@ -42,7 +43,7 @@ class Fault:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Kind:
-    """How faults of one kind are drawn."""
+    """The parameters from which faults of one kind are drawn."""
 
     name: str
     target: str = "any"
@@ -61,14 +62,14 @@ def draw(kind: Kind, stream: random.Random, *, after_s: float = 0.0) -> Fault:
 
 
 def singles(kinds: Sequence[Kind], stream: random.Random) -> Iterable[tuple[Fault, ...]]:
-    """Without end: every kind once in each round, in a drawn order."""
+    """Yield single faults forever. Each round has every kind once, in random order."""
     while True:
         for kind in stream.sample(kinds, len(kinds)):
             yield (draw(kind, stream),)
 
 
 def pairs(kinds: Sequence[Kind], stream: random.Random) -> Iterable[tuple[Fault, ...]]:
-    """Without end: every pair of kinds once in each round; the second begins while the first may be in force."""
+    """Yield overlapping pairs of faults forever. Each round has every pair of kinds once."""
     every = list(combinations(kinds, 2)) or [(kind, kind) for kind in kinds]
     while True:
         for one, other in stream.sample(every, len(every)):

@@ -1,8 +1,9 @@
-"""Which test file reaches which failpoint, and the proof that it did.
+"""Maps test files to the failpoints that they must trigger, and verifies that they did.
 
-A file of ``REACHED_BY`` arms its points through ``armed`` (a ``Cluster`` does it by itself). Whatever then acts says so in
-a record, and the file fails at its end when one of its points never did: a crash test whose crash did not happen tests
-nothing. ``tests/unit/base/test_failpoints.py`` fails for a failpoint that stands in no row.
+A file in ``REACHED_BY`` arms its failpoints through ``armed``; ``Cluster`` does so automatically.
+Each failpoint that fires is recorded. The test file fails at its end if one never fired, because a
+crash test without its crash tests nothing. ``tests/unit/base/test_failpoints.py`` fails if a
+failpoint is missing from the table.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-# On real nodes wherever more than one file of a node is concerned.
+# A failpoint that involves more than one of a node's files is tested on real nodes.
 REACHED_BY: Final = {
     "crash/test_put_failpoints.py": {
         "ack.before_send",
@@ -87,17 +88,17 @@ REACHED_BY: Final = {
 }
 
 _TESTS: Final = Path(__file__).parents[2]
-_records: list[Path] = []  # of the test file that runs
+_records: list[Path] = []  # The record of the running test file.
 
 
 def armed(specification: str) -> str:
-    """The value of SOS_FAILPOINTS for ``specification``: what acts is recorded for the file that runs."""
+    """Return the SOS_FAILPOINTS value that arms ``specification`` and records what fires."""
     return ";".join([specification, *(f"told={record}" for record in _records)])
 
 
 @contextmanager
 def recorded(record: Path) -> Iterator[None]:
-    """``armed`` tells ``record`` meanwhile."""
+    """Within the block, failpoints armed through ``armed`` are recorded in ``record``."""
     _records.append(record)
     try:
         yield
@@ -106,12 +107,12 @@ def recorded(record: Path) -> Iterator[None]:
 
 
 def expected_of(file: Path) -> set[str]:
-    """The points that a test file has to reach."""
+    """Return the failpoints that a test file must trigger."""
     inside = file.is_relative_to(_TESTS)
     return REACHED_BY.get(str(file.relative_to(_TESTS)), set()) if inside else set()
 
 
 def missing_of(file: Path, record: Path) -> set[str]:
-    """Those that never acted."""
+    """Return the failpoints that a test file must trigger but that never fired."""
     acted = set(record.read_text().split()) if record.exists() else set()
     return expected_of(file) - acted

@@ -1,6 +1,6 @@
-"""The network of links where there are no network namespaces (not root): the product's own TCP proxies.
+"""Network faults through SOS's own TCP proxies, for runs without root and namespaces.
 
-Weaker than ``wires``: packets are lost, sent again and out of order only on real links.
+This is weaker than ``wires``, which can also drop, retransmit and reorder packets.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ __all__ = ["LinkProxy", "Links", "Proxies"]
 
 
 class Proxies(Links):
-    """Between the nodes of a test cluster."""
+    """TCP proxies between the nodes of a test cluster."""
 
     def lose(self, directions: Iterable[Direction], *, percent: int) -> NetworkFault:
         del directions, percent
-        raise NotPossibleHere("a proxy has no packets to lose")
+        raise NotPossibleHere("a TCP proxy cannot drop packets")

@@ -1,4 +1,4 @@
-"""Another process that reads a catalog: LMDB tells its readers apart by their process ids."""
+"""Reads a catalog from a separate process, because LMDB identifies readers by process id."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 
 @contextmanager
 def reading(path: Path) -> Iterator[subprocess.Popen[str]]:
-    """A process that holds a view."""
+    """Run a process that holds a catalog view open for the duration of the block."""
     script = (
         "import sys; from sos.catalog.store.reader import CatalogReader;"
         "view = CatalogReader(sys.argv[1]).view(); print('open', flush=True); sys.stdin.read()"

@@ -1,10 +1,14 @@
-"""A disk in memory that forgets what a power cut forgets, and fails when told.
+"""An in-memory disk that simulates power loss and injects I/O errors.
 
-It keeps what is durable apart from what the page cache shows, down to sectors of 512 bytes, and the
-operations on names in their order. It does only what a real disk may do: what was synced stays, a failed
-sync drops the dirty sectors and the next one succeeds (as Linux does; ``stale_cache``: the page cache goes on
-showing them, as ext4 does), names are lost from some point on.
-Rot (``flip_bit``) and copies are faults of their own.
+The disk tracks durable data separately from the page cache, in sectors of 512 bytes, and keeps
+directory changes in order. It only does what a real disk may do:
+
+- Synced data survives.
+- A failed sync drops the dirty sectors and the next sync succeeds, as on Linux.
+- With ``stale_cache``, the page cache still shows those dropped sectors, as on ext4.
+- A power loss drops the unsynced directory changes from some point on.
+
+Corruption (``flip_bit``) and copied directories are separate faults.
 """
 
 from __future__ import annotations
@@ -22,19 +26,20 @@ from sos.base.errors import DiskFull
 from sos.host.disk import FileIdentity, lock_is_held, sync_failed, write_all
 
 SECTOR_BYTES = 512
-ANY_CHANGE = "any change"  # as the operation of a planned fault
+# As the operation of a planned fault, this matches every call except open and read.
+ANY_CHANGE = "any change"
 _READING = frozenset({"open", "pread"})
 
 
 @dataclass(frozen=True, slots=True)
 class Write:
-    """Bytes that the page cache has and the disk perhaps not."""
+    """A write that is in the page cache but possibly not on the disk."""
 
     offset: int
     data: bytes
 
     def sectors(self) -> Iterator[Write]:
-        """The write cut at sector borders: each piece arrives or does not."""
+        """Split the write at sector boundaries. Each piece reaches the disk atomically."""
         at = self.offset
         end = self.offset + len(self.data)
         while at < end:
@@ -86,16 +91,16 @@ class Inode:
         self.unsynced.clear()
 
     def drop_clean(self) -> None:
-        """The page cache keeps only what is still to be written."""
+        """Evict clean pages, so that the cache holds only durable data and unsynced changes."""
         self.cached = bytearray(self.durable)
         for change in self.unsynced:
             apply_change(self.cached, change)
 
     def settle(self, changes: Sequence[Change]) -> None:
-        """The content after a power cut that let ``changes`` through."""
+        """Simulate a power loss in which only ``changes`` reached the disk."""
         for change in changes:
             apply_change(self.durable, change)
-        self.drop_dirty()  # the page cache is gone too
+        self.drop_dirty()  # The page cache is lost too.
 
 
 def apply_change(content: bytearray, change: Change) -> None:
@@ -117,9 +122,10 @@ DIRECTORY = "directory"
 
 @dataclass(frozen=True, slots=True)
 class NameChange:
-    """``path`` points at ``target`` from now on (None: at nothing); ``gone`` is the other end of a rename.
+    """A directory change: ``path`` now refers to ``target``, or is removed if that is None.
 
-    A directory moves with all that is in it, also into another one.
+    ``gone`` is the old path of a rename. A renamed directory takes its contents with it, even to
+    another parent.
     """
 
     path: str
@@ -151,13 +157,15 @@ class NameChange:
 class PlannedFault:
     operation: str
     nth: int
-    kind: str  # "eio", "eagain", "enospc", or "short": half of it, then no space
+    # "eio", "eagain", "enospc", or "short", which writes half of the data and then fails with
+    # ENOSPC.
+    kind: str
     part: str
     hits: int = 0
 
 
 class SimFile:
-    """An open file; of no use any more after a crash of its process."""
+    """An open file. It becomes invalid when its process crashes."""
 
     def __init__(self, disk: SimDisk, inode: Inode, path: str, *, writable: bool) -> None:
         self._disk = disk
@@ -170,7 +178,7 @@ class SimFile:
     def pwrite(self, data: bytes | bytearray | memoryview, offset: int) -> None:
         self._check(writing=True)
         kind = self._disk.begin("pwrite", self._path)
-        self._need_room(offset + len(data))
+        self._require_space(offset + len(data))
         if kind == "short":
             half = bytes(data)[: len(data) // 2]
             if half:
@@ -181,7 +189,7 @@ class SimFile:
         self._disk.done()
 
     def _take(self, data: bytes | bytearray | memoryview, offset: int) -> int:
-        """The system call: how many bytes it took."""
+        """Simulate one write system call and return the number of bytes written."""
         count = self._disk.takes(len(data))
         if count:
             self._inode.change(Write(offset, bytes(data[:count])))
@@ -213,7 +221,7 @@ class SimFile:
     def fallocate(self, offset: int, count: int) -> None:
         self._check(writing=True)
         self._disk.begin("fallocate", self._path)
-        self._need_room(offset + count)
+        self._require_space(offset + count)
         if offset + count > len(self._inode.cached):
             self._inode.change(Resize(offset + count, grow_only=True))
         self._disk.done()
@@ -239,14 +247,14 @@ class SimFile:
     def close(self) -> None:
         self._closed = True
 
-    def _need_room(self, end: int) -> None:
+    def _require_space(self, end: int) -> None:
         if self._disk.is_full and end > len(self._inode.cached):
             raise DiskFull(errno.ENOSPC, "simulated", self._path)
 
     def _check(self, *, writing: bool = False) -> None:
         usable = not self._closed and self._boot == self._disk.boot
         if not usable or (writing and not self._writable):
-            raise OSError(errno.EBADF, "simulated: not open for this", self._path)
+            raise OSError(errno.EBADF, "simulated: file is closed or read-only", self._path)
 
 
 class SimLock:
@@ -261,28 +269,33 @@ class SimLock:
 
 
 class SimDisk:
-    """A ``Disk``. ``on_change`` is called after each call that changed something: a point to crash at."""
+    """A simulated ``Disk``. ``on_change`` runs after each change, that is, at each crash point."""
 
     def __init__(self) -> None:
-        self.boot = 0  # raised by every crash; files of an earlier one are closed
+        self.boot = 0  # Incremented by each crash, which invalidates all open files.
         self.names: dict[str, Inode | str] = {"/": DIRECTORY}
         self.durable_names: dict[str, Inode | str] = {"/": DIRECTORY}
         self.pending: list[NameChange] = []
         self.locked: set[str] = set()
         self.calls: Counter[str] = Counter()
-        self.written: Counter[str] = Counter()  # bytes, by the path that a file was opened by
+        # Bytes written, by the path under which the file was opened.
+        self.written: Counter[str] = Counter()
         self.planned: list[PlannedFault] = []
-        self._failed_syncs: Counter[str] = Counter()  # by directory
-        # If a list: operation and path of each change, failed ones too.
+        self._failed_syncs: Counter[str] = Counter()  # Counted per directory.
+        # When set to a list, this collects the operation and path of each attempted change.
         self.changed: list[tuple[str, str]] | None = None
-        self.is_full = False  # no new names and blocks; what a file has already can be written
-        self.ignore_syncs = False  # what eatmydata does: durability tests must then fail
+        # A full disk allocates no names or blocks, but existing blocks can be overwritten.
+        self.is_full = False
+        # Makes syncs no-ops, like eatmydata. Durability tests must then fail.
+        self.ignore_syncs = False
         self.stale_cache = False
-        # How many of so many bytes one call of a write takes. None at all: a signal came first, and Python calls again.
+        # Maps the requested size of a write call to the bytes written. Zero simulates an
+        # interruption by a signal, after which Python retries.
         self.takes: Callable[[int], int] = lambda count: count
         self.on_change: Callable[[], None] | None = None
         self._inodes_made = 0
-        self._listings: dict[str, list[str]] | None = None  # by directory, while no name changes
+        # Cached listings by directory, valid until a name changes.
+        self._listings: dict[str, list[str]] | None = None
 
     # --- the disk protocol --------------------------------------------------------------------
     def create(self, path: str) -> SimFile:
@@ -309,7 +322,7 @@ class SimDisk:
         if os.path.dirname(old) == os.path.dirname(new):
             self._change_name(NameChange(new, inode, gone=old))
             return
-        # Two changes of names: syncing the target's directory makes only the new name durable.
+        # This is two changes, because syncing the target directory makes only the new name durable.
         self._change_name(NameChange(new, inode))
         self._change_name(NameChange(old, None))
 
@@ -353,14 +366,14 @@ class SimDisk:
 
     @contextmanager
     def open_directory(self, path: str) -> Iterator[None]:
-        """Whoever has it open hears of each sync of it that fails meanwhile, as on Linux."""
+        """Hold a directory open. As on Linux, every holder sees a sync that fails meanwhile."""
         failed = self._failed_syncs[path]
         yield
         if self._failed_syncs[path] > failed:
-            raise sync_failed(path, OSError(errno.EIO, "simulated: that of another"))
+            raise sync_failed(path, OSError(errno.EIO, "simulated: a concurrent sync failed"))
 
     def has_pending(self, path: str) -> bool:
-        """Whether a change of a name in ``path`` is not durable yet."""
+        """Return whether the directory ``path`` has changes that are not durable yet."""
         return any(path in change.directories for change in self.pending)
 
     def listing(self, path: str) -> list[str]:
@@ -391,26 +404,26 @@ class SimDisk:
         self.locked.add(path)
         return SimLock(self, path)
 
-    # --- what a test does to it ---------------------------------------------------------------
+    # --- fault injection --------------------------------------------------------------------------
     def fail(self, operation: str, nth: int, kind: str, *, part: str = "") -> PlannedFault:
-        """Fail the ``nth`` call (1 is the next) of ``operation`` on a path that contains ``part``."""
+        """Fail the ``nth`` call (1 is the next) of ``operation`` on a path containing ``part``."""
         assert kind in {"eio", "eagain", "enospc", "short"}
         fault = PlannedFault(operation, nth, kind, part)
         self.planned.append(fault)
         return fault
 
     def crash(self) -> None:
-        """The process dies; the machine, and with it the page cache, lives on."""
+        """Simulate a process crash. The page cache survives."""
         self.boot += 1
         self.locked.clear()
 
     def write_back(self) -> None:
-        """What a file system does by itself every few seconds: all names are durable."""
+        """Make all directory changes durable, as a file system does every few seconds."""
         self.durable_names = dict(self.names)
         self.pending = []
 
     def power_loss(self, rng: random.Random) -> None:
-        """The machine dies: what is not synced is kept, lost or torn as ``rng`` draws."""
+        """Simulate a power loss. ``rng`` decides whether unsynced data is kept, lost or torn."""
         self.crash()
         kept_names = rng.choice([0, len(self.pending), rng.randint(0, len(self.pending))])
         touched = self._inodes()
@@ -419,7 +432,12 @@ class SimDisk:
             inode.settle(_draw_kept(inode.unsynced, rng))
 
     def power_loss_states(self) -> Iterator[SimDisk]:
-        """Disks after every kind of power cut that ``faults.md`` 3.4 lists, random ones left out."""
+        """Yield a copy of the disk for each systematic outcome of a power loss.
+
+        Each prefix of the directory changes is combined with all or none of the unsynced data. With
+        all directory changes kept, writes are also torn, zeroed, lost singly, kept singly or cut to
+        a prefix.
+        """
         for names in range(len(self.pending) + 1):
             whole = names == len(self.pending)
             for kept in self._kept_choices() if whole else ("all", "none"):
@@ -432,27 +450,27 @@ class SimDisk:
                 yield state
 
     def flip_bit(self, path: str, bit: int) -> None:
-        """Rot: one bit of the stored file changes, for good."""
+        """Corrupt a file permanently by flipping one bit."""
         inode = self._file(path)
         for content in (inode.cached, inode.durable):
             if bit // 8 < len(content):
                 content[bit // 8] ^= 1 << bit % 8
 
     def cut_file(self, path: str, size: int) -> None:
-        """Rot: the file ends earlier, for good."""
+        """Corrupt a file permanently by truncating it."""
         inode = self._file(path)
         for content in (inode.cached, inode.durable):
             del content[size:]
 
     def lose_file(self, path: str) -> None:
-        """Rot: the name is gone, for good."""
+        """Remove a file permanently, as file system corruption would."""
         self._file(path)
         self._listings = None
         del self.names[path]
         self.durable_names.pop(path, None)
 
     def copy_tree(self, source: str, target: str) -> None:
-        """What ``cp -a`` does: the same bytes under other names, in other inodes."""
+        """Copy a tree like ``cp -a``: the same bytes in new inodes."""
         self._listings = None
         for name in sorted(self.names):
             if name != source and not name.startswith(source + "/"):
@@ -467,10 +485,10 @@ class SimDisk:
             self.names[new] = self.durable_names[new] = entry
 
     def clone(self) -> SimDisk:
-        """An independent copy, for a crash that the original does not see."""
+        """Return an independent copy, which can crash without affecting the original."""
         made: dict[int, Inode] = {}
 
-        def twin(entry: Inode | str | None) -> Inode | str | None:
+        def copy_entry(entry: Inode | str | None) -> Inode | str | None:
             if not isinstance(entry, Inode):
                 return entry
             if entry.number not in made:
@@ -479,12 +497,13 @@ class SimDisk:
 
         other = copy.copy(self)
         other.on_change = None
-        other.names = {path: twin(entry) or DIRECTORY for path, entry in self.names.items()}
+        other.names = {path: copy_entry(entry) or DIRECTORY for path, entry in self.names.items()}
         other.durable_names = {
-            path: twin(entry) or DIRECTORY for path, entry in self.durable_names.items()
+            path: copy_entry(entry) or DIRECTORY for path, entry in self.durable_names.items()
         }
         other.pending = [
-            NameChange(change.path, twin(change.target), change.gone) for change in self.pending
+            NameChange(change.path, copy_entry(change.target), change.gone)
+            for change in self.pending
         ]
         other.locked = set(self.locked)
         other.calls = self.calls.copy()
@@ -497,7 +516,7 @@ class SimDisk:
 
     # --- helpers ------------------------------------------------------------------------------
     def begin(self, operation: str, path: str) -> str | None:
-        """Count the call. Raises: what is planned for it; a short write is told to the caller."""
+        """Count a call and raise the error planned for it. Returns "short" for a short write."""
         self.calls[operation] += 1
         is_change = operation not in _READING
         if is_change and self.changed is not None:
@@ -505,8 +524,8 @@ class SimDisk:
         if self.is_full and operation in {"create", "mkdir"}:
             raise DiskFull(errno.ENOSPC, "simulated", path)
         for fault in self.planned:
-            is_meant = fault.operation == operation or (fault.operation == ANY_CHANGE and is_change)
-            if not is_meant or fault.part not in path or fault.nth < 1:
+            matches = fault.operation == operation or (fault.operation == ANY_CHANGE and is_change)
+            if not matches or fault.part not in path or fault.nth < 1:
                 continue
             fault.nth -= 1
             if fault.nth == 0:
@@ -547,7 +566,7 @@ class SimDisk:
             raise FileNotFoundError(errno.ENOENT, "simulated", path)
 
     def _inodes(self) -> list[Inode]:
-        """Every inode that any name ever pointed to since the last sync, in order of number."""
+        """Return every inode that a name has referred to since the last sync, ordered by number."""
         entries = [*self.names.values(), *self.durable_names.values()]
         entries += [change.target for change in self.pending if change.target is not None]
         found = {entry.number: entry for entry in entries if isinstance(entry, Inode)}
@@ -558,7 +577,8 @@ class SimDisk:
             change.apply(self.durable_names)
         self.pending = []
         names = self.durable_names
-        for path in sorted(names):  # parents come first: what lost its directory is lost too
+        # Parents sort first, so an entry is lost together with its directory.
+        for path in sorted(names):
             if path != "/" and os.path.dirname(path) not in names:
                 del names[path]
         self.names = dict(names)
@@ -573,13 +593,14 @@ class SimDisk:
 
 
 def _choose(changes: list[Change], inode: int, kept: str) -> list[Change]:
-    """The part of one inode's unsynced ``changes`` that the state ``kept`` lets through."""
+    """Return the part of an inode's unsynced ``changes`` that survives the outcome ``kept``."""
     word, *where = kept.split()
     if word == "none":
         return []
-    if word in {"head", "tail"}:  # every write is cut in its middle, at a sector border
+    if word in {"head", "tail"}:  # Every write is torn at the sector boundary nearest its middle.
         return [piece for change in changes for piece in _half(change, word)]
-    if word == "zeroed":  # the size came, the bytes did not; what was there before stays
+    # The new size reached the disk but the data did not. Earlier content is unchanged.
+    if word == "zeroed":
         return [
             change
             if isinstance(change, Resize)

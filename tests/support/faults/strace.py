@@ -1,6 +1,6 @@
-"""Failing and slow system calls of running processes, by ``strace --inject`` (faults.md 3.5).
+"""Makes system calls of a running process fail or stall, using ``strace --inject``.
 
-Attaching needs root or the kernel's leave: tests that use it are marked ``needs("strace")``.
+Attaching needs root or ptrace permission, so tests that use this are marked ``needs("strace")``.
 """
 
 from __future__ import annotations
@@ -19,47 +19,53 @@ from typing import Final
 from tests.support.unreached import Unreached
 
 _ATTACH_S: Final = 10.0
-_STOPPED_TIMES: Final = 5  # in a row
+_STOPPED_TIMES: Final = 5  # The number of consecutive polls that must find the process stopped.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Injection:
-    """``told``: what strace wrote so far."""
+    """An active injection. ``trace`` is strace's output file."""
 
-    told: Path
+    trace: Path
 
     def hits(self) -> int:
-        """The calls that were spoiled."""
-        text = self.told.read_text(errors="replace")
+        """Return the number of calls that were failed or delayed."""
+        text = self.trace.read_text(errors="replace")
         return text.count("(INJECTED)") + text.count("(DELAYED)")
 
 
 @contextmanager
 def injected(pid: int, inject: str, *, path: Path | None = None) -> Iterator[Injection]:
-    """``inject`` as of ``strace -e inject=...`` on all threads of ``pid`` meanwhile; ``path``: calls on this file alone."""
+    """Apply ``strace -e inject=INJECT`` to all threads of ``pid`` within the block.
+
+    ``path`` restricts the injection to calls on that file.
+    """
     calls = inject.partition(":")[0]
     only = [] if path is None else ["-P", str(path)]
-    with tempfile.NamedTemporaryFile(prefix="strace-") as told:
+    with tempfile.NamedTemporaryFile(prefix="strace-") as trace:
         tracer = subprocess.Popen(
             [
-                *("strace", "-f", "-qq", "-o", told.name, *only, "-e", f"trace={calls}"),
+                *("strace", "-f", "-qq", "-o", trace.name, *only, "-e", f"trace={calls}"),
                 *("-e", "signal=none", "-e", f"inject={inject}", "-p", str(pid)),
             ],
             stderr=subprocess.DEVNULL,
         )
         try:
             _wait_attached(pid, tracer)
-            yield Injection(told=Path(told.name))
+            yield Injection(trace=Path(trace.name))
         finally:
             with _stopped(pid):
                 if tracer.poll() is None:
-                    tracer.send_signal(signal.SIGINT)  # detaches; the process goes on
+                    tracer.send_signal(signal.SIGINT)  # strace detaches and the process continues.
                 tracer.wait(timeout=10)
 
 
 @contextmanager
 def _stopped(pid: int) -> Iterator[None]:
-    """No thread is in the middle of a call: one that is let go there is told that the call does not exist (ENOSYS)."""
+    """Stop the process within the block, so that no thread is inside a system call.
+
+    A call that strace detaches from midway would fail with ENOSYS.
+    """
     try:
         os.kill(pid, signal.SIGSTOP)
     except ProcessLookupError:
@@ -77,23 +83,23 @@ def _stopped(pid: int) -> Iterator[None]:
 
 
 def _is_stopped(pid: int) -> bool:
-    """Whether every thread is; one may also be for a moment, on its way into a call or out of it."""
+    """Return whether all threads are stopped. Tracing also stops them briefly around each call."""
     try:
         tasks = [
             (task / "stat").read_text().rpartition(")")[2].split()[0]
             for task in Path(f"/proc/{pid}/task").iterdir()
         ]
     except OSError:
-        return True  # it ended
+        return True  # The process has exited.
     return set(tasks) <= set("TtZ")
 
 
 def _wait_attached(pid: int, tracer: subprocess.Popen[bytes]) -> None:
-    """Until every thread is traced."""
+    """Wait until every thread is traced."""
     end = time.monotonic() + _ATTACH_S
     while not all(_is_traced(task) for task in Path(f"/proc/{pid}/task").iterdir()):
         if tracer.poll() is not None:
-            raise Unreached(f"strace ended with {tracer.returncode}")
+            raise Unreached(f"strace exited with {tracer.returncode}")
         if time.monotonic() >= end:
             raise Unreached(f"strace did not attach to {pid}")
         time.sleep(0.005)
@@ -103,5 +109,5 @@ def _is_traced(task: Path) -> bool:
     try:
         status = (task / "status").read_text()
     except OSError:
-        return True  # a thread that ended
+        return True  # The thread has exited.
     return "TracerPid:\t0\n" not in status

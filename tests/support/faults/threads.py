@@ -1,4 +1,4 @@
-"""A process that can start no thread, as at the limit of its control group."""
+"""Prevents this process from starting threads, as if it had reached its cgroup limit."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def no_new_threads() -> Iterator[None]:
-    """There is no memory for such a stack."""
+    """Make thread creation fail by requesting a stack that is too large to allocate."""
     before = threading.stack_size(1 << 62)
     try:
         yield

@@ -13,7 +13,7 @@ from sos.tools.prove.disk import fill, free
 
 @contextmanager
 def small_disk(directory: Path, size_bytes: int) -> Iterator[None]:
-    """A tmpfs of ``size_bytes`` at ``directory`` meanwhile. Raises: CalledProcessError, OSError."""
+    """Mount a tmpfs at ``directory`` within the block. Raises CalledProcessError or OSError."""
     options = f"size={size_bytes},mode=0700"
     subprocess.run(
         ["mount", "-t", "tmpfs", "-o", options, "tmpfs", str(directory)],
@@ -27,7 +27,7 @@ def small_disk(directory: Path, size_bytes: int) -> Iterator[None]:
 
 
 def leave_inodes(directory: Path, count: int) -> None:
-    """Only ``count`` more files fit into the tmpfs at ``directory``. Raises: CalledProcessError."""
+    """Leave ``count`` free inodes in the tmpfs at ``directory``. Raises CalledProcessError."""
     space = os.statvfs(directory)
     options = f"remount,nr_inodes={space.f_files - space.f_ffree + count}"
     subprocess.run(["mount", "-o", options, str(directory)], check=True, capture_output=True)

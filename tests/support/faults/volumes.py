@@ -1,8 +1,9 @@
-"""Small real file systems whose power can be cut: ext4 on a loop device, its image in memory (needs root).
+"""Small real file systems that can lose power: ext4 on a loop device with an in-memory image.
 
-A power cut is ext4's own: it shuts down at once and writes nothing more (``EXT4_IOC_SHUTDOWN``), so what was not synced
-is gone, torn or there, as its journal has it when it is mounted again. Not modelled: a disk that lies about syncs;
-``syncs_ignored`` makes one, by an overlay that leaves every sync out, and durability checks must then fail.
+This needs root. ``EXT4_IOC_SHUTDOWN`` simulates the power loss by stopping all writes at once.
+After a remount, unsynced data is lost, torn or intact according to the ext4 journal. The disk
+honours syncs unless ``syncs_ignored`` is set. That option adds an overlay that skips every sync,
+and durability checks must then fail.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _UNMOUNT_S: Final = 20.0
 
 
 def run(*command: str) -> None:
-    """Raises: OSError with what the command complained about."""
+    """Run ``command`` and raise OSError with its error output if it fails."""
     done = subprocess.run(command, capture_output=True, text=True)
     if done.returncode != 0:
         raise OSError(f"{' '.join(command)}: {done.stderr.strip() or done.returncode}")
@@ -31,17 +32,18 @@ def run(*command: str) -> None:
 
 @dataclass(slots=True, kw_only=True)
 class Volume:
-    """The disk of one node, mounted at ``target``. ``image`` stands where there is room, best in memory."""
+    """One node's disk, mounted at ``target``. ``image`` is best placed in memory."""
 
     image: Path
     target: Path
     size_bytes: int
     syncs_ignored: bool = False
-    options: str = "data=ordered"  # "data=writeback": after a power cut a file may be long, and hold other bytes
+    # With "data=writeback", a power loss may leave a file with its new size but unrelated content.
+    options: str = "data=ordered"
     power_cuts: int = 0
 
     def make(self) -> None:
-        """An empty file system, mounted."""
+        """Create an empty file system and mount it."""
         with self.image.open("wb") as file:
             file.truncate(self.size_bytes)
         run("mkfs.ext4", "-q", "-m", "0", "-E", "lazy_itable_init=0", str(self.image))
@@ -63,22 +65,23 @@ class Volume:
         )
         lost = self._disk / "lost+found"
         if lost.exists():
-            lost.rmdir()  # a data directory holds nothing that SOS did not make
+            lost.rmdir()  # A data directory must contain only entries that SOS created.
         if self.syncs_ignored:
             upper, work, lower = (self._disk / name for name in ("upper", "work", "lower"))
             for directory in (upper, work, lower):
                 directory.mkdir(exist_ok=True)
-            shutil.rmtree(work / "work", ignore_errors=True)  # the mark of a mount that died
+            # Remove the marker that an unclean volatile mount leaves.
+            shutil.rmtree(work / "work", ignore_errors=True)
             layers = f"lowerdir={lower},upperdir={upper},workdir={work},volatile"
             run("mount", "-t", "overlay", "-o", layers, "overlay", str(self.target))
         self.target.chmod(0o700)
 
     def sync(self) -> None:
-        """All that was written is durable, whatever became of syncs."""
+        """Make all written data durable, even if syncs are ignored."""
         run("sync", "--file-system", str(self._disk))
 
     def cut_power(self) -> None:
-        """What was not synced is lost; whoever still runs gets EIO. Mount it again with ``restore``."""
+        """Lose unsynced data. Running processes get EIO until ``restore`` remounts the disk."""
         descriptor = os.open(self._disk, os.O_RDONLY)
         try:
             fcntl.ioctl(descriptor, _SHUTDOWN, struct.pack("I", _WITHOUT_JOURNAL_FLUSH))
@@ -87,21 +90,21 @@ class Volume:
         self.power_cuts += 1
 
     def fail(self) -> None:
-        """The file system finds itself damaged and turns read-only, as after a write error of its journal."""
+        """Make the file system report an error and turn read-only, as after a journal failure."""
         number = os.stat(self._disk).st_dev
         device = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}").resolve().name
         Path(f"/sys/fs/ext4/{device}/trigger_fs_error").write_text("planned fault")
 
     def restore(self) -> None:
-        """Power is back, or the file system checked: mounted again. No process may use it."""
+        """Check and remount the file system. No process may be using it."""
         self.unmount()
         done = subprocess.run(["e2fsck", "-p", str(self.image)], capture_output=True, text=True)
-        if done.returncode > 2:  # 1 and 2: repaired
+        if done.returncode > 2:  # Exit codes 1 and 2 mean that errors were repaired.
             raise OSError(f"e2fsck: {done.stdout.strip()}")
         self.mount()
 
     def unmount(self) -> None:
-        """Nothing happens if it is not mounted."""
+        """Unmount the file system if it is mounted."""
         for target in dict.fromkeys((self.target, self._disk)):
             end = time.monotonic() + _UNMOUNT_S
             while os.path.ismount(target):
@@ -110,4 +113,4 @@ class Volume:
                 except OSError:
                     if time.monotonic() > end:
                         raise
-                    time.sleep(0.02)  # the last file of a killed process is just closed
+                    time.sleep(0.02)  # A killed process may still be closing its files.

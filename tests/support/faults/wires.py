@@ -1,7 +1,7 @@
-"""``Links`` made of a bridge and one cable per node: real packets, lost, late and out of order.
+"""Implements ``Links`` with a bridge and one veth pair per node, so faults act on real packets.
 
-Every node has a network namespace with one address; the bridge stands in a namespace that the test steps into
-(``entered``), so that clients reach every node whatever is cut between nodes.
+Every node has a network namespace with one address. The bridge is in another namespace, which the
+test joins with ``entered``, so clients reach every node during any partition.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ _CLIENTS: Final = 254
 
 
 class Wires:
-    """A network for ``names``. ``close`` it when its nodes have ended."""
+    """A network for the nodes ``names``. Call ``close`` after they have exited."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self._switch = NetworkNamespace()
-        self._rooms: dict[str, NetworkNamespace] = {}
+        self._namespaces: dict[str, NetworkNamespace] = {}
         self._ports: dict[str, str] = {}
         self._addresses: dict[str, str] = {}
         self._serial = count(1)
@@ -35,7 +35,7 @@ class Wires:
         run("ip", "addr", "add", f"{_SUBNET}.{_CLIENTS}/24", "dev", "br0")
         run("ip", "link", "set", "br0", "up")
         for number, name in enumerate(names, start=1):
-            room = self._rooms[name] = NetworkNamespace()
+            namespace = self._namespaces[name] = NetworkNamespace()
             port, address = f"port{number}", f"{_SUBNET}.{number}"
             self._ports[name], self._addresses[name] = port, address
             run(
@@ -49,24 +49,24 @@ class Wires:
                 "name",
                 "eth0",
                 "netns",
-                room.path,
+                namespace.path,
             )
             run("ip", "link", "set", port, "master", "br0", "up")
-            room.run("ip", "addr", "add", f"{address}/24", "dev", "eth0")
-            room.run("ip", "link", "set", "eth0", "up")
+            namespace.run("ip", "addr", "add", f"{address}/24", "dev", "eth0")
+            namespace.run("ip", "link", "set", "eth0", "up")
 
     @contextmanager
     def entered(self) -> Iterator[None]:
-        """This thread, and the threads and processes that it starts, stand where clients stand meanwhile."""
+        """Move this thread, and whatever it starts, into the clients' namespace for the block."""
         with self._switch.entered():
             yield
 
     def place(self, name: str) -> Place:
-        return Place(host=self._addresses[name], prefix=self._rooms[name].prefix)
+        return Place(host=self._addresses[name], prefix=self._namespaces[name].prefix)
 
     def room(self, name: str) -> NetworkNamespace:
         """The namespace of a node."""
-        return self._rooms[name]
+        return self._namespaces[name]
 
     # --- faults -----------------------------------------------------------------------------------
     def cut(self, directions: Iterable[Direction]) -> NetworkFault:
@@ -79,11 +79,11 @@ class Wires:
         rules = []
         for source, target in directions:
             way = f'iifname "{self._ports[source]}" oifname "{self._ports[target]}"'
-            # Only what a node sent is a hit, not the kernel's own talk of addresses and neighbours.
+            # Only IP packets count as hits, not the kernel's address and neighbour discovery.
             rules.append(f"{way} ether type ip {when} counter {verdict}")
             rules.append(f"{way} ether type != ip {when} {verdict}")
         chain = "type filter hook forward priority 0 ;"
-        return self._kept(
+        return self._track(
             _Table(self._switch, "bridge", f"fault{next(self._serial)}", chain, rules)
         )
 
@@ -95,32 +95,32 @@ class Wires:
             sources.setdefault(target, []).append(self._addresses[source])
         held: list[NetworkFault] = []
         for target, addresses in sources.items():
-            room, number = self._rooms[target], next(self._serial)
-            with room.entered():
+            namespace, number = self._namespaces[target], next(self._serial)
+            with namespace.entered():
                 held.append(PacketHolder(number, delay_s=delay_s, jitter_s=jitter_s))
-            held.append(_Queued(room, addresses, number))
-        return self._kept(_Together(held))
+            held.append(_Queued(namespace, addresses, number))
+        return self._track(_CombinedFault(held))
 
     def narrow(self, name: str, *, bytes_s: int) -> NetworkFault:
-        return self._kept(_Narrowed(self._rooms[name], bytes_s))
+        return self._track(_BandwidthLimit(self._namespaces[name], bytes_s))
 
     def reset(self, one: str, other: str) -> int:
-        told = self._rooms[one].run("ss", "-K", "-H", "-t", "dst", self._addresses[other])
-        return len(told.splitlines())
+        output = self._namespaces[one].run("ss", "-K", "-H", "-t", "dst", self._addresses[other])
+        return len(output.splitlines())
 
-    def _kept(self, fault: NetworkFault) -> NetworkFault:
+    def _track(self, fault: NetworkFault) -> NetworkFault:
         self._open.append(fault)
         return fault
 
     def close(self) -> None:
         for fault in self._open:
             fault.heal()
-        for namespace in (*self._rooms.values(), self._switch):
+        for namespace in (*self._namespaces.values(), self._switch):
             namespace.close()
 
 
 class _Table:
-    """One table of packet filter rules; their counters are its hits."""
+    """An nftables table. The rule counters give the fault's hits."""
 
     def __init__(
         self, where: NetworkNamespace, family: str, name: str, chain: str, rules: list[str]
@@ -135,8 +135,8 @@ class _Table:
     def hits(self) -> int:
         if self._final is not None:
             return self._final
-        told = json.loads(self._where.run("nft", "-j", "list", "table", *self._id))
-        return sum(packets for packets in _counters(told))
+        output = json.loads(self._where.run("nft", "-j", "list", "table", *self._id))
+        return sum(packets for packets in _counters(output))
 
     def heal(self) -> None:
         if self._final is None:
@@ -156,47 +156,50 @@ def _counters(document: Any) -> Iterator[int]:
                 yield from _counters(value)
 
 
-class _Narrowed:
-    """A token bucket at a node's cable."""
+class _BandwidthLimit:
+    """A token bucket on a node's network interface."""
 
-    def __init__(self, room: NetworkNamespace, bytes_s: int) -> None:
-        self._room = room
+    def __init__(self, namespace: NetworkNamespace, bytes_s: int) -> None:
+        self._namespace = namespace
         self._final: int | None = None
         rate = ("rate", f"{bytes_s}bps", "burst", "16kb", "latency", "400ms")
-        room.run("tc", "qdisc", "add", "dev", "eth0", "root", "tbf", *rate)
+        namespace.run("tc", "qdisc", "add", "dev", "eth0", "root", "tbf", *rate)
 
     def hits(self) -> int:
         if self._final is not None:
             return self._final
-        told = json.loads(self._room.run("tc", "-s", "-j", "qdisc", "show", "dev", "eth0"))
-        return int(told[0]["overlimits"])
+        output = json.loads(self._namespace.run("tc", "-s", "-j", "qdisc", "show", "dev", "eth0"))
+        return int(output[0]["overlimits"])
 
     def heal(self) -> None:
         if self._final is None:
             self._final = self.hits()
-            self._room.run("tc", "qdisc", "del", "dev", "eth0", "root")
+            self._namespace.run("tc", "qdisc", "del", "dev", "eth0", "root")
 
 
 class _Queued:
-    """Packets from some addresses wait in a queue. By iptables: not every kernel with queues has nft's rule for them."""
+    """Sends packets from the given addresses to a netfilter queue.
 
-    def __init__(self, room: NetworkNamespace, addresses: list[str], queue: int) -> None:
-        self._room = room
+    This uses iptables, because some kernels support queues but lack the nftables rule for them.
+    """
+
+    def __init__(self, namespace: NetworkNamespace, addresses: list[str], queue: int) -> None:
+        self._namespace = namespace
         target = ("-j", "NFQUEUE", "--queue-num", str(queue), "--queue-bypass")
         self._rules = [("INPUT", "-s", address, *target) for address in addresses]
         for rule in self._rules:
-            room.run("iptables-legacy", "-w", "-A", *rule)
+            namespace.run("iptables-legacy", "-w", "-A", *rule)
 
     def hits(self) -> int:
-        return 0  # the holder of the queue counts
+        return 0  # ``PacketHolder`` counts the hits.
 
     def heal(self) -> None:
         while self._rules:
-            self._room.run("iptables-legacy", "-w", "-D", *self._rules.pop())
+            self._namespace.run("iptables-legacy", "-w", "-D", *self._rules.pop())
 
 
-class _Together:
-    """Several faults that are one."""
+class _CombinedFault:
+    """Several faults that are counted and healed as one."""
 
     def __init__(self, parts: list[NetworkFault]) -> None:
         self._parts = parts

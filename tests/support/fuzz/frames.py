@@ -1,6 +1,7 @@
-"""Every decoder of bytes that another process of the cluster sends, as a function of bytes (``tests.support.fuzz.parsers``).
+"""Fuzz targets for the decoders of cluster messages (see ``tests.support.fuzz.parsers``).
 
-Who sends them has proved the cluster's key, and may still run on broken memory, or another release.
+The sender has authenticated with the cluster key, but it may have faulty memory or run a different
+release.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from sos.raft.messages import MessageRefused
 from sos.s3.http.parser import WireError
 
 _PEER: Final = NodeId("n2@0000000000000002")
-# As ``sos.cluster.inbox`` reads them.
+# The decoders that ``sos.cluster.inbox`` uses.
 _FIELDS: Final[dict[AppKind, Callable[[list[Any]], object]]] = {
     AppKind.PROPOSALS: lambda fields: messages.check_rows(fields[0], middle_max=1 << 62),
     AppKind.ANSWERS: lambda fields: messages.check_rows(fields[0], middle_max=255),
@@ -43,7 +44,7 @@ _FIELDS: Final[dict[AppKind, Callable[[list[Any]], object]]] = {
 
 
 def _raft(data: bytes) -> object:
-    """What is read is what would be sent."""
+    """Decode a Raft message and check that it survives a round trip."""
     message = raft_messages.decode(data)
     assert raft_messages.decode(raft_messages.encode(message)) == message
     return message
@@ -55,7 +56,7 @@ def _core(data: bytes) -> object:
 
 
 def _blob(data: bytes) -> object:
-    """The first byte says which frame it is."""
+    """Decode a blob RPC frame. The first byte selects the decoder."""
     decoders = (
         blob_wire.decode_hello,
         blob_wire.decode_request,
@@ -75,7 +76,10 @@ def _link(data: bytes) -> object:
 
 
 def _catalog(data: bytes) -> object:
-    """The first byte says what it is. A command that is read is written alike, or in the form of its release."""
+    """Decode a catalog value. The first byte selects the decoder.
+
+    A command must survive a round trip, although it may be encoded in another version's format.
+    """
     kind, data = data[:1], data[1:]
     if kind == b"c":
         command = decode_command(data)
@@ -85,8 +89,8 @@ def _catalog(data: bytes) -> object:
     return decoders[kind[0] % len(decoders)](data) if kind else None
 
 
-def _refusing(decode: Callable[[bytes], object], *declared: type[Exception]) -> Any:
-    """``decode``, whose declared errors are refusals like those of a client's bytes."""
+def _with_declared_errors(decode: Callable[[bytes], object], *declared: type[Exception]) -> Any:
+    """Wrap ``decode`` so that its declared errors become WireError, an expected rejection."""
 
     def read(data: bytes) -> object:
         try:
@@ -98,10 +102,10 @@ def _refusing(decode: Callable[[bytes], object], *declared: type[Exception]) -> 
 
 
 DECODERS: Final[dict[str, Callable[[bytes], object]]] = {
-    "frame_blob": _refusing(_blob, blob_wire.WireError),
-    "frame_catalog": _refusing(_catalog, PackingError),
-    "frame_core": _refusing(_core, AppRefused, PackingError),
-    "frame_formation": _refusing(formation_messages.decode, MessageRefused),
-    "frame_link": _refusing(_link, protocol.ProtocolError),
-    "frame_raft": _refusing(_raft, MessageRefused),
+    "frame_blob": _with_declared_errors(_blob, blob_wire.WireError),
+    "frame_catalog": _with_declared_errors(_catalog, PackingError),
+    "frame_core": _with_declared_errors(_core, AppRefused, PackingError),
+    "frame_formation": _with_declared_errors(formation_messages.decode, MessageRefused),
+    "frame_link": _with_declared_errors(_link, protocol.ProtocolError),
+    "frame_raft": _with_declared_errors(_raft, MessageRefused),
 }

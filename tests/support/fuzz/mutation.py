@@ -1,4 +1,7 @@
-"""Inputs made from a corpus: bytes changed, cut, doubled, joined; always the same ones for a seed."""
+"""Derives inputs from a corpus by changing, cutting, repeating and splicing bytes.
+
+The same seed always gives the same inputs.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from tests.support.fuzz.parsers import verdict
 
 CORPUS: Final = Path(__file__).parent / "corpus"
 INPUT_BYTES_MAX: Final = 4096
-# What parsers trip over: ends of lines, numbers at the edges, text that is none, markup.
+# Tokens that often break parsers: line endings, boundary numbers, invalid text and markup.
 _TOKENS: Final = (
     *(b"\r\n", b"\r", b"\n", b"\r\n\r\n", b"\0", b"\x7f", b" ", b"\t", b'"', b"'", b"\\"),
     *(b"%", b"%00", b"%2F", b"%ff", b"%C3%A4", b"+", b"&", b"=", b"?", b"/", b"//", b"..", b"*"),
@@ -25,7 +28,7 @@ _TOKENS: Final = (
 
 
 def load(name: str) -> list[bytes]:
-    """The kept inputs of a parser; in the file, a character is a byte."""
+    """Load a parser's corpus. Each character in the file represents one byte."""
     return [text.encode("latin-1") for text in json.loads(_path(name).read_text())]
 
 
@@ -39,33 +42,33 @@ def _path(name: str) -> Path:
 
 
 def mutations(corpus: list[bytes], seed: int) -> Iterator[bytes]:
-    """Without end. What is appended to ``corpus`` meanwhile is mutated as well."""
-    chance = random.Random(seed)
+    """Yield mutated inputs forever, including mutations of later additions to ``corpus``."""
+    rng = random.Random(seed)
     while True:
-        data = chance.choice(corpus)
-        for _ in range(chance.choice((1, 1, 1, 2, 4, 8))):
-            data = _mutate(data, corpus, chance)
+        data = rng.choice(corpus)
+        for _ in range(rng.choice((1, 1, 1, 2, 4, 8))):
+            data = _mutate(data, corpus, rng)
         yield data[:INPUT_BYTES_MAX]
 
 
-def _mutate(data: bytes, corpus: Sequence[bytes], chance: random.Random) -> bytes:
-    start, stop = sorted(chance.randint(0, len(data)) for _ in range(2))
-    match chance.randrange(7):
+def _mutate(data: bytes, corpus: Sequence[bytes], rng: random.Random) -> bytes:
+    start, stop = sorted(rng.randint(0, len(data)) for _ in range(2))
+    match rng.randrange(7):
         case 0:
-            new = bytes([chance.randrange(256)])
+            new = bytes([rng.randrange(256)])
             return data[:start] + new + data[start + 1 :]
         case 1:
             return data[:start] + data[stop:]
         case 2:
-            return data[:start] + data[start:stop] * chance.randint(2, 12) + data[stop:]
+            return data[:start] + data[start:stop] * rng.randint(2, 12) + data[stop:]
         case 3:
             return data[:start]
         case 4:
-            return data[:start] + chance.choice(corpus)[stop:]
+            return data[:start] + rng.choice(corpus)[stop:]
         case 5:
-            return data[:start] + chance.choice(_TOKENS) + data[start:]
+            return data[:start] + rng.choice(_TOKENS) + data[start:]
         case _:
-            return data[:start] + chance.choice(_TOKENS) + data[stop:]
+            return data[:start] + rng.choice(_TOKENS) + data[stop:]
 
 
 def search(
@@ -75,9 +78,9 @@ def search(
     seed: int,
     ends: Callable[[int], bool],
 ) -> Iterator[tuple[bytes, Exception]]:
-    """Run inputs until ``ends(count)``. Yields: those at which something undeclared rose.
+    """Run inputs until ``ends(count)`` and yield each one that raises an undeclared error.
 
-    An input with a verdict that no other had joins ``corpus``.
+    An input with a new verdict is added to ``corpus``.
     """
     seen = {verdict(parser, data) for data in corpus}
     for count, data in enumerate(mutations(corpus, seed)):

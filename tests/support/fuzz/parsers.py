@@ -1,7 +1,8 @@
-"""Every parser of bytes that a client sends (of what nodes send: ``frames``), as a function of bytes: what it says, or an error that it declares.
+"""Fuzz targets for every parser of client input. ``frames`` has those for cluster messages.
 
-A row returns something that may be compared (parsers that are fed in pieces: the same for any pieces) and raises
-``S3Error`` or ``WireError`` alone. Whatever else rises would be a 500, or a connection that dies.
+A target takes bytes and returns a comparable value. For an incremental parser, the value must not
+depend on how the input is split. A target may raise only ``S3Error`` or ``WireError``; any other
+exception would cause a 500 or a dropped connection.
 """
 
 from __future__ import annotations
@@ -69,7 +70,10 @@ _WITHOUT_OPERATION: Final = frozenset({"PostObject", "Preflight"})
 
 
 def verdict(parser: Callable[[bytes], object], data: bytes) -> str:
-    """What became of ``data``, in a word: ``read`` or the error's code. A refusal must fit in an error document."""
+    """Return "read" if ``data`` parses, or else the error code.
+
+    An S3 error must also render as an error document.
+    """
     try:
         parser(data)
     except S3Error as error:
@@ -80,7 +84,7 @@ def verdict(parser: Callable[[bytes], object], data: bytes) -> str:
     return "read"
 
 
-# --- heads ------------------------------------------------------------------------------------------
+# --- heads ----------------------------------------------------------------------------------------
 def _head(data: bytes) -> RequestHead:
     return parse_head(parse_wire(data))
 
@@ -105,7 +109,7 @@ def _authorization(data: bytes) -> object:
 
 
 def _query(data: bytes) -> object:
-    """A query of a listing: a parameter that is refused does not keep the others from being read."""
+    """Parse a listing query with every parser, even if an earlier one rejects it."""
     params = dict(parse_query(data.decode("utf-8", "surrogateescape")))
     readers: tuple[Callable[[dict[str, str]], object], ...] = (
         parse_list_parameters,
@@ -147,7 +151,7 @@ def _ids(data: bytes) -> object:
     return text
 
 
-# --- bodies -----------------------------------------------------------------------------------------
+# --- bodies ---------------------------------------------------------------------------------------
 def _tagging_header(data: bytes) -> object:
     return parse_tagging_header(data.decode("latin-1"))
 
@@ -173,7 +177,7 @@ def _lifecycle(data: bytes) -> object:
 
 
 def _locks(data: bytes) -> object:
-    """A default retention, a retention, or a legal hold."""
+    """Parse a default retention, a retention or a legal hold."""
     try:
         default = parse_lock_configuration(data)
     except S3Error:
@@ -191,7 +195,7 @@ def _locks(data: bytes) -> object:
 
 
 def _bucket_policy(data: bytes) -> object:
-    """What is read can be evaluated, whatever is asked."""
+    """Parse a bucket policy and check that it can be evaluated for various requests."""
     policy = parse_bucket_policy(data, "b")
     for context in (
         {},
@@ -211,7 +215,7 @@ def _acl(data: bytes) -> object:
 
 
 def _access(data: bytes) -> object:
-    """Ownership controls, or a public access block."""
+    """Parse ownership controls or a public access block."""
     try:
         return render_ownership(parse_ownership(data))
     except S3Error:
@@ -219,7 +223,7 @@ def _access(data: bytes) -> object:
 
 
 def _policy(data: bytes) -> object:
-    """The text of a policy; its form holds nothing but a key."""
+    """Parse a POST policy and check it against a form that has only a key."""
 
     policy = parse_policy(b64encode(data).decode())
     check_policy(policy, {"key": "k"}, bucket="b", now_ms=NOW_MS)
@@ -230,9 +234,9 @@ def _policy_field(data: bytes) -> object:
     return parse_policy(data.decode("utf-8", "replace"))
 
 
-# --- bodies that come in pieces ------------------------------------------------------------------------
+# --- incrementally parsed bodies ------------------------------------------------------------------
 def _pieces(data: bytes) -> list[list[bytes]]:
-    """``data`` whole, byte by byte, and in three."""
+    """Return ``data`` split three ways: whole, byte by byte, and in thirds."""
     edges = sorted({0, len(data) // 3, len(data) // 3 * 2, len(data)})
     return [
         [data],
@@ -241,7 +245,7 @@ def _pieces(data: bytes) -> list[list[bytes]]:
     ]
 
 
-def _the_same_for_any_pieces(read: Callable[[list[bytes]], object], data: bytes) -> object:
+def _check_split_invariance(read: Callable[[list[bytes]], object], data: bytes) -> object:
     outcomes: list[object] = []
     refusals: list[S3Error | WireError] = []
     for pieces in _pieces(data):
@@ -260,14 +264,14 @@ def _chunks(data: bytes) -> object:
     def read(pieces: list[bytes]) -> object:
         return decode(pieces, decoded_bytes=DECODED_BYTES, signed=False)
 
-    return _the_same_for_any_pieces(read, data)
+    return _check_split_invariance(read, data)
 
 
 def _signed_chunks(data: bytes) -> object:
     def read(pieces: list[bytes]) -> object:
         return decode(pieces, decoded_bytes=DECODED_BYTES, signed=True, trailer_name=TRAILER)
 
-    return _the_same_for_any_pieces(read, data)
+    return _check_split_invariance(read, data)
 
 
 def _trailers(data: bytes) -> object:
@@ -277,7 +281,7 @@ def _trailers(data: bytes) -> object:
             [start, *pieces], decoded_bytes=DECODED_BYTES, signed=False, trailer_name=TRAILER
         )
 
-    return _the_same_for_any_pieces(read, data)
+    return _check_split_invariance(read, data)
 
 
 def _transfer(data: bytes) -> object:
@@ -288,7 +292,7 @@ def _transfer(data: bytes) -> object:
             body += b"".join(taken)
         return body, decoder.finished
 
-    return _the_same_for_any_pieces(read, data)
+    return _check_split_invariance(read, data)
 
 
 def _form(data: bytes) -> object:
@@ -298,7 +302,7 @@ def _form(data: bytes) -> object:
         form.finish()
         return form.fields, form.file_name, content
 
-    return _the_same_for_any_pieces(read, data)
+    return _check_split_invariance(read, data)
 
 
 def _boundary(data: bytes) -> object:

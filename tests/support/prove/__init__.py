@@ -1,0 +1,1 @@
+"""In-memory and deliberately faulty S3 stores for testing `sos prove`."""

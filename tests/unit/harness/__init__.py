@@ -1,0 +1,1 @@
+"""Tests of the test harnesses and checkers themselves."""

@@ -1,4 +1,4 @@
-"""What a chaos run concludes from what it read at rest."""
+"""Tests of the verdict that a chaos run derives from its final reads."""
 
 from __future__ import annotations
 
@@ -8,11 +8,12 @@ from tests.chaos.load import Recorder
 from tests.chaos.verdict import contradictions, extend, idle_reigns
 from tests.support.checkers.history import Kind, Op
 
-PUT = Op(id=1, kind=Kind.PUT, key="k", called=0.0, returned=None, value="v")  # nobody knows
+# The outcome of this write is unknown.
+PUT = Op(id=1, kind=Kind.PUT, key="k", called=0.0, returned=None, value="v")
 
 
 def _reads(at: float, value: str | None) -> Iterator[Op]:
-    """Through every node."""
+    """Yield one read through each node."""
     for number in range(3):
         called = at + number
         yield Op(
@@ -21,8 +22,8 @@ def _reads(at: float, value: str | None) -> Iterator[Op]:
         )  # fmt: skip
 
 
-def test_what_all_nodes_showed_must_outlive_their_restart() -> None:
-    """P1: a write whose outcome nobody knew is kept from the moment that somebody was shown it."""
+def test_observed_write_must_survive_a_restart() -> None:
+    """P1: a write with an unknown outcome must be durable once a client has read it."""
     recorder = Recorder(ops=[PUT])
 
     assert extend(recorder, _reads(10.0, "v")) == []
@@ -33,23 +34,23 @@ def test_what_all_nodes_showed_must_outlive_their_restart() -> None:
     assert contradictions(found) == found
 
 
-def test_a_write_that_nobody_saw_may_be_lost() -> None:
-    """faults.md 2.2: an unknown write took effect, or never will."""
+def test_unobserved_write_with_unknown_outcome_may_be_lost() -> None:
+    """A write with an unknown outcome may never take effect."""
     recorder = Recorder(ops=[PUT])
 
     assert extend(recorder, _reads(10.0, None)) == []
     assert extend(recorder, _reads(20.0, None)) == []
 
 
-def test_a_node_that_does_not_answer_proves_no_lost_write() -> None:
-    """The control run must find what it was made for, not that something is down."""
+def test_unavailable_node_is_not_a_lost_write() -> None:
+    """A control run must detect its injected data loss; an unavailable node does not count."""
     problems = ["alive: k cannot be read through n1: TimeoutError()", "state: the nodes differ"]
 
     assert contradictions([*problems, "load: 3 operations are too hard to judge"]) == []
 
 
-def test_each_leader_must_let_somebody_swap() -> None:
-    """Scenario 99: progress in every term; a refused swap is none, nor is one whose outcome nobody knows."""
+def test_every_term_needs_a_successful_swap() -> None:
+    """Every term needs a successful swap. Rejected swaps and unknown outcomes do not count."""
     ops = [
         Op(
             id=number, kind=Kind.CONDITIONAL_PUT, key="k", called=returned - 0.5, returned=returned,

@@ -1,4 +1,4 @@
-"""Do the two history checkers tell right from wrong? Judged by brute force, by correct stores, by planted lies."""
+"""Tests the two history checkers with brute force, valid histories and injected anomalies."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from tests.support.checkers import linearizability, witness
 from tests.support.checkers.history import Kind, Op
 from tests.support.checkers.judging import judge
 from tests.support.checkers.random_history import (
-    brute,
+    anomalous_histories,
+    brute_force,
     compare_with_brute_force,
     correct_store,
-    liars,
     small,
 )
 
 
 def test_the_checker_agrees_with_brute_force() -> None:
-    """P2: a checker that differs from "try every order" on any small history is worthless.
+    """P2: the checker agrees with trying every order on small histories.
 
-    More of them: ``python -m tests.support.checkers.random_history 250000``.
+    For a longer run, use ``python -m tests.support.checkers.random_history 250000``.
     """
     impossible = compare_with_brute_force(1, 4_000)
 
@@ -32,25 +32,28 @@ def test_the_checker_agrees_with_brute_force() -> None:
 
 
 def test_correct_histories_are_accepted() -> None:
-    """P2, P8: no false alarm from either checker, with and without groups."""
+    """P2, P8: neither checker reports a false positive, with or without groups of keys."""
     for group_keys in (1, 4):
         ops = correct_store(7, size=4_000, groups=20, group_keys=group_keys, clients=8)
         assert linearizability.check(ops).holds
         assert witness.check(ops) == []
 
 
-def test_planted_lies_are_found() -> None:
-    """P2, P8: at least 18 of 20 lies in long histories (the rest are legal by overlap); the witness finds all."""
+def test_injected_anomalies_are_found() -> None:
+    """P2, P8: the checker finds at least 18 of 20 anomalies, and the witness check finds all.
+
+    The remaining anomalies are linearizable because operations overlap.
+    """
     found = [0, 0]
-    for ops in liars(20):
+    for ops in anomalous_histories(20):
         found[0] += not linearizability.check(ops).holds
         found[1] += bool(witness.check(ops))
     assert found[0] >= 18
     assert found[1] == 20
 
 
-def test_what_cannot_be_decided_is_no_pass(monkeypatch: pytest.MonkeyPatch) -> None:
-    """faults.md 2.4: too many orders to try is a failure of the load, unless one is found that explains all."""
+def test_undecidable_history_does_not_pass(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A history with too many possible orders fails as "load", unless a valid order is found."""
     few = partial(checker.find_culprit, expansions_max=20)
     monkeypatch.setattr(checker, "find_culprit", few)
     ops = [
@@ -64,9 +67,9 @@ def test_what_cannot_be_decided_is_no_pass(monkeypatch: pytest.MonkeyPatch) -> N
     assert [promise for promise, _ in judge(ops)] == ["load"]
 
 
-def test_an_order_is_found_where_brute_force_finds_one() -> None:
-    """And nowhere else: it has the last word on what the checker gave up."""
+def test_order_search_agrees_with_brute_force() -> None:
+    """``finds_order`` must be exact, because it decides the histories that the checker cannot."""
     draw = random.Random(2)
     for _ in range(1_500):
         ops = small(draw)
-        assert finds_order(ops) == brute({}, ops), ops
+        assert finds_order(ops) == brute_force({}, ops), ops

@@ -1,4 +1,4 @@
-"""Every scenario of the fault plan has something that makes it, and nothing is named that is no more."""
+"""Every scenario in ``tests.chaos.scenarios`` is covered, and the tests named there exist."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from tests.support.faults.plan import Fault
 REPOSITORY = Path(__file__).parents[3]
 
 
-def test_every_scenario_is_made_somewhere() -> None:
-    """Fault plan, section 4: 1 to 99, each by a chaos fault for certain, by a test of its own, in simulation or by hand."""
+def test_every_scenario_is_covered() -> None:
+    """Each of the 99 scenarios has a nemesis, a dedicated test, a simulation or a manual run."""
     made = {number for nemesis in NEMESES.values() for number in nemesis.scenarios}
     assert made | set(ELSEWHERE) | SIMULATED | set(BY_HAND) == set(range(1, 100))
 
 
 def test_the_named_tests_exist() -> None:
-    """A test that was renamed or dropped takes its scenario with it unnoticed."""
+    """Otherwise, renaming or deleting a test would silently leave its scenario uncovered."""
     for number, place in ELSEWHERE.items():
         path, _, name = place.partition("::")
         assert f"def {name}(" in (REPOSITORY / path).read_text(), (number, place)
@@ -33,8 +33,8 @@ def _strike(kind: str, hits: int, scenarios: tuple[int, ...] = ()) -> Strike:
     return Strike(fault=fault, hits=hits, scenarios=scenarios)
 
 
-def test_a_run_counts_the_scenarios_that_it_made() -> None:
-    """A crash at one point is not one at all of them, and a fault that touched nothing is none."""
+def test_run_reports_only_scenarios_whose_fault_fired() -> None:
+    """A crash counts only for its own failpoint, and a fault without hits does not count."""
     strikes = [
         _strike("crash-point", 1, CRASH_POINTS["put.replicate.quorum"]),
         _strike("crash-point", 0, CRASH_POINTS["gc.before_unlink"]),

@@ -1,4 +1,4 @@
-"""The soak finds what grows, and only that."""
+"""The soak test reports growing resource usage and nothing else."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ def _grown(*usages: Usage) -> set[str]:
     return {drift.what for drift in drifts(samples) if drift.is_growth}
 
 
-def test_a_leak_shows_and_noise_does_not() -> None:
-    """P18: after the warm-up 5 % more is a finding; a thread more is none, nor are pages of files."""
+def test_leak_is_reported_and_noise_is_not() -> None:
+    """P18: growth of 5% after the warm-up is reported; one more thread or mapped pages are not."""
     steady = [
         Usage(memory_bytes=(100 + n % 3) * MIB, mapped_bytes=n * MIB, descriptors=20 + n % 2)
         for n in range(40)
@@ -29,7 +29,7 @@ def test_a_leak_shows_and_noise_does_not() -> None:
     assert _grown(*warming) == set()
 
 
-def test_what_came_or_went_is_not_compared() -> None:
-    """A process that was restarted starts small: only what was there all the time says something."""
+def test_incomplete_series_are_not_compared() -> None:
+    """A restarted process starts small, so only series present in all samples are compared."""
     samples = [{"n1": Usage(disk_bytes=MIB)}, {"n1": Usage(disk_bytes=MIB), "n1 core": Usage()}]
     assert {drift.what for drift in drifts(samples * 4)} == {"n1 disk_bytes"}

@@ -1,4 +1,4 @@
-"""Does the judge of whole listings tell right from wrong? Five keys, read in pages of two while others write."""
+"""Tests the listing checker on five keys, read in pages of two during concurrent writes."""
 
 from __future__ import annotations
 
@@ -36,34 +36,34 @@ def _problems(ops: Sequence[Op], walk: Sequence[Page]) -> list[str]:
     return [promise for promise, _ in judge([*ops, *reads(walk, keys)])] + disorder(walk)
 
 
-def test_a_whole_walk_is_accepted() -> None:
-    """P6: every key once, in order."""
+def test_complete_listing_is_accepted() -> None:
+    """P6: every key appears once, in order."""
     assert _problems(PUTS, WALK) == []
 
 
 @pytest.mark.parametrize(
-    ("lie", "page"),
+    ("anomaly", "page"),
     [
-        ("a key in the middle of a page is left out", _page(11, "b", "d", "d")),
-        ("a key between two pages is left out", _page(12, "d", None)),
-        ("a key comes twice", _page(11, "b", "d", "b", "c", "d")),
-        ("a key that never was", _page(11, "b", "d", "c", "cc", "d")),
+        ("a key in the middle of a page is missing", _page(11, "b", "d", "d")),
+        ("a key between two pages is missing", _page(12, "d", None)),
+        ("a key is listed twice", _page(11, "b", "d", "b", "c", "d")),
+        ("a listed key never existed", _page(11, "b", "d", "c", "cc", "d")),
         ("keys out of order", _page(11, "b", "d", "d", "c")),
     ],
 )
-def test_a_walk_that_lies_is_found(lie: str, page: Page) -> None:
-    """P6 (faults.md 2.5): present all the time: exactly once; never there: never; ascending."""
+def test_incorrect_listing_is_detected(anomaly: str, page: Page) -> None:
+    """P6: a key that existed throughout appears once, in order, and no unwritten key appears."""
     walk = [page if page.called == one.called else one for one in WALK]
 
-    assert _problems(PUTS, walk), lie
+    assert _problems(PUTS, walk), anomaly
 
 
-def test_what_changes_meanwhile_may_be_seen_or_not() -> None:
-    """P6: one state that was true while the page was made; not one from before, be it a page earlier."""
+def test_concurrent_write_may_or_may_not_be_listed() -> None:
+    """P6: a page must show a state from during its own request, not from an earlier page."""
     without = [WALK[0], _page(11, "b", "d", "d"), WALK[2]]
     during, before, unknown = (
         _write("c", 11.2, 11.3),
-        _write("c", 10.1, 10.2),  # while the walk was at its first page
+        _write("c", 10.1, 10.2),  # This delete runs during the request for the first page.
         _write("c", 5.0, None),
     )
 
@@ -74,15 +74,15 @@ def test_what_changes_meanwhile_may_be_seen_or_not() -> None:
     assert _problems([*PUTS, unknown], without) == []
 
 
-def test_an_old_value_is_found() -> None:
-    """P6, P8: the ETag in a listing is that of its moment."""
+def test_stale_etag_is_detected() -> None:
+    """P6, P8: a listing must show the ETag that was current during the request."""
     newer = _write("c", 5.0, 6.0, "newer")
 
     assert _problems([*PUTS, newer], WALK) == ["P6"]
 
 
-def test_order_is_that_of_bytes() -> None:
-    """S3 API, ListObjectsV2: UTF-8 binary order, in which U+FFEE stands before U+1F600."""
+def test_keys_are_ordered_by_utf8_bytes() -> None:
+    """S3 API, ListObjectsV2: keys are in UTF-8 binary order, so U+FFEE precedes U+1F600."""
     walk = [_page(1, "", None, "\uffee", "\U0001f600")]
 
     assert disorder(walk) == []
