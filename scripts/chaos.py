@@ -1,14 +1,15 @@
-"""Break a real cluster under load and judge what clients saw.
+"""Inject faults into a real cluster under load, and check the history that the clients saw.
 
-    python3 scripts/chaos.py --minutes 5 --nodes 3           every kind of fault, one after the other
-    python3 scripts/chaos.py --minutes 60 --nodes 5 --pairs  two at a time
+    python3 scripts/chaos.py --minutes 5 --nodes 3           every kind of fault, one at a time
+    python3 scripts/chaos.py --minutes 60 --nodes 5 --pairs  two faults at a time
     python3 scripts/chaos.py --minutes 1 --faults kill-leader cut-leader --seed 7
-    python3 scripts/chaos.py --soak --minutes 40             no faults: does anything grow?
-    python3 scripts/chaos.py --births 50                     new clusters that lose power while they form
-    python3 scripts/chaos.py --control                       disks that ignore syncs: the run must find lost writes
+    python3 scripts/chaos.py --soak --minutes 40             no faults; check for resource leaks
+    python3 scripts/chaos.py --births 50                     power loss during cluster formation
+    python3 scripts/chaos.py --control                       ignore syncs; must find lost writes
 
-Starts its own nodes, as root in a world of its own (network, mounts, processes) that ends with it. Ends with 0 if every
-promise held, with 1 and the violations if not. ``--help`` tells the rest, docs/testing.md what the faults are.
+The script starts its own nodes, as root in temporary network, mount and PID namespaces. It exits
+with 0 if every promise held. Otherwise it prints the violations and exits with 1. ``--help`` lists
+the options, and docs/testing.md describes the faults.
 """
 
 from __future__ import annotations

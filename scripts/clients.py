@@ -1,17 +1,18 @@
-"""Runs unmodified S3 clients from their registries against three real nodes, and says what each did.
+"""Run unmodified S3 clients against three real nodes, and report the result of each.
 
-    python3 scripts/clients.py                    every client, once plain and once while a node restarts
-    python3 scripts/clients.py rclone boto3       some of them
-    python3 scripts/clients.py --tls              over HTTPS, each told of the authority in its documented way
-    python3 scripts/clients.py --virtual          with the bucket in the host name, the clients that can
-    python3 scripts/clients.py --install          only install the clients that tests/compat runs
-    python3 scripts/clients.py --list             what there is
-    python3 scripts/clients.py --markdown         the table of docs/clients.md
+    python3 scripts/clients.py                every client, without and with node restarts
+    python3 scripts/clients.py rclone boto3   only the named clients
+    python3 scripts/clients.py --tls          over HTTPS, with the CA set as each client documents
+    python3 scripts/clients.py --virtual      virtual-hosted style, for clients that support it
+    python3 scripts/clients.py --install      only install the clients that tests/compat runs
+    python3 scripts/clients.py --list         list the clients
+    python3 scripts/clients.py --markdown     print the table of docs/clients.md
 
-Each client gets one endpoint, behind which each connection goes to the next node. It is installed below `.clients/`
-from what `tests/compat/clients/` pins (Python packages, npm, conda-forge, Go and Java modules, OpenTofu and litestream built from theirs) or from Debian
-(rclone, restic, s3cmd);
-what cannot be installed is shown with the reason. A scenario ends at the first thing that is not as it must be.
+Each client gets one endpoint, which distributes connections round-robin over the nodes. Clients are
+installed in `.clients/` from the pins in `tests/compat/clients/` (PyPI, npm, conda-forge, Go and
+Java modules). OpenTofu and litestream are built from their Go modules; rclone, restic and s3cmd
+come from Debian. A client that cannot be installed is reported with the reason. A scenario stops at
+its first failed check.
 """
 
 from __future__ import annotations
@@ -39,28 +40,29 @@ SCENARIO_S_MAX = 420.0
 INSTALL_S_MAX = 1500.0
 RESTARTS_MIN = 2
 DOMAIN = "s3.sos.test"
-# Some clients try three times in two seconds, and a third of new connections meet the node that starts.
+# Restarts are spaced out, because some clients make only three attempts within two seconds, and a
+# third of new connections reach the restarting node.
 RESTART_EVERY_S = 2.5
 
 
 class NotInstalled(Exception):
-    """Why a client cannot be run here."""
+    """A client cannot run on this machine. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Client:
-    """A client and its scenario. ``prepare``: installs it, and returns the command to run."""
+    """A client and its scenario. ``prepare`` installs the client and returns the command to run."""
 
     name: str
-    what: str  # of the scenario, for people
+    what: str  # description of the scenario
     prepare: Callable[[], list[str]]
-    is_virtual: bool = False  # its scenario can put the bucket into the host name
+    is_virtual: bool = False  # the scenario supports virtual-hosted style
     compat: str = "aws"  # the nodes' --s3-compat
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Style:
-    """How clients reach the nodes. ``authority``: the file with the certificate that they are to trust."""
+    """How clients reach the nodes. ``authority`` is the CA certificate that they must trust."""
 
     authority: Path | None = None
     is_virtual: bool = False
@@ -70,7 +72,7 @@ class Style:
         return "http" if self.authority is None else "https"
 
     def environment(self, port: int, work: str) -> dict[str, str]:
-        """Endpoint, proxy and trust, in the variables that the clients' documentation names."""
+        """Return the endpoint, proxy and CA in the variables that the clients document."""
         host = DOMAIN if self.is_virtual else f"127.0.0.1:{port}"
         found = {"SOS_ENDPOINT": f"{self.scheme}://{host}"}
         if self.is_virtual:
@@ -127,7 +129,7 @@ def _run(command: list[str], *, cwd: Path | None = None) -> None:
         raise NotInstalled(f"{' '.join(command[:3])}: {' '.join(last)[:200]}")
 
 
-# --- installing -------------------------------------------------------------------------------------
+# --- installation ---------------------------------------------------------------------------------
 def _pins(group: str) -> Path:
     return (
         HERE / "requirements" / ("package-lock.json" if group == "javascript" else f"{group}.txt")
@@ -213,7 +215,10 @@ def go() -> list[str]:
 
 
 def go_tool(script: str, tool: str, module: str, package: str) -> Callable[[], list[str]]:
-    """A shell scenario of a program that is built from its module (``path@version``), in the module's own directory."""
+    """Prepare a shell scenario whose program is built from a Go module (``path@version``).
+
+    The build runs in the module's own directory.
+    """
 
     def prepare() -> list[str]:
         home = HOME / "tools"
@@ -280,9 +285,9 @@ CLIENTS = (
 )  # fmt: skip
 
 
-# --- running ----------------------------------------------------------------------------------------
+# --- running --------------------------------------------------------------------------------------
 def client_environment(home: str, keys: tuple[str, str]) -> dict[str, str]:
-    """The variables of a client: the keys, none of the user's own settings, no outside requests."""
+    """Return a client's environment: the keys, no user settings, and no external requests."""
     own = ("AWS_", "SOS_", "MC_", "S3_", "RCLONE_", "RESTIC_", "XDG_")
     return {
         **{
@@ -303,7 +308,7 @@ def client_environment(home: str, keys: tuple[str, str]) -> dict[str, str]:
 def run_client(
     client: Client, command: list[str], style: Style, port: int, keys: tuple[str, str], mode: str
 ) -> Outcome:
-    """One scenario in a directory of its own."""
+    """Run one scenario in a temporary directory."""
     started = time.monotonic()
     word = "".join(letter for letter in client.name.lower() if letter.isalnum())
     with tempfile.TemporaryDirectory(prefix="sos-client-") as work:
@@ -417,7 +422,7 @@ def main() -> None:
 def run_all(
     clients: list[Client], *, compat: str, plain_only: bool, has_tls: bool, is_virtual: bool
 ) -> list[Outcome]:
-    """Every client through the nodes in turn; then again while one of them restarts."""
+    """Run each client against the cluster, then again while the nodes restart in turn."""
     from tests.compat.clients.turns import Turns
     from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
     from tests.support.s3.tls import make_signed_certificate
@@ -457,7 +462,7 @@ def run_all(
                     continue
                 with Restarts(cluster) as restarts:
                     outcome = run_client(client, command, style, turns.port, keys, "restart")
-                    # a short scenario again, so that restarts really happened under it
+                    # Repeat a short scenario until it has overlapped with enough restarts.
                     while outcome.result == "passed" and restarts.count < RESTARTS_MIN:
                         again = run_client(client, command, style, turns.port, keys, "restart")
                         outcome = replace(again, seconds=outcome.seconds + again.seconds)
@@ -468,7 +473,7 @@ def run_all(
 
 
 class Restarts:
-    """Stops and starts one node after the other, until the end of the ``with``."""
+    """Restarts the nodes one at a time for the duration of the ``with`` block."""
 
     def __init__(self, cluster: Any) -> None:  # noqa: ANN401 - its type is known only inside the environment
         self._cluster = cluster

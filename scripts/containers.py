@@ -1,9 +1,11 @@
-"""Run docs/deploy/compose.yaml under Docker: containers are killed, swap addresses, lose volumes and are made anew.
+"""Test docs/deploy/compose.yaml under Docker.
 
     python3 scripts/containers.py
 
-Needs `docker compose`, the base image of docs/deploy/Dockerfile, and the ports 9000 to 9002. Makes a project of its own and
-removes it. Ends with 0 if after each step every node had all that was acknowledged, and `sos doctor` no complaint.
+The script kills containers, swaps their addresses, deletes their volumes and recreates them. It
+needs `docker compose`, the base image of docs/deploy/Dockerfile, and ports 9000 to 9002. It creates
+its own Compose project and removes it afterwards. The exit code is 0 if, after each step, every
+node returned all acknowledged writes and `sos doctor` passed.
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""Record whole nodes with strace, and start a node on every state that a crash may leave of their directories.
+"""Record nodes with strace, and start a node on every disk state that a crash could leave.
 
-    scripts/crash_states.py --minutes 60                      all states of one load, as far as the time goes
-    scripts/crash_states.py --seeds 1:20 --share 0.1          of 19 loads a tenth each, drawn
-    scripts/crash_states.py --paths put vote                  of some paths
-    scripts/crash_states.py --calls 1 --minutes 90            instead: every disk call of every path fails in turn
+    scripts/crash_states.py --minutes 60              all states of one load, within the time
+    scripts/crash_states.py --seeds 1:20 --share 0.1  a random tenth of the states of 19 loads
+    scripts/crash_states.py --paths put vote          only the states of these code paths
+    scripts/crash_states.py --calls 1 --minutes 90    instead, fail each disk call of each path
 
-Ends with 1 if a promise was broken.
+The exit code is 1 if a promise was violated.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ def _try_states(paths: Sequence[str], seeds: range, share: float, end: float) ->
 
 
 def _fail_calls(paths: Sequence[str], every: int, end: float) -> dict[str, object]:
-    """One run for each call of each path, for each way to fail."""
+    """Run each path once for every combination of disk call and kind of failure."""
     from tests.support.crash.calls import KINDS, WRITE_KINDS, run_path, sample, writes
 
     runs = problems = 0

@@ -1,10 +1,10 @@
-"""From nothing to a running three-node S3 on this machine, with a walk that shows what it does.
+"""Install SOS, start three nodes on this machine, and run a short walkthrough.
 
-    python3 scripts/demo.py              environment, install, cluster, the walk; stays up until Ctrl-C
-    python3 scripts/demo.py --once       ends after the walk: 0 if every step held
-    python3 scripts/demo.py --s3-port N  node k serves S3 on N + k - 1 (default 9000)
+    python3 scripts/demo.py              keep the cluster running afterwards, until Ctrl-C
+    python3 scripts/demo.py --once       exit after the walkthrough, with 0 if every step passed
+    python3 scripts/demo.py --s3-port N  node k serves S3 on port N + k - 1 (default 9000)
 
-Needs nothing but Python 3.11+ and a package index.
+The script needs only Python 3.11+ and a package index.
 """
 
 from __future__ import annotations
@@ -27,23 +27,23 @@ if TYPE_CHECKING:
 
 BUCKET = "walk"
 LARGE_BYTES = 64 * 1024 * 1024
-STAY = -1  # the demo goes on after the walk
+STAY = -1  # result of the walkthrough that keeps the cluster running
 _NAMESPACE = "{http://s3.amazonaws.com/doc/2006-03-01/}"
 
 
 class StepFailed(Exception):
-    """One step of the walk did not show what it has to."""
+    """A step of the walkthrough did not have the expected result."""
 
 
 class Walk:
-    """Stores real files through one node, reads them through another, kills a node, brings it back."""
+    """Stores files through one node, reads them through another, and kills and restarts a node."""
 
     def __init__(self, *, once: bool) -> None:
         self._once = once
         self._stored: dict[str, str] = {}  # key -> SHA-256
 
     def __call__(self, control: DemoControl) -> int:
-        """The exit code; negative: stay up."""
+        """Run the steps and return the exit code, or ``STAY`` to keep the cluster running."""
         self._control = control
         self._keys = control.root_keys()
         self._region = control.nodes[0].config.s3.region
@@ -130,7 +130,7 @@ class Walk:
         body: bytes = b"",
         query: tuple[tuple[str, str], ...] = (),
     ) -> tuple[int, bytes, str]:
-        """As any S3 client: a 503 (certainly not applied) or a 500 is asked again for a while."""
+        """Send a request and, like any S3 client, retry for a while on 500 and 503."""
         end = time.monotonic() + 20
         while True:
             answer = self._ask(node, method, key, body, query)
@@ -193,5 +193,5 @@ def main() -> int:
 if __name__ == "__main__":
     try:
         sys.exit(main())
-    except KeyboardInterrupt:  # before the cluster's own handling of Ctrl-C began
+    except KeyboardInterrupt:  # raised before the demo installs its own handler
         sys.exit(130)

@@ -95,8 +95,9 @@ def segments(directory: Path) -> list[Segment]:
 
 
 def entries(segment: Segment, stop: int) -> Iterator[tuple[int, int, bytes]]:
-    """Yield index, term and payload of the records before ``stop``. Raises: ValueError at bad
-    data.
+    """Yield the index, term and payload of each record before ``stop``.
+
+    Raises: ValueError if a record does not parse.
     """
     header, data = segment.header, memoryview(segment.path.read_bytes())
     seed, offset, index = (

@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""Feed the parsers of requests with damaged input; what rises undeclared is printed, with the bytes.
+"""Fuzz the request parsers, and print each undeclared exception with the input that caused it.
 
 Example: scripts/fuzz.py --parser form --minutes 5
-Inputs with a new kind of verdict are kept in tests/support/fuzz/corpus with --keep.
+
+With --keep, inputs that produce a new kind of result are added to tests/support/fuzz/corpus.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import time
 
 from _environment import ROOT, run_inside
 
-FINDINGS_MAX = 10  # of one parser: the same fault is found again and again
+FINDINGS_MAX = 10  # per parser, because one bug is found many times
 
 
 def main() -> int:

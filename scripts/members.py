@@ -1,10 +1,11 @@
-"""Change the members of a real cluster under load, again and again: 1 to 3 to 5 and back to 1.
+"""Repeatedly grow a real cluster from 1 to 3 to 5 members and shrink it to 1, under load.
 
     python3 scripts/members.py --minutes 5
-    python3 scripts/members.py --minutes 20 --faults --seed 7     # also wipes, kills and pauses members
+    python3 scripts/members.py --minutes 20 --faults --seed 7   # also wipe, kill and pause members
 
-Starts its own nodes on loopback in a temporary directory. Clients write and read back all the while; every acknowledged
-write is read through every node at the end. Ends with 0 if no request failed that a retry does not hide.
+The script starts its own nodes on loopback in a temporary directory. Clients write and read
+throughout, and at the end every acknowledged write is read through every node. The exit code is 0
+if every request succeeded, possibly after retries.
 """
 
 from __future__ import annotations

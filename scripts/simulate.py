@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Run seeds of the simulation: whole nodes on virtual time. A failing seed prints how to run it again.
+"""Simulate whole nodes in virtual time. A failing seed prints the command that replays it.
 
-Examples: scripts/simulate.py --seeds 0:1000 --minutes 3
-          scripts/simulate.py --seeds 17:18 --shrink          (fewer faults, kept as a test)
-          scripts/simulate.py --seeds 0:1000 --engines --members
+    scripts/simulate.py --seeds 0:1000 --minutes 3
+    scripts/simulate.py --seeds 17:18 --shrink      minimize the faults and save them as a test
+    scripts/simulate.py --seeds 0:1000 --engines --members
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 def main() -> int:
     arguments = _parser().parse_args()
     run_inside("dev")
-    if os.environ.get("PYTHONHASHSEED") != "0":  # the order of sets of strings must not vary
+    if os.environ.get("PYTHONHASHSEED") != "0":  # set iteration order must be reproducible
         environment = {**os.environ, "PYTHONHASHSEED": "0"}
         os.execve(sys.executable, [sys.executable, *sys.argv], environment)
     sys.path.insert(0, str(ROOT))
@@ -99,7 +99,7 @@ def _run(seed: int, arguments: argparse.Namespace) -> engines.Report | nodes.Rep
 
 
 def _shrink(report: engines.Report | nodes.Report, seconds: float) -> None:
-    """Leave out what the violation does not need; the rest becomes a test."""
+    """Remove the faults that the violation does not need, and write the rest as a test."""
     from tests.support.node_sim.schedule import Report
     from tests.support.node_sim.shrink import shrink_report, write_test
 

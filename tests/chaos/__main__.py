@@ -1,4 +1,7 @@
-"""`python -m tests.chaos`: one run, in a world of its own where the machine allows it. See ``scripts/chaos.py``."""
+"""Command line of a chaos run; see ``scripts/chaos.py``.
+
+The run moves into its own network, mount and PID namespaces if the machine allows that.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +58,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def main() -> int:
-    """The exit code: 0 if all held."""
+    """Run the command and return its exit code, which is 0 if every promise held."""
     parser = _parser()
     arguments = parser.parse_args()
     if arguments.list:

@@ -1,6 +1,7 @@
-"""How long nobody could write: a client at each node that gives up soon and asks again, as an SDK with short deadlines does.
+"""Measures write outages with one client per node that has a short timeout and retries.
 
-The mixed load cannot tell that: its clients wait out the deadline of a node that stands still.
+The mixed load cannot measure outages, because its clients wait for the full deadline of a stalled
+node.
 """
 
 from __future__ import annotations
@@ -20,13 +21,13 @@ _PAUSE_S: Final = 0.02
 
 
 class Pulse:
-    """Small writes through every node, each to a key of its own that nobody judges, until ``stop``."""
+    """Sends small writes through every node until ``stop``. Their keys are not checked."""
 
     def __init__(self, nodes: Sequence[TestNode], credentials: Credentials, *, bucket: str) -> None:
         self._nodes = nodes
         self._credentials = credentials
         self._bucket = bucket
-        self._beats: list[float] = []  # when a write was acknowledged, by any node
+        self._beats: list[float] = []  # times at which any node acknowledged a write
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
@@ -54,7 +55,10 @@ class Pulse:
             connection.close()
 
     async def back_s(self, since: float, *, patience_s: float) -> float:
-        """Seconds from ``since`` to the first write acknowledged after it; more than ``patience_s`` if there is none."""
+        """Return the seconds from ``since`` to the next acknowledged write.
+
+        If no write succeeds within ``timeout_s``, the result is greater than ``timeout_s``.
+        """
         while True:
             at = bisect_right(self._beats, since)
             if at < len(self._beats):
@@ -64,6 +68,6 @@ class Pulse:
             await asyncio.sleep(_PAUSE_S)
 
     def gap_s(self, start: float, stop: float) -> float:
-        """The longest time without an acknowledged write between two moments."""
+        """Return the longest interval without an acknowledged write from ``start`` to ``stop``."""
         beats = self._beats[bisect_left(self._beats, start) : bisect_left(self._beats, stop)]
         return max(later - earlier for earlier, later in pairwise([start, *beats, stop]))

@@ -1,4 +1,7 @@
-"""Real nodes on a network and on disks that can be broken, and who may break which node now."""
+"""Runs real nodes on a network and disks that support fault injection.
+
+A fault claims its target nodes first, so that concurrent faults do not act on the same node.
+"""
 
 from __future__ import annotations
 
@@ -27,9 +30,10 @@ from tests.support.unreached import Unreached
 READY_S: Final = 60.0
 _DISK_BYTES: Final = 512 << 20
 _POLL_S: Final = 0.02
-_MOUNTED: Final = ("data=ordered", "data=writeback")  # the usual way, and the one that keeps least
+# The default ext4 mode, and the mode that preserves the least after a power loss.
+_MOUNTED: Final = ("data=ordered", "data=writeback")
 _ENVIRONMENT: Final = {
-    # everything that happens seldom happens often
+    # Short periods and small limits make rare events frequent.
     "SOS_TEST_ORPHAN_AGE_S": "8",
     "SOS_TEST_SWEEP_PERIOD_S": "0.5",
     "SOS_TEST_UNLINK_DELAY_S": "1",
@@ -38,8 +42,9 @@ _ENVIRONMENT: Final = {
     "SOS_TEST_JOURNAL_KEPT_BYTES": str(8 << 20),
     "SOS_TEST_DEDUPE_ENTRIES": str(10_000),
 }
-# Crash points that the load passes all the time, each waiting for a file to be made, and the scenarios that a death there is:
-# none where it depends on who dies, the coordinator of a write or another member.
+# Failpoints that the load passes continually. Creating a file arms one. Each maps to the numbers of
+# the scenarios (see ``scenarios``) that a crash there covers. The tuple is empty where the scenario
+# depends on whether the crashed node coordinates the write.
 CRASH_POINTS: Final[dict[str, tuple[int, ...]]] = {
     "put.spool.created": (),
     "put.spool.written": (),
@@ -63,21 +68,24 @@ CRASH_POINTS: Final[dict[str, tuple[int, ...]]] = {
 
 
 class NotFired(Exception):
-    """A planned fault could not take effect now; another one was in its way."""
+    """A planned fault could not take effect, because another fault interfered."""
 
 
 @dataclass(slots=True, kw_only=True)
 class Strike:
-    """One fault as it happened. ``hits``: how often it touched something; none by its end is a failure of the run."""
+    """The record of one injected fault.
+
+    ``hits`` counts how often the fault took effect. A kind of fault without any hit fails the run.
+    """
 
     fault: Fault
     target: str = ""
     hits: int = 0
     began_s: float = 0.0
     ended_s: float = 0.0
-    healed_s: float = 0.0  # where that was before its end
+    healed_s: float = 0.0  # set if the fault was removed before ``ended_s``
     notes: list[str] = field(default_factory=list)
-    scenarios: tuple[int, ...] = ()  # beside those that its kind always makes
+    scenarios: tuple[int, ...] = ()  # in addition to those that its kind always covers
 
     @property
     def random(self) -> random.Random:
@@ -90,7 +98,10 @@ class Strike:
 
 
 class Bed:
-    """Makes the strongest bed that this machine allows; ``weaker`` says what took the place of what."""
+    """A cluster with the most realistic network and disks that this machine supports.
+
+    ``fallbacks`` lists each missing capability and its substitute.
+    """
 
     def __init__(
         self, directory: Path, *, count: int, seed: int, syncs_ignored: bool = False
@@ -107,15 +118,15 @@ class Bed:
         self._syncs_ignored = syncs_ignored
         self._claimed: set[str] = set()
         self._freed = asyncio.Condition()
-        self.losing_data = asyncio.Lock()  # one node at a time may lose what it holds
+        self.losing_data = asyncio.Lock()  # only one node at a time may lose its data
 
-    # --- life -------------------------------------------------------------------------------------
+    # --- lifecycle --------------------------------------------------------------------------------
     def entered(self) -> AbstractContextManager[None]:
-        """Where clients stand."""
+        """Return a context that enters the network namespace of the clients."""
         return self.links.entered() if isinstance(self.links, Wires) else nullcontext()
 
     def make(self) -> None:
-        """Network and disks; ``remove`` them in any case."""
+        """Create the network and the disks. Call ``remove`` even if this fails."""
         for node in self.nodes:
             gates = ";".join(f"{p}=kill@{self.gate(node, p)}" for p in CRASH_POINTS)
             node.environment["SOS_FAILPOINTS"] = gates
@@ -159,18 +170,20 @@ class Bed:
         await self.wait_ready(self.nodes)
 
     async def settle(self) -> None:
-        """Where syncs are ignored: what the nodes are is durable, so that a power cut takes their latest writes only."""
+        """If the disks ignore syncs, flush them once, so that a power loss takes only later writes
+        and not the identities of the nodes.
+        """
         if self._syncs_ignored:
             for volume in self.volumes.values():
                 await asyncio.to_thread(volume.sync)
 
     async def stop_links(self) -> None:
-        """Proxies end with the loop that they run on; last, when nobody dials them any more."""
+        """Close the proxies. Call this on their event loop, after the nodes have stopped."""
         if isinstance(self.links, Proxies):
             await self.links.close()
 
     def remove(self) -> None:
-        """Disks and network, after the cluster's processes ended."""
+        """Remove the disks and the network. The nodes must have stopped."""
         for volume in self.volumes.values():
             volume.unmount()
         memory = self.directory / "images"
@@ -179,17 +192,17 @@ class Bed:
         if isinstance(self.links, Wires):
             self.links.close()
 
-    # --- looking ----------------------------------------------------------------------------------
+    # --- observation ------------------------------------------------------------------------------
     def gate(self, node: TestNode, point: str) -> Path:
-        """The file that arms a crash point of a node."""
+        """Return the file that arms a failpoint of a node."""
         return self.directory / f"{node.name}.{point}"
 
     def clock_file(self, node: TestNode) -> Path:
-        """Holds the seconds by which the node's wall clock is off."""
+        """Return the file that holds the offset of the node's wall clock in seconds."""
         return self.directory / f"{node.name}.clock"
 
     async def status(self, node: TestNode) -> dict[str, Any] | None:
-        """What a node says of the cluster; None if nobody answers soon."""
+        """Return the node's cluster status, or None if the node does not respond in time."""
         if node.process is None:
             return None
         code, text = await asyncio.to_thread(node.admin, "/status", timeout_s=1.0)
@@ -197,7 +210,7 @@ class Bed:
         return found
 
     async def until(self, condition: Callable[[], Any], what: str, deadline_s: float) -> Any:
-        """The first true value of an async condition. Raises: AssertionError."""
+        """Poll an async condition and return its first true value. Raises: AssertionError."""
         end = time.monotonic() + deadline_s
         while not (value := await condition()):
             if time.monotonic() >= end:
@@ -206,7 +219,7 @@ class Bed:
         return value
 
     async def find_leader(self) -> TestNode | None:
-        """The node that leads the highest term, if it serves."""
+        """Return the ready leader with the highest term, if there is one."""
         told = await asyncio.gather(*(self.status(node) for node in self.nodes))
         leading = [
             (status["term"], node.name, node)
@@ -216,7 +229,7 @@ class Bed:
         return max(leading)[2] if leading else None
 
     async def wait_in_sync(self, deadline_s: float) -> None:
-        """Until the leader owes nobody anything."""
+        """Wait until the leader reports every member in sync, with no missing replicas."""
 
         async def all_in_sync() -> bool:
             leader = await self.find_leader()
@@ -229,7 +242,7 @@ class Bed:
         await self.until(all_in_sync, "every member is in sync", deadline_s)
 
     async def scrub(self, deadline_s: float) -> None:
-        """Have every node read all its replicas, and wait until what was found is whole again."""
+        """Scrub every node, and repeat until all corrupt replicas are repaired."""
         command = [sys.executable, "-m", "sos", "scrub", "--now", "--json", "--admin"]
 
         async def is_sound() -> bool:
@@ -250,13 +263,13 @@ class Bed:
     # --- nodes ------------------------------------------------------------------------------------
     @asynccontextmanager
     async def claimed(self, role: str) -> AsyncIterator[TestNode]:
-        """One node whose processes nobody else touches meanwhile."""
+        """Claim one node, so that no other fault acts on its processes."""
         async with self.claimed_many(role, 1) as nodes:
             yield nodes[0]
 
     @asynccontextmanager
     async def claimed_many(self, role: str, count: int) -> AsyncIterator[list[TestNode]]:
-        """``count`` nodes of a role ("any", "leader", "follower", or a name)."""
+        """Claim ``count`` nodes of a role: "any", "leader", "follower" or a node name."""
         nodes = await self._claim(role, count)
         try:
             yield nodes
@@ -286,12 +299,12 @@ class Bed:
         return node.name in self._claimed
 
     async def kill(self, node: TestNode) -> None:
-        """SIGKILL; also if it has ended by itself."""
+        """Send SIGKILL to the node. It may already have exited."""
         if node.process is not None:
             await asyncio.to_thread(node.kill)
 
     async def wait_ended(self, node: TestNode, deadline_s: float) -> int:
-        """The exit code of a node that ends by itself. Raises: NotFired if it does not."""
+        """Wait for the node to exit and return its exit code. Raises: NotFired on timeout."""
         process = node.process
         assert process is not None
         end = time.monotonic() + deadline_s
@@ -303,13 +316,13 @@ class Bed:
         return code
 
     async def restart(self, *nodes: TestNode) -> None:
-        """Start them and wait until they serve."""
+        """Start the nodes and wait until they are ready."""
         for node in nodes:
             self.cluster.start_node(node)
         await self.wait_ready(nodes)
 
     async def wait_ready(self, nodes: Sequence[TestNode], deadline_s: float = READY_S) -> None:
-        """Raises: AssertionError with the end of its log if one does not serve in time."""
+        """Wait until the nodes are ready. Raises: AssertionError if one exits or times out."""
         for node in nodes:
 
             async def is_ready(node: TestNode = node) -> bool:
@@ -321,7 +334,7 @@ class Bed:
             await self.until(is_ready, f"{node.name} is ready", deadline_s)
 
     async def watch(self) -> None:
-        """Without end: a node that ends although nobody broke it is a finding, and is started again."""
+        """Report and restart each node that exits without an injected fault, until cancelled."""
         while True:
             for node in self.nodes:
                 process = node.process

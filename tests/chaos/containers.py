@@ -1,4 +1,4 @@
-"""docs/deploy/compose.yaml under a real Docker engine, and what happens to containers; run by ``scripts/containers.py``."""
+"""Tests docs/deploy/compose.yaml on a real Docker engine. ``scripts/containers.py`` runs it."""
 
 from __future__ import annotations
 
@@ -19,12 +19,15 @@ _FILE = Path(__file__).parents[2] / "docs" / "deploy" / "compose.yaml"
 _PORTS = {"n1": 9000, "n2": 9001, "n3": 9002}
 _BUCKET = "containers"
 _SIZES = (100, 70 * KIB, 3 * MIB)
-_COMMAND_S_MAX = 600  # the first one builds the image
+_COMMAND_S_MAX = 600  # the first command builds the image
 _WELL_S_MAX = 90
 
 
 class Project:
-    """Three containers, and what they have acknowledged. Raises, everywhere: CalledProcessError, AssertionError."""
+    """A Compose project of three containers, and the objects that they have acknowledged.
+
+    Every method can raise CalledProcessError or AssertionError.
+    """
 
     def __init__(self, say: Callable[[str], None]) -> None:
         self.say = say
@@ -54,14 +57,14 @@ class Project:
         self.docker("volume", "rm", *(f"{self._name}_{node}" for node in nodes))
 
     def swap_addresses(self, one: str, other: str) -> None:
-        """Of two containers that go on running."""
+        """Swap the IP addresses of two running containers."""
         network = f"{self._name}_default"
         containers = {node: self.compose("ps", "--quiet", node) for node in (one, other)}
         before = sorted(containers, key=self._address)
         first = self._address(before[0])
         for container in containers.values():
             self.docker("network", "disconnect", network, container)
-        for node in reversed(before):  # the lowest free address is given first
+        for node in reversed(before):  # Docker assigns the lowest free address first
             self.docker("network", "connect", "--alias", node, network, containers[node])
         assert self._address(before[0]) != first, "the engine gave the same addresses again"
 
@@ -70,7 +73,7 @@ class Project:
         return self.docker("inspect", "--format", fields, self.compose("ps", "--quiet", node))
 
     def judge(self, step: str) -> None:
-        """Write through each node and read everything, then wait until no node has a complaint."""
+        """Write and read through each node, then wait until `sos doctor` passes on all nodes."""
         started = time.monotonic()
         self.compose("up", "--detach", "--wait")
         for node, port in _PORTS.items():
@@ -98,7 +101,7 @@ class Project:
 
     def _until_well(self, node: str) -> None:
         end = time.monotonic() + _WELL_S_MAX
-        while True:  # each question takes about a second
+        while True:  # each attempt takes about a second
             try:
                 self.compose("exec", "-T", node, "sos", "doctor")
             except subprocess.CalledProcessError:
@@ -109,7 +112,7 @@ class Project:
 
 
 def live_through(project: Project) -> None:
-    """Leaves the containers stopped."""
+    """Inject each container fault and check the cluster after it. Leaves the containers stopped."""
     project.judge("built and started")
     project.compose("kill")
     project.judge("all killed")

@@ -1,4 +1,4 @@
-"""Faults of disks under running nodes: slow, full, failing, read-only, rotten."""
+"""Disk faults for running nodes: slow, full, failing, read-only and corrupt disks."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _ROTTEN_MAX: Final = 5
 async def _spoiled(
     strike: Strike, node: TestNode, *spoils: tuple[str, str]
 ) -> AsyncIterator[list[Injection]]:
-    """System calls of some processes of a node, as of ``strace -e inject``: (process, rule) pairs."""
+    """Inject system call faults into a node. Each pair is a process and a ``strace`` rule."""
     children = node.children()
     with ExitStack() as stack:
         running: list[Injection] = []
@@ -46,7 +46,7 @@ async def _spoiled(
 
 @asynccontextmanager
 async def slow(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """Every sync takes 200 ms longer."""
+    """Delay every sync by 200 ms."""
     rule = "fdatasync,fsync:delay_enter=200000"
     async with (
         bed.claimed(strike.fault.target) as node,
@@ -57,7 +57,7 @@ async def slow(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def unreadable(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """Every third read of a blob fails."""
+    """Fail every third read of a blob."""
     async with (
         bed.claimed(strike.fault.target) as node,
         _spoiled(strike, node, ("gateway-0", "pread64,preadv:error=EIO:when=1+3")),
@@ -67,7 +67,7 @@ async def unreadable(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def interrupted(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """Every third write is interrupted before its first byte."""
+    """Interrupt every third write before its first byte."""
     rule = "pwrite64,pwritev,writev:error=EINTR:when=1+3"
     async with (
         bed.claimed(strike.fault.target) as node,
@@ -78,7 +78,10 @@ async def interrupted(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def unsynced(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """One sync fails: the node ends with its own exit code, acknowledges nothing after it, and starts again."""
+    """Fail one sync, then restart the node.
+
+    The node must exit with ``EXIT_DISK`` and acknowledge nothing after the failure.
+    """
     process, rule = strike.random.choice(
         (("core", "fdatasync:error=EIO:when=1"), ("gateway-0", "fsync:error=EIO:when=1"))
     )
@@ -102,7 +105,7 @@ async def _ends_for_its_disk(bed: Bed, strike: Strike, node: TestNode) -> None:
 
 @asynccontextmanager
 async def read_only(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """The file system finds itself damaged and turns read-only; a check of it sets it right."""
+    """Make the file system turn read-only after an error, then repair it."""
     async with bed.claimed(strike.fault.target) as node:
         volume = bed.volumes[node.name]
         volume.fail()
@@ -117,14 +120,14 @@ async def read_only(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def full(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """A foreign file takes every free byte."""
+    """Fill the disk of one node with an unrelated file."""
     async with bed.claimed(strike.fault.target) as node, _filled(strike, node):
         yield
 
 
 @asynccontextmanager
 async def all_full(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """The same on all nodes."""
+    """Fill the disks of all nodes."""
     async with bed.claimed_many("any", len(bed.nodes)) as nodes, _filled(strike, *nodes):
         yield
 
@@ -156,7 +159,10 @@ def _is_full(directory: Path) -> bool:
 
 @asynccontextmanager
 async def rotten(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """Some replicas of one node have a flipped bit, are cut short or gone, while the others' are whole."""
+    """Flip a bit in, truncate or delete some replicas of one node.
+
+    The replicas on the other nodes are intact.
+    """
     async with bed.losing_data, bed.claimed(strike.fault.target) as node:
         await bed.wait_in_sync(_SYNC_S)
         files = [f for name in FAN_OUT for f in (node.data / "blobs" / name).iterdir()]
@@ -167,7 +173,7 @@ async def rotten(bed: Bed, strike: Strike) -> AsyncIterator[None]:
             try:
                 _damage(file, draw.choice(("flip", "flip", "cut", "gone")), draw.random())
             except FileNotFoundError:
-                continue  # swept just now
+                continue  # garbage collection has just deleted the file
             strike.hit(node.name)
         yield
         await bed.scrub(_SYNC_S)

@@ -1,7 +1,8 @@
-"""One chaos run: real nodes under a mixed load, faults alone or in pairs, then the history is judged.
+"""Runs real nodes under a mixed load, injects faults singly or in pairs, and checks the history.
 
-The order is: start, load, faults, heal, quiet, checks at rest, restart, checks again. Every fault counts what it
-touched; a run in which a kind of fault never took effect, or nothing was checked, has failed.
+The phases are: start, load, faults, recovery, checks on the idle cluster, restart, and the same
+checks again. Every fault counts its hits. A run fails if a kind of fault never took effect or if
+nothing was checked.
 """
 
 from __future__ import annotations
@@ -32,31 +33,31 @@ from tests.support.s3.load_client import Connection, ConnectionLost, Credentials
 
 BUCKET: Final = "chaos"
 CREDENTIALS: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
-# Bounds on liveness, not measurements: four times what SOS may take, because the load, the checkers and the nodes share
-# whatever machine this runs on.
+# The liveness bounds are not benchmarks. They allow four times the time that SOS should need,
+# because the load, the checkers and the nodes share one machine.
 _PATIENCE: Final = 4
 WRITE_GAP_S_MAX: Final = _PATIENCE * 4.0
 _HEALED_S: Final = 90.0
-_CALM_S: Final = 2.0  # the load's share without faults, before them and after them
+_CALM_S: Final = 2.0  # fault-free load before and after the faults
 
 
 @dataclass(kw_only=True)
 class Report:
-    """What happened and what was found; ``problems`` is empty if every promise held."""
+    """The events and findings of a run. ``problems`` is empty if every promise held."""
 
     seed: int
     nodes: int
     seconds: float
     strikes: list[Strike] = field(default_factory=list)
-    skipped: dict[str, str] = field(default_factory=dict)  # kind -> why
+    skipped: dict[str, str] = field(default_factory=dict)  # kind -> reason
     weaker: list[str] = field(default_factory=list)
     outcomes: Counter[str] = field(default_factory=Counter)
     operations_checked: int = 0
     groups: int = 0
     positions: int = 0
     keys_read_back: int = 0
-    walks: int = 0  # listings of several pages that came to their end
-    proved: int = 0  # operations of `sos prove`, which checks uploads in parts, too
+    walks: int = 0  # completed paginated listings
+    proved: int = 0  # operations of `sos prove`, which also checks multipart uploads
     gaps_s: dict[str, list[float]] = field(default_factory=dict)
     backs_s: dict[str, list[float]] = field(default_factory=dict)
     phases_s: dict[str, float] = field(default_factory=dict)
@@ -64,17 +65,17 @@ class Report:
 
     @property
     def faults(self) -> Counter[str]:
-        """The kinds that took effect, and how often."""
+        """How often each kind of fault took effect."""
         return Counter(strike.fault.kind for strike in self.strikes if strike.hits)
 
     @property
     def scenarios(self) -> set[int]:
-        """Those of the fault plan that were made."""
+        """The numbers of the scenarios that the run covered."""
         struck = [strike for strike in self.strikes if strike.hits]
         return {n for s in struck for n in (*NEMESES[s.fault.kind].scenarios, *s.scenarios)}
 
     def figures(self) -> dict[str, object]:
-        """What the ledger keeps."""
+        """Return the figures that the ledger records."""
         gaps = self.gaps_s.get("kill-leader", [])
         return {
             "seed": self.seed,
@@ -92,7 +93,7 @@ class Report:
         }
 
     def lines(self) -> list[str]:
-        """For a person; the last line says what ran, fell back and was skipped."""
+        """Return the text report. Its last line counts faults, fallbacks and skipped kinds."""
         found = [
             f"operations {dict(self.outcomes)}; {self.operations_checked} judged in {self.groups} groups, "
             f"{self.positions} with a log position; {self.keys_read_back} keys read through every node, twice; "
@@ -129,7 +130,10 @@ def _all(
 
 
 class ChaosRun:
-    """``seconds`` of faults of ``kinds`` over ``nodes`` nodes; each kind at least once, however long that takes."""
+    """Injects faults of ``kinds`` into ``nodes`` nodes for ``seconds``.
+
+    The run continues past that time until each kind has taken effect at least once.
+    """
 
     def __init__(
         self,
@@ -171,7 +175,7 @@ class ChaosRun:
         return not reasons
 
     def run(self) -> Report:
-        """Everything, from the first process to the last."""
+        """Set up the cluster, run all phases, and tear the cluster down."""
         bed = self._bed
         try:
             bed.make()
@@ -237,7 +241,7 @@ class ChaosRun:
                 self._mark("rest")
 
     def _mark(self, phase: str) -> None:
-        """Note what a phase took."""
+        """Record the duration of the phase that has just ended."""
         now = time.monotonic()
         self._report.phases_s[phase] = now - self._marked_s
         self._marked_s = now
@@ -251,7 +255,7 @@ class ChaosRun:
 
     # --- faults -----------------------------------------------------------------------------------
     async def _break(self) -> None:
-        """Faults in turn until the time is over and every kind took effect."""
+        """Inject faults until the time is over and every kind has taken effect."""
         kinds = [nemesis.kind for nemesis in self._nemeses]
         stream = self._bed.streams["schedule"]
         end = time.monotonic() + self._seconds
@@ -291,21 +295,21 @@ class ChaosRun:
             await self._mend()
         strike.ended_s = time.monotonic()
         if self._in_pairs:
-            return  # the other fault may be in force
+            return  # the other fault of the pair may still be active
         if nemesis.back_s is None:
             self._note_gap(fault.kind, called, strike.ended_s)
         else:
             await self._note_return(strike, nemesis.back_s)
 
     def _note_gap(self, kind: str, start: float, stop: float) -> None:
-        """The longest time without an acknowledged write since the fault began."""
+        """Record the longest interval without an acknowledged write during the fault."""
         gap_s = self._pulse.gap_s(start, stop)
         self._report.gaps_s.setdefault(kind, []).append(gap_s)
         if gap_s > WRITE_GAP_S_MAX:
             self._report.problems.append(f"alive: no write for {gap_s:.1f} s during {kind}")
 
     async def _note_return(self, strike: Strike, due_s: float) -> None:
-        """How soon somebody could write again: not before there is one leader whom a majority follows."""
+        """Record how soon writes resumed, which requires a leader that a majority follows."""
         kind, healed_s = strike.fault.kind, strike.healed_s or strike.ended_s
         back_s = await self._pulse.back_s(healed_s, patience_s=_PATIENCE * due_s)
         self._report.backs_s.setdefault(kind, []).append(back_s)
@@ -313,7 +317,7 @@ class ChaosRun:
             self._report.problems.append(f"alive: no write until {back_s:.1f} s after {kind}")
 
     async def _mend(self) -> None:
-        """After a nemesis that did not come to its end: whoever is down is started, so that the rest says something."""
+        """Start the nodes that an aborted fault left down, so that the rest of the run is valid."""
         for node in self._bed.nodes:
             if node.process is None and not self._bed.is_claimed(node):
                 self._bed.cluster.start_node(node)
@@ -336,7 +340,10 @@ class ChaosRun:
         report.problems += found
 
     async def _rest(self, recorder: Recorder) -> None:
-        """As the faults left the cluster, stopped, and after a new start; at length unless the run is ``brief``."""
+        """Check the cluster as the faults left it, then stopped, then after a restart.
+
+        A ``brief`` run only reads the keys back after the restart.
+        """
         bed = self._bed
         await self._check_running(recorder)
         await self._check_stopped()
@@ -379,7 +386,9 @@ class ChaosRun:
         return None if status is None else status["members"]
 
     async def _read_back(self, recorder: Recorder) -> None:
-        """P1: every key through every node; all agree, and what they show goes on the linearizable history."""
+        """P1: read every key through every node. The nodes must agree, and the history must stay
+        linearizable with these reads appended.
+        """
         keys = sorted({key for op in recorder.ops for key in op.touched()})
         reads = await asyncio.gather(
             *(self._read_all(node, keys, recorder) for node in self._bed.nodes)

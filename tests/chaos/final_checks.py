@@ -1,6 +1,6 @@
-"""Checks at rest: with all faults healed and no load, every promise that only a quiet cluster can be asked for.
+"""Checks of the promises that apply only to an idle cluster, after all faults are removed.
 
-Each check returns its findings, a line each, which begin with the promise's name.
+Each check yields one line per finding. The line begins with the name of the promise.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from sos.tools.verify.readonly import ReadOnlyDisk
 from tests.support.cluster.nodes import CLUSTER_KEY, ROOT_SECRET_KEY, TestNode
 from tests.support.cluster.objects import blobs_on_disk, catalog_view, named_blobs, temporary_files
 
-_CLEAN_S: Final = 40.0  # orphans are swept when they are old enough
+_CLEAN_S: Final = 40.0  # orphans are deleted only after a minimum age
 _EQUAL_S: Final = 20.0
 _SECRETS: Final = (ROOT_SECRET_KEY, CLUSTER_KEY)
 _PAGE: Final = 1000
 
 
 def catalogs_agree(nodes: Sequence[TestNode]) -> Iterator[str]:
-    """P11: at one applied index all digests are the same."""
+    """P11: at the same applied index, all catalogs have the same digests."""
     end = time.monotonic() + _EQUAL_S
     while time.monotonic() < end:
         seen = []
@@ -45,7 +45,7 @@ def catalogs_agree(nodes: Sequence[TestNode]) -> Iterator[str]:
 
 
 def inventories_are_clean(nodes: Sequence[TestNode]) -> Iterator[str]:
-    """P12, P14: every node holds what its catalog names, and after the sweep nothing else."""
+    """P12, P14: after garbage collection, each node holds exactly the blobs in its catalog."""
     end = time.monotonic() + _CLEAN_S
     for node in nodes:
         while True:
@@ -64,7 +64,7 @@ def inventories_are_clean(nodes: Sequence[TestNode]) -> Iterator[str]:
 
 
 def directories_are_sound(nodes: Sequence[TestNode]) -> Iterator[str]:
-    """P7, P11, P22: of stopped nodes: every record, its digest recomputed, every journal record, every replica."""
+    """P7, P11, P22: verify the catalog rows and digest, journal and replicas of stopped nodes."""
     for node in nodes:
         report = verify_directory(node.data)
         for finding in report.findings:
@@ -73,7 +73,7 @@ def directories_are_sound(nodes: Sequence[TestNode]) -> Iterator[str]:
 
 
 def journals_agree(nodes: Sequence[TestNode]) -> Iterator[str]:
-    """P10: of stopped nodes: one index holds one entry everywhere."""
+    """P10: the journals of the stopped nodes hold the same entry at each applied index."""
     entries: dict[int, tuple[str, bytes]] = {}
     for node in nodes:
         disk = ReadOnlyDisk()
@@ -83,7 +83,7 @@ def journals_agree(nodes: Sequence[TestNode]) -> Iterator[str]:
             disk, str(node.data / "journal"), incarnation=found.identity.incarnation
         )
         with catalog_view(node) as view:
-            applied = view.applied_index  # what lies behind may not be committed
+            applied = view.applied_index  # later entries may be uncommitted
         at = journal.first_index
         while at <= min(journal.last_index, applied):
             page = journal.read_entries(at, _PAGE, 1 << 22)
@@ -98,7 +98,7 @@ def journals_agree(nodes: Sequence[TestNode]) -> Iterator[str]:
 
 
 def logs_are_quiet(nodes: Sequence[TestNode]) -> Iterator[str]:
-    """P21: no secret, and no traceback."""
+    """P21: no log contains a secret or a traceback."""
     for node in nodes:
         text = node.log_path.read_text(errors="replace")
         for secret in _SECRETS:
@@ -112,10 +112,10 @@ def logs_are_quiet(nodes: Sequence[TestNode]) -> Iterator[str]:
 # --- resources ------------------------------------------------------------------------------------
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Usage:
-    """What one process, or one disk, takes.
+    """The resource usage of one process or one disk.
 
-    ``mapped_bytes`` are pages of files that lie in memory, of the catalog above all: the kernel takes them back when it
-    needs them, so only ``memory_bytes`` can be a leak.
+    ``mapped_bytes`` counts resident file pages, mostly of the catalog. The kernel reclaims them on
+    demand, so only ``memory_bytes`` can show a leak.
     """
 
     memory_bytes: int = 0
@@ -126,7 +126,7 @@ class Usage:
 
 
 def usage(nodes: Sequence[TestNode]) -> dict[str, Usage]:
-    """By "NODE PROCESS", and "NODE" for its directory."""
+    """Return usage keyed by "NODE PROCESS" for processes and by "NODE" for data directories."""
     found = {}
     for node in nodes:
         if node.process is None:
@@ -136,7 +136,7 @@ def usage(nodes: Sequence[TestNode]) -> dict[str, Usage]:
             try:
                 found[f"{node.name} {name}"] = _of_process(pid)
             except OSError:
-                continue  # it has just ended
+                continue  # the process has just exited
         found[node.name] = Usage(disk_bytes=_disk_bytes(node.data))
     return found
 

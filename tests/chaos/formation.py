@@ -1,4 +1,6 @@
-"""Clusters that lose power while they are born: they form, or begin afresh, and are whole afterwards."""
+"""Cuts the power during cluster formation. The cluster must resume or restart its formation and be
+intact afterwards.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +15,12 @@ from tests.chaos.cluster import Bed
 from tests.support.cluster.objects import check_all, make_bucket, put_ok
 
 _BORN_S: Final = 60.0
-_CUT_S_MAX: Final = 4.0  # a cluster forms within two seconds, on a busy machine in four
+_CUT_S_MAX: Final = 4.0  # formation takes two seconds, or four on a busy machine
 _CONTENT: Final = {"small": b"s" * 100, "large": b"l" * 100_000}
 
 
 def births(directory: Path, *, count: int, seed: int) -> list[str]:
-    """What went wrong in ``count`` births, a line each."""
+    """Form ``count`` clusters and return one line per problem."""
     problems: list[str] = []
     for number in range(count):
         home = directory / f"birth-{number}"
@@ -44,7 +46,7 @@ def _birth(directory: Path, seed: int) -> list[str]:
 
 
 async def _be_born(bed: Bed, draw: random.Random) -> list[str]:
-    """Raises: AssertionError if the cluster does not form, or lost something."""
+    """Form one cluster. Raises: AssertionError if it does not form or loses data."""
     for node in bed.nodes:
         bed.cluster.start_node(node)
     for _ in range(draw.randint(1, 3)):

@@ -1,7 +1,10 @@
-"""The mixed load: concurrent clients over all nodes that record what they did and saw as a history.
+"""The mixed load: concurrent clients that use all nodes and record a history.
 
-Outcomes (faults: what may be concluded from an answer): ``ok`` says what it says about one moment between call and
-return; ``failed`` had no effect; ``unknown`` may take effect at any later moment, or never. Every attempt is one op.
+Every attempt is one operation, with one of three outcomes:
+
+- ``ok``: the response is true at some instant between call and return.
+- ``failed``: the operation had no effect.
+- ``unknown``: the operation may take effect at any later time, or never.
 """
 
 from __future__ import annotations
@@ -20,14 +23,16 @@ from tests.support.checkers.history import NONE, Kind, Op
 from tests.support.s3.load_client import Answer, Connection, ConnectionLost, Credentials
 
 NAMESPACE = "{http://s3.amazonaws.com/doc/2006-03-01/}"
-OPS_PER_KEY = 150  # then a fresh key: the checker's cost grows with what is pending on one key
+# Keys are replaced after this many operations, because the checker's cost grows with the pending
+# operations on one key.
+OPS_PER_KEY = 150
 UNKNOWN_PER_KEY = 12
-SIZES = (200, 3_000, 20_000, 70_000)  # two inline, two blobs
-DEADLINE_S = 13.0  # above the server's own commit deadline, so that it answers by itself
+SIZES = (200, 3_000, 20_000, 70_000)  # two inline sizes, two blob sizes
+DEADLINE_S = 13.0  # exceeds the server's commit deadline, so the server responds first
 
 
 def body_of(op_id: int, size: int) -> bytes:
-    """Bytes that can only come from this op: its id, then bytes derived from it."""
+    """Return a body that is unique to the operation: bytes derived from its id, then the id."""
     return random.Random(op_id).randbytes(size - 16) + op_id.to_bytes(16, "big")
 
 
@@ -37,7 +42,7 @@ def etag_of(body: bytes) -> str:
 
 @dataclass(slots=True)
 class Group:
-    """A few keys that LIST and copy join; replaced by a fresh group when it has served enough."""
+    """A few keys that LIST and copy operations span. A group is replaced after enough use."""
 
     prefix: str
     keys: tuple[str, ...]
@@ -48,7 +53,7 @@ class Group:
 
 
 class Attempt(NamedTuple):
-    """``outcome``: ok, failed or unknown; an answer is there if it is ok."""
+    """One request. ``outcome`` is ok, failed or unknown; ``answer`` is always set if it is ok."""
 
     outcome: str
     called: float
@@ -58,13 +63,13 @@ class Attempt(NamedTuple):
 
 @dataclass(slots=True)
 class Recorder:
-    """The history and what came of each op."""
+    """Records the history and counts the outcomes of operations."""
 
     ops: list[Op] = field(default_factory=list)
     outcomes: Counter[str] = field(default_factory=Counter)
     wrong_bytes: list[str] = field(default_factory=list)
     odd_answers: Counter[str] = field(default_factory=Counter)
-    sizes: dict[str, int] = field(default_factory=dict)  # ETag -> length of every body ever sent
+    sizes: dict[str, int] = field(default_factory=dict)  # ETag -> length, for every body sent
     next_id: int = 0
 
     def fresh_id(self) -> int:
@@ -81,7 +86,7 @@ class Recorder:
         body: bytes = b"",
         headers: tuple[tuple[str, str], ...] = (),
     ) -> Attempt:
-        """One attempt, and what may be concluded of it."""
+        """Send one request and classify its outcome."""
         answer: Answer | None = None
         called = time.monotonic()
         try:
@@ -116,7 +121,7 @@ class Recorder:
 
 
 class MixedLoad:
-    """``clients`` loops, each with one connection to every node, until ``stop`` is called."""
+    """Runs ``clients`` loops until ``stop`` is called. Each loop connects to every node."""
 
     def __init__(
         self,
@@ -130,10 +135,11 @@ class MixedLoad:
         tidy: bool = False,
         swaps: bool = False,
     ) -> None:
-        """``tidy``: keys that served enough are deleted, so that the bucket stays as large as it is.
+        """With ``tidy``, retired keys are deleted, so that the bucket does not grow.
 
-        ``swaps``: all clients compare and swap one key, to the end: each answer names the value before it, which leaves the
-        checker one order (58,000 operations, 2,300 of them unknown: 3 s).
+        With ``swaps``, all clients compare and swap one key for the whole run. The long history
+        stays cheap to check, because each swap names the previous value and so only one order is
+        possible.
         """
         self.recorder = Recorder()
         self.bucket = bucket
@@ -161,7 +167,7 @@ class MixedLoad:
         self._tasks = [asyncio.create_task(self._loop(n)) for n in range(self._clients)]
 
     async def stop(self) -> None:
-        """Let every client finish its operation."""
+        """Wait for every client to finish its current operation."""
         self._stopping.set()
         await asyncio.gather(*self._tasks)
 
@@ -183,7 +189,7 @@ class MixedLoad:
             connection = connections[self._random.choice(names)]
             outcome = await self._one(connection, group)
             if outcome != "ok":
-                # a refused or lost client comes back a little later, as an SDK does
+                # Back off after a failure, as an SDK does.
                 await asyncio.sleep(0.02 + 0.05 * self._random.random())
         for connection in connections.values():
             connection.close()
@@ -194,7 +200,7 @@ class MixedLoad:
         return group.ops > OPS_PER_KEY * len(group.keys) or group.unknown > UNKNOWN_PER_KEY
 
     async def _remove(self, connection: Connection, group: Group) -> None:
-        """Once; where it fails, the bucket grows by a key."""
+        """Try once to delete each key of the group. A failure leaves the key in the bucket."""
         for key in group.keys:
             await self._one(connection, group, Kind.DELETE, key)
 
@@ -217,7 +223,7 @@ class MixedLoad:
     async def _one(
         self, connection: Connection, group: Group, kind: Kind | None = None, key: str = ""
     ) -> str:
-        """One operation, drawn unless it is given; its outcome."""
+        """Run one operation, chosen at random unless given, and return its outcome."""
         kind = kind or self._draw(group)
         key = key or self._random.choice(group.keys)
         op_id = self.recorder.fresh_id()
@@ -269,7 +275,7 @@ class MixedLoad:
         return outcome
 
     def _finish(self, op: Op, answer: Answer, group: Group) -> Op | None:
-        """The op with what it saw; None where the answer says nothing that a model knows."""
+        """Return the operation with its result, or None if the model cannot use the response."""
         seen: str | None = None
         listed: dict[str, str] | None = None
         if op.kind is Kind.GET:
@@ -303,7 +309,7 @@ class MixedLoad:
         )  # fmt: skip
 
     def _check_bytes(self, op: Op, etag: str, body: bytes) -> None:
-        """P7: no client ever gets a byte that is not the byte of the ETag it came under."""
+        """P7: the body of every response matches its ETag."""
         if etag_of(body) != etag or self.recorder.sizes.get(etag, len(body)) != len(body):
             self.recorder.wrong_bytes.append(
                 f"op {op.id} {op.key}: {len(body)} bytes are not those of {etag}"

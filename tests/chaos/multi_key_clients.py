@@ -1,4 +1,4 @@
-"""Clients whose requests are about more than one key: deletes in batches, and listings page by page through any node."""
+"""Clients that send multi-key requests: batch deletes, and paginated listings across nodes."""
 
 from __future__ import annotations
 
@@ -18,9 +18,11 @@ from tests.support.checkers.history import Kind, Op
 from tests.support.checkers.walks import Page, disorder, reads
 from tests.support.s3.load_client import Answer, Connection, Credentials
 
-# UTF-8 orders them as they stand here, UTF-16 does not.
+# These names are in UTF-8 order, which differs from their UTF-16 order.
 _NAMES: Final = ("a", "a/b", "a0", "z", "é", "\uffee", "\U0001f600")
-_OPS_MAX: Final = 600  # then a fresh shelf: the checker's cost grows with what is pending
+# The key set is replaced after this many operations, because the checker's cost grows with the
+# pending operations.
+_OPS_MAX: Final = 600
 _UNKNOWN_MAX: Final = 12
 _STALE: Final = etag_of(b"never written")
 _ANSWERS: Final = {"PreconditionFailed": "412", "NoSuchKey": "404"}
@@ -28,7 +30,7 @@ _ANSWERS: Final = {"PreconditionFailed": "412", "NoSuchKey": "404"}
 
 @dataclass(slots=True)
 class _Shelf:
-    """Keys that are put one by one, deleted together, and listed."""
+    """Keys that are written individually, deleted in batches, and listed."""
 
     prefix: str
     ops: int = 0
@@ -41,7 +43,7 @@ class _Shelf:
 
 
 class Visitors:
-    """Two clients that write and one that walks, from ``start`` to ``stop``."""
+    """Runs two writing clients and one listing client from ``start`` to ``stop``."""
 
     def __init__(
         self,
@@ -60,7 +62,7 @@ class Visitors:
         self._shelves = [_Shelf("shelf1/")]
         self._stopping = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
-        self.walks = 0  # that came to their end
+        self.walks = 0  # completed listings
         self.disorder: list[str] = []
 
     def start(self) -> None:
@@ -68,7 +70,7 @@ class Visitors:
         self._tasks = [asyncio.create_task(self._loop(turn)) for turn in turns]
 
     async def stop(self) -> None:
-        """Let everybody finish, and add to the history what the pages say of each key."""
+        """Wait for the clients, then add each listed page to the history as reads of its keys."""
         self._stopping.set()
         await asyncio.gather(*self._tasks)
         for shelf in self._shelves:
@@ -92,7 +94,7 @@ class Visitors:
         if shelf.ops > _OPS_MAX or shelf.unknown > _UNKNOWN_MAX:
             old, shelf = shelf, _Shelf(f"shelf{len(self._shelves) + 1}/")
             self._shelves.append(shelf)
-            await self._sweep(connection, old.keys)  # the bucket stays as large as it is
+            await self._sweep(connection, old.keys)  # keeps the bucket from growing
         shelf.ops += 1
         if self._random.random() < 0.7:
             outcome = await self._put(connection, shelf)
@@ -122,7 +124,10 @@ class Visitors:
         return outcome
 
     async def _sweep(self, connection: Connection, keys: Sequence[str]) -> str:
-        """DeleteObjects: one answer for each key, each true (P5); some only if they hold what they never held."""
+        """Send DeleteObjects, whose result for each key must be true (P5).
+
+        Some keys carry a condition on an ETag that they never had.
+        """
         ops = []
         for key in keys:
             op = self._new(connection, Kind.DELETE, key)
@@ -151,7 +156,7 @@ class Visitors:
 
     # --- listings ---------------------------------------------------------------------------------
     async def _walk(self, connections: list[Connection]) -> None:
-        """All pages of the shelf, each from another node, as often as it takes."""
+        """List all pages of the key set, each through a random node, and retry failed pages."""
         shelf, walk, token = self._shelves[-1], list[Page](), ""
         limit = self._random.choice((1, 2, 3, 7))
         while not self._stopping.is_set():
@@ -192,7 +197,10 @@ def _document(ops: Sequence[Op]) -> bytes:
 
 
 def _told(answer: Answer) -> dict[str, str]:
-    """What became of each key of a DeleteObjects; one with another error may still be deleted."""
+    """Return the result for each key of a DeleteObjects response.
+
+    A key with an unexpected error is omitted, because its deletion may still take effect.
+    """
     root = ElementTree.fromstring(answer.body)
     told = {_text(row, "Key"): "ok" for row in root.iter(f"{NAMESPACE}Deleted")}
     for row in root.iter(f"{NAMESPACE}Error"):

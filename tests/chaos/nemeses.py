@@ -1,4 +1,4 @@
-"""Every fault that a chaos run knows: its name, the scenarios of the fault plan that it makes, what it needs."""
+"""The table of chaos faults, with the scenarios that each covers and its requirements."""
 
 from __future__ import annotations
 
@@ -16,11 +16,16 @@ Act = Callable[[Bed, Strike], AbstractAsyncContextManager[None]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Nemesis:
-    """``act`` makes the fault, is in force while its body runs, heals it, and counts in the strike what it touched.
+    """One kind of fault.
 
-    ``scenarios``: what each strike of it makes. Some faults are none of the plan's, and what a strike draws for itself says
-    its own (``Strike.scenarios``). ``back_s``: while it is in force nobody can write, and so many seconds after it somebody can again;
-    None: writes go on.
+    ``act`` is a context manager that injects the fault, keeps it active while its body runs,
+    removes it, and counts its hits in the ``FaultRecord``.
+
+    ``scenarios`` lists the numbers of the scenarios that every injection covers, and may be empty.
+    An injection adds those that depend on its random choices to ``FaultRecord.scenarios``.
+
+    ``recovery_s`` is set for a fault that stops all writes, and is the time in which writes must
+    resume after it. None means that writes continue during the fault.
     """
 
     kind: Kind

@@ -1,4 +1,4 @@
-"""Faults of the network between nodes. Clients reach every node all the while."""
+"""Faults of the network between nodes. Clients can reach every node throughout."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.faults.links import (
 
 
 async def _leader(bed: Bed) -> str:
-    """Nobody else may change who leads before the cut; if that happens, the cut is still a cut."""
+    """Return the name of the leader. If it changes before the partition, the fault still counts."""
 
     async def look() -> str | None:
         leader = await bed.find_leader()
@@ -60,7 +60,7 @@ async def _silent(
 
 @asynccontextmanager
 async def cut_off(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """One node hears and reaches no other."""
+    """Isolate one node from all others."""
     name = await _target(bed, strike)
     async with _silent(bed, strike, name, around(name, bed.names)):
         yield
@@ -68,7 +68,7 @@ async def cut_off(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def split(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """No majority anywhere: 2+2+1 of five, 1+1+1 of three."""
+    """Partition the nodes so that no side has a majority: 2+2+1 or 1+1+1."""
     names = strike.random.sample(bed.names, len(bed.names))
     size = 2 if len(names) > 3 else 1
     groups = [names[at : at + size] for at in range(0, len(names), size)]
@@ -78,7 +78,7 @@ async def split(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def leader_unheard(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """One follower does not hear the leader, which hears it."""
+    """Drop the traffic from the leader to one follower, in that direction only."""
     leader = await _leader(bed)
     follower = strike.random.choice([name for name in bed.names if name != leader])
     async with _silent(bed, strike, f"{leader}>{follower}", [(leader, follower)]):
@@ -87,7 +87,7 @@ async def leader_unheard(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def leader_deaf(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """The leader is heard by all, and hears nobody."""
+    """Drop all traffic to the leader, while its own messages still arrive."""
     leader = await _leader(bed)
     ways = [(name, leader) for name in bed.names if name != leader]
     async with _silent(bed, strike, f"*>{leader}", ways):
@@ -96,7 +96,7 @@ async def leader_deaf(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def ringed(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """Each of five nodes sees its two neighbours alone: a majority, and for everyone another."""
+    """Connect each of five nodes only to its two neighbours, so each sees a different majority."""
     names = strike.random.sample(bed.names, len(bed.names))
     async with _silent(bed, strike, "-".join(names), ring(names)):
         yield
@@ -104,7 +104,7 @@ async def ringed(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def bridged(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """Two nodes do not see each other, all others see both."""
+    """Partition two nodes from each other, while all others reach both."""
     one, other = strike.random.sample(bed.names, 2)
     async with _silent(bed, strike, f"{one}|{other}", between(one, other)):
         yield
@@ -112,7 +112,7 @@ async def bridged(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def flapping(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """A cable with a loose contact: 200 ms silent, 200 ms well."""
+    """Isolate one node for 200 ms of every 400 ms."""
     name = await _target(bed, strike)
 
     async def flap() -> None:
@@ -127,7 +127,7 @@ async def flapping(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def far_apart(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """50 ms with 30 ms of jitter between all, and one packet of ten lost."""
+    """Add 50 ms of latency, 30 ms of jitter and 10% packet loss to every link."""
     every = [way for name in bed.names for way in around(name, bed.names) if way[0] == name]
     faults = [bed.links.delay(every, delay_s=0.05, jitter_s=0.03)]
     with suppress(NotPossibleHere):
@@ -138,7 +138,7 @@ async def far_apart(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def narrow(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """What one node sends goes at 250 kB/s."""
+    """Limit the outgoing traffic of one node to 250 kB/s."""
     name = await _target(bed, strike)
     async with _in_force(strike, name, bed.links.narrow(name, bytes_s=250_000)):
         yield
@@ -146,7 +146,7 @@ async def narrow(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def torn(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """Connections between two nodes are reset again and again, wherever they are in a message."""
+    """Repeatedly reset the connections between two nodes, also in the middle of a message."""
     one, other = strike.random.sample(bed.names, 2)
 
     async def tear() -> None:

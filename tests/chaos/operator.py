@@ -1,7 +1,8 @@
-"""A cluster whose operator changes, wipes and kills its nodes at any moment, while clients check what they wrote.
+"""Changes, wipes and kills members at random times, while clients verify their writes.
 
-One member at a time is without its data; that is what the design promises to survive (protocols.md 4.7). Every step
-ends with all members in sync, as docs/operations.md tells a person to wait for.
+At most one member at a time is without its data, which is what SOS promises to survive
+(docs/internals/membership.md). Every step waits until all members are in sync, as
+docs/operations.md instructs operators to do.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ Say = Callable[[str], None]
 
 
 class Operator:
-    """Rounds of 1 to 3 to 5 members and back to 1, with faults in between."""
+    """Grows a cluster from 1 to 3 to 5 members and shrinks it to 1, with faults in between."""
 
     def __init__(self, directory: Path, *, seed: int, say: Say, faults: bool) -> None:
         self.done: Counter[str] = Counter()
@@ -38,13 +39,17 @@ class Operator:
         self._say = say
         self._faults = faults
         self._names = iter(f"n{number}" for number in range(2, 10_000))
-        # A wiped member comes back when its old self was away for this long; ten seconds in production.
+        # A wiped member rejoins after its old incarnation has been absent for this long. The
+        # production value is ten seconds.
         self._cluster = Cluster(
             directory, count=1, environment={"SOS_TEST_WIPED_AWAY_S": "2", "SOS_TEST_ALONE_S": "3"}
         )
 
     def run(self, seconds: float) -> Load:
-        """Rounds until the time is over, at least one. Raises: AssertionError where a promise is broken."""
+        """Run at least one round, and more until the time is over.
+
+        Raises: AssertionError if a promise is violated.
+        """
         end = time.monotonic() + seconds
         with self._cluster as cluster:
             cluster.start()
@@ -121,8 +126,9 @@ class Operator:
         self._restart(node)
 
     def _replace_while(self, old: TestNode, strike: Callable[[TestNode], None]) -> None:
-        """Somebody else is struck, and comes back, at some moment of the change."""
-        # It may be the one that was asked: the command goes on when that is back.
+        """Replace ``old``, and at a random time inject a temporary fault into another member."""
+        # The fault may hit the node that received the command, which then continues when that node
+        # is back.
         other = self._random.choice([node for node in self._cluster.nodes if node is not old])
         delay_s = self._random.uniform(0.0, 3.0)
 
@@ -136,7 +142,9 @@ class Operator:
             struck.result()
 
     def _replace_gone(self, old: TestNode) -> None:
-        """Its machine burnt down: nothing can be copied from it, and it hears nothing."""
+        """Replace a member whose machine is lost, so that it serves no replicas and gets no
+        notice.
+        """
         cluster = self._cluster
         old.kill()
         shutil.rmtree(old.data)

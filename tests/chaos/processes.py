@@ -1,4 +1,4 @@
-"""Faults of processes, clocks and whole machines: killed, paused, starved, stopped, wiped, without power."""
+"""Faults of processes, clocks and machines: kills, pauses, starvation, wipes and power loss."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _SYNC_S: Final = 60.0
 
 @asynccontextmanager
 async def killed(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """SIGKILL of every process of a node."""
+    """Kill every process of a node with SIGKILL."""
     async with bed.claimed(strike.fault.target) as node:
         await bed.kill(node)
         strike.hit(node.name)
@@ -35,7 +35,7 @@ async def killed(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def all_killed(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """SIGKILL of all nodes; they start together."""
+    """Kill all nodes with SIGKILL and restart them together."""
     async with bed.claimed_many("any", len(bed.nodes)) as nodes:
         for node in nodes:
             await bed.kill(node)
@@ -47,7 +47,9 @@ async def all_killed(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def core_killed(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """SIGKILL of the core alone: its gateways answer nothing from their view, and the node ends."""
+    """Kill only the core. The gateways must stop serving from their view, and the node must
+    exit.
+    """
     async with bed.claimed(strike.fault.target) as node:
         os.kill(_child(node, "core"), signal.SIGKILL)
         await bed.wait_ended(node, 10.0)
@@ -60,7 +62,7 @@ async def core_killed(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def gateway_killed(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """SIGKILL of a gateway: the supervisor makes a new one, the core lives on."""
+    """Kill a gateway. The supervisor must replace it, and the core must keep running."""
     async with bed.claimed(strike.fault.target) as node:
         core, gateway = _child(node, "core"), _child(node, "gateway-0")
         os.kill(gateway, signal.SIGKILL)
@@ -82,10 +84,10 @@ def _child(node: TestNode, name: str) -> int:
     return pid
 
 
-# --- paused and starved ---------------------------------------------------------------------------
+# --- pauses and starvation ------------------------------------------------------------------------
 @asynccontextmanager
 async def paused(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """SIGSTOP of every process of a node."""
+    """Pause every process of a node with SIGSTOP."""
     async with bed.claimed(strike.fault.target) as node:
         assert node.process is not None
         async with _stopped(strike, node, [node.process.pid, *node.children().values()]):
@@ -94,7 +96,7 @@ async def paused(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def core_paused(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """SIGSTOP of the core alone: its gateways go on."""
+    """Pause only the core, while its gateways keep running."""
     async with (
         bed.claimed(strike.fault.target) as node,
         _stopped(strike, node, [_child(node, "core")]),
@@ -104,7 +106,7 @@ async def core_paused(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def gateway_paused(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """SIGSTOP of a gateway alone: its core goes on."""
+    """Pause only a gateway, while its core keeps running."""
     async with (
         bed.claimed(strike.fault.target) as node,
         _stopped(strike, node, [_child(node, "gateway-0")]),
@@ -132,7 +134,7 @@ def _is_stopped(pid: int) -> bool:
 
 @asynccontextmanager
 async def throttled(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """A tenth of a processor: 10 ms of every 100, as the kernel's own quota would give it."""
+    """Let a node run for 10 ms of every 100 ms, as a CPU quota of 10% would."""
     async with bed.claimed(strike.fault.target) as node:
         pids = list(node.children().values())
 
@@ -163,7 +165,7 @@ async def _cancelled(task: asyncio.Task[None]) -> None:
 
 @asynccontextmanager
 async def crowded(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """A gateway without a free descriptor, and newcomers who want one."""
+    """Exhaust the file descriptors of a gateway, and open new connections to it."""
     async with bed.claimed(strike.fault.target) as node:
         gateway = _child(node, "gateway-0")
         before = resource.prlimit(gateway, resource.RLIMIT_NOFILE)
@@ -187,7 +189,11 @@ async def crowded(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 
 def was_turned_away(newcomer: socket.socket) -> bool:
-    """Whether it was closed without a word, as for want of a descriptor alone: else it is let in, or told why not."""
+    """Return whether the gateway closed the connection without a response.
+
+    A gateway does that only when it is out of descriptors. Otherwise it accepts the connection or
+    sends an error.
+    """
     try:
         return newcomer.recv(1) == b""
     except BlockingIOError:
@@ -196,10 +202,13 @@ def was_turned_away(newcomer: socket.socket) -> bool:
         return True
 
 
-# --- stopped and started --------------------------------------------------------------------------
+# --- stops and restarts ---------------------------------------------------------------------------
 @asynccontextmanager
 async def stopped(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """SIGTERM: a leader hands over first, requests under way are answered, the exit code is 0."""
+    """Stop a node with SIGTERM, and restart it.
+
+    The node transfers its leadership, completes the requests in flight and exits with 0.
+    """
     async with bed.claimed(strike.fault.target) as node:
         await _stop(bed, strike, node)
         try:
@@ -219,7 +228,7 @@ async def _stop(bed: Bed, strike: Strike, node: TestNode) -> None:
 
 @asynccontextmanager
 async def rolled(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """Every node in turn is stopped and started, as for an upgrade."""
+    """Restart the nodes one at a time, as in a rolling upgrade."""
     for name in bed.names:
         async with bed.claimed(name) as node:
             await _stop(bed, strike, node)
@@ -229,7 +238,7 @@ async def rolled(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def crashed_at_a_point(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """SIGKILL of the process that first passes a drawn point between two effects of a write."""
+    """Kill the first process that reaches a random failpoint on the write path."""
     point = strike.random.choice(list(CRASH_POINTS))
     async with bed.claimed(strike.fault.target) as node:
         before = node.children()
@@ -261,7 +270,10 @@ async def crashed_at_a_point(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 # --- clocks ---------------------------------------------------------------------------------------
 @asynccontextmanager
 async def clock_jumped(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """The wall clock of a node is ten minutes off: within what signatures allow, so that nothing may change."""
+    """Shift the wall clock of a node by ten minutes.
+
+    Signatures tolerate that skew, so clients must see no effect.
+    """
     async with bed.claimed(strike.fault.target) as node:
         file = bed.clock_file(node)
         offset_s = strike.random.choice((-600.0, 600.0))
@@ -281,7 +293,7 @@ def _write(file: Path, text: str) -> None:
 
 
 def _clock_error_s(node: TestNode) -> float:
-    """By how much the time that a node tells its clients is off."""
+    """Return the offset of the Date header that the node sends to clients."""
     with socket.create_connection((node.host, node.s3_port), timeout=5.0) as connection:
         connection.sendall(b"GET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n")
         head = b""
@@ -295,7 +307,7 @@ def _clock_error_s(node: TestNode) -> float:
 
 @asynccontextmanager
 async def booted_elsewhen(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """A node whose monotonic clock stands a day apart from the others', as after a boot."""
+    """Restart a node with its monotonic clock shifted by a day, as a reboot would shift it."""
     async with bed.claimed(strike.fault.target) as node:
         usual = node.prefix
         await bed.kill(node)
@@ -308,10 +320,10 @@ async def booted_elsewhen(bed: Bed, strike: Strike) -> AsyncIterator[None]:
             node.prefix = usual
 
 
-# --- disks that are gone --------------------------------------------------------------------------
+# --- data loss and power loss ---------------------------------------------------------------------
 @asynccontextmanager
 async def wiped(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """A node loses all its files, and comes back by itself. Only while the others hold everything."""
+    """Delete all files of a node while all members are in sync. The node must rejoin by itself."""
     async with bed.losing_data, bed.claimed(strike.fault.target) as node:
         await bed.wait_in_sync(_SYNC_S)
         await bed.kill(node)
@@ -329,7 +341,7 @@ def _empty(node: TestNode) -> None:
 
 @asynccontextmanager
 async def wiped_then_powerless(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """A node loses all its files, and power again and again while it comes back as an empty member."""
+    """Delete all files of a node, then repeatedly cut its power while it rejoins."""
     async with bed.losing_data, bed.claimed(strike.fault.target) as node:
         await bed.wait_in_sync(_SYNC_S)
         await bed.kill(node)
@@ -342,7 +354,7 @@ async def wiped_then_powerless(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def powerless_again(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """One machine loses power, and again and again while it starts."""
+    """Cut the power of one machine, and cut it repeatedly during start-up."""
     async with bed.claimed(strike.fault.target) as node:
         await _lose_power_again(bed, strike, node)
         yield
@@ -365,7 +377,7 @@ async def _lose_power_again(bed: Bed, strike: Strike, node: TestNode) -> None:
 
 @asynccontextmanager
 async def powerless(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """One machine loses power: what it did not sync is gone."""
+    """Cut the power of one machine, which loses its unsynced writes."""
     async with bed.claimed(strike.fault.target) as node:
         await _cut_power(bed, strike, [node])
         try:
@@ -376,7 +388,7 @@ async def powerless(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def blackout(bed: Bed, strike: Strike) -> AsyncIterator[None]:
-    """All machines lose power at once."""
+    """Cut the power of all machines at once."""
     async with bed.claimed_many("any", len(bed.nodes)) as nodes:
         await _cut_power(bed, strike, nodes)
         await _power_back(bed, strike, nodes)

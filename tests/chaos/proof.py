@@ -1,4 +1,7 @@
-"""`sos prove` asks and judges the same nodes meanwhile: uploads in parts, large objects, and a load and checker of its own."""
+"""Runs `sos prove` against the nodes during a chaos run.
+
+It adds multipart uploads, large objects, and an independent load and checker.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +17,11 @@ from sos.tools.prove.verdict import Finding, Verdict
 from tests.support.cluster.nodes import TestNode
 from tests.support.s3.load_client import Credentials
 
-_REQUESTS_S: Final = 50.0  # beside the mixed load, which is the point of the run
+_REQUESTS_S: Final = 50.0  # low, because the mixed load is the main workload
 
 
 class Proof:
-    """Begins at once, and asks until ``end``."""
+    """Starts `sos prove` immediately and runs it until ``end`` is called."""
 
     def __init__(self, nodes: Sequence[TestNode], credentials: Credentials) -> None:
         endpoints = [
@@ -36,7 +39,7 @@ class Proof:
         self.operations = 0
 
     async def end(self) -> list[str]:
-        """What was violated, each with its shortest history; and what kept it from looking."""
+        """Stop, and return each violation with its minimal history, and each gap in coverage."""
         self._run.may_end.set()
         report = await self._report
         self.operations = report.operations

@@ -1,18 +1,27 @@
-"""Which test shows each scenario that no chaos fault makes for certain (``nemeses`` has the others).
+"""The numbered fault scenarios that no chaos fault is certain to cover, and the test for each.
 
-The numbers are those of the fault plan's list: crashes in a write 1-15, leadership and partitions 16-33, sick machines
-34-46, rot and replacement 47-62, clients 63-73, authentication and node ports 74-89, core and gateways 90-99. What counts is
-that the fault is made; the plan's sizes and durations (10,000 clients, a million keys) are for runs by hand.
-``tests/unit/harness/test_scenarios.py`` fails for a number without a test, and for a test that is no more.
+The table in ``nemeses`` covers the other numbers. The numbers are grouped by topic:
+
+- 1-15: crashes during a write
+- 16-33: leadership and partitions
+- 34-46: degraded machines
+- 47-62: corruption and replacement
+- 63-73: clients
+- 74-89: authentication and node ports
+- 90-99: core and gateways
+
+A test covers a scenario if it injects the fault. Large scales, such as 10,000 clients or a million
+keys, are left to manual runs. ``tests/unit/harness/test_scenarios.py`` fails if a number has no
+test or if a listed test does not exist.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-# Only in simulation, or as states of a disk after a crash: nothing that real nodes could show better.
+# Covered only by simulation or by simulated crash states. Real nodes would show nothing more.
 SIMULATED: Final = frozenset({8, 9, 12, 15, 27, 53, 62, 96, 98})
-# Needs more than continuous integration has: the command that makes it.
+# Scenarios that need more resources than CI has, with the command that runs each.
 BY_HAND: Final = {58: "scripts/bench.py --only resync"}
 ELSEWHERE: Final = {
     1: "tests/crash/test_put_failpoints.py::test_killed_at",
@@ -48,7 +57,8 @@ ELSEWHERE: Final = {
     70: "tests/hostile/test_s3_raw.py::test_compressed_bodies_are_stored_as_sent",
     71: "tests/hostile/test_s3_disconnects.py::test_no_file_is_named_by_a_key",
     72: "tests/compat/test_operations.py::test_ranges",
-    73: "tests/property/test_catalog_keys.py::test_a_common_prefix_costs_one_seek",  # forged tokens: unit/test_s3_listing
+    # The unit tests of S3 listings cover forged continuation tokens.
+    73: "tests/property/test_catalog_keys.py::test_a_common_prefix_costs_one_seek",
     74: "tests/hostile/test_auth_matrix.py::test_no_route_opens_to_a_stranger",
     75: "tests/hostile/test_auth_matrix.py::test_right_and_wrong_credentials_on_every_route",
     76: "tests/hostile/test_auth_matrix.py::test_two_mechanisms_at_once_are_refused",

@@ -1,4 +1,4 @@
-"""A soak: the same load for a long time, no faults, and nothing may grow: memory, descriptors, threads, disk."""
+"""Soak test: under a long fault-free load, memory, descriptors, threads and disk must not grow."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from tests.chaos.driver import ChaosRun
 from tests.support.progress import Progress
 
 _SAMPLE_S: Final = 5.0
-_WARM_UP: Final = 0.25  # of the run, in which caches and pools fill up ...
-# ... above all the recent part of the log that each core has in memory: 8 MiB take this load six minutes.
+_WARM_UP: Final = 0.25  # share of the run in which caches and pools fill up
+# The slowest cache to fill is the log tail in each core: its 8 MiB take six minutes of this load.
 _WARM_UP_S: Final = 420.0
 _DRIFT_MAX: Final = 0.05
 _SLACK: Final = {
     "memory_bytes": 4 << 20,
-    "mapped_bytes": math.inf,  # told, not judged
+    "mapped_bytes": math.inf,  # reported, but never a failure
     "descriptors": 4,
     "threads": 2,
     "disk_bytes": 16 << 20,
@@ -31,7 +31,7 @@ _SLACK: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Drift:
-    """From the first to the last third after the warm-up, as medians."""
+    """The medians of one resource in the first and the last third of the run after the warm-up."""
 
     what: str
     before: float
@@ -43,7 +43,10 @@ class Drift:
 
     @property
     def is_growth(self) -> bool:
-        """More than one thread, one connection or some pages make of a small number."""
+        """Whether the growth exceeds both the relative limit and the absolute allowance.
+
+        The allowance keeps one more thread, connection or a few pages from failing the run.
+        """
         grown = self.after - self.before
         return self.share > _DRIFT_MAX and grown > _SLACK[self.what.rsplit(" ", 1)[1]]
 
@@ -52,7 +55,7 @@ class Drift:
 
 
 class Soak(ChaosRun):
-    """Load without faults for ``seconds``; ``drifts`` are there afterwards."""
+    """Runs the load without faults for ``seconds``, and leaves the results in ``drifts``."""
 
     drifts: list[Drift]
 
@@ -76,7 +79,7 @@ class Soak(ChaosRun):
 
 
 def drifts(samples: Sequence[dict[str, final_checks.Usage]]) -> Iterator[Drift]:
-    """One for each number of each process and disk that was there all the time."""
+    """Yield the drift of each resource of every process and disk that is in all samples."""
     warm_up = min(int(_WARM_UP_S / _SAMPLE_S), len(samples) // 2)
     kept = samples[max(int(len(samples) * _WARM_UP), warm_up) :]
     third = max(1, len(kept) // 3)

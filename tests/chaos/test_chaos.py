@@ -1,4 +1,4 @@
-"""Real nodes broken under load, as ``scripts/chaos.py`` does it for longer, and a control that must fail."""
+"""Short runs of ``scripts/chaos.py``, and a control run that must detect lost writes."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def _kinds() -> list[str]:
 
 
 def _run(directory: Path, *flags: str) -> tuple[int, str, dict[str, Any]]:
-    """The exit code, what it said, and its figures."""
+    """Run the chaos command and return its exit code, output and figures."""
     figures = directory / "figures.json"
     command = [sys.executable, "-m", "tests.chaos", "--seed", str(SEED), "--json", str(figures)]
     done = subprocess.run(
@@ -55,7 +55,7 @@ def _run(directory: Path, *flags: str) -> tuple[int, str, dict[str, Any]]:
 
 @pytest.mark.timeout(SECONDS + 240)
 def test_three_nodes_under_faults(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """P1, P2, P3, P7, P8, P10, P11, P14: nothing is lost, wrong, stale or left behind, whatever breaks."""
+    """P1, P2, P3, P7, P8, P10, P11, P14: no fault leaves data lost, wrong, stale or orphaned."""
     kinds = _kinds()
     flags = ("--brief", "--minutes", f"{SECONDS / 60:.2f}", "--faults", *kinds)
 
@@ -71,7 +71,7 @@ def test_three_nodes_under_faults(tmp_path: Path, capsys: pytest.CaptureFixture[
 
 @pytest.mark.timeout(SECONDS + 240)
 def test_one_hot_key_while_leaders_die(tmp_path: Path) -> None:
-    """Scenario 99; P2, P17: 64 clients compare and swap one key, and each leader lives for five seconds."""
+    """P2, P17: 64 clients compare and swap one key while the leader is killed every 5 seconds."""
     flags = ("--swaps", "--clients", "64", "--faults", "kill-leader", "--every", "5", "--brief")
 
     code, told, figures = _run(tmp_path, *flags, "--minutes", f"{SECONDS / 60:.2f}")
@@ -85,7 +85,7 @@ def test_one_hot_key_while_leaders_die(tmp_path: Path) -> None:
 @needs("jail", "power")
 @pytest.mark.timeout(240)
 def test_disks_that_ignore_syncs_are_found_out(tmp_path: Path) -> None:
-    """A test that never failed is no test: with syncs left out, a power cut loses writes, and the run says so."""
+    """Control: if disks ignore syncs, a power cut loses writes, and the run must report that."""
     code, told, figures = _run(tmp_path, "--control", "--minutes", "0.05")
 
     assert code == 0, told[-4000:]
@@ -95,7 +95,9 @@ def test_disks_that_ignore_syncs_are_found_out(tmp_path: Path) -> None:
 @needs("jail", "power")
 @pytest.mark.timeout(240)
 def test_a_cluster_that_loses_power_while_it_forms(tmp_path: Path) -> None:
-    """P16; design 10: it forms when power is back, and is whole; a crash in the middle is no wiped disk."""
+    """P16: the cluster forms intact once power returns, and no node mistakes the crash for a wiped
+    disk (docs/internals/formation.md).
+    """
     flags = ("--births", str(BIRTHS), "--seed", str(SEED), "--keep", str(tmp_path))
     done = subprocess.run(
         [sys.executable, "-m", "tests.chaos", *flags],

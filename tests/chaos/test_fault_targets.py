@@ -1,4 +1,4 @@
-"""What a fault is said to have touched, and what is measured after it, is so."""
+"""Tests that faults count their hits and measure recovery times correctly."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.support.s3.load_client import Credentials
 
 
 def test_who_is_let_in_or_told_why_not_met_no_want_of_descriptors() -> None:
-    """Scenario 44: a gateway that has descriptors left was not without any."""
+    """A connection that is accepted or gets an error does not show descriptor exhaustion."""
     told = {}
     for said, is_closed in ((b"", False), (b"HTTP/1.1 503 ", True), (b"", True)):
         newcomer, gateway = socket.socketpair()
@@ -27,7 +27,7 @@ def test_who_is_let_in_or_told_why_not_met_no_want_of_descriptors() -> None:
 
 
 def test_writes_are_back_with_the_first_after_the_fault() -> None:
-    """Scenarios 10 and 20: what was acknowledged before does not count, and without a write the time runs on."""
+    """Earlier writes do not count, and without a later write the recovery time keeps growing."""
     pulse = Pulse([], Credentials(access_key="", secret_key=""), bucket="")
     pulse._beats += [1.0, 5.0, 6.0]
 

@@ -1,4 +1,4 @@
-"""Both networks that chaos runs on keep one contract: what a fault touches, what it leaves alone, and that it ends."""
+"""Contract tests for both chaos networks: what a fault affects, and that it can be removed."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ NAMES = ("one", "two")
 
 @dataclass(kw_only=True)
 class Pair:
-    """A connection from "one" to "two" over a network."""
+    """A connection from node "one" to node "two"."""
 
     links: Links
     ends: dict[str, tuple[asyncio.StreamReader, asyncio.StreamWriter]]
@@ -31,7 +31,7 @@ class Pair:
     async def passes(
         self, source: str, target: str, *, size: int = 1, within_s: float = 10.0
     ) -> float:
-        """Send bytes and wait for them; the seconds that it took. Raises: TimeoutError."""
+        """Send bytes and return the seconds until they arrive. Raises: TimeoutError."""
         start = time.monotonic()
         self.ends[source][1].write(bytes(size))
         async with asyncio.timeout(within_s):
@@ -39,7 +39,7 @@ class Pair:
         return time.monotonic() - start
 
     async def is_silent(self, source: str, target: str) -> bool:
-        """Whether a byte does not arrive; it is still on its way then."""
+        """Send a byte and return whether it fails to arrive. In that case it stays in flight."""
         try:
             await self.passes(source, target, within_s=SILENT_S)
         except TimeoutError:
@@ -53,7 +53,7 @@ async def _over_proxies() -> AsyncIterator[Pair]:
     (port,) = free_ports(1)
     listener = socket.create_server(("127.0.0.1", port))
     try:
-        await links.add("two", "one", "raft", port)  # the other direction: nobody dials it
+        await links.add("two", "one", "raft", port)  # the reverse direction, which is unused
         dialled = await links.add("one", "two", "raft", port)
         async with _connected(links, listener, socket.socket(), ("127.0.0.1", dialled)) as pair:
             yield pair
@@ -108,7 +108,7 @@ Network = Callable[[], "AsyncIterator[Pair]"]
 
 
 def _ended(fault: NetworkFault) -> None:
-    """Heal it, twice; it did something."""
+    """Remove the fault twice, which must be harmless, and assert that it had an effect."""
     fault.heal()
     fault.heal()
     assert fault.hits() > 0
@@ -116,7 +116,7 @@ def _ended(fault: NetworkFault) -> None:
 
 @each_network
 def test_a_cut_is_silence_one_way_and_ends(network: Network) -> None:
-    """What goes the other way arrives, no connection ends, and what waited comes late."""
+    """The other direction keeps working, the connection stays open, and held bytes arrive later."""
 
     async def scenario() -> None:
         async with network() as pair:  # type: ignore[attr-defined]
@@ -135,7 +135,7 @@ def test_a_cut_is_silence_one_way_and_ends(network: Network) -> None:
 
 @each_network
 def test_two_cuts_of_one_way_end_when_both_are_healed(network: Network) -> None:
-    """Faults overlap in pairs: healing one must not heal the other."""
+    """Faults overlap in pairs, so removing one must leave the other active."""
 
     async def scenario() -> None:
         async with network() as pair:  # type: ignore[attr-defined]
@@ -154,7 +154,7 @@ def test_two_cuts_of_one_way_end_when_both_are_healed(network: Network) -> None:
 
 @each_network
 def test_delay_and_pace(network: Network) -> None:
-    """Everything still arrives, later: by the time that was asked for, or at the pace."""
+    """All bytes arrive, after the configured delay or at the configured rate."""
 
     async def scenario() -> None:
         async with network() as pair:  # type: ignore[attr-defined]
@@ -171,7 +171,7 @@ def test_delay_and_pace(network: Network) -> None:
 
 @each_network
 def test_a_reset_ends_both_ends(network: Network) -> None:
-    """Not a silence: both sides are told at once."""
+    """Unlike a partition, a reset is visible to both ends immediately."""
 
     async def scenario() -> None:
         async with network() as pair:  # type: ignore[attr-defined]
@@ -189,7 +189,7 @@ def test_a_reset_ends_both_ends(network: Network) -> None:
 
 @each_network
 def test_lost_packets_are_sent_again_or_it_says_that_it_cannot(network: Network) -> None:
-    """TCP loses no byte; a network that has no packets does not claim to lose some."""
+    """TCP retransmits lost packets. The proxy network has no packets and rejects the fault."""
 
     async def scenario() -> None:
         async with network() as pair:  # type: ignore[attr-defined]
@@ -198,7 +198,7 @@ def test_lost_packets_are_sent_again_or_it_says_that_it_cannot(network: Network)
             except NotPossibleHere:
                 assert isinstance(pair.links, Proxies)
                 return
-            for _ in range(500):  # of few packets each
+            for _ in range(500):  # each round sends only a few packets
                 await pair.passes("one", "two", size=20_000)
                 if fault.hits():
                     break
@@ -208,7 +208,7 @@ def test_lost_packets_are_sent_again_or_it_says_that_it_cannot(network: Network)
 
 
 def test_in_a_ring_everyone_sees_another_majority() -> None:
-    """Scenario 23: of five, each keeps two neighbours, and nobody's view is another's."""
+    """Each of five nodes reaches two neighbours, and no two nodes reach the same set."""
     names = ["a", "b", "c", "d", "e"]
     cut: set[Direction] = set(ring(names))
     views = {frozenset(n for n in names if (name, n) not in cut) for name in names}

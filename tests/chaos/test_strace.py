@@ -1,4 +1,4 @@
-"""The injector of failing system calls leaves nothing behind but what it was told to do."""
+"""Tests that the system call injector has no effect other than the requested fault."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import sys
 from tests.support.faults.capabilities import needs
 from tests.support.faults.strace import injected
 
-_ROUNDS = 8  # one in two ended before
+_ROUNDS = 8  # a faulty detach shows in about every second round
 _WRITER = """
 import os, tempfile, threading
 file = tempfile.TemporaryFile()
@@ -27,7 +27,9 @@ print("writes", flush=True)
 
 @needs("strace")
 def test_whoever_is_let_go_goes_on() -> None:
-    """A write that is interrupted is repeated by Python; one that strace forgets half done would fail with ENOSYS."""
+    """Python retries an interrupted write. A write that strace abandons halfway when it detaches
+    would fail with ENOSYS.
+    """
     for _ in range(_ROUNDS):
         writer = subprocess.Popen(
             [sys.executable, "-c", _WRITER], stdout=subprocess.PIPE, text=True

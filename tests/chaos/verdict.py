@@ -1,4 +1,4 @@
-"""What the history of a run proves, in the words of ``docs/consistency.md``."""
+"""Checks the history of a run and names violations in the terms of ``docs/consistency.md``."""
 
 from __future__ import annotations
 
@@ -13,27 +13,28 @@ from tests.support.checkers.history import Kind, Op
 from tests.support.checkers.judging import judge
 
 _WORDS: Final = {"P2": "linear", "P6": "listed", "P8": "fresh", "load": "load"}
-# Answers of the nodes that no order of events explains. All else may be a node that is not there yet.
+# Prefixes of the problems that no order of operations explains. Any other problem may come from a
+# node that is not ready yet.
 _CONTRADICTIONS: Final = ("linear: ", "listed: ")
 
 
 def find(ops: Sequence[Op]) -> list[str]:
-    """What is wrong with a history."""
+    """Return the violations in a history."""
     return [f"{_WORDS[promise]}: {what}" for promise, what in judge(ops)]
 
 
 def extend(recorder: Recorder, reads: Iterable[Op]) -> list[str]:
-    """Add what was read at rest, and judge the whole history again.
+    """Append the final reads to the history and check all of it again.
 
-    The reads stay in it: what the nodes showed before a restart, be it of a write whose outcome nobody knew, must be there
-    after it.
+    The reads stay in the history. A value that the nodes returned before a restart must therefore
+    survive the restart, even if the outcome of its write was unknown.
     """
     recorder.ops += reads
     return find(recorder.ops)
 
 
 def idle_reigns(ops: Iterable[Op], falls: Sequence[float]) -> list[str]:
-    """Times between two falls of the leader, and after the last one, in which nobody swapped a value."""
+    """Report each interval after a leader kill, up to the next, in which no swap succeeded."""
     swaps = sorted(
         op.returned
         for op in ops
@@ -47,5 +48,5 @@ def idle_reigns(ops: Iterable[Op], falls: Sequence[float]) -> list[str]:
 
 
 def contradictions(problems: Iterable[str]) -> list[str]:
-    """Those of ``problems`` that prove a lost write, or a wrong answer."""
+    """Return the problems that prove a lost write or a wrong response."""
     return [problem for problem in problems if problem.startswith(_CONTRADICTIONS)]

@@ -1,4 +1,4 @@
-"""What a check wrote is removed, or the report says that something is left; it never goes on for ever."""
+"""Tests that a run removes its data in bounded time, or reports what it left behind."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def _deletes_nothing(upstream: Handler) -> Handler:
 
 
 def test_all_versions_go() -> None:
-    """Also those beyond the first page, from a bucket that stays."""
+    """Versions beyond the first page are also removed, and the given bucket is kept."""
     store = VersionedStore()
     store.buckets["ours"] = {}
 
@@ -63,7 +63,7 @@ def test_all_versions_go() -> None:
 
 
 def test_nothing_of_others_goes() -> None:
-    """Some stores ignore ``prefix``: their lists show what is not ours, too."""
+    """Some stores ignore ``prefix``, so their listings include data that the run did not write."""
     store = VersionedStore()
     store.buckets["ours"] = {}
     store.versions["theirs"] = "precious/a"
@@ -77,7 +77,7 @@ def test_nothing_of_others_goes() -> None:
 
 
 def test_a_store_that_is_busy_now_and_then() -> None:
-    """Each fifth request is answered 503, whichever it is: the run takes place, and leaves nothing behind."""
+    """Every fifth request gets a 503. The run still completes and leaves nothing behind."""
     store, numbers = MemoryStore(), itertools.count(1)
 
     async def answer(request: Request) -> Response:
@@ -91,7 +91,7 @@ def test_a_store_that_is_busy_now_and_then() -> None:
 
 
 def test_a_store_that_deletes_nothing() -> None:
-    """It is given up after a few tries, and the note names the bucket."""
+    """Cleanup stops after a few attempts, and the note names the bucket."""
     store = MemoryStore()
     started = time.monotonic()
 
@@ -103,7 +103,7 @@ def test_a_store_that_deletes_nothing() -> None:
 
 
 def test_a_bucket_that_was_perhaps_never_made() -> None:
-    """Whatever answers there, it may be no store: the note asked to remove a bucket that nobody had."""
+    """The endpoint may not be a store at all, so the note must not claim that the bucket exists."""
 
     async def answer(request: Request) -> Response:
         return refusal(502, "BadGateway")
@@ -117,7 +117,7 @@ def test_a_bucket_that_was_perhaps_never_made() -> None:
 
 
 def test_what_is_left_in_a_bucket_of_somebody() -> None:
-    """The note names no bucket to remove, but what is in it."""
+    """The note names the prefix to remove, and not the user's whole bucket."""
     store = MemoryStore()
     store.buckets["ours"] = {}
 
@@ -131,7 +131,7 @@ def test_what_is_left_in_a_bucket_of_somebody() -> None:
 
 
 def test_two_runs_in_one_bucket() -> None:
-    """Both find it empty and begin: neither sees, nor removes, what the other writes."""
+    """Both runs find the bucket empty and start. Neither sees or removes the other's objects."""
     store = MemoryStore()
     store.buckets["ours"] = {}
 
@@ -147,7 +147,7 @@ def test_two_runs_in_one_bucket() -> None:
 
 
 def test_cleaning_can_be_left() -> None:
-    """``Run.leave``: at once, though the store answers nothing any more."""
+    """``Run.leave`` ends the cleanup immediately, even if the store no longer responds."""
 
     async def check() -> tuple[Run, float]:
         store = MemoryStore()

@@ -1,4 +1,4 @@
-"""The signed client reads whatever HTTP/1.1 allows a store to answer, and says so when it is none."""
+"""Tests that the client reads every valid HTTP/1.1 response and rejects anything else."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ KEYS = Credentials(access_key="a", secret_key="b")
 
 
 async def _ask(pieces: list[bytes], answer_bytes_max: float = inf) -> Answer:
-    """The answer to one request by a server that sends ``pieces`` one after the other and closes."""
+    """Return the response from a server that sends ``pieces`` in order and then closes."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
@@ -48,7 +48,7 @@ def _split(text: bytes) -> list[bytes]:
     ids=["length", "after 100", "chunked", "until it closes"],
 )
 def test_each_framing_of_a_body(answer: bytes) -> None:
-    """RFC 9112, 6.3: in one piece and byte by byte."""
+    """Each framing of RFC 9112, section 6.3, is read both in one piece and byte by byte."""
     for pieces in ([answer], _split(answer)):
         found = asyncio.run(_ask(pieces))
 
@@ -59,19 +59,19 @@ def test_each_framing_of_a_body(answer: bytes) -> None:
     "answer", [b"220 mail ESMTP\r\n\r\n", b"\x16\x03\x01\x00\x05hello", b"HTTP/1.1 abc\r\n\r\n"]
 )
 def test_no_http(answer: bytes) -> None:
-    """Told as such, not as a lost connection."""
+    """The error differs from that of a lost connection."""
     with pytest.raises(Garbled):
         asyncio.run(_ask([answer]))
 
 
 def test_an_answer_without_an_end() -> None:
-    """It is given up before the memory is full."""
+    """The client stops reading at its size limit, before memory runs out."""
     with pytest.raises(Garbled):
         asyncio.run(_ask([b"HTTP/1.1 200 OK\r\n\r\n", *[b"x" * 1000] * 20], 10_000))
 
 
 def test_half_an_answer() -> None:
-    """The request was sent: it may have taken effect."""
+    """The request was sent, so it may have taken effect."""
     with pytest.raises(ConnectionLost) as caught:
         asyncio.run(_ask([b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhe"]))
 
@@ -80,7 +80,9 @@ def test_half_an_answer() -> None:
 
 
 def test_a_server_of_the_old_kind() -> None:
-    """RFC 9112, 9.3: HTTP/1.0 closes after each answer, and a moment after it: the next request goes elsewhere."""
+    """An HTTP/1.0 server closes shortly after each response (RFC 9112, section 9.3), so the next
+    request must use a new connection.
+    """
 
     ended = asyncio.Semaphore(0)
 

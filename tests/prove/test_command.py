@@ -1,4 +1,4 @@
-"""`sos prove` from the command line: what it prints, writes, answers by its exit code, and leaves behind."""
+"""Tests the output, report files, exit codes and cleanup of the `sos prove` command."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ MINUTES = os.environ.get("SOS_PROVE_MINUTES", "0.15")
 
 @contextmanager
 def _served(handler: Handler) -> Iterator[str]:
-    """The URL of ``handler``, served by a thread."""
+    """Serve ``handler`` in a thread and yield its URL."""
     loop = asyncio.new_event_loop()
     server = Server(handler)
     thread = threading.Thread(target=loop.run_forever)
@@ -66,7 +66,9 @@ def _start(
 
 
 def test_a_lie_in_words_and_as_a_picture(tmp_path: Path) -> None:
-    """Exit code 1, the history on the terminal, in JSON and in a page that needs nothing else; the bucket is gone."""
+    """The exit code is 1, the history appears on the terminal, in JSON and in a self-contained
+    page, and the bucket is removed.
+    """
     store = MemoryStore()
     page, document = tmp_path / "report.html", tmp_path / "report.json"
 
@@ -90,7 +92,7 @@ def test_a_lie_in_words_and_as_a_picture(tmp_path: Path) -> None:
 
 
 def test_a_report_that_cannot_be_written_changes_no_verdict() -> None:
-    """The disk is full by then."""
+    """The disk is full when the report is written."""
     with _served(inconsistent_stores.DropsIfNoneMatch(MemoryStore())) as url:
         process = _start(url, "--first", "--json", "/dev/full")
         output, errors = process.communicate(timeout=_DEADLINE_S)
@@ -100,7 +102,7 @@ def test_a_report_that_cannot_be_written_changes_no_verdict() -> None:
 
 
 def test_nobody_reads_what_it_prints(tmp_path: Path) -> None:
-    """`| head -1`: the exit code is still that of the verdict, for 1 accuses the store."""
+    """With `| head -1`, the exit code still follows the verdict, because 1 means a violation."""
     document = tmp_path / "report.json"
 
     with _served(MemoryStore()) as url:
@@ -117,7 +119,7 @@ def test_nobody_reads_what_it_prints(tmp_path: Path) -> None:
 
 
 def test_other_keys_take_no_token_along() -> None:
-    """AWS_SESSION_TOKEN, left from other work, belongs to the keys beside it."""
+    """AWS_SESSION_TOKEN applies only to the keys in the environment."""
     tokens = set()
 
     async def answer(request: Request) -> Response:
@@ -133,12 +135,14 @@ def test_other_keys_take_no_token_along() -> None:
 
 
 def _take_the_terminal() -> None:
-    signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the tests themselves may run under `nohup`
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)  # the tests may run under `nohup`
     fcntl.ioctl(0, termios.TIOCSCTTY, 0)
 
 
 def test_a_terminal_that_is_closed(tmp_path: Path) -> None:
-    """As Ctrl-C: what was seen is judged, the exit code accuses nobody, and nothing is left in the store."""
+    """As with Ctrl-C, the history so far is checked, the exit code is 130, and the data is
+    removed.
+    """
     store, document = MemoryStore(), tmp_path / "report.json"
     ours, theirs = pty.openpty()
     inherited = {k: v for k, v in os.environ.items() if not k.startswith("AWS_")}
@@ -163,7 +167,7 @@ def test_a_terminal_that_is_closed(tmp_path: Path) -> None:
 
 
 def test_interrupted_it_cleans_up() -> None:
-    """Ctrl-C: the verdict on what was seen, and nothing left in the store."""
+    """After Ctrl-C, the command reports on the history so far and removes its data."""
     store = MemoryStore()
 
     with _served(store) as url:
@@ -181,7 +185,7 @@ def test_interrupted_it_cleans_up() -> None:
 
 
 def test_interrupted_three_times_it_ends_at_once() -> None:
-    """Also where the store is silent by then: the exit code says nothing about the store, the last line what is left."""
+    """Even if the store hangs, the command exits with 130 and reports what it left behind."""
     store, silence = MemoryStore(), threading.Event()
 
     async def answer(request: Request) -> Response:
@@ -210,7 +214,7 @@ def test_interrupted_three_times_it_ends_at_once() -> None:
 
 @pytest.mark.timeout(240)
 def test_nodes_of_its_own_are_broken_meanwhile(tmp_path: Path) -> None:
-    """`--local`: each fault took effect, nothing was violated, and no process or file is left."""
+    """With `--local`, each fault takes effect, nothing is violated, and nothing is left behind."""
     document = tmp_path / "report.json"
 
     process = _start(
@@ -221,7 +225,7 @@ def test_nodes_of_its_own_are_broken_meanwhile(tmp_path: Path) -> None:
     _, errors = process.communicate(timeout=200)
 
     report = json.loads(document.read_text())
-    assert process.returncode in (0, 2), errors  # 2: the run is too short to judge everything
+    assert process.returncode in (0, 2), errors  # 2: the run is too short to check everything
     assert report["faults"]["kill"] >= 1
     assert report["faults"].get("full-disk", 0) >= 1 or "full-disk skipped" in str(report["limits"])
     assert not [row for row in report["properties"] if row["verdict"] == "violated"]
@@ -230,7 +234,10 @@ def test_nodes_of_its_own_are_broken_meanwhile(tmp_path: Path) -> None:
 
 @pytest.mark.timeout(300)
 def test_nodes_that_are_cut_off_tell_no_lie(tmp_path: Path) -> None:
-    """P1, P2, P8: seen from outside alone. Three bugs show that it would tell: ``scripts/mutants.py --layer prove``."""
+    """P1, P2, P8: checked from the client side only.
+
+    ``scripts/mutants.py --layer prove`` injects three bugs that this test must detect.
+    """
     document = tmp_path / "report.json"
 
     process = _start(
@@ -250,7 +257,7 @@ def test_nodes_that_are_cut_off_tell_no_lie(tmp_path: Path) -> None:
 def test_a_bug_is_no_verdict(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Whatever goes wrong in the checker itself: one line, and not the exit code of a store that lies."""
+    """An internal error prints one line and does not use the exit code of a violation."""
 
     async def run(_: Run) -> Report:
         raise ValueError("no such thing")
@@ -265,7 +272,7 @@ def test_a_bug_is_no_verdict(
 
 
 def test_a_bucket_in_use_is_left_alone(tmp_path: Path) -> None:
-    """`--bucket` of somebody's objects is refused in one line, and an old report does not stand for this run."""
+    """A non-empty `--bucket` is rejected in one line, and the previous report is overwritten."""
     store = MemoryStore()
     store.put("precious", "a", b"data")
     document = tmp_path / "report.json"
@@ -296,13 +303,13 @@ def test_a_bucket_in_use_is_left_alone(tmp_path: Path) -> None:
     ],
 )
 def test_wrong_use_is_told(arguments: list[str], told: str) -> None:
-    """Before anything is asked."""
+    """Usage errors are reported before any request is sent."""
     with pytest.raises(click.UsageError, match=told):
         prove.main([*arguments, "--access-key", "a", "--secret-key", "b"], standalone_mode=False)
 
 
 def test_what_an_endpoint_refused_is_told() -> None:
-    """The other one's answers may be enough for every verdict."""
+    """The errors are listed even if the other endpoint's responses suffice for every verdict."""
     store = MemoryStore()
 
     with _served(store) as good, _served(faulty_stores.knows_no_conditions(store)) as bad:
@@ -312,7 +319,7 @@ def test_what_an_endpoint_refused_is_told() -> None:
 
 
 def test_the_load_always_has_a_bound() -> None:
-    """No comparison with "nan" fails."""
+    """"nan" would pass a range check, because every comparison with it is false."""
     _, errors = _start("http://127.0.0.1:1", "--rate", "nan").communicate(timeout=_DEADLINE_S)
 
     assert "finite numbers" in errors

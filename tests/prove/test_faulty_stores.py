@@ -1,4 +1,6 @@
-"""An endpoint that is down, refuses, cannot or babbles gets a truthful verdict per property, and an exit code."""
+"""Tests the verdicts for endpoints that are down, reject requests, lack features or send
+garbage.
+"""
 
 from __future__ import annotations
 
@@ -35,10 +37,10 @@ class Case:
     verdict: Verdict
     reason: str
     unsupported: frozenset[Property] = frozenset()
-    untold: frozenset[Property] = frozenset()  # at least these are inconclusive
-    # Some are shown as violated, though S3 promises nothing about them.
+    untold: frozenset[Property] = frozenset()  # at least these properties
+    # Properties that S3 does not promise, of which at least one is reported as violated.
     extras: frozenset[Property] = frozenset()
-    rare_status: int | None = None  # the reason needs such an answer, which few requests get
+    rare_status: int | None = None  # a rare status that must occur for ``reason`` to appear
 
 
 CASES = {
@@ -107,7 +109,7 @@ CASES = {
 async def _ask(
     url: str, trusted: Path | None = None, is_enough: Callable[[Judge], bool] | None = None
 ) -> Report:
-    """For a moment, or until it is enough, as long as that takes on this machine."""
+    """Run for a few seconds or, if ``is_enough`` is given, until it returns true."""
     plan = Plan(
         endpoints=(parse_endpoint(url, ssl.create_default_context(cafile=trusted)),),
         credentials=Credentials(access_key="a", secret_key="b"),
@@ -121,7 +123,7 @@ async def _ask(
 
 @pytest.fixture(scope="module")
 def reports() -> dict[str, Report]:
-    """A few at the same time: they wait more than they compute."""
+    """Run several cases concurrently, because they mostly wait."""
 
     async def ask(case: Case) -> Report:
         judged = set(Property) - case.unsupported - case.extras
@@ -156,7 +158,7 @@ def reports() -> dict[str, Report]:
 
 @pytest.mark.parametrize("name", CASES)
 def test_the_verdict_is_truthful(name: str, reports: dict[str, Report]) -> None:
-    """What could not be judged is not called held, and the reason is the store's own."""
+    """An unchecked property is not reported as held, and the reason quotes the store's error."""
     case, report = CASES[name], reports[name]
 
     assert report.verdict is case.verdict, report.rulings
@@ -167,14 +169,14 @@ def test_the_verdict_is_truthful(name: str, reports: dict[str, Report]) -> None:
     assert any(case.reason in one.reason for one in report.rulings), report.rulings
     violated = [one for one in report.rulings if one.verdict is Verdict.VIOLATED]
     assert {one.property for one in violated} <= case.extras, report.rulings
-    # One of them is seen soon, both are not.
+    # A run finds one of the extras quickly, but not both.
     assert bool(violated) == bool(case.extras), report.rulings
     assert all("not promised by S3" in verdict_on(report, one) for one in violated)
     assert '"violated"' not in render(report)
 
 
 def test_nobody_there() -> None:
-    """All is inconclusive, at once."""
+    """Every property is inconclusive, and the run ends immediately."""
     (port,) = free_ports(1)
 
     report = asyncio.run(_ask(f"http://127.0.0.1:{port}"))
@@ -184,7 +186,7 @@ def test_nobody_there() -> None:
 
 
 def test_https(tmp_path: Path) -> None:
-    """With a certificate that is trusted; else the reason says what to do."""
+    """A trusted certificate works. For an untrusted one, the reason names the flags to use."""
     certificate, key = make_certificate(tmp_path)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
@@ -200,7 +202,7 @@ def test_https(tmp_path: Path) -> None:
 
 
 def test_a_list_of_garbage() -> None:
-    """It costs a moment, not minutes in which nothing else happens, not even Ctrl-C."""
+    """Parsing must not block the event loop, and with it Ctrl-C, for minutes."""
     started = time.process_time()
 
     page = asyncio.run(_list_once(faulty_stores.lists_garbage(MemoryStore())))
@@ -210,7 +212,7 @@ def test_a_list_of_garbage() -> None:
 
 
 def test_the_words_of_a_store_are_harmless() -> None:
-    """A terminal would obey them."""
+    """A terminal would interpret the control characters."""
     assert xml_text("<Message>no\x1b[2J&#27;]0;x\x07</Message>", "Message") == "no [2J]0;x "
 
 
@@ -226,7 +228,9 @@ async def _list_once(handler: Handler) -> Outcome:
 
 @pytest.mark.parametrize("refuses", [False, True])
 def test_who_promises_what_503_means(refuses: bool) -> None:
-    """SOS does (docs/consistency.md): a write that was answered so and done all the same is then a lie."""
+    """SOS promises that a 503 has no effect (docs/consistency.md). For such an endpoint, a write
+    that takes effect after a 503 is a violation.
+    """
 
     async def put() -> Outcome:
         async with Server(faulty_stores.throttles(MemoryStore())) as server:
@@ -243,7 +247,7 @@ def test_who_promises_what_503_means(refuses: bool) -> None:
 
 
 def test_no_http_there() -> None:
-    """Something else listens."""
+    """The port belongs to a server of another protocol."""
 
     async def ask() -> Report:
         async def babble(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -271,7 +275,7 @@ def test_no_http_there() -> None:
 def test_an_endpoint_that_cannot_be_judged(
     trouble: Callable[[Handler], Handler], told: str
 ) -> None:
-    """All that the other one said held, but too little is known of this one: that is no "held" through both."""
+    """Every property holds on the good endpoint, but too little is known about the other one."""
     store = MemoryStore()
 
     async def ask() -> tuple[Report, str]:
@@ -289,7 +293,8 @@ def test_an_endpoint_that_cannot_be_judged(
     report, bad = asyncio.run(ask())
 
     untold = {one.property for one in report.rulings if one.verdict is not Verdict.HELD}
-    assert untold <= {Property.MULTIPART}, report.rulings  # the only large one may have gone there
+    # The only large upload may have gone to the bad endpoint.
+    assert untold <= {Property.MULTIPART}, report.rulings
     assert report.verdict is Verdict.INCONCLUSIVE
     (doubt,) = report.doubts
     assert doubt.startswith(f"{bad}: ")

@@ -1,4 +1,4 @@
-"""What is said of acknowledged writes that nobody can read when all is quiet."""
+"""Tests the verdict on acknowledged writes that the final read cannot retrieve."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def _ruling(report: Report, one: Property) -> Ruling:
 
 
 def test_a_bucket_that_is_gone_took_its_objects_along() -> None:
-    """404 NoSuchBucket for as long as the last look takes: what was acknowledged is lost."""
+    """If the whole final read gets 404 NoSuchBucket, the acknowledged writes are lost."""
     report = _judge(faulty_stores.loses_its_bucket(MemoryStore()))
 
     violated = {one.property for one in report.rulings if one.verdict is Verdict.VIOLATED}
@@ -47,14 +47,14 @@ def test_a_bucket_that_is_gone_took_its_objects_along() -> None:
 
 
 def test_a_bucket_that_is_away_for_a_moment() -> None:
-    """S3 answers so for a while after a bucket was made: no lie."""
+    """S3 may return NoSuchBucket for a while after a bucket is created."""
     report = _judge(faulty_stores.loses_its_bucket(MemoryStore(), seconds=1.0), second_look_s=1.5)
 
     assert Verdict.VIOLATED not in {one.verdict for one in report.rulings}, report.rulings
 
 
 def test_objects_that_cannot_be_read() -> None:
-    """Nobody knows whether they are kept: the others say nothing about them."""
+    """The readable objects do not show whether the unreadable ones were kept."""
     report = _judge(faulty_stores.cannot_read_a_third(MemoryStore()))
 
     kept = _ruling(report, Property.KEPT)
@@ -63,7 +63,9 @@ def test_objects_that_cannot_be_read() -> None:
 
 
 def test_a_last_look_that_only_a_condition_contradicts_is_taken_again() -> None:
-    """Else an old GET is believed, and ``If-None-Match`` blamed: what created the key came before the PUT beside it."""
+    """The PUT that created the key must precede the concurrent PUT. Without a second read, the
+    checker would trust a stale GET and blame ``If-None-Match``.
+    """
     put = Op(id=1, kind=Kind.PUT, key="a", value="w1", answer="ok", called=0, returned=1)
     create = replace(put, id=2, kind=Kind.CONDITIONAL_PUT, value="w2", condition=NONE)
     read = Op(id=3, kind=Kind.GET, key="a", answer="w1", called=2, returned=3, at_rest=True)

@@ -1,4 +1,4 @@
-"""Which promise a broken history breaks: an honest answer is never blamed for another one."""
+"""Tests that a violation is attributed to the right property, and never to a correct response."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def _complete(number: int, called: float) -> Op:
 
 
 def test_a_repeated_complete_is_no_second_write() -> None:
-    """S3 answers it with 200 and does nothing: what was written meanwhile is not undone, nor is it lost."""
+    """S3 returns 200 for the repeat and does nothing, so a write in between stays current."""
     ops = [
         replace(_op(1, Kind.PART, 0, key="u#1", value="w1"), upload="u"),
         _complete(2, 1),
@@ -38,7 +38,9 @@ def test_a_repeated_complete_is_no_second_write() -> None:
 
 
 def test_a_late_copy_of_a_copy_is_no_copy_of_something_old() -> None:
-    """Its answer was lost, and its source had its value by a copy itself: S3 promises no common moment for the two keys."""
+    """The response to the copy was lost, and its source was itself written by a copy. S3 does not
+    promise that a copy is atomic across its two keys.
+    """
     ops = [
         _op(1, Kind.PUT, 0, value="w1"),
         replace(_op(2, Kind.COPY, 1, key="b"), source="a", answer="w1"),

@@ -1,4 +1,6 @@
-"""`sos prove` names each of five liars by the property that it breaks, and finds nothing at an honest store."""
+"""Tests that `sos prove` names the property that each inconsistent store violates, and reports no
+violation for a correct store.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +33,7 @@ LIARS: dict[Property, Callable[[Handler], Handler]] = {
 
 
 def _plan(url: str, is_enough: Callable[[Judge], bool], rest_s: float = 2.0) -> Plan:
-    """Ask until enough was seen, as long as that takes on this machine."""
+    """Return a plan that runs until ``is_enough`` returns true, so that slow machines pass."""
     return Plan(
         endpoints=(parse_endpoint(url, ssl.create_default_context()),),
         credentials=Credentials(access_key="a", secret_key="b"),
@@ -54,14 +56,17 @@ def _has_seen_all(judge: Judge) -> bool:
 
 
 def _has_caught(broken: Property, judge: Judge) -> bool:
-    """Several times: a run shows the plainest of its finds, and one history in a hundred has no short part."""
-    is_plain = broken is Property.MULTIPART  # half an object is wrong without any history
+    """Return whether the violation was found several times.
+
+    A run reports its simplest finding, and about 1% of histories cannot be reduced to a short one.
+    """
+    is_plain = broken is Property.MULTIPART  # a truncated object needs no history
     return broken in judge.broken() and (is_plain or judge.unexplained >= 4)
 
 
 @pytest.fixture(scope="module")
 def reports() -> dict[Property | None, Report]:
-    """All at the same time: they wait more than they compute."""
+    """Run all stores concurrently, because they mostly wait."""
 
     async def judge_all() -> list[Report]:
         return await asyncio.gather(
@@ -80,7 +85,7 @@ def _of(report: Report, verdict: Verdict) -> set[Property]:
 
 
 def test_an_honest_store_holds(reports: dict[Property | None, Report]) -> None:
-    """No false alarm, and every property was judged, though its ETags are no MD5 and copies have others."""
+    """Every property holds, although the ETags are not MD5 digests and copies get new ETags."""
     report = reports[None]
 
     assert _of(report, Verdict.HELD) == set(Property), report.rulings
@@ -89,7 +94,7 @@ def test_an_honest_store_holds(reports: dict[Property | None, Report]) -> None:
 
 @pytest.mark.parametrize("broken", list(LIARS), ids=lambda one: one.value)
 def test_a_liar_is_named(broken: Property, reports: dict[Property | None, Report]) -> None:
-    """Exactly the promise that it breaks, with a history short enough to read."""
+    """Only the violated property is reported, with a short history."""
     report = reports[broken]
 
     assert _of(report, Verdict.VIOLATED) == {broken}, report.rulings
@@ -99,7 +104,7 @@ def test_a_liar_is_named(broken: Property, reports: dict[Property | None, Report
 
 
 def test_a_cache_that_outlives_the_rest_loses_nothing() -> None:
-    """A GET that is old when all has been quiet for a while is still only old: what is read later tells."""
+    """A later read shows that a stale final GET came from a cache and that no write was lost."""
     liar = inconsistent_stores.CachedGet(MemoryStore(), seconds=2.0)
 
     report = asyncio.run(_judge(liar, lambda judge: Property.GET in judge.broken(), rest_s=0.1))
@@ -108,7 +113,7 @@ def test_a_cache_that_outlives_the_rest_loses_nothing() -> None:
 
 
 def test_a_refused_write_that_was_done_is_no_lost_one() -> None:
-    """A DELETE that is answered 403 and done all the same: the object is gone, but nothing acknowledged is lost."""
+    """A DELETE gets a 403 and still takes effect. That does not count as a lost write."""
 
     def is_enough(judge: Judge) -> bool:
         return judge.unexplained >= 8
@@ -121,7 +126,7 @@ def test_a_refused_write_that_was_done_is_no_lost_one() -> None:
 
 
 def test_a_copy_that_was_never_made() -> None:
-    """Acknowledged, with an ETag that nobody can know: the destination must have changed all the same."""
+    """An acknowledged copy must change its destination, even if its ETag is unpredictable."""
     liar = inconsistent_stores.ForgetsCopies(MemoryStore(has_own_etags=True))
 
     report = asyncio.run(_judge(liar, lambda judge: Property.KEPT in judge.broken(), 0.1))
@@ -148,7 +153,7 @@ def test_a_copy_that_was_never_made() -> None:
 def test_an_answer_that_is_wrong_by_itself(
     liar: Callable[[Handler], Handler], broken: Property, told: str
 ) -> None:
-    """No order of events is needed to see it."""
+    """These violations do not depend on the order of operations."""
     report = asyncio.run(_judge(liar(MemoryStore()), lambda judge: broken in judge.broken()))
 
     assert _of(report, Verdict.VIOLATED) == {broken}, report.rulings
@@ -157,7 +162,7 @@ def test_an_answer_that_is_wrong_by_itself(
 
 
 def test_who_promises_404_for_a_conditional_delete_of_nothing_is_held_to_it() -> None:
-    """As SOS is by `sos prove --local`."""
+    """`sos prove --local` applies this stricter rule to SOS."""
 
     async def ask() -> Report:
         async with Server(faulty_stores.deletes_what_is_absent(MemoryStore())) as server:

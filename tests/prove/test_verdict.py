@@ -1,4 +1,4 @@
-"""Nothing is called held by answers that could not tell, or beside histories that nobody looked into."""
+"""Tests that uninformative responses and unchecked histories never yield the verdict "held"."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ _SWAP = _op(Kind.CONDITIONAL_PUT, "ok", value="w2", condition="w1")
 
 
 def _take(judge: Judge, *ops: Op, times: int = 30) -> None:
-    """Histories in which ``ops`` follow one another."""
+    """Give the checker ``times`` histories in which ``ops`` run sequentially."""
     for _ in range(times):
         cell = Cell("any", "", ("a",), started=0.0)
         cell.ops = [replace(op, id=n, called=n, returned=n + 0.5) for n, op in enumerate(ops)]
         for op in ops:
-            cell.learn(op.value, op.value)  # its ETag, as conditions name it
+            cell.learn(op.value, op.value)  # the ETag that conditions refer to
         judge.take(cell)
 
 
@@ -41,7 +41,7 @@ def _verdicts(judge: Judge, tally: Tally) -> dict[Property, Verdict]:
 
 
 def test_a_frequent_lie_hides_no_late_one() -> None:
-    """Nor does it cast doubt on what it does not touch."""
+    """The frequent violation also leaves unrelated properties held."""
     judge = Judge()
     _take(judge, _PUT, _GET, _SWAP)
     _take(judge, _PUT, _op(Kind.HEAD, None), times=100)
@@ -62,7 +62,7 @@ def test_a_frequent_lie_hides_no_late_one() -> None:
     ],
 )
 def test_what_never_worked_has_not_held(one: Property, op: Op) -> None:
-    """It rightly says "not there", and fails whenever there is something."""
+    """The operation responds correctly for a missing key, and fails whenever the key exists."""
     judge = Judge()
     _take(judge, op, _PUT, _GET)
     tally = Tally(reasons=Counter({(op.kind, "etag" if op.condition else "", "500"): 30}))
@@ -74,7 +74,11 @@ def test_what_never_worked_has_not_held(one: Property, op: Op) -> None:
 def test_one_order_decides_where_there_are_too_many(
     monkeypatch: pytest.MonkeyPatch, last: str, undecided: int
 ) -> None:
-    """Many writes waited for one election. Without such an order a lie may be in it, however many others are fine."""
+    """Many writes overlap, as during an election, and the search exceeds its limit.
+
+    Unless a single candidate order explains the history, it may hide a violation, however many
+    other histories pass.
+    """
     monkeypatch.setattr(
         "sos.tools.prove.verdict.find_culprit", partial(find_culprit, expansions_max=20)
     )
@@ -95,7 +99,7 @@ def test_one_order_decides_where_there_are_too_many(
 def test_a_proven_lie_stays_one_where_the_next_question_is_too_hard(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """That is whether it breaks only what S3 does not promise."""
+    """The undecided step is whether the history violates only what S3 does not promise."""
 
     def too_hard(_: list[Op]) -> bool:
         raise Undecided
@@ -110,7 +114,7 @@ def test_a_proven_lie_stays_one_where_the_next_question_is_too_hard(
 
 @pytest.mark.parametrize("later", ["w1", None])
 def test_a_delete_that_misses_what_is_there_is_a_lie(later: str | None) -> None:
-    """404 is an answer about the key, whatever is read afterwards."""
+    """A 404 states that the key is absent, whatever a later read returns."""
     judge = Judge()
     _take(judge, _op(Kind.DELETE, "404"), _PUT, _GET)
     assert not judge.broken()

@@ -1,4 +1,4 @@
-"""Servers with a trouble of their own: none of them lies, and none can be judged in full."""
+"""Stores with limitations or quirks. They are consistent, but hard to check completely."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def refuses_keys(_: Handler) -> Handler:
 
 
 def is_read_only(upstream: Handler) -> Handler:
-    """But for the bucket, which is there."""
+    """Reject writes to objects. Bucket operations succeed."""
 
     async def answer(request: Request) -> Response:
         if request.key and request.method not in ("GET", "HEAD"):
@@ -42,7 +42,7 @@ def is_read_only(upstream: Handler) -> Handler:
 
 
 def is_write_only(upstream: Handler) -> Handler:
-    """What was written can be listed, never read."""
+    """Allow writes and listings, but reject reads of objects."""
 
     async def answer(request: Request) -> Response:
         if request.key and request.method in ("GET", "HEAD") and not request.query:
@@ -74,7 +74,7 @@ def knows_no_conditions(upstream: Handler) -> Handler:
 
 
 def is_away_for_a_second(upstream: Handler) -> Handler:
-    """A load balancer without a server behind it answers meanwhile, with a page of its own."""
+    """For one second, return the 404 page of a load balancer that has no backend."""
     begin = 0.0
 
     async def answer(request: Request) -> Response:
@@ -92,11 +92,12 @@ def writes_late(_: Handler) -> Handler:
 
 
 def lists_key_by_key(upstream: Handler) -> Handler:
-    """A page is read one key after the other, each as it is then.
+    """Build each page key by key, so that the page is not a snapshot.
 
-    Writes come in between however busy the machine is: the page waits for them, and other pages of its folder do not.
+    The page waits for writes between its keys, so that they interleave even on a busy machine.
+    Other listings of the same prefix do not wait.
     """
-    written: dict[str, asyncio.Semaphore] = {}  # of the folders that are being read
+    written: dict[str, asyncio.Semaphore] = {}  # for the prefixes being listed
 
     async def answer(request: Request) -> Response:
         prefix = request.query.get("prefix", "")
@@ -120,7 +121,7 @@ def lists_key_by_key(upstream: Handler) -> Handler:
 
 
 def lists_short_pages(upstream: Handler) -> Handler:
-    """An empty page, then one key at a time: S3 may return fewer than asked for."""
+    """Return an empty page, then one key per page. S3 may return fewer keys than requested."""
 
     async def answer(request: Request) -> Response:
         response = await upstream(request)
@@ -143,7 +144,11 @@ def lists_short_pages(upstream: Handler) -> Handler:
 
 
 def lists_no_parts_of_closed_uploads(upstream: Handler) -> Handler:
-    """As S3's own page on AbortMultipartUpload has it: "ensure that the parts list is empty"."""
+    """Return an empty parts list for a closed upload.
+
+    The S3 API reference implies this under AbortMultipartUpload: "ensure that the parts list is
+    empty".
+    """
 
     async def answer(request: Request) -> Response:
         response = await upstream(request)
@@ -155,7 +160,7 @@ def lists_no_parts_of_closed_uploads(upstream: Handler) -> Handler:
 
 
 def lists_parts_without_numbers(upstream: Handler) -> Handler:
-    """A document of the right form with nothing, or no number, in it."""
+    """Return well-formed responses whose numeric fields are empty or not numbers."""
 
     async def answer(request: Request) -> Response:
         response = await upstream(request)
@@ -170,7 +175,7 @@ def lists_parts_without_numbers(upstream: Handler) -> Handler:
 
 
 def throttles(upstream: Handler) -> Handler:
-    """All but one request in a hundred."""
+    """Throttle 99 of every 100 object requests."""
     numbers = count()
 
     async def answer(request: Request) -> Response:
@@ -191,7 +196,7 @@ def serves_no_object(upstream: Handler, *, is_bucket_known: bool) -> Handler:
 
 
 def weakens_etags(upstream: Handler) -> Handler:
-    """As some proxies do, though the store knows only strong ones."""
+    """Return weak ETags, as some proxies do, although the store accepts only strong ones."""
 
     async def answer(request: Request) -> Response:
         response = await upstream(request)
@@ -203,7 +208,7 @@ def weakens_etags(upstream: Handler) -> Handler:
 
 
 def knows_only_the_basics(upstream: Handler) -> Handler:
-    """No conditions, copies or uploads in parts."""
+    """Reject conditional requests, copies and multipart uploads."""
 
     async def answer(request: Request) -> Response:
         is_more = request.headers.keys() & {*_CONDITIONS, "x-amz-copy-source"}
@@ -215,7 +220,7 @@ def knows_only_the_basics(upstream: Handler) -> Handler:
 
 
 def takes_only_small_bodies(upstream: Handler) -> Handler:
-    """As a proxy does that nobody has told how large objects are."""
+    """Reject bodies over 1 MiB, like a proxy with a default size limit."""
 
     async def answer(request: Request) -> Response:
         if len(request.body) > 1 << 20:
@@ -226,7 +231,7 @@ def takes_only_small_bodies(upstream: Handler) -> Handler:
 
 
 def lists_garbage(upstream: Handler) -> Handler:
-    """Megabytes of rows that never end."""
+    """Return megabytes of unclosed elements for every listing."""
 
     async def answer(request: Request) -> Response:
         if request.method == "GET" and not request.key:
@@ -246,7 +251,7 @@ def answers_a_web_page(_: Handler) -> Handler:
 
 
 def loses_its_bucket(upstream: Handler, *, seconds: float = inf) -> Handler:
-    """A second after the first object."""
+    """Return NoSuchBucket for ``seconds``, starting one second after the first object request."""
     begin = 0.0
 
     async def answer(request: Request) -> Response:
@@ -260,7 +265,7 @@ def loses_its_bucket(upstream: Handler, *, seconds: float = inf) -> Handler:
 
 
 def cannot_read_a_third(upstream: Handler) -> Handler:
-    """Of all keys, for ever."""
+    """Permanently fail GET for a third of the keys."""
 
     async def answer(request: Request) -> Response:
         if (
@@ -276,7 +281,10 @@ def cannot_read_a_third(upstream: Handler) -> Handler:
 
 
 def deletes_what_is_absent(upstream: Handler) -> Handler:
-    """Whatever the condition, as directory buckets do (S3 API: DeleteObject, If-Match)."""
+    """Return 204 for a conditional DELETE of a missing key.
+
+    Directory buckets do this (S3 API reference, DeleteObject, If-Match).
+    """
 
     async def answer(request: Request) -> Response:
         response = await upstream(request)

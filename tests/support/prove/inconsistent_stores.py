@@ -1,4 +1,4 @@
-"""Five servers that lie, each in one way: proxies in front of a correct store."""
+"""Proxies in front of a correct store. Each violates consistency in one way."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _LATE_S = 0.5
 
 
 class CachedGet:
-    """Serves a GET again for a second, whatever was written meanwhile."""
+    """Caches each GET for a second and ignores writes in that time."""
 
     def __init__(self, upstream: Handler, *, seconds: float = _CACHED_S) -> None:
         self._upstream = upstream
@@ -66,7 +66,7 @@ class ForgetsPuts:
 
 
 class ListsLate:
-    """Answers a LIST from what it was half a second ago."""
+    """Returns listings that are half a second stale."""
 
     def __init__(self, upstream: Handler) -> None:
         self._upstream = upstream
@@ -97,7 +97,7 @@ class HalvesMultipart:
 
 
 class RefusesWhatItDoes:
-    """Forwards each DELETE and each copy, and says of one in three that it is forbidden."""
+    """Forwards every DELETE and copy, but returns 403 for about a third of them."""
 
     def __init__(self, upstream: Handler) -> None:
         self._upstream = upstream
@@ -113,11 +113,14 @@ class RefusesWhatItDoes:
 
 
 class ForgetsCopies:
-    """Acknowledges a copy in two, with an ETag of its own, without making it; only where nobody writes again."""
+    """Acknowledges half of the copies with an invented ETag, without forwarding them.
+
+    Only keys that are never overwritten are affected.
+    """
 
     def __init__(self, upstream: Handler) -> None:
         self._upstream = upstream
-        self._random = random.Random(2)  # the store has 1: no ETag of another object
+        self._random = random.Random(2)  # the store uses seed 1, so ETags cannot collide
 
     async def __call__(self, request: Request) -> Response:
         is_copy = "x-amz-copy-source" in request.headers and "/kept-" in request.key
@@ -131,7 +134,7 @@ class ForgetsCopies:
 
 
 class LabelsLate:
-    """A GET has the bytes of now and the ETag of a second ago."""
+    """Returns the current body of an object with an ETag that is up to a second stale."""
 
     def __init__(self, upstream: Handler) -> None:
         self._upstream = upstream
@@ -150,7 +153,10 @@ class LabelsLate:
 
 
 class Mislabels:
-    """Where it is asked by ``method``, a key or the bucket, each object has an ETag that it never had."""
+    """Replaces the ETags in responses to ``method`` with random ones.
+
+    It affects listings if ``is_list`` is set, and object requests otherwise.
+    """
 
     def __init__(self, upstream: Handler, *, method: str, is_list: bool = False) -> None:
         self._upstream = upstream
@@ -176,7 +182,7 @@ class Mislabels:
 
 
 class ListsTwice:
-    """Each key stands twice on a page, as where two nodes answer and nobody merges."""
+    """Lists each key twice, as if the results of two nodes were not merged."""
 
     def __init__(self, upstream: Handler) -> None:
         self._upstream = upstream
@@ -191,7 +197,7 @@ class ListsTwice:
 
 
 class ListsStrangers:
-    """A page shows a key that nobody wrote."""
+    """Lists a key that was never written."""
 
     def __init__(self, upstream: Handler) -> None:
         self._upstream = upstream

@@ -1,4 +1,4 @@
-"""A tiny S3 in memory, for one process: correct, and no more than a check asks of it. It trusts every signature."""
+"""A minimal, correct in-memory S3 for tests of `sos prove`. It does not verify signatures."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from xml.sax.saxutils import escape
 @dataclass(frozen=True, kw_only=True)
 class Request:
     method: str
-    target: str  # as it was sent
+    target: str  # the raw request target
     bucket: str
     key: str
     query: dict[str, str]
@@ -56,17 +56,17 @@ class _Object:
 
 
 class MemoryStore:
-    """Each request takes effect at one moment between its arrival and its answer."""
+    """A linearizable store: each request takes effect between its arrival and its response."""
 
     def __init__(self, *, delay_s: float = 0.002, has_own_etags: bool = False) -> None:
         self.buckets: dict[str, dict[str, _Object]] = {}
         self._uploads: dict[str, Upload] = {}
         self._delay_s = delay_s
-        self._has_own_etags = has_own_etags  # another one for each write, also for a copy
+        self._has_own_etags = has_own_etags  # a random ETag for each write and copy
         self._random = random.Random(1)
 
     def put(self, bucket: str, key: str, body: bytes) -> None:
-        """An object that is there from the start."""
+        """Store an object directly, without a request."""
         self.buckets.setdefault(bucket, {})[key] = _Object(body=body, etag=md5(body))
 
     async def __call__(self, request: Request) -> Response:
@@ -192,13 +192,13 @@ class MemoryStore:
 
 
 class VersionedStore(MemoryStore):
-    """Keeps every version until it is deleted by its id, and lists a few at a time."""
+    """Keeps every version until it is deleted by id, and lists versions in small pages."""
 
     page = 50
 
     def __init__(self) -> None:
         super().__init__()
-        self.versions: dict[str, str] = {}  # key by id
+        self.versions: dict[str, str] = {}  # version id -> key
 
     def _answer(self, request: Request) -> Response:
         if not request.key and "versions" in request.query:
@@ -217,7 +217,7 @@ class VersionedStore(MemoryStore):
 
 
 async def wait_for_others(requests: asyncio.Semaphore, count: int) -> None:
-    """Until ``count`` have come, or none does any more: the other clients have gone on to another folder."""
+    """Wait for ``count`` requests, or until the other clients have moved to another prefix."""
     with suppress(TimeoutError):
         for _ in range(count):
             async with asyncio.timeout(0.5):
@@ -225,14 +225,15 @@ async def wait_for_others(requests: asyncio.Semaphore, count: int) -> None:
 
 
 class LateStore(MemoryStore):
-    """Copies and completed uploads are decided at one moment and written at a later one, each on its key at once.
+    """Evaluates a copy or an upload completion first, and writes the result atomically later.
 
-    Requests come in between however busy the machine is: one such write of a folder waits for them, the others do not.
+    One such write per prefix waits for other requests, so that they interleave even on a busy
+    machine. The other writes do not wait.
     """
 
     def __init__(self) -> None:
         super().__init__(has_own_etags=True)
-        self._arrivals: dict[str, asyncio.Semaphore] = {}  # of the folders in which one waits
+        self._arrivals: dict[str, asyncio.Semaphore] = {}  # for the prefixes with a waiting write
 
     async def __call__(self, request: Request) -> Response:
         folder = request.key.rpartition("/")[0]
@@ -257,7 +258,7 @@ class LateStore(MemoryStore):
 
 
 class Server:
-    """Serves ``handler`` on a free port of loopback meanwhile."""
+    """Serves ``handler`` on a free loopback port for the duration of the ``async with`` block."""
 
     def __init__(self, handler: Handler, *, tls: ssl.SSLContext | None = None) -> None:
         self._handler = handler
@@ -299,7 +300,7 @@ class Server:
                     writer.write(response.body)
                 await writer.drain()
         except (OSError, asyncio.CancelledError):
-            pass  # the client has left, or the server ends
+            pass  # the client disconnected, or the server is stopping
         finally:
             self._open.pop(writer, None)
             writer.close()
