@@ -171,7 +171,7 @@ def install_for_checks() -> None:
         try:
             install(group)
         except NotInstalled as error:
-            say(f"not installed: {error}; tests that need it will be skipped, by name")
+            say(f"not installed: {error}; tests that need it will be reported as skipped")
 
 
 def python_script(script: str, group: str = "python") -> Callable[[], list[str]]:
@@ -191,7 +191,7 @@ def shell_script(script: str, *tools: str, group: str = "") -> Callable[[], list
             install_debian_packages(missing)
         for tool in tools:
             if shutil.which(tool, path=path) is None:
-                raise NotInstalled(f"{tool} is not here, and not to be had as a Debian package")
+                raise NotInstalled(f"{tool} is not installed, and Debian could not supply it")
         return ["env", f"PATH={path}", "bash", str(SCENARIOS / script)]
 
     return prepare
@@ -204,7 +204,7 @@ def node_script(script: str) -> Callable[[], list[str]]:
 def go() -> list[str]:
     home = HOME / "go"
     if shutil.which("go") is None:
-        raise NotInstalled("go is not here")
+        raise NotInstalled("go is not installed")
     home.mkdir(parents=True, exist_ok=True)
     for name in ("go.mod", "go.sum"):
         shutil.copy(HERE / "requirements" / name, home / name)
@@ -224,7 +224,7 @@ def go_tool(script: str, tool: str, module: str, package: str) -> Callable[[], l
         home = HOME / "tools"
         if not (home / tool).exists():
             if shutil.which("go") is None:
-                raise NotInstalled("go is not here")
+                raise NotInstalled("go is not installed")
             say(f"building {module} (minutes)")
             source = HOME / f"{tool}-source"
             done = subprocess.run(
@@ -249,7 +249,7 @@ def go_tool(script: str, tool: str, module: str, package: str) -> Callable[[], l
 def java() -> list[str]:
     home = HOME / "java"
     if shutil.which("mvn") is None:
-        raise NotInstalled("mvn is not here")
+        raise NotInstalled("mvn is not installed")
     shutil.copytree(SCENARIOS / "java", home, dirs_exist_ok=True)
     say("building the Java client")
     _run(["mvn", "-q", "-B", "package", "dependency:copy-dependencies"], cwd=home)
@@ -258,31 +258,146 @@ def java() -> list[str]:
 
 
 CLIENTS = (
-    Client(name="boto3", what="parts, odd names, managed copy, conditional creation, delete many", is_virtual=True, prepare=python_script("boto3_client.py")),
-    Client(name="aws-cli", what="`mb cp sync ls mv presign rm`, `s3api` conditional, versioning, tagging, attributes, policy, ACLs", is_virtual=True, prepare=shell_script("awscli_client.sh", "aws", "curl", group="python")),
-    Client(name="minio (Python)", what="odd names, parts of unknown length, copy, compose, tags, versions, remove many", prepare=python_script("minio_client.py")),
-    Client(name="s3fs, pandas", what="odd names, parts, ranges, `mv`, exclusive create, parquet, csv, `rm -r`", is_virtual=True, prepare=python_script("s3fs_client.py")),
-    Client(name="pyarrow", what="writes and reads in parts, datasets, copy, move, delete", is_virtual=True, prepare=python_script("pyarrow_client.py")),
-    Client(name="obstore", what="odd names, create, update, parts, ranges, copy, rename, list from an offset", is_virtual=True, prepare=python_script("obstore_client.py")),
-    Client(name="deltalake", what="four writers at once: no acknowledged commit lost, none twice", prepare=python_script("deltalake_client.py")),
-    Client(name="lancedb", what="table, appends, vector search", prepare=python_script("lancedb_client.py")),
-    Client(name="pyiceberg", what="table, four appends, scan, history", prepare=python_script("pyiceberg_client.py")),
-    Client(name="smart_open", what="streams in parts, gzip, seek", is_virtual=True, prepare=python_script("smart_open_client.py")),
-    Client(name="DuckDB httpfs", what="parquet written and read by glob", prepare=python_script("duckdb_client.py")),
-    Client(name="s3cmd", what="`mb sync cp mv get ls info du setacl setpolicy del rb`, parts", is_virtual=True, prepare=shell_script("s3cmd_client.sh", "s3cmd")),
-    Client(name="rclone", what="1,000 files with odd names: sync and check both ways; parts, move, `rcat`, purge", is_virtual=True, prepare=shell_script("rclone_client.sh", "rclone")),
-    Client(name="mc", what="with `--s3-compat minio`: `mb mirror cp mv pipe tag share anonymous version ilm undo rm rb`", compat="minio", prepare=shell_script("mc_client.sh", "mc", "curl", group="conda")),
-    Client(name="s5cmd", what="`mb sync cp mv cat pipe presign ls rm rb`, parts, wildcards", prepare=shell_script("s5cmd_client.sh", "s5cmd", "curl", group="conda")),
-    Client(name="django-storages", what="default settings: save, open, parts, list, presigned URLs, delete", prepare=python_script("django_client.py", "small")),
-    Client(name="restic", what="init, two backups, `check --read-data`, restore, forget with prune", prepare=shell_script("restic_client.sh", "restic")),
-    Client(name="OpenTofu", what="state with `use_lockfile`: init, apply, a second apply kept out, plan, destroy", prepare=go_tool("opentofu_client.sh", "tofu", "github.com/opentofu/opentofu@v1.10.6", "./cmd/tofu")),
-    Client(name="Terraform", what="its AWS provider: buckets, policy, ACL, ownership, public access block, versions, lifecycle, CORS, tags; no change planned after; destroy", prepare=shell_script("terraform_client.sh", "terraform", "curl")),
-    Client(name="litestream", what="SQLite replicated while it is written to, restored and compared", prepare=go_tool("litestream_client.sh", "litestream", "github.com/benbjohnson/litestream@v0.5.18", "./cmd/litestream")),
-    Client(name="AWS SDK for JavaScript v3", what="parts in parallel, odd names, conditional, presigned, delete many", prepare=node_script("javascript_client.mjs")),
-    Client(name="JavaScript v3 presigner", what="default settings, region `auto`: presigned PUT, GET, DELETE and parts", prepare=node_script("javascript_presigner.mjs")),
-    Client(name="AWS SDK for Go v2", what="upload manager, odd names, conditional, presigned, delete many", prepare=go),
-    Client(name="AWS SDK for Java v2", what="parts, part numbers, odd names, conditional, delete many", prepare=java),
-)  # fmt: skip
+    Client(
+        name="boto3",
+        what="parts, odd names, managed copy, conditional creation, delete many",
+        is_virtual=True,
+        prepare=python_script("boto3_client.py"),
+    ),
+    Client(
+        name="aws-cli",
+        what="`mb cp sync ls mv presign rm`, `s3api` conditional, "
+        "versioning, tagging, attributes, policy, ACLs",
+        is_virtual=True,
+        prepare=shell_script("awscli_client.sh", "aws", "curl", group="python"),
+    ),
+    Client(
+        name="minio (Python)",
+        what="odd names, parts of unknown length, copy, compose, tags, versions, remove many",
+        prepare=python_script("minio_client.py"),
+    ),
+    Client(
+        name="s3fs, pandas",
+        what="odd names, parts, ranges, `mv`, exclusive create, parquet, csv, `rm -r`",
+        is_virtual=True,
+        prepare=python_script("s3fs_client.py"),
+    ),
+    Client(
+        name="pyarrow",
+        what="writes and reads in parts, datasets, copy, move, delete",
+        is_virtual=True,
+        prepare=python_script("pyarrow_client.py"),
+    ),
+    Client(
+        name="obstore",
+        what="odd names, create, update, parts, ranges, copy, rename, list from an offset",
+        is_virtual=True,
+        prepare=python_script("obstore_client.py"),
+    ),
+    Client(
+        name="deltalake",
+        what="four writers at once: no acknowledged commit lost, none twice",
+        prepare=python_script("deltalake_client.py"),
+    ),
+    Client(
+        name="lancedb",
+        what="table, appends, vector search",
+        prepare=python_script("lancedb_client.py"),
+    ),
+    Client(
+        name="pyiceberg",
+        what="table, four appends, scan, history",
+        prepare=python_script("pyiceberg_client.py"),
+    ),
+    Client(
+        name="smart_open",
+        what="streams in parts, gzip, seek",
+        is_virtual=True,
+        prepare=python_script("smart_open_client.py"),
+    ),
+    Client(
+        name="DuckDB httpfs",
+        what="parquet written and read by glob",
+        prepare=python_script("duckdb_client.py"),
+    ),
+    Client(
+        name="s3cmd",
+        what="`mb sync cp mv get ls info du setacl setpolicy del rb`, parts",
+        is_virtual=True,
+        prepare=shell_script("s3cmd_client.sh", "s3cmd"),
+    ),
+    Client(
+        name="rclone",
+        what="1,000 files with odd names: sync and check both ways;  parts, move, `rcat`, purge",
+        is_virtual=True,
+        prepare=shell_script("rclone_client.sh", "rclone"),
+    ),
+    Client(
+        name="mc",
+        what="with `--s3-compat minio`: "
+        "`mb mirror cp mv pipe tag share anonymous version ilm undo rm rb`",
+        compat="minio",
+        prepare=shell_script("mc_client.sh", "mc", "curl", group="conda"),
+    ),
+    Client(
+        name="s5cmd",
+        what="`mb sync cp mv cat pipe presign ls rm rb`, parts, wildcards",
+        prepare=shell_script("s5cmd_client.sh", "s5cmd", "curl", group="conda"),
+    ),
+    Client(
+        name="django-storages",
+        what="default settings: save, open, parts, list, presigned URLs, delete",
+        prepare=python_script("django_client.py", "small"),
+    ),
+    Client(
+        name="restic",
+        what="init, two backups, `check --read-data`, restore, forget with prune",
+        prepare=shell_script("restic_client.sh", "restic"),
+    ),
+    Client(
+        name="OpenTofu",
+        what="state with `use_lockfile`: init, apply, a second apply kept out, plan, destroy",
+        prepare=go_tool(
+            "opentofu_client.sh", "tofu", "github.com/opentofu/opentofu@v1.10.6", "./cmd/tofu"
+        ),
+    ),
+    Client(
+        name="Terraform",
+        what="its AWS provider: buckets, policy, ACL, ownership, public access block, "
+        "versions, lifecycle, CORS, tags; no change planned after; destroy",
+        prepare=shell_script("terraform_client.sh", "terraform", "curl"),
+    ),
+    Client(
+        name="litestream",
+        what="SQLite replicated while it is written to, restored and compared",
+        prepare=go_tool(
+            "litestream_client.sh",
+            "litestream",
+            "github.com/benbjohnson/litestream@v0.5.18",
+            "./cmd/litestream",
+        ),
+    ),
+    Client(
+        name="AWS SDK for JavaScript v3",
+        what="parts in parallel, odd names, conditional, presigned, delete many",
+        prepare=node_script("javascript_client.mjs"),
+    ),
+    Client(
+        name="JavaScript v3 presigner",
+        what="default settings, region `auto`: presigned PUT, GET, DELETE and parts",
+        prepare=node_script("javascript_presigner.mjs"),
+    ),
+    Client(
+        name="AWS SDK for Go v2",
+        what="upload manager, odd names, conditional, presigned, delete many",
+        prepare=go,
+    ),
+    Client(
+        name="AWS SDK for Java v2",
+        what="parts, part numbers, odd names, conditional, delete many",
+        prepare=java,
+    ),
+)
 
 
 # --- running --------------------------------------------------------------------------------------
@@ -335,7 +450,7 @@ def run_client(
             return Outcome(
                 client=client.name,
                 mode=mode,
-                result=f"failed: not done after {SCENARIO_S_MAX:.0f} s",
+                result=f"failed: timed out after {SCENARIO_S_MAX:.0f} s",
                 version="",
                 seconds=SCENARIO_S_MAX,
             )
@@ -359,14 +474,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument(
-        "names", nargs="*", metavar="NAME", help="clients, by the start of their names"
-    )
-    parser.add_argument("--list", action="store_true", help="what there is")
-    parser.add_argument("--install", action="store_true", help="what tests/compat runs")
-    parser.add_argument("--plain", action="store_true", help="not while a node restarts")
-    parser.add_argument("--tls", action="store_true", help="over HTTPS")
-    parser.add_argument("--virtual", action="store_true", help="with buckets in host names")
+    parser.add_argument("names", nargs="*", metavar="NAME", help="prefixes of client names")
+    parser.add_argument("--list", action="store_true", help="list the clients")
+    parser.add_argument("--install", action="store_true", help="only install the test clients")
+    parser.add_argument("--plain", action="store_true", help="skip the run with node restarts")
+    parser.add_argument("--tls", action="store_true", help="use HTTPS")
+    parser.add_argument("--virtual", action="store_true", help="use virtual-hosted style")
     parser.add_argument("--json", metavar="F", help="write the outcomes to F")
     parser.add_argument(
         "--markdown", action="store_true", help="print the table of docs/clients.md"
@@ -475,7 +588,7 @@ def run_all(
 class Restarts:
     """Restarts the nodes one at a time for the duration of the ``with`` block."""
 
-    def __init__(self, cluster: Any) -> None:  # noqa: ANN401 - its type is known only inside the environment
+    def __init__(self, cluster: Any) -> None:  # noqa: ANN401 - Cluster is imported late
         self._cluster = cluster
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run)
@@ -500,14 +613,16 @@ class Restarts:
 
 def _say(outcome: Outcome) -> None:
     say(
-        f"{outcome.client:28} {outcome.mode:8} {outcome.seconds:6.1f} s  {outcome.version:12} {outcome.result}"
+        f"{outcome.client:28} {outcome.mode:8} {outcome.seconds:6.1f} s  "
+        f"{outcome.version:12} {outcome.result}"
     )
 
 
 def _print_markdown(outcomes: list[Outcome]) -> None:
     what = {client.name: client.what for client in CLIENTS}
     say(
-        "| client | version | what was run | result | while a node restarts |\n|---|---|---|---|---|"
+        "| client | version | what was run | result | while a node restarts |\n"
+        "|---|---|---|---|---|"
     )
     for plain in (outcome for outcome in outcomes if outcome.mode == "plain"):
         again = next(
@@ -515,7 +630,8 @@ def _print_markdown(outcomes: list[Outcome]) -> None:
             "not run",
         )
         say(
-            f"| {plain.client} | {plain.version} | {what[plain.client]} | {plain.result} | {again} |"
+            f"| {plain.client} | {plain.version} | {what[plain.client]} "
+            f"| {plain.result} | {again} |"
         )
 
 

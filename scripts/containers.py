@@ -29,7 +29,7 @@ def main() -> int:
     try:
         project.compose("ps")
     except (FileNotFoundError, subprocess.CalledProcessError):
-        say("this needs `docker compose`, and an engine that answers this user")
+        say("this needs `docker compose`, and permission to use the Docker engine")
         return 2
     say("building the image and starting three containers")
     try:

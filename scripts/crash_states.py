@@ -41,7 +41,7 @@ def main() -> int:
         figures = _try_states(paths, arguments.seeds, arguments.share, end)
     say(", ".join(f"{name}: {value}" for name, value in figures.items()))
     if not figures["whole"]:
-        say(f"not all were tried within --minutes {arguments.minutes:g}")
+        say(f"some cases did not run within --minutes {arguments.minutes:g}")
     if arguments.ledger:
         ledger.append(f"scripts/crash_states.py {' '.join(sys.argv[1:])}", figures)
     return 1 if figures["problems"] else 0
@@ -117,19 +117,20 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--share", type=float, default=1.0, help="of all states, drawn")
+    parser.add_argument("--share", type=float, default=1.0, help="share of the states to sample")
     parser.add_argument(
-        "--seeds", type=_seeds, default="1", help="FIRST:STOP, or one; each records another load"
+        "--seeds", type=_seeds, default="1", help="FIRST:STOP or one seed; one load per seed"
     )
     parser.add_argument("--paths", nargs="+", metavar="PATH", help="default: all")
     parser.add_argument(
-        "--minutes", type=float, default=10.0, help="begin no state after this long"
+        "--minutes", type=float, default=10.0, help="start no new state after this time"
     )
     parser.add_argument(
         "--calls",
         type=int,
         metavar="N",
-        help="fail every disk call instead; of loops over the 256 directories of blobs each N-th turn",
+        help="instead, fail each disk call in turn; in loops over the 256 blob directories, "
+        "only every N-th iteration",
     )
     parser.add_argument("--ledger", action="store_true", help="add the run to docs/ledger.jsonl")
     return parser

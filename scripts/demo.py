@@ -35,7 +35,7 @@ class StepFailed(Exception):
     """A step of the walkthrough did not have the expected result."""
 
 
-class Walk:
+class Walkthrough:
     """Stores files through one node, reads them through another, and kills and restarts a node."""
 
     def __init__(self, *, once: bool) -> None:
@@ -52,7 +52,7 @@ class Walk:
         except (StepFailed, OSError, http.client.HTTPException) as error:
             control.console.print(f"[bold red]failed[/]: {error}")
             return 1
-        control.console.print("[bold green]every step held[/]")
+        control.console.print("[bold green]every step passed[/]")
         return 0 if self._once else STAY
 
     # --- steps ---
@@ -62,9 +62,9 @@ class Walk:
             for path in sorted(ROOT.glob("docs/**/*.md"))
         }
         files["large.bin"] = os.urandom(LARGE_BYTES)
-        answer = self._ask(1, "PUT", "")
+        answer = self._request(1, "PUT", "")
         if answer[0] not in (200, 409):
-            raise StepFailed(f"no bucket: {answer}")
+            raise StepFailed(f"cannot create the bucket: {answer}")
         self._step(
             f"stored {len(files)} files, one of 64 MiB, through node 1",
             lambda: self._store(1, files),
@@ -77,7 +77,7 @@ class Walk:
             lambda: self._store(2, {"after-the-kill.txt": b"still here\n"}),
         )
         self._step("read everything through node 3", lambda: self._read(3))
-        self._step("started node 1 again; it serves", lambda: self._back(1))
+        self._step("started node 1 again; it is ready", lambda: self._restart(1))
         self._step("read everything through node 1", lambda: self._read(1))
         self._step("node 1 holds every blob again", lambda: self._in_sync("n1"))
 
@@ -107,7 +107,7 @@ class Walk:
         if status != 200 or not keys.issuperset(self._stored):
             raise StepFailed(f"node {node} lists {len(keys)} of {len(self._stored)} keys")
 
-    def _back(self, node: int) -> None:
+    def _restart(self, node: int) -> None:
         self._control.bring_back(node)
         self._control.wait_ready(node)
 
@@ -133,12 +133,12 @@ class Walk:
         """Send a request and, like any S3 client, retry for a while on 500 and 503."""
         end = time.monotonic() + 20
         while True:
-            answer = self._ask(node, method, key, body, query)
+            answer = self._request(node, method, key, body, query)
             if answer[0] not in (500, 503) or time.monotonic() > end:
                 return answer
             time.sleep(0.1)
 
-    def _ask(
+    def _request(
         self,
         node: int,
         method: str,
@@ -151,7 +151,8 @@ class Walk:
         path = f"/{BUCKET}/{quote(key, safe='/-_.~')}" if key else f"/{BUCKET}"
         url = presign(
             method, self._control.endpoint(node), path,
-            access_key=self._keys.access_key, secret_key=self._keys.secret_key, region=self._region, query=query,
+            access_key=self._keys.access_key, secret_key=self._keys.secret_key,
+            region=self._region, query=query,
         )  # fmt: skip
         parts = urlsplit(url)
         connection = http.client.HTTPConnection(parts.netloc, timeout=60)
@@ -167,7 +168,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--once", action="store_true", help="end after the walk")
+    parser.add_argument("--once", action="store_true", help="exit after the walkthrough")
     parser.add_argument(
         "--s3-port", type=int, default=9000, help="S3 port of node 1 (default 9000)"
     )
@@ -183,7 +184,7 @@ def main() -> int:
         return run_demo(
             s3_port=arguments.s3_port,
             admin_port=arguments.admin_port,
-            walk=Walk(once=arguments.once),
+            walk=Walkthrough(once=arguments.once),
         )
     except StartRefused as error:
         print(f"sos: {error}", file=sys.stderr)

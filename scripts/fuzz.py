@@ -26,9 +26,9 @@ def main() -> int:
 
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--parser", choices=sorted(PARSERS), action="append", help="default: all")
-    parser.add_argument("--minutes", type=float, default=1.0, help="of processor time, altogether")
-    parser.add_argument("--seed", type=int, default=None, help="default: another each time")
-    parser.add_argument("--keep", action="store_true", help="let the corpus grow")
+    parser.add_argument("--minutes", type=float, default=1.0, help="total CPU time")
+    parser.add_argument("--seed", type=int, default=None, help="default: a new seed each run")
+    parser.add_argument("--keep", action="store_true", help="add new inputs to the corpus")
     parser.add_argument("--ledger", action="store_true", help="add the run to docs/ledger.jsonl")
     arguments = parser.parse_args()
     names = arguments.parser or sorted(PARSERS)

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Simulate whole nodes in virtual time. A failing seed prints the command that replays it.
 
-    scripts/simulate.py --seeds 0:1000 --minutes 3
-    scripts/simulate.py --seeds 17:18 --shrink      minimize the faults and save them as a test
-    scripts/simulate.py --seeds 0:1000 --engines --members
+scripts/simulate.py --seeds 0:1000 --minutes 3
+scripts/simulate.py --seeds 17:18 --shrink      minimize the faults and save them as a test
+scripts/simulate.py --seeds 0:1000 --engines --members
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ def main() -> int:
         )
         print("  ".join(f"{name}={count}" for name, count in sorted(counts.items())))
         if never:
-            print(f"never happened, so nothing is shown of it: {', '.join(never)}")
+            print(f"not covered by any run: {', '.join(never)}")
     return 1 if bad or never else 0
 
 
@@ -104,7 +104,7 @@ def _shrink(report: engines.Report | nodes.Report, seconds: float) -> None:
     from tests.support.node_sim.shrink import shrink_report, write_test
 
     if not isinstance(report, Report):
-        print("  --shrink is for runs of whole nodes")
+        print("  --shrink works only for runs of whole nodes")
         return
     faults = shrink_report(report, seconds=seconds)
     path = write_test(report, faults, ROOT / "tests" / "sim")
@@ -114,13 +114,15 @@ def _shrink(report: engines.Report | nodes.Report, seconds: float) -> None:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--seeds", default="0:1000000", help="FIRST:STOP, or one seed")
-    parser.add_argument("--minutes", type=float, default=1.0, help="start no seed after this long")
+    parser.add_argument("--minutes", type=float, default=1.0, help="time limit for starting seeds")
     parser.add_argument("--nodes", type=int, choices=(3, 5), help="default: drawn from the seed")
-    parser.add_argument("--virtual-seconds", type=float, default=15.0, help="of faults, per seed")
+    parser.add_argument(
+        "--virtual-seconds", type=float, default=15.0, help="fault duration per seed"
+    )
     parser.add_argument("--shrink", action="store_true", help="write a failing seed as a test")
     parser.add_argument("--engines", action="store_true", help="Raft alone, over a small map")
-    parser.add_argument("--catalog", action="store_true", help="engines over the real catalog")
-    parser.add_argument("--members", action="store_true", help="engines; members come and go")
+    parser.add_argument("--catalog", action="store_true", help="Raft alone, over the real catalog")
+    parser.add_argument("--members", action="store_true", help="Raft alone, with member changes")
     parser.add_argument("--ledger", action="store_true", help="add the run to docs/ledger.jsonl")
     parser.add_argument("--json", action="store_true", help="one JSON line instead of text")
     return parser

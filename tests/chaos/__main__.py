@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.chaos.driver import ChaosRun, Report
-from tests.chaos.formation import births
+from tests.chaos.formation import form_clusters
 from tests.chaos.nemeses import NEMESES
 from tests.chaos.soak import Soak
 from tests.chaos.verdict import contradictions
@@ -27,32 +27,33 @@ _JAILED: Final = "CHAOS_RUN_IS_JAILED"
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="scripts/chaos.py")
     parser.add_argument(
-        "--minutes", type=float, default=1.0, help="how long faults are made (default 1)"
+        "--minutes", type=float, default=1.0, help="duration of the faults (default 1)"
     )
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=3)
     parser.add_argument(
         "--faults", nargs="+", metavar="FAULT", help="kinds of faults (default: all)"
     )
-    parser.add_argument("--list", action="store_true", help="show the kinds of faults and end")
+    parser.add_argument("--list", action="store_true", help="list the kinds of faults and exit")
     parser.add_argument("--pairs", action="store_true", help="two faults at a time")
-    parser.add_argument("--soak", action="store_true", help="no faults: does anything grow?")
+    parser.add_argument("--soak", action="store_true", help="no faults; check for leaks")
     parser.add_argument(
-        "--births", type=int, metavar="N", help="N new clusters that lose power while they form"
+        "--births", type=int, metavar="N", help="form N clusters and cut the power meanwhile"
     )
     parser.add_argument(
         "--control", action="store_true",
-        help="disks that ignore syncs lose power: ends with 0 if the run finds lost writes",
+        help="cut the power of disks that ignore syncs; exit with 0 if lost writes are found",
     )  # fmt: skip
     parser.add_argument("--swaps", action="store_true", help="all clients compare and swap one key")
     parser.add_argument(
         "--every", type=float, default=0.0, metavar="S",
-        help="begin a fault every S seconds (default: soon after the one before; never before it ended)",
+        help="start a fault every S seconds, but not before the previous one ends "
+        "(default: shortly after it ends)",
     )  # fmt: skip
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--clients", type=int, default=12)
-    parser.add_argument("--brief", action="store_true", help="look at the disks once, not twice")
-    parser.add_argument("--keep", type=Path, metavar="DIR", help="where logs and history stay")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write the figures there, too")
+    parser.add_argument("--brief", action="store_true", help="verify the disks once, not twice")
+    parser.add_argument("--keep", type=Path, metavar="DIR", help="keep logs and history in DIR")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="also write the figures to FILE")
     parser.add_argument("--ledger", action="store_true", help="add the run to docs/ledger.jsonl")
     return parser
 
@@ -76,12 +77,12 @@ def main() -> int:
         directory = arguments.keep or Path(temporary)
         directory.mkdir(parents=True, exist_ok=True)
         if arguments.births:
-            return _births(directory.resolve(), arguments.births, arguments.seed)
+            return _run_formations(directory.resolve(), arguments.births, arguments.seed)
         run = _run(directory.resolve(), arguments, kinds)
         report = run.run()
     if isinstance(run, Soak):
         _say("\n".join(map(str, run.drifts)))
-    _tell(report)
+    _print_report(report)
     figures = report.figures()
     if arguments.json:
         arguments.json.write_text(json.dumps({**figures, "found": report.problems}))
@@ -89,20 +90,20 @@ def main() -> int:
         ledger.append(f"scripts/chaos.py {' '.join(sys.argv[1:])}", figures)
     if arguments.control:
         lost = contradictions(report.problems)
-        _say(f"control: {len(lost)} contradictions seen: {'as it must' if lost else 'BLIND'}")
+        _say(f"control: {len(lost)} contradictions found: {'as expected' if lost else 'FAILED'}")
         return 0 if lost else 1
     return 1 if report.problems else 0
 
 
-def _births(directory: Path, count: int, seed: int) -> int:
+def _run_formations(directory: Path, count: int, seed: int) -> int:
     why = missing("power")
     if why is not None:
-        _say(f"no power can be cut here: {why}")
+        _say(f"cannot simulate power loss on this machine: {why}")
         return 2
-    problems = births(directory, count=count, seed=seed)
+    problems = form_clusters(directory, count=count, seed=seed)
     for problem in problems:
         _say(f"VIOLATED {problem}")
-    _say(f"{count} clusters born between power cuts, {len(problems)} problems")
+    _say(f"{count} clusters formed under power cuts, {len(problems)} problems")
     return 1 if problems else 0
 
 
@@ -120,14 +121,14 @@ def _run(directory: Path, arguments: argparse.Namespace, kinds: list[str]) -> Ch
     )  # fmt: skip
 
 
-def _tell(report: Report) -> None:
+def _print_report(report: Report) -> None:
     for line in table(list(ABILITIES)):
         _say(line)
     for problem in report.problems:
         _say(f"VIOLATED {problem}")
-    for strike in report.strikes:
-        if not strike.hits:
-            _say(f"{strike.fault.kind}: {'; '.join(strike.notes) or 'touched nothing'}")
+    for record in report.strikes:
+        if not record.hits:
+            _say(f"{record.fault.kind}: {'; '.join(record.notes) or 'had no effect'}")
     _say("\n".join(report.lines()))
 
 

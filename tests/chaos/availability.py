@@ -20,27 +20,27 @@ _DEADLINE_S: Final = 0.5
 _PAUSE_S: Final = 0.02
 
 
-class Pulse:
+class WriteProbe:
     """Sends small writes through every node until ``stop``. Their keys are not checked."""
 
     def __init__(self, nodes: Sequence[TestNode], credentials: Credentials, *, bucket: str) -> None:
         self._nodes = nodes
         self._credentials = credentials
         self._bucket = bucket
-        self._beats: list[float] = []  # times at which any node acknowledged a write
+        self._acks: list[float] = []  # times at which any node acknowledged a write
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        self._tasks = [asyncio.create_task(self._beat(node)) for node in self._nodes]
+        self._tasks = [asyncio.create_task(self._write_loop(node)) for node in self._nodes]
 
     async def stop(self) -> None:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    async def _beat(self, node: TestNode) -> None:
+    async def _write_loop(self, node: TestNode) -> None:
         connection = Connection(node.host, node.s3_port, self._credentials)
-        path = f"/{self._bucket}/pulse-{node.name}"
+        path = f"/{self._bucket}/probe-{node.name}"
         try:
             while True:
                 try:
@@ -49,25 +49,25 @@ class Pulse:
                     connection.close()
                 else:
                     if answer.status == 200:
-                        self._beats.append(monotonic())
+                        self._acks.append(monotonic())
                 await asyncio.sleep(_PAUSE_S)
         finally:
             connection.close()
 
-    async def back_s(self, since: float, *, patience_s: float) -> float:
+    async def recovery_s(self, since: float, *, timeout_s: float) -> float:
         """Return the seconds from ``since`` to the next acknowledged write.
 
         If no write succeeds within ``timeout_s``, the result is greater than ``timeout_s``.
         """
         while True:
-            at = bisect_right(self._beats, since)
-            if at < len(self._beats):
-                return self._beats[at] - since
-            if monotonic() > since + patience_s:
+            at = bisect_right(self._acks, since)
+            if at < len(self._acks):
+                return self._acks[at] - since
+            if monotonic() > since + timeout_s:
                 return monotonic() - since
             await asyncio.sleep(_PAUSE_S)
 
     def gap_s(self, start: float, stop: float) -> float:
         """Return the longest interval without an acknowledged write from ``start`` to ``stop``."""
-        beats = self._beats[bisect_left(self._beats, start) : bisect_left(self._beats, stop)]
-        return max(later - earlier for earlier, later in pairwise([start, *beats, stop]))
+        acks = self._acks[bisect_left(self._acks, start) : bisect_left(self._acks, stop)]
+        return max(later - earlier for earlier, later in pairwise([start, *acks, stop]))

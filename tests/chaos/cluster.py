@@ -31,7 +31,7 @@ READY_S: Final = 60.0
 _DISK_BYTES: Final = 512 << 20
 _POLL_S: Final = 0.02
 # The default ext4 mode, and the mode that preserves the least after a power loss.
-_MOUNTED: Final = ("data=ordered", "data=writeback")
+_MOUNT_OPTIONS: Final = ("data=ordered", "data=writeback")
 _ENVIRONMENT: Final = {
     # Short periods and small limits make rare events frequent.
     "SOS_TEST_ORPHAN_AGE_S": "8",
@@ -83,7 +83,7 @@ class Strike:
     hits: int = 0
     began_s: float = 0.0
     ended_s: float = 0.0
-    healed_s: float = 0.0  # set if the fault was removed before ``ended_s``
+    removed_s: float = 0.0  # set if the fault was removed before ``ended_s``
     notes: list[str] = field(default_factory=list)
     scenarios: tuple[int, ...] = ()  # in addition to those that its kind always covers
 
@@ -97,7 +97,7 @@ class Strike:
             self.target = f"{self.target}+{target}".strip("+")
 
 
-class Bed:
+class ChaosCluster:
     """A cluster with the most realistic network and disks that this machine supports.
 
     ``fallbacks`` lists each missing capability and its substitute.
@@ -108,7 +108,7 @@ class Bed:
     ) -> None:
         self.directory = directory
         self.streams = Streams(seed)
-        self.weaker: list[str] = []
+        self.fallbacks: list[str] = []
         self.problems: list[str] = []
         self.cluster = Cluster(directory, count=count, environment=_ENVIRONMENT)
         self.nodes: Sequence[TestNode] = self.cluster.nodes
@@ -128,8 +128,8 @@ class Bed:
     def make(self) -> None:
         """Create the network and the disks. Call ``remove`` even if this fails."""
         for node in self.nodes:
-            gates = ";".join(f"{p}=kill@{self.gate(node, p)}" for p in CRASH_POINTS)
-            node.environment["SOS_FAILPOINTS"] = gates
+            failpoints = ";".join(f"{p}=kill@{self.failpoint_file(node, p)}" for p in CRASH_POINTS)
+            node.environment["SOS_FAILPOINTS"] = failpoints
             node.environment["SOS_TEST_CLOCK_FILE"] = str(self.clock_file(node))
         if self._has("wires"):
             self.links = Wires(self.names)
@@ -148,7 +148,7 @@ class Bed:
                     target=node.data,
                     size_bytes=_DISK_BYTES,
                     syncs_ignored=self._syncs_ignored,
-                    options=self.streams["disk"].choice(_MOUNTED),
+                    options=self.streams["disk"].choice(_MOUNT_OPTIONS),
                 )
                 self.volumes[node.name] = volume
                 volume.make()
@@ -157,7 +157,7 @@ class Bed:
         why = missing(ability)
         if why is not None:
             fallback = ABILITIES[ability].fallback or "faults that need it are skipped"
-            self.weaker.append(f"{ability} is missing ({why}): {fallback}")
+            self.fallbacks.append(f"{ability} is missing ({why}): {fallback}")
         return why is None
 
     async def start(self) -> None:
@@ -193,7 +193,7 @@ class Bed:
             self.links.close()
 
     # --- observation ------------------------------------------------------------------------------
-    def gate(self, node: TestNode, point: str) -> Path:
+    def failpoint_file(self, node: TestNode, point: str) -> Path:
         """Return the file that arms a failpoint of a node."""
         return self.directory / f"{node.name}.{point}"
 
@@ -220,10 +220,10 @@ class Bed:
 
     async def find_leader(self) -> TestNode | None:
         """Return the ready leader with the highest term, if there is one."""
-        told = await asyncio.gather(*(self.status(node) for node in self.nodes))
+        statuses = await asyncio.gather(*(self.status(node) for node in self.nodes))
         leading = [
             (status["term"], node.name, node)
-            for status, node in zip(told, self.nodes, strict=True)
+            for status, node in zip(statuses, self.nodes, strict=True)
             if status is not None and status["ready"] and status["leader"] == status["node"]
         ]
         return max(leading)[2] if leading else None
@@ -245,7 +245,7 @@ class Bed:
         """Scrub every node, and repeat until all corrupt replicas are repaired."""
         command = [sys.executable, "-m", "sos", "scrub", "--now", "--json", "--admin"]
 
-        async def is_sound() -> bool:
+        async def is_clean() -> bool:
             leader = await self.find_leader()
             if leader is None:
                 return False
@@ -258,7 +258,7 @@ class Bed:
             )
             return done.returncode == 0
 
-        await self.until(is_sound, "a scrub finds every replica sound", deadline_s)
+        await self.until(is_clean, "a scrub finds every replica intact", deadline_s)
 
     # --- nodes ------------------------------------------------------------------------------------
     @asynccontextmanager
@@ -310,7 +310,7 @@ class Bed:
         end = time.monotonic() + deadline_s
         while (code := process.poll()) is None:
             if time.monotonic() > end:
-                raise NotFired(f"{node.name} did not end")
+                raise NotFired(f"{node.name} did not exit")
             await asyncio.sleep(_POLL_S)
         node.process = None
         return code
@@ -328,7 +328,7 @@ class Bed:
             async def is_ready(node: TestNode = node) -> bool:
                 ended = None if node.process is None else node.process.poll()
                 if ended is not None:
-                    raise Unreached(f"{node.name} ended with {ended}\n{node.log_alarms()}")
+                    raise Unreached(f"{node.name} exited with {ended}\n{node.log_alarms()}")
                 return (await asyncio.to_thread(node.admin, "/readyz", timeout_s=5.0))[0] == 200
 
             await self.until(is_ready, f"{node.name} is ready", deadline_s)
@@ -341,7 +341,8 @@ class Bed:
                 if process is None or self.is_claimed(node) or process.poll() is None:
                     continue
                 self.problems.append(
-                    f"stop: {node.name} ended by itself with {process.returncode}\n{node.log_alarms()}"
+                    f"stop: {node.name} exited unexpectedly with {process.returncode}\n"
+                    f"{node.log_alarms()}"
                 )
                 node.process = None
                 self.cluster.start_node(node)

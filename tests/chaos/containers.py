@@ -20,7 +20,7 @@ _PORTS = {"n1": 9000, "n2": 9001, "n3": 9002}
 _BUCKET = "containers"
 _SIZES = (100, 70 * KIB, 3 * MIB)
 _COMMAND_S_MAX = 600  # the first command builds the image
-_WELL_S_MAX = 90
+_HEALTHY_S_MAX = 90
 
 
 class Project:
@@ -66,13 +66,13 @@ class Project:
             self.docker("network", "disconnect", network, container)
         for node in reversed(before):  # Docker assigns the lowest free address first
             self.docker("network", "connect", "--alias", node, network, containers[node])
-        assert self._address(before[0]) != first, "the engine gave the same addresses again"
+        assert self._address(before[0]) != first, "Docker assigned the same addresses again"
 
     def _address(self, node: str) -> str:
         fields = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}"
         return self.docker("inspect", "--format", fields, self.compose("ps", "--quiet", node))
 
-    def judge(self, step: str) -> None:
+    def check(self, step: str) -> None:
         """Write and read through each node, then wait until `sos doctor` passes on all nodes."""
         started = time.monotonic()
         self.compose("up", "--detach", "--wait")
@@ -94,13 +94,14 @@ class Project:
             for key, body in self._stored.items():
                 assert client.get_object(Bucket=_BUCKET, Key=key)["Body"].read() == body, key
         for node in _PORTS:
-            self._until_well(node)
+            self._wait_healthy(node)
         self.say(
-            f"{step}: {len(self._stored)} objects kept, well in {time.monotonic() - started:.0f} s"
+            f"{step}: {len(self._stored)} objects intact, "
+            f"healthy after {time.monotonic() - started:.0f} s"
         )
 
-    def _until_well(self, node: str) -> None:
-        end = time.monotonic() + _WELL_S_MAX
+    def _wait_healthy(self, node: str) -> None:
+        end = time.monotonic() + _HEALTHY_S_MAX
         while True:  # each attempt takes about a second
             try:
                 self.compose("exec", "-T", node, "sos", "doctor")
@@ -113,19 +114,19 @@ class Project:
 
 def live_through(project: Project) -> None:
     """Inject each container fault and check the cluster after it. Leaves the containers stopped."""
-    project.judge("built and started")
+    project.check("built and started")
     project.compose("kill")
-    project.judge("all killed")
+    project.check("all killed")
     project.swap_addresses("n2", "n3")
-    project.judge("addresses swapped")
+    project.check("addresses swapped")
     project.wipe("n3")
-    project.judge("a volume lost")
+    project.check("a volume lost")
     project.compose("down")
-    project.judge("made anew")
+    project.check("recreated")
     project.wipe("n2", "n3")
     project.compose("stop", "n1")
     project.compose("run", "--rm", "n1", "recover", "/var/lib/sos", "--only", "n1", "--yes")
-    project.judge("two volumes lost, recovered")
+    project.check("two volumes lost, recovered")
     project.compose("stop")
     codes = project.compose("ps", "--all", "--format", "{{.ExitCode}}").split()
     assert codes == ["0"] * len(_PORTS), codes

@@ -12,24 +12,24 @@ from typing import Final
 
 from sos.base.errors import EXIT_DISK
 from sos.blob.store.layout import FAN_OUT
-from tests.chaos.cluster import Bed, NotFired, Strike
+from tests.chaos.cluster import ChaosCluster, NotFired, Strike
 from tests.support.cluster.nodes import TestNode
 from tests.support.faults import tmpfs
 from tests.support.faults.strace import Injection, injected
 
 _SYNC_S: Final = 60.0
-_ROTTEN_MAX: Final = 5
+_CORRUPT_MAX: Final = 5
 
 
 @asynccontextmanager
-async def _spoiled(
-    strike: Strike, node: TestNode, *spoils: tuple[str, str]
+async def _syscall_faults(
+    record: Strike, node: TestNode, *rules: tuple[str, str]
 ) -> AsyncIterator[list[Injection]]:
     """Inject system call faults into a node. Each pair is a process and a ``strace`` rule."""
     children = node.children()
     with ExitStack() as stack:
         running: list[Injection] = []
-        for name, rule in spoils:
+        for name, rule in rules:
             if name not in children:
                 raise NotFired(f"{node.name} has no {name} now")
             try:
@@ -41,76 +41,77 @@ async def _spoiled(
         yield running
         hits = sum(injection.hits() for injection in running)
         if hits:
-            strike.hit(node.name, hits)
+            record.hit(node.name, hits)
 
 
 @asynccontextmanager
-async def slow(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def slow(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Delay every sync by 200 ms."""
     rule = "fdatasync,fsync:delay_enter=200000"
     async with (
-        bed.claimed(strike.fault.target) as node,
-        _spoiled(strike, node, ("core", rule), ("gateway-0", rule)),
+        bed.claimed(record.fault.target) as node,
+        _syscall_faults(record, node, ("core", rule), ("gateway-0", rule)),
     ):
         yield
 
 
 @asynccontextmanager
-async def unreadable(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def unreadable(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Fail every third read of a blob."""
     async with (
-        bed.claimed(strike.fault.target) as node,
-        _spoiled(strike, node, ("gateway-0", "pread64,preadv:error=EIO:when=1+3")),
+        bed.claimed(record.fault.target) as node,
+        _syscall_faults(record, node, ("gateway-0", "pread64,preadv:error=EIO:when=1+3")),
     ):
         yield
 
 
 @asynccontextmanager
-async def interrupted(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def interrupted(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Interrupt every third write before its first byte."""
     rule = "pwrite64,pwritev,writev:error=EINTR:when=1+3"
     async with (
-        bed.claimed(strike.fault.target) as node,
-        _spoiled(strike, node, ("core", rule), ("gateway-0", rule)),
+        bed.claimed(record.fault.target) as node,
+        _syscall_faults(record, node, ("core", rule), ("gateway-0", rule)),
     ):
         yield
 
 
 @asynccontextmanager
-async def unsynced(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def unsynced(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Fail one sync, then restart the node.
 
     The node must exit with ``EXIT_DISK`` and acknowledge nothing after the failure.
     """
-    process, rule = strike.random.choice(
+    process, rule = record.random.choice(
         (("core", "fdatasync:error=EIO:when=1"), ("gateway-0", "fsync:error=EIO:when=1"))
     )
-    async with bed.claimed(strike.fault.target) as node:
-        async with _spoiled(strike, node, (process, rule)):
-            await _ends_for_its_disk(bed, strike, node)
+    async with bed.claimed(record.fault.target) as node:
+        async with _syscall_faults(record, node, (process, rule)):
+            await _expect_disk_exit(bed, record, node)
         try:
             yield
         finally:
             await bed.restart(node)
 
 
-async def _ends_for_its_disk(bed: Bed, strike: Strike, node: TestNode) -> None:
+async def _expect_disk_exit(bed: ChaosCluster, record: Strike, node: TestNode) -> None:
     code = await bed.wait_ended(node, 20.0)
     if code != EXIT_DISK:
         bed.problems.append(
-            f"stop: {node.name} ended with {code}, not {EXIT_DISK}, when its disk failed\n{node.log_alarms()}"
+            f"stop: {node.name} exited with {code}, not {EXIT_DISK}, when its disk failed\n"
+            f"{node.log_alarms()}"
         )
-    strike.hit(node.name)
+    record.hit(node.name)
 
 
 @asynccontextmanager
-async def read_only(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def read_only(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Make the file system turn read-only after an error, then repair it."""
-    async with bed.claimed(strike.fault.target) as node:
+    async with bed.claimed(record.fault.target) as node:
         volume = bed.volumes[node.name]
         volume.fail()
         try:
-            await _ends_for_its_disk(bed, strike, node)
+            await _expect_disk_exit(bed, record, node)
             yield
         finally:
             await bed.kill(node)
@@ -119,27 +120,27 @@ async def read_only(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def full(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def full(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Fill the disk of one node with an unrelated file."""
-    async with bed.claimed(strike.fault.target) as node, _filled(strike, node):
+    async with bed.claimed(record.fault.target) as node, _filled(record, node):
         yield
 
 
 @asynccontextmanager
-async def all_full(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def all_full(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Fill the disks of all nodes."""
-    async with bed.claimed_many("any", len(bed.nodes)) as nodes, _filled(strike, *nodes):
+    async with bed.claimed_many("any", len(bed.nodes)) as nodes, _filled(record, *nodes):
         yield
 
 
 @asynccontextmanager
-async def _filled(strike: Strike, *nodes: TestNode) -> AsyncIterator[None]:
+async def _filled(record: Strike, *nodes: TestNode) -> AsyncIterator[None]:
     filled = []
     try:
         for node in nodes:
             filled.append(node)
             await asyncio.to_thread(tmpfs.fill, node.data)
-            strike.hit(node.name, int(_is_full(node.data)))
+            record.hit(node.name, int(_is_full(node.data)))
         yield
     finally:
         for node in filled:
@@ -158,23 +159,23 @@ def _is_full(directory: Path) -> bool:
 
 
 @asynccontextmanager
-async def rotten(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def corrupt(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Flip a bit in, truncate or delete some replicas of one node.
 
     The replicas on the other nodes are intact.
     """
-    async with bed.losing_data, bed.claimed(strike.fault.target) as node:
+    async with bed.losing_data, bed.claimed(record.fault.target) as node:
         await bed.wait_in_sync(_SYNC_S)
         files = [f for name in FAN_OUT for f in (node.data / "blobs" / name).iterdir()]
         if not files:
             raise NotFired("there is no blob")
-        draw = strike.random
-        for file in draw.sample(sorted(files), min(_ROTTEN_MAX, len(files))):
+        draw = record.random
+        for file in draw.sample(sorted(files), min(_CORRUPT_MAX, len(files))):
             try:
                 _damage(file, draw.choice(("flip", "flip", "cut", "gone")), draw.random())
             except FileNotFoundError:
                 continue  # garbage collection has just deleted the file
-            strike.hit(node.name)
+            record.hit(node.name)
         yield
         await bed.scrub(_SYNC_S)
 

@@ -18,12 +18,12 @@ from typing import Final
 from urllib.parse import quote
 
 from tests.chaos import final_checks, verdict
-from tests.chaos.availability import Pulse
-from tests.chaos.cluster import Bed, NotFired, Strike
+from tests.chaos.availability import WriteProbe
+from tests.chaos.cluster import ChaosCluster, NotFired, Strike
 from tests.chaos.load import MixedLoad, Recorder, position_of
-from tests.chaos.multi_key_clients import Visitors
+from tests.chaos.multi_key_clients import MultiKeyClients
 from tests.chaos.nemeses import NEMESES, Nemesis
-from tests.chaos.proof import Proof
+from tests.chaos.proof import BackgroundProve
 from tests.support.checkers.history import Kind, Op, groups, write_history
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, TestNode
 from tests.support.faults.capabilities import missing
@@ -35,10 +35,10 @@ BUCKET: Final = "chaos"
 CREDENTIALS: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
 # The liveness bounds are not benchmarks. They allow four times the time that SOS should need,
 # because the load, the checkers and the nodes share one machine.
-_PATIENCE: Final = 4
-WRITE_GAP_S_MAX: Final = _PATIENCE * 4.0
-_HEALED_S: Final = 90.0
-_CALM_S: Final = 2.0  # fault-free load before and after the faults
+_TIMEOUT_FACTOR: Final = 4
+WRITE_GAP_S_MAX: Final = _TIMEOUT_FACTOR * 4.0
+_IN_SYNC_S: Final = 90.0
+_FAULT_FREE_S: Final = 2.0  # fault-free load before and after the faults
 
 
 @dataclass(kw_only=True)
@@ -50,7 +50,7 @@ class Report:
     seconds: float
     strikes: list[Strike] = field(default_factory=list)
     skipped: dict[str, str] = field(default_factory=dict)  # kind -> reason
-    weaker: list[str] = field(default_factory=list)
+    fallbacks: list[str] = field(default_factory=list)
     outcomes: Counter[str] = field(default_factory=Counter)
     operations_checked: int = 0
     groups: int = 0
@@ -59,20 +59,20 @@ class Report:
     walks: int = 0  # completed paginated listings
     proved: int = 0  # operations of `sos prove`, which also checks multipart uploads
     gaps_s: dict[str, list[float]] = field(default_factory=dict)
-    backs_s: dict[str, list[float]] = field(default_factory=dict)
+    recoveries_s: dict[str, list[float]] = field(default_factory=dict)
     phases_s: dict[str, float] = field(default_factory=dict)
     problems: list[str] = field(default_factory=list)
 
     @property
     def faults(self) -> Counter[str]:
         """How often each kind of fault took effect."""
-        return Counter(strike.fault.kind for strike in self.strikes if strike.hits)
+        return Counter(record.fault.kind for record in self.strikes if record.hits)
 
     @property
     def scenarios(self) -> set[int]:
         """The numbers of the scenarios that the run covered."""
-        struck = [strike for strike in self.strikes if strike.hits]
-        return {n for s in struck for n in (*NEMESES[s.fault.kind].scenarios, *s.scenarios)}
+        effective = [record for record in self.strikes if record.hits]
+        return {n for s in effective for n in (*NEMESES[s.fault.kind].scenarios, *s.scenarios)}
 
     def figures(self) -> dict[str, object]:
         """Return the figures that the ledger records."""
@@ -86,7 +86,7 @@ class Report:
             "operations": self.operations_checked + self.proved,
             "leader_kills": self.faults["kill-leader"],
             "write_gap_s": {
-                f"p{p}": round(_share(gaps, p / 100), 2) for p in (50, 99, 100) if gaps
+                f"p{p}": round(_percentile(gaps, p / 100), 2) for p in (50, 99, 100) if gaps
             },
             "skipped": sorted(self.skipped),
             "problems": len(self.problems),
@@ -95,30 +95,37 @@ class Report:
     def lines(self) -> list[str]:
         """Return the text report. Its last line counts faults, fallbacks and skipped kinds."""
         found = [
-            f"operations {dict(self.outcomes)}; {self.operations_checked} judged in {self.groups} groups, "
-            f"{self.positions} with a log position; {self.keys_read_back} keys read through every node, twice; "
-            f"{self.walks} listings page by page; "
-            f"{self.proved} more judged by `sos prove`"
+            f"operations {dict(self.outcomes)}; "
+            f"{self.operations_checked} checked in {self.groups} groups, "
+            f"{self.positions} with a log position; "
+            f"{self.keys_read_back} keys read through every node, twice; "
+            f"{self.walks} paginated listings; "
+            f"{self.proved} more checked by `sos prove`"
         ]
-        for what, measured in (("write gap", self.gaps_s), ("writes back after", self.backs_s)):
+        for what, measured in (
+            ("write gap", self.gaps_s),
+            ("writes resumed after", self.recoveries_s),
+        ):
             found += [
-                f"{what}, {kind}: n {len(times)}, p50 {_share(times, 0.5):.2f}, p99 {_share(times, 0.99):.2f}, "
-                f"max {max(times):.2f} s"
+                f"{what}, {kind}: n {len(times)}, p50 {_percentile(times, 0.5):.2f}, "
+                f"p99 {_percentile(times, 0.99):.2f}, max {max(times):.2f} s"
                 for kind, times in sorted(measured.items())
             ]
         took = ", ".join(f"{phase} {seconds:.0f} s" for phase, seconds in self.phases_s.items())
         found.append(f"took: {took}")
         found += [f"skipped {kind}: {why}" for kind, why in self.skipped.items()]
-        found += [f"weaker: {text}" for text in self.weaker]
+        found += [f"fallback: {text}" for text in self.fallbacks]
         kinds = ", ".join(f"{name} {count}" for name, count in sorted(self.faults.items()))
         found.append(
-            f"{sum(self.faults.values())} faults of {len(self.faults)} kinds, {len(self.scenarios)} scenarios ran ({kinds}); "
-            f"{len(self.weaker)} fell back, {len(self.skipped)} kinds skipped, {len(self.problems)} problems"
+            f"{sum(self.faults.values())} faults of {len(self.faults)} kinds, "
+            f"{len(self.scenarios)} scenarios ran ({kinds}); "
+            f"{len(self.fallbacks)} fell back, {len(self.skipped)} kinds skipped, "
+            f"{len(self.problems)} problems"
         )
         return found
 
 
-def _share(values: Sequence[float], share: float) -> float:
+def _percentile(values: Sequence[float], share: float) -> float:
     ordered = sorted(values)
     return ordered[min(len(ordered) - 1, int(share * len(ordered)))]
 
@@ -162,11 +169,11 @@ class ChaosRun:
         self._is_control = syncs_ignored
         self._marked_s = time.monotonic()
         self._seed = seed
-        self._bed = Bed(directory, count=nodes, seed=seed, syncs_ignored=syncs_ignored)
+        self._bed = ChaosCluster(directory, count=nodes, seed=seed, syncs_ignored=syncs_ignored)
         self._report = Report(seed=seed, nodes=nodes, seconds=seconds, problems=self._bed.problems)
-        self._nemeses = [n for n in map(NEMESES.__getitem__, kinds) if self._can(n, nodes)]
+        self._nemeses = [n for n in map(NEMESES.__getitem__, kinds) if self._is_supported(n, nodes)]
 
-    def _can(self, nemesis: Nemesis, nodes: int) -> bool:
+    def _is_supported(self, nemesis: Nemesis, nodes: int) -> bool:
         reasons = [f"{need} is missing: {why}" for need in nemesis.needs if (why := missing(need))]
         if nodes < nemesis.nodes_min:
             reasons.append(f"needs {nemesis.nodes_min} nodes")
@@ -175,11 +182,11 @@ class ChaosRun:
         return not reasons
 
     def run(self) -> Report:
-        """Set up the cluster, run all phases, and tear the cluster down."""
+        """Set up the cluster, run all phases, and reset_repeatedly the cluster down."""
         bed = self._bed
         try:
             bed.make()
-            self._report.weaker = bed.weaker
+            self._report.fallbacks = bed.fallbacks
             with bed.entered():
                 asyncio.run(self._run_and_stop())
         finally:
@@ -204,40 +211,42 @@ class ChaosRun:
                 endpoints, CREDENTIALS, bucket=BUCKET, clients=self._clients, seed=self._seed,
                 tidy=self._tidy, swaps=self._swaps,
             )  # fmt: skip
-            visitors = Visitors(
+            multi_key = MultiKeyClients(
                 endpoints, CREDENTIALS, bucket=BUCKET, recorder=load.recorder, seed=self._seed
             )
-            pulse = self._pulse = Pulse(bed.nodes, CREDENTIALS, bucket=BUCKET)
-            proof = None if self._is_control or self._swaps else Proof(bed.nodes, CREDENTIALS)
+            probe = self._probe = WriteProbe(bed.nodes, CREDENTIALS, bucket=BUCKET)
+            proof = (
+                None if self._is_control or self._swaps else BackgroundProve(bed.nodes, CREDENTIALS)
+            )
             load.start()
-            visitors.start()
-            pulse.start()
+            multi_key.start()
+            probe.start()
             watch = asyncio.create_task(bed.watch())
             is_whole = False
             try:
-                await asyncio.sleep(_CALM_S)
-                await self._break()
+                await asyncio.sleep(_FAULT_FREE_S)
+                await self._inject_faults()
                 await bed.wait_ready(bed.nodes)
-                await asyncio.sleep(_CALM_S)
+                await asyncio.sleep(_FAULT_FREE_S)
                 is_whole = True
             except AssertionError as error:
                 self._report.problems.append(f"alive: after all faults: {error}")
             finally:
                 watch.cancel()
-                await pulse.stop()
+                await probe.stop()
             await load.stop()
-            await visitors.stop()
-            self._report.walks = visitors.walks
-            self._report.problems += [f"listed: {text}" for text in visitors.disorder]
+            await multi_key.stop()
+            self._report.walks = multi_key.walks
+            self._report.problems += [f"listed: {text}" for text in multi_key.disorder]
             self._mark("faults")
             if proof is not None:
                 self._report.problems += await proof.end()
                 self._report.proved = proof.operations
                 self._mark("proof")
-            self._judge(load.recorder)
+            self._check_history(load.recorder)
             self._mark("history")
             if is_whole:
-                await self._rest(load.recorder)
+                await self._check_idle(load.recorder)
                 self._mark("rest")
 
     def _mark(self, phase: str) -> None:
@@ -254,76 +263,77 @@ class ChaosRun:
         connection.close()
 
     # --- faults -----------------------------------------------------------------------------------
-    async def _break(self) -> None:
+    async def _inject_faults(self) -> None:
         """Inject faults until the time is over and every kind has taken effect."""
         kinds = [nemesis.kind for nemesis in self._nemeses]
         stream = self._bed.streams["schedule"]
         end = time.monotonic() + self._seconds
         tries, progress = 0, Progress()
-        for turn in pairs(kinds, stream) if self._in_pairs else singles(kinds, stream):
+        for batch in pairs(kinds, stream) if self._in_pairs else singles(kinds, stream):
             missed = {kind.name for kind in kinds} - set(self._report.faults)
             if time.monotonic() > end:
                 if not missed or tries > 2 * len(kinds):
                     break
-                if not missed & {fault.kind for fault in turn}:
+                if not missed & {fault.kind for fault in batch}:
                     continue
                 tries += 1
             next_s = time.monotonic() + self._every_s
-            await asyncio.gather(*(self._strike(fault) for fault in turn))
+            await asyncio.gather(*(self._inject(fault) for fault in batch))
             await asyncio.sleep(max(stream.uniform(0.2, 0.8), next_s - time.monotonic()))
-            progress.tell(self._so_far)
+            progress.tell(self._progress_line)
         self._report.problems += [f"fault: {kind} never took effect" for kind in sorted(missed)]
 
-    def _so_far(self) -> str:
+    def _progress_line(self) -> str:
         report = self._report
-        return f"{sum(report.faults.values())} faults of {len(report.faults)} kinds, {len(report.problems)} problems"
+        faults = report.faults
+        return f"{faults.total()} faults of {len(faults)} kinds, {len(report.problems)} problems"
 
-    async def _strike(self, fault: Fault) -> None:
-        nemesis, strike = NEMESES[fault.kind], Strike(fault=fault)
-        self._report.strikes.append(strike)
+    async def _inject(self, fault: Fault) -> None:
+        nemesis, record = NEMESES[fault.kind], Strike(fault=fault)
+        self._report.strikes.append(record)
         await asyncio.sleep(fault.start_s)
         called = time.monotonic()
         try:
-            async with nemesis.act(self._bed, strike):
-                strike.began_s = time.monotonic()
+            async with nemesis.act(self._bed, record):
+                record.began_s = time.monotonic()
                 await asyncio.sleep(fault.stop_s - fault.start_s)
         except NotFired as reason:
-            strike.notes.append(f"not fired: {reason}")
+            record.notes.append(f"not fired: {reason}")
             return
         except AssertionError as error:
-            self._report.problems.append(f"alive: {fault.kind} on {strike.target}: {error}")
-            await self._mend()
-        strike.ended_s = time.monotonic()
+            self._report.problems.append(f"alive: {fault.kind} on {record.target}: {error}")
+            await self._start_stopped_nodes()
+        record.ended_s = time.monotonic()
         if self._in_pairs:
             return  # the other fault of the pair may still be active
-        if nemesis.back_s is None:
-            self._note_gap(fault.kind, called, strike.ended_s)
+        if nemesis.recovery_s is None:
+            self._note_gap(fault.kind, called, record.ended_s)
         else:
-            await self._note_return(strike, nemesis.back_s)
+            await self._note_recovery(record, nemesis.recovery_s)
 
     def _note_gap(self, kind: str, start: float, stop: float) -> None:
         """Record the longest interval without an acknowledged write during the fault."""
-        gap_s = self._pulse.gap_s(start, stop)
+        gap_s = self._probe.gap_s(start, stop)
         self._report.gaps_s.setdefault(kind, []).append(gap_s)
         if gap_s > WRITE_GAP_S_MAX:
             self._report.problems.append(f"alive: no write for {gap_s:.1f} s during {kind}")
 
-    async def _note_return(self, strike: Strike, due_s: float) -> None:
+    async def _note_recovery(self, record: Strike, due_s: float) -> None:
         """Record how soon writes resumed, which requires a leader that a majority follows."""
-        kind, healed_s = strike.fault.kind, strike.healed_s or strike.ended_s
-        back_s = await self._pulse.back_s(healed_s, patience_s=_PATIENCE * due_s)
-        self._report.backs_s.setdefault(kind, []).append(back_s)
-        if back_s > _PATIENCE * due_s:
-            self._report.problems.append(f"alive: no write until {back_s:.1f} s after {kind}")
+        kind, removed_s = record.fault.kind, record.removed_s or record.ended_s
+        recovery_s = await self._probe.recovery_s(removed_s, timeout_s=_TIMEOUT_FACTOR * due_s)
+        self._report.recoveries_s.setdefault(kind, []).append(recovery_s)
+        if recovery_s > _TIMEOUT_FACTOR * due_s:
+            self._report.problems.append(f"alive: no write until {recovery_s:.1f} s after {kind}")
 
-    async def _mend(self) -> None:
+    async def _start_stopped_nodes(self) -> None:
         """Start the nodes that an aborted fault left down, so that the rest of the run is valid."""
         for node in self._bed.nodes:
             if node.process is None and not self._bed.is_claimed(node):
                 self._bed.cluster.start_node(node)
 
     # --- checks -----------------------------------------------------------------------------------
-    def _judge(self, recorder: Recorder) -> None:
+    def _check_history(self, recorder: Recorder) -> None:
         report = self._report
         report.outcomes = recorder.outcomes
         report.operations_checked = len(recorder.ops)
@@ -331,15 +341,18 @@ class ChaosRun:
         report.groups = sum(1 for _ in groups(recorder.ops))
         found = verdict.find(recorder.ops)
         if self._swaps:
-            falls = [strike.began_s for strike in report.strikes if strike.hits]
+            falls = [record.began_s for record in report.strikes if record.hits]
             found += verdict.idle_reigns(recorder.ops, falls)
         found += [f"bytes: {line}" for line in recorder.wrong_bytes]
-        found += [f"odd answer ({n}x): {text}" for text, n in recorder.odd_answers.items()]
+        found += [
+            f"unexpected response ({n}x): {text}"
+            for text, n in recorder.unexpected_responses.items()
+        ]
         if found:
             write_history(self._directory / "history.jsonl", recorder.ops)
         report.problems += found
 
-    async def _rest(self, recorder: Recorder) -> None:
+    async def _check_idle(self, recorder: Recorder) -> None:
         """Check the cluster as the faults left it, then stopped, then after a restart.
 
         A ``brief`` run only reads the keys back after the restart.
@@ -357,7 +370,7 @@ class ChaosRun:
     async def _check_running(self, recorder: Recorder) -> None:
         problems = self._report.problems
         try:
-            await self._bed.wait_in_sync(_HEALED_S)
+            await self._bed.wait_in_sync(_IN_SYNC_S)
         except AssertionError as error:
             problems.append(f"alive: {error}: {await self._rows()}")
         await self._read_back(recorder)
@@ -371,13 +384,13 @@ class ChaosRun:
         ]
         for node, code in zip(nodes, await asyncio.gather(*stopping), strict=True):
             if code != 0:
-                problems.append(f"stop: {node.name} ended with {code}\n{node.log_alarms()}")
+                problems.append(f"stop: {node.name} exited with {code}\n{node.log_alarms()}")
         sound = [
-            asyncio.to_thread(_all, final_checks.directories_are_sound, [node]) for node in nodes
+            asyncio.to_thread(_all, final_checks.directories_are_intact, [node]) for node in nodes
         ]
         for found in await asyncio.gather(*sound):
             problems += found
-        for check in (final_checks.journals_agree, final_checks.logs_are_quiet):
+        for check in (final_checks.journals_agree, final_checks.logs_are_clean):
             problems += await asyncio.to_thread(_all, check, nodes)
 
     async def _rows(self) -> object:

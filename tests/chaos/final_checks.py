@@ -41,7 +41,7 @@ def catalogs_agree(nodes: Sequence[TestNode]) -> Iterator[str]:
                 yield f"state: the catalogs differ at index {seen[0][0]}"
             return
         time.sleep(0.05)
-    yield "state: the nodes never stood at one applied index"
+    yield "state: the nodes never reached the same applied index"
 
 
 def inventories_are_clean(nodes: Sequence[TestNode]) -> Iterator[str]:
@@ -56,14 +56,15 @@ def inventories_are_clean(nodes: Sequence[TestNode]) -> Iterator[str]:
                 break
             if time.monotonic() > end:
                 yield (
-                    f"clean: {node.name} lacks {len(named - left)} blobs, has {len(left - named)} that nothing names, "
+                    f"clean: {node.name} lacks {len(named - left)} blobs, "
+                    f"has {len(left - named)} unreferenced blobs "
                     f"and {len(temporary)} temporary files {temporary[:3]}"
                 )
                 break
             time.sleep(0.1)
 
 
-def directories_are_sound(nodes: Sequence[TestNode]) -> Iterator[str]:
+def directories_are_intact(nodes: Sequence[TestNode]) -> Iterator[str]:
     """P7, P11, P22: verify the catalog rows and digest, journal and replicas of stopped nodes."""
     for node in nodes:
         report = verify_directory(node.data)
@@ -97,13 +98,13 @@ def journals_agree(nodes: Sequence[TestNode]) -> Iterator[str]:
         journal.close()
 
 
-def logs_are_quiet(nodes: Sequence[TestNode]) -> Iterator[str]:
+def logs_are_clean(nodes: Sequence[TestNode]) -> Iterator[str]:
     """P21: no log contains a secret or a traceback."""
     for node in nodes:
         text = node.log_path.read_text(errors="replace")
         for secret in _SECRETS:
             if secret in text:
-                yield f"quiet: a secret stands in the log of {node.name}"
+                yield f"quiet: a secret appears in the log of {node.name}"
         for match in re.finditer("Traceback", text):
             yield f"quiet: {node.name}: {text[match.start() - 200 : match.start() + 1500]}"
             break

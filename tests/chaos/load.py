@@ -68,7 +68,7 @@ class Recorder:
     ops: list[Op] = field(default_factory=list)
     outcomes: Counter[str] = field(default_factory=Counter)
     wrong_bytes: list[str] = field(default_factory=list)
-    odd_answers: Counter[str] = field(default_factory=Counter)
+    unexpected_responses: Counter[str] = field(default_factory=Counter)
     sizes: dict[str, int] = field(default_factory=dict)  # ETag -> length, for every body sent
     next_id: int = 0
 
@@ -111,12 +111,12 @@ class Recorder:
         if status == 404:
             if not answer.body or b"<Code>NoSuchKey</Code>" in answer.body:
                 return "ok"
-            self.odd_answers["404 without NoSuchKey"] += 1
+            self.unexpected_responses["404 without NoSuchKey"] += 1
             return "failed"
         if status in (500, 502, 504):
             return "unknown"
         if status != 503:
-            self.odd_answers[f"{status} {answer.body[:160]!r}"] += 1
+            self.unexpected_responses[f"{status} {answer.body[:160]!r}"] += 1
         return "failed"
 
 
@@ -181,7 +181,7 @@ class MixedLoad:
             at = self._random.randrange(len(self._groups))
             group = self._groups[at]
             group.ops += 1
-            if self._is_worn(group):
+            if self._is_used_up(group):
                 self._groups[at] = self._fresh_group(at)
                 if self._tidy:
                     await self._remove(connections[names[0]], group)
@@ -194,7 +194,7 @@ class MixedLoad:
         for connection in connections.values():
             connection.close()
 
-    def _is_worn(self, group: Group) -> bool:
+    def _is_used_up(self, group: Group) -> bool:
         if self._swaps:
             return False
         return group.ops > OPS_PER_KEY * len(group.keys) or group.unknown > UNKNOWN_PER_KEY
@@ -261,9 +261,9 @@ class MixedLoad:
         if outcome == "unknown":
             group.unknown += 1
         op = Op(
-            id=op_id, kind=kind, called=called, returned=returned if outcome == "ok" else None, key=key,
-            keys=group.keys if kind is Kind.LIST else (), source=source, value=value, condition=condition,
-            answer=None, node=connection.tag, position=None,
+            id=op_id, kind=kind, called=called, returned=returned if outcome == "ok" else None,
+            key=key, keys=group.keys if kind is Kind.LIST else (), source=source, value=value,
+            condition=condition, answer=None, node=connection.tag, position=None,
         )  # fmt: skip
         if outcome == "ok":
             assert answer is not None
@@ -303,9 +303,9 @@ class MixedLoad:
         else:
             seen = str(answer.status)
         return Op(
-            id=op.id, kind=op.kind, called=op.called, returned=op.returned, key=op.key, keys=op.keys,
-            source=op.source, value=op.value, condition=op.condition, answer=seen, listed=listed,
-            node=op.node, position=position_of(answer),
+            id=op.id, kind=op.kind, called=op.called, returned=op.returned, key=op.key,
+            keys=op.keys, source=op.source, value=op.value, condition=op.condition, answer=seen,
+            listed=listed, node=op.node, position=position_of(answer),
         )  # fmt: skip
 
     def _check_bytes(self, op: Op, etag: str, body: bytes) -> None:

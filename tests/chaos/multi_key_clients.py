@@ -29,7 +29,7 @@ _ANSWERS: Final = {"PreconditionFailed": "412", "NoSuchKey": "404"}
 
 
 @dataclass(slots=True)
-class _Shelf:
+class _KeySet:
     """Keys that are written individually, deleted in batches, and listed."""
 
     prefix: str
@@ -42,7 +42,7 @@ class _Shelf:
         return tuple(self.prefix + name for name in _NAMES)
 
 
-class Visitors:
+class MultiKeyClients:
     """Runs two writing clients and one listing client from ``start`` to ``stop``."""
 
     def __init__(
@@ -59,56 +59,56 @@ class Visitors:
         self._bucket = bucket
         self._recorder = recorder
         self._random = random.Random(f"{seed}/visitors")
-        self._shelves = [_Shelf("shelf1/")]
+        self._key_sets = [_KeySet("set1/")]
         self._stopping = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
         self.walks = 0  # completed listings
         self.disorder: list[str] = []
 
     def start(self) -> None:
-        turns = (self._keep, self._keep, self._walk)
-        self._tasks = [asyncio.create_task(self._loop(turn)) for turn in turns]
+        steps = (self._write, self._write, self._walk)
+        self._tasks = [asyncio.create_task(self._loop(step)) for step in steps]
 
     async def stop(self) -> None:
         """Wait for the clients, then add each listed page to the history as reads of its keys."""
         self._stopping.set()
         await asyncio.gather(*self._tasks)
-        for shelf in self._shelves:
-            self._recorder.ops += reads(shelf.pages, shelf.keys)
+        for key_set in self._key_sets:
+            self._recorder.ops += reads(key_set.pages, key_set.keys)
 
-    async def _loop(self, turn: Callable[[list[Connection]], Awaitable[None]]) -> None:
+    async def _loop(self, step: Callable[[list[Connection]], Awaitable[None]]) -> None:
         connections = [
             Connection(host, port, self._credentials, tag=name)
             for name, (host, port) in sorted(self._endpoints.items())
         ]
         while not self._stopping.is_set():
-            await turn(connections)
+            await step(connections)
             await asyncio.sleep(0.05 * self._random.random())
         for connection in connections:
             connection.close()
 
     # --- writes -----------------------------------------------------------------------------------
-    async def _keep(self, connections: list[Connection]) -> None:
-        shelf = self._shelves[-1]
+    async def _write(self, connections: list[Connection]) -> None:
+        key_set = self._key_sets[-1]
         connection = self._random.choice(connections)
-        if shelf.ops > _OPS_MAX or shelf.unknown > _UNKNOWN_MAX:
-            old, shelf = shelf, _Shelf(f"shelf{len(self._shelves) + 1}/")
-            self._shelves.append(shelf)
-            await self._sweep(connection, old.keys)  # keeps the bucket from growing
-        shelf.ops += 1
+        if key_set.ops > _OPS_MAX or key_set.unknown > _UNKNOWN_MAX:
+            old, key_set = key_set, _KeySet(f"set{len(self._key_sets) + 1}/")
+            self._key_sets.append(key_set)
+            await self._delete_batch(connection, old.keys)  # keeps the bucket from growing
+        key_set.ops += 1
         if self._random.random() < 0.7:
-            outcome = await self._put(connection, shelf)
+            outcome = await self._put(connection, key_set)
         else:
-            keys = self._random.sample(shelf.keys, self._random.randint(1, 4))
-            outcome = await self._sweep(connection, keys)
-        shelf.unknown += outcome == "unknown"
+            keys = self._random.sample(key_set.keys, self._random.randint(1, 4))
+            outcome = await self._delete_batch(connection, keys)
+        key_set.unknown += outcome == "unknown"
 
     def _new(self, connection: Connection, kind: Kind, key: str) -> Op:
         op_id = self._recorder.fresh_id()
         return Op(id=op_id, kind=kind, called=0.0, returned=None, key=key, node=connection.tag)
 
-    async def _put(self, connection: Connection, shelf: _Shelf) -> str:
-        op = self._new(connection, Kind.PUT, self._random.choice(shelf.keys))
+    async def _put(self, connection: Connection, key_set: _KeySet) -> str:
+        op = self._new(connection, Kind.PUT, self._random.choice(key_set.keys))
         body = body_of(op.id, self._random.choice(SIZES))
         op = replace(op, value=etag_of(body))
         self._recorder.sizes[op.value] = len(body)
@@ -123,7 +123,7 @@ class Visitors:
             self._recorder.ops.append(op)
         return outcome
 
-    async def _sweep(self, connection: Connection, keys: Sequence[str]) -> str:
+    async def _delete_batch(self, connection: Connection, keys: Sequence[str]) -> str:
         """Send DeleteObjects, whose result for each key must be true (P5).
 
         Some keys carry a condition on an ETag that they never had.
@@ -146,9 +146,9 @@ class Visitors:
         )
         if outcome == "failed":
             return outcome
-        told = {} if answer is None or outcome != "ok" else _told(answer)
+        results = {} if answer is None or outcome != "ok" else _delete_results(answer)
         for op in ops:
-            seen = told.get(op.key)
+            seen = results.get(op.key)
             self._recorder.ops.append(
                 replace(op, called=called, returned=returned if seen else None, answer=seen)
             )
@@ -157,11 +157,11 @@ class Visitors:
     # --- listings ---------------------------------------------------------------------------------
     async def _walk(self, connections: list[Connection]) -> None:
         """List all pages of the key set, each through a random node, and retry failed pages."""
-        shelf, walk, token = self._shelves[-1], list[Page](), ""
+        key_set, walk, token = self._key_sets[-1], list[Page](), ""
         limit = self._random.choice((1, 2, 3, 7))
         while not self._stopping.is_set():
             connection = self._random.choice(connections)
-            query = f"list-type=2&max-keys={limit}&prefix={quote(shelf.prefix, safe='')}"
+            query = f"list-type=2&max-keys={limit}&prefix={quote(key_set.prefix, safe='')}"
             query += f"&continuation-token={quote(token, safe='')}" if token else ""
             outcome, called, returned, answer = await self._recorder.ask(
                 connection, "GET", f"/{self._bucket}", query=query
@@ -181,7 +181,7 @@ class Visitors:
                 listed=listed, node=connection.tag, position=position_of(answer),
             )  # fmt: skip
             walk.append(page)
-            shelf.pages.append(page)
+            key_set.pages.append(page)
             if not token:
                 self.walks += 1
                 self.disorder += disorder(walk)
@@ -196,18 +196,18 @@ def _document(ops: Sequence[Op]) -> bytes:
     return f"<Delete>{rows}</Delete>".encode()
 
 
-def _told(answer: Answer) -> dict[str, str]:
+def _delete_results(answer: Answer) -> dict[str, str]:
     """Return the result for each key of a DeleteObjects response.
 
     A key with an unexpected error is omitted, because its deletion may still take effect.
     """
     root = ElementTree.fromstring(answer.body)
-    told = {_text(row, "Key"): "ok" for row in root.iter(f"{NAMESPACE}Deleted")}
+    results = {_text(row, "Key"): "ok" for row in root.iter(f"{NAMESPACE}Deleted")}
     for row in root.iter(f"{NAMESPACE}Error"):
         seen = _ANSWERS.get(_text(row, "Code"))
         if seen is not None:
-            told[_text(row, "Key")] = seen
-    return told
+            results[_text(row, "Key")] = seen
+    return results
 
 
 def _text(row: ElementTree.Element, name: str) -> str:

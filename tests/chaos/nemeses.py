@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from tests.chaos import disks, networks, processes
-from tests.chaos.cluster import Bed, Strike
+from tests.chaos.cluster import ChaosCluster, Strike
 from tests.support.faults.plan import Kind
 
-Act = Callable[[Bed, Strike], AbstractAsyncContextManager[None]]
+Act = Callable[[ChaosCluster, Strike], AbstractAsyncContextManager[None]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,7 +33,7 @@ class Nemesis:
     scenarios: tuple[int, ...]
     needs: tuple[str, ...] = ()
     nodes_min: int = 3
-    back_s: float | None = None
+    recovery_s: float | None = None
 
 
 def _nemesis(
@@ -44,7 +44,7 @@ def _nemesis(
     hold_s: tuple[float, float] = (0.8, 2.5),
     needs: tuple[str, ...] = (),
     nodes_min: int = 3,
-    back_s: float | None = None,
+    recovery_s: float | None = None,
 ) -> Nemesis:
     return Nemesis(
         kind=Kind(name=name, target=target, hold_s=hold_s),
@@ -52,7 +52,7 @@ def _nemesis(
         scenarios=scenarios,
         needs=needs,
         nodes_min=nodes_min,
-        back_s=back_s,
+        recovery_s=recovery_s,
     )
 
 
@@ -61,7 +61,7 @@ _ALL: Final = (
     # processes and machines
     _nemesis("kill", processes.killed, 46),
     _nemesis("kill-leader", processes.killed, 16, target="leader"),
-    _nemesis("kill-all", processes.all_killed, back_s=10.0),
+    _nemesis("kill-all", processes.all_killed, recovery_s=10.0),
     _nemesis("kill-core", processes.core_killed, 91),
     _nemesis("kill-gateway", processes.gateway_killed, 90),
     _nemesis("crash-point", processes.crashed_at_a_point),
@@ -70,38 +70,38 @@ _ALL: Final = (
     _nemesis("pause-core", processes.core_paused, 92, hold_s=_LONG),
     _nemesis("pause-gateway", processes.gateway_paused, hold_s=_LONG),
     _nemesis("slow-cpu", processes.throttled, 36, target="leader", hold_s=_LONG),
-    _nemesis("descriptors", processes.crowded, 44),
+    _nemesis("descriptors", processes.out_of_descriptors, 44),
     _nemesis("hand-over", processes.stopped, 17, target="leader"),
     _nemesis("roll", processes.rolled, 59, hold_s=(0.0, 0.1)),
     _nemesis("clock", processes.clock_jumped),
-    _nemesis("boot-clock", processes.booted_elsewhen, 33, needs=("clock",)),
+    _nemesis("boot-clock", processes.monotonic_clock_shifted, 33, needs=("clock",)),
     _nemesis("wipe", processes.wiped, 54, hold_s=(0.0, 0.5)),
-    _nemesis("power", processes.powerless, needs=("power",)),
-    _nemesis("power-again", processes.powerless_again, needs=("power",)),
-    _nemesis("wipe-power", processes.wiped_then_powerless, 54, needs=("power",)),
-    _nemesis("blackout", processes.blackout, 10, needs=("power",), back_s=10.0),
+    _nemesis("power", processes.power_loss, needs=("power",)),
+    _nemesis("power-again", processes.repeated_power_loss, needs=("power",)),
+    _nemesis("wipe-power", processes.wipe_then_power_loss, 54, needs=("power",)),
+    _nemesis("blackout", processes.blackout, 10, needs=("power",), recovery_s=10.0),
     # networks
     _nemesis("cut-follower", networks.cut_off, 18, target="follower", hold_s=_LONG),
     _nemesis("cut-leader", networks.cut_off, 19, target="leader", hold_s=_LONG),
-    _nemesis("split", networks.split, 20, hold_s=_LONG, back_s=3.0),
-    _nemesis("leader-unheard", networks.leader_unheard, 21, hold_s=_LONG),
-    _nemesis("leader-deaf", networks.leader_deaf, 22, hold_s=_LONG),
+    _nemesis("split", networks.split, 20, hold_s=_LONG, recovery_s=3.0),
+    _nemesis("leader-unheard", networks.leader_outbound_cut, 21, hold_s=_LONG),
+    _nemesis("leader-deaf", networks.leader_inbound_cut, 22, hold_s=_LONG),
     _nemesis("ring", networks.ringed, 23, hold_s=_LONG, nodes_min=5),
     _nemesis("bridge", networks.bridged, 24, hold_s=_LONG),
     _nemesis("flap", networks.flapping, 25, hold_s=_LONG),
-    _nemesis("far", networks.far_apart, 26, hold_s=_LONG),
-    _nemesis("reset", networks.torn, 29, hold_s=_LONG),
+    _nemesis("far", networks.high_latency, 26, hold_s=_LONG),
+    _nemesis("reset", networks.connections_reset, 29, hold_s=_LONG),
     _nemesis("narrow", networks.narrow, hold_s=_LONG),
     # disks
     _nemesis("slow-disk", disks.slow, 34, target="follower", hold_s=_LONG, needs=("strace",)),
     _nemesis("slow-leader-disk", disks.slow, 35, target="leader", hold_s=_LONG, needs=("strace",)),
     _nemesis("full", disks.full, 37, target="follower", hold_s=_LONG, needs=("power",)),
     _nemesis("full-leader", disks.full, 38, target="leader", hold_s=_LONG, needs=("power",)),
-    _nemesis("full-all", disks.all_full, 38, needs=("power",), back_s=5.0),
+    _nemesis("full-all", disks.all_full, 38, needs=("power",), recovery_s=5.0),
     _nemesis("failed-sync", disks.unsynced, 40, needs=("strace",)),
     _nemesis("failed-read", disks.unreadable, 41, hold_s=_LONG, needs=("strace",)),
     _nemesis("read-only", disks.read_only, 42, needs=("power",)),
     _nemesis("interrupt", disks.interrupted, 43, needs=("strace",)),
-    _nemesis("rot", disks.rotten, 47, 48),
+    _nemesis("rot", disks.corrupt, 47, 48),
 )
 NEMESES: Final = {nemesis.kind.name: nemesis for nemesis in _ALL}

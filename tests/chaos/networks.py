@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 
-from tests.chaos.cluster import Bed, Strike
+from tests.chaos.cluster import ChaosCluster, Strike
 from tests.support.faults.links import (
     Direction,
     NetworkFault,
@@ -18,28 +18,28 @@ from tests.support.faults.links import (
 )
 
 
-async def _leader(bed: Bed) -> str:
+async def _leader(bed: ChaosCluster) -> str:
     """Return the name of the leader. If it changes before the partition, the fault still counts."""
 
-    async def look() -> str | None:
+    async def leader_name() -> str | None:
         leader = await bed.find_leader()
         return None if leader is None else leader.name
 
-    found: str = await bed.until(look, "there is a leader", 30.0)
+    found: str = await bed.until(leader_name, "there is a leader", 30.0)
     return found
 
 
-async def _target(bed: Bed, strike: Strike) -> str:
-    if strike.fault.target == "leader":
+async def _target(bed: ChaosCluster, record: Strike) -> str:
+    if record.fault.target == "leader":
         return await _leader(bed)
-    if strike.fault.target == "follower":
+    if record.fault.target == "follower":
         leader = await _leader(bed)
-        return strike.random.choice([name for name in bed.names if name != leader])
-    return strike.random.choice(bed.names)
+        return record.random.choice([name for name in bed.names if name != leader])
+    return record.random.choice(bed.names)
 
 
 @asynccontextmanager
-async def _in_force(strike: Strike, target: str, *faults: NetworkFault) -> AsyncIterator[None]:
+async def _active(record: Strike, target: str, *faults: NetworkFault) -> AsyncIterator[None]:
     try:
         yield
     finally:
@@ -47,121 +47,121 @@ async def _in_force(strike: Strike, target: str, *faults: NetworkFault) -> Async
             fault.heal()
         hits = sum(fault.hits() for fault in faults)
         if hits:
-            strike.hit(target, hits)
+            record.hit(target, hits)
 
 
 @asynccontextmanager
-async def _silent(
-    bed: Bed, strike: Strike, target: str, directions: Sequence[Direction]
+async def _partitioned(
+    bed: ChaosCluster, record: Strike, target: str, directions: Sequence[Direction]
 ) -> AsyncIterator[None]:
-    async with _in_force(strike, target, bed.links.cut(directions)):
+    async with _active(record, target, bed.links.cut(directions)):
         yield
 
 
 @asynccontextmanager
-async def cut_off(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def cut_off(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Isolate one node from all others."""
-    name = await _target(bed, strike)
-    async with _silent(bed, strike, name, around(name, bed.names)):
+    name = await _target(bed, record)
+    async with _partitioned(bed, record, name, around(name, bed.names)):
         yield
 
 
 @asynccontextmanager
-async def split(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def split(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Partition the nodes so that no side has a majority: 2+2+1 or 1+1+1."""
-    names = strike.random.sample(bed.names, len(bed.names))
+    names = record.random.sample(bed.names, len(bed.names))
     size = 2 if len(names) > 3 else 1
     groups = [names[at : at + size] for at in range(0, len(names), size)]
-    async with _silent(bed, strike, "|".join("+".join(g) for g in groups), apart(groups)):
+    async with _partitioned(bed, record, "|".join("+".join(g) for g in groups), apart(groups)):
         yield
 
 
 @asynccontextmanager
-async def leader_unheard(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def leader_outbound_cut(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Drop the traffic from the leader to one follower, in that direction only."""
     leader = await _leader(bed)
-    follower = strike.random.choice([name for name in bed.names if name != leader])
-    async with _silent(bed, strike, f"{leader}>{follower}", [(leader, follower)]):
+    follower = record.random.choice([name for name in bed.names if name != leader])
+    async with _partitioned(bed, record, f"{leader}>{follower}", [(leader, follower)]):
         yield
 
 
 @asynccontextmanager
-async def leader_deaf(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def leader_inbound_cut(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Drop all traffic to the leader, while its own messages still arrive."""
     leader = await _leader(bed)
     ways = [(name, leader) for name in bed.names if name != leader]
-    async with _silent(bed, strike, f"*>{leader}", ways):
+    async with _partitioned(bed, record, f"*>{leader}", ways):
         yield
 
 
 @asynccontextmanager
-async def ringed(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def ringed(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Connect each of five nodes only to its two neighbours, so each sees a different majority."""
-    names = strike.random.sample(bed.names, len(bed.names))
-    async with _silent(bed, strike, "-".join(names), ring(names)):
+    names = record.random.sample(bed.names, len(bed.names))
+    async with _partitioned(bed, record, "-".join(names), ring(names)):
         yield
 
 
 @asynccontextmanager
-async def bridged(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def bridged(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Partition two nodes from each other, while all others reach both."""
-    one, other = strike.random.sample(bed.names, 2)
-    async with _silent(bed, strike, f"{one}|{other}", between(one, other)):
+    one, other = record.random.sample(bed.names, 2)
+    async with _partitioned(bed, record, f"{one}|{other}", between(one, other)):
         yield
 
 
 @asynccontextmanager
-async def flapping(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def flapping(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Isolate one node for 200 ms of every 400 ms."""
-    name = await _target(bed, strike)
+    name = await _target(bed, record)
 
     async def flap() -> None:
         while True:
-            async with _silent(bed, strike, name, around(name, bed.names)):
+            async with _partitioned(bed, record, name, around(name, bed.names)):
                 await asyncio.sleep(0.2)
             await asyncio.sleep(0.2)
 
-    async with _meanwhile(flap()):
+    async with _in_background(flap()):
         yield
 
 
 @asynccontextmanager
-async def far_apart(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def high_latency(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Add 50 ms of latency, 30 ms of jitter and 10% packet loss to every link."""
     every = [way for name in bed.names for way in around(name, bed.names) if way[0] == name]
     faults = [bed.links.delay(every, delay_s=0.05, jitter_s=0.03)]
     with suppress(NotPossibleHere):
         faults.append(bed.links.lose(every, percent=10))
-    async with _in_force(strike, "*", *faults):
+    async with _active(record, "*", *faults):
         yield
 
 
 @asynccontextmanager
-async def narrow(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def narrow(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Limit the outgoing traffic of one node to 250 kB/s."""
-    name = await _target(bed, strike)
-    async with _in_force(strike, name, bed.links.narrow(name, bytes_s=250_000)):
+    name = await _target(bed, record)
+    async with _active(record, name, bed.links.narrow(name, bytes_s=250_000)):
         yield
 
 
 @asynccontextmanager
-async def torn(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def connections_reset(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Repeatedly reset the connections between two nodes, also in the middle of a message."""
-    one, other = strike.random.sample(bed.names, 2)
+    one, other = record.random.sample(bed.names, 2)
 
-    async def tear() -> None:
+    async def reset_repeatedly() -> None:
         while True:
             count = bed.links.reset(one, other)
             if count:
-                strike.hit(f"{one}|{other}", count)
-            await asyncio.sleep(strike.random.uniform(0.05, 0.4))
+                record.hit(f"{one}|{other}", count)
+            await asyncio.sleep(record.random.uniform(0.05, 0.4))
 
-    async with _meanwhile(tear()):
+    async with _in_background(reset_repeatedly()):
         yield
 
 
 @asynccontextmanager
-async def _meanwhile(work: object) -> AsyncIterator[None]:
+async def _in_background(work: object) -> AsyncIterator[None]:
     assert asyncio.iscoroutine(work)
     task = asyncio.create_task(work)
     try:

@@ -91,7 +91,7 @@ class Operator:
                 "replace while another is paused": lambda: self._replace_while(victim, self._pause),
                 "replace while another dies": lambda: self._replace_while(victim, self._kill),
                 "replace while another is wiped": lambda: self._replace_while(victim, self._wipe),
-                "replace what is gone": lambda: self._replace_gone(victim),
+                "replace a lost node": lambda: self._replace_lost(victim),
             }
         name = self._random.choice(sorted(steps))
         self._step(name, steps[name], load)
@@ -104,7 +104,8 @@ class Operator:
         self.done[name] += 1
         members = ", ".join(node.name for node in self._cluster.nodes)
         self._say(
-            f"{name}: {time.monotonic() - started:.1f} s; members {members}; {len(load.stored)} objects"
+            f"{name}: {time.monotonic() - started:.1f} s; members {members}; "
+            f"{len(load.stored)} objects"
         )
 
     # --- faults -----------------------------------------------------------------------------------
@@ -125,7 +126,7 @@ class Operator:
         shutil.rmtree(node.data)
         self._restart(node)
 
-    def _replace_while(self, old: TestNode, strike: Callable[[TestNode], None]) -> None:
+    def _replace_while(self, old: TestNode, inject: Callable[[TestNode], None]) -> None:
         """Replace ``old``, and at a random time inject a temporary fault into another member."""
         # The fault may hit the node that received the command, which then continues when that node
         # is back.
@@ -134,14 +135,14 @@ class Operator:
 
         def later() -> None:
             time.sleep(delay_s)
-            strike(other)
+            inject(other)
 
         with ThreadPoolExecutor() as pool:
-            struck = pool.submit(later)
+            injected = pool.submit(later)
             replace(self._cluster, old, next(self._names))
-            struck.result()
+            injected.result()
 
-    def _replace_gone(self, old: TestNode) -> None:
+    def _replace_lost(self, old: TestNode) -> None:
         """Replace a member whose machine is lost, so that it serves no replicas and gets no
         notice.
         """

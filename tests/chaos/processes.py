@@ -15,18 +15,18 @@ from pathlib import Path
 from time import monotonic, time
 from typing import Final
 
-from tests.chaos.cluster import CRASH_POINTS, Bed, NotFired, Strike
+from tests.chaos.cluster import CRASH_POINTS, ChaosCluster, NotFired, Strike
 from tests.support.cluster.nodes import TestNode, is_alive
 
 _SYNC_S: Final = 60.0
 
 
 @asynccontextmanager
-async def killed(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def killed(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Kill every process of a node with SIGKILL."""
-    async with bed.claimed(strike.fault.target) as node:
+    async with bed.claimed(record.fault.target) as node:
         await bed.kill(node)
-        strike.hit(node.name)
+        record.hit(node.name)
         try:
             yield
         finally:
@@ -34,26 +34,26 @@ async def killed(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def all_killed(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def all_killed(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Kill all nodes with SIGKILL and restart them together."""
     async with bed.claimed_many("any", len(bed.nodes)) as nodes:
         for node in nodes:
             await bed.kill(node)
-            strike.hit(node.name)
-        strike.healed_s = monotonic()
+            record.hit(node.name)
+        record.removed_s = monotonic()
         await bed.restart(*nodes)
         yield
 
 
 @asynccontextmanager
-async def core_killed(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def core_killed(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Kill only the core. The gateways must stop serving from their view, and the node must
     exit.
     """
-    async with bed.claimed(strike.fault.target) as node:
+    async with bed.claimed(record.fault.target) as node:
         os.kill(_child(node, "core"), signal.SIGKILL)
         await bed.wait_ended(node, 10.0)
-        strike.hit(node.name)
+        record.hit(node.name)
         try:
             yield
         finally:
@@ -61,19 +61,19 @@ async def core_killed(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def gateway_killed(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def gateway_killed(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Kill a gateway. The supervisor must replace it, and the core must keep running."""
-    async with bed.claimed(strike.fault.target) as node:
+    async with bed.claimed(record.fault.target) as node:
         core, gateway = _child(node, "core"), _child(node, "gateway-0")
         os.kill(gateway, signal.SIGKILL)
-        strike.hit(node.name)
+        record.hit(node.name)
 
         async def is_back() -> bool:
             return node.children().get("gateway-0", gateway) != gateway
 
         await bed.until(is_back, f"{node.name} has a gateway again", 10.0)
         if node.children().get("core") != core:
-            bed.problems.append(f"stop: the core of {node.name} ended with its gateway")
+            bed.problems.append(f"stop: the core of {node.name} exited with its gateway")
         yield
 
 
@@ -86,42 +86,42 @@ def _child(node: TestNode, name: str) -> int:
 
 # --- pauses and starvation ------------------------------------------------------------------------
 @asynccontextmanager
-async def paused(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def paused(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Pause every process of a node with SIGSTOP."""
-    async with bed.claimed(strike.fault.target) as node:
+    async with bed.claimed(record.fault.target) as node:
         assert node.process is not None
-        async with _stopped(strike, node, [node.process.pid, *node.children().values()]):
+        async with _stopped(record, node, [node.process.pid, *node.children().values()]):
             yield
 
 
 @asynccontextmanager
-async def core_paused(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def core_paused(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Pause only the core, while its gateways keep running."""
     async with (
-        bed.claimed(strike.fault.target) as node,
-        _stopped(strike, node, [_child(node, "core")]),
+        bed.claimed(record.fault.target) as node,
+        _stopped(record, node, [_child(node, "core")]),
     ):
         yield
 
 
 @asynccontextmanager
-async def gateway_paused(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def gateway_paused(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Pause only a gateway, while its core keeps running."""
     async with (
-        bed.claimed(strike.fault.target) as node,
-        _stopped(strike, node, [_child(node, "gateway-0")]),
+        bed.claimed(record.fault.target) as node,
+        _stopped(record, node, [_child(node, "gateway-0")]),
     ):
         yield
 
 
 @asynccontextmanager
-async def _stopped(strike: Strike, node: TestNode, pids: list[int]) -> AsyncIterator[None]:
+async def _stopped(record: Strike, node: TestNode, pids: list[int]) -> AsyncIterator[None]:
     try:
         for pid in pids:
             os.kill(pid, signal.SIGSTOP)
         yield
         if all(_is_stopped(pid) for pid in pids):
-            strike.hit(node.name)
+            record.hit(node.name)
     finally:
         for pid in pids:
             with suppress(ProcessLookupError):
@@ -133,9 +133,9 @@ def _is_stopped(pid: int) -> bool:
 
 
 @asynccontextmanager
-async def throttled(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def throttled(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Let a node run for 10 ms of every 100 ms, as a CPU quota of 10% would."""
-    async with bed.claimed(strike.fault.target) as node:
+    async with bed.claimed(record.fault.target) as node:
         pids = list(node.children().values())
 
         async def starve() -> None:
@@ -145,7 +145,7 @@ async def throttled(bed: Bed, strike: Strike) -> AsyncIterator[None]:
                         with suppress(ProcessLookupError):
                             os.kill(pid, number)
                     await asyncio.sleep(pause_s)
-                strike.hit(node.name)
+                record.hit(node.name)
 
         task = asyncio.create_task(starve())
         try:
@@ -164,38 +164,38 @@ async def _cancelled(task: asyncio.Task[None]) -> None:
 
 
 @asynccontextmanager
-async def crowded(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def out_of_descriptors(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Exhaust the file descriptors of a gateway, and open new connections to it."""
-    async with bed.claimed(strike.fault.target) as node:
+    async with bed.claimed(record.fault.target) as node:
         gateway = _child(node, "gateway-0")
         before = resource.prlimit(gateway, resource.RLIMIT_NOFILE)
         used = len(os.listdir(f"/proc/{gateway}/fd"))
-        newcomers: list[socket.socket] = []
+        clients: list[socket.socket] = []
         with ExitStack() as stack:
             try:
                 resource.prlimit(gateway, resource.RLIMIT_NOFILE, (used + 2, before[1]))
                 for _ in range(16):
-                    newcomer = stack.enter_context(socket.socket())
-                    newcomer.setblocking(False)
+                    client = stack.enter_context(socket.socket())
+                    client.setblocking(False)
                     with suppress(BlockingIOError):
-                        newcomer.connect((node.host, node.s3_port))
-                    newcomers.append(newcomer)
+                        client.connect((node.host, node.s3_port))
+                    clients.append(client)
                 yield
-                if count := sum(map(was_turned_away, newcomers)):
-                    strike.hit(node.name, count)
+                if count := sum(map(was_dropped, clients)):
+                    record.hit(node.name, count)
             finally:
                 with suppress(ProcessLookupError):
                     resource.prlimit(gateway, resource.RLIMIT_NOFILE, before)
 
 
-def was_turned_away(newcomer: socket.socket) -> bool:
+def was_dropped(client: socket.socket) -> bool:
     """Return whether the gateway closed the connection without a response.
 
     A gateway does that only when it is out of descriptors. Otherwise it accepts the connection or
     sends an error.
     """
     try:
-        return newcomer.recv(1) == b""
+        return client.recv(1) == b""
     except BlockingIOError:
         return False
     except ConnectionError:
@@ -204,60 +204,60 @@ def was_turned_away(newcomer: socket.socket) -> bool:
 
 # --- stops and restarts ---------------------------------------------------------------------------
 @asynccontextmanager
-async def stopped(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def stopped(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Stop a node with SIGTERM, and restart it.
 
     The node transfers its leadership, completes the requests in flight and exits with 0.
     """
-    async with bed.claimed(strike.fault.target) as node:
-        await _stop(bed, strike, node)
+    async with bed.claimed(record.fault.target) as node:
+        await _stop(bed, record, node)
         try:
             yield
         finally:
             await bed.restart(node)
 
 
-async def _stop(bed: Bed, strike: Strike, node: TestNode) -> None:
+async def _stop(bed: ChaosCluster, record: Strike, node: TestNode) -> None:
     assert node.process is not None
     node.process.terminate()
     code = await bed.wait_ended(node, 30.0)
-    strike.hit(node.name)
+    record.hit(node.name)
     if code != 0:
-        bed.problems.append(f"stop: {node.name} ended with {code} at SIGTERM\n{node.log_alarms()}")
+        bed.problems.append(f"stop: {node.name} exited with {code} on SIGTERM\n{node.log_alarms()}")
 
 
 @asynccontextmanager
-async def rolled(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def rolled(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Restart the nodes one at a time, as in a rolling upgrade."""
     for name in bed.names:
         async with bed.claimed(name) as node:
-            await _stop(bed, strike, node)
+            await _stop(bed, record, node)
             await bed.restart(node)
     yield
 
 
 @asynccontextmanager
-async def crashed_at_a_point(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def crashed_at_a_point(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Kill the first process that reaches a random failpoint on the write path."""
-    point = strike.random.choice(list(CRASH_POINTS))
-    async with bed.claimed(strike.fault.target) as node:
+    point = record.random.choice(list(CRASH_POINTS))
+    async with bed.claimed(record.fault.target) as node:
         before = node.children()
-        gate = bed.gate(node, point)
-        gate.touch()
+        trigger = bed.failpoint_file(node, point)
+        trigger.touch()
         try:
 
-            async def somebody_died() -> bool:
+            async def has_crashed() -> bool:
                 return not all(is_alive(pid) for pid in before.values())
 
             try:
-                await bed.until(somebody_died, f"{point} is passed", 8.0)
+                await bed.until(has_crashed, f"{point} is reached", 8.0)
             except AssertionError as error:
                 raise NotFired(str(error)) from error
         finally:
-            gate.unlink()
-        strike.hit(node.name)
-        strike.notes.append(point)
-        strike.scenarios = CRASH_POINTS[point]
+            trigger.unlink()
+        record.hit(node.name)
+        record.notes.append(point)
+        record.scenarios = CRASH_POINTS[point]
         if not is_alive(before["core"]):
             await bed.wait_ended(node, 10.0)
         try:
@@ -269,19 +269,19 @@ async def crashed_at_a_point(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 # --- clocks ---------------------------------------------------------------------------------------
 @asynccontextmanager
-async def clock_jumped(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def clock_jumped(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Shift the wall clock of a node by ten minutes.
 
     Signatures tolerate that skew, so clients must see no effect.
     """
-    async with bed.claimed(strike.fault.target) as node:
+    async with bed.claimed(record.fault.target) as node:
         file = bed.clock_file(node)
-        offset_s = strike.random.choice((-600.0, 600.0))
+        offset_s = record.random.choice((-600.0, 600.0))
         _write(file, str(offset_s))
         try:
             yield
             if abs(await asyncio.to_thread(_clock_error_s, node) - offset_s) < 30.0:
-                strike.hit(node.name)
+                record.hit(node.name)
         finally:
             _write(file, "0")
 
@@ -302,18 +302,18 @@ def _clock_error_s(node: TestNode) -> float:
     for line in head.decode("latin-1").split("\r\n"):
         if line.lower().startswith("date:"):
             return parsedate_to_datetime(line[5:].strip()).timestamp() - time()
-    raise NotFired("the node tells no time")
+    raise NotFired("the node sent no Date header")
 
 
 @asynccontextmanager
-async def booted_elsewhen(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def monotonic_clock_shifted(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Restart a node with its monotonic clock shifted by a day, as a reboot would shift it."""
-    async with bed.claimed(strike.fault.target) as node:
+    async with bed.claimed(record.fault.target) as node:
         usual = node.prefix
         await bed.kill(node)
         node.prefix = (*usual, "unshare", "--time", "--monotonic", "86400")
         await bed.restart(node)
-        strike.hit(node.name)
+        record.hit(node.name)
         try:
             yield
         finally:
@@ -322,13 +322,13 @@ async def booted_elsewhen(bed: Bed, strike: Strike) -> AsyncIterator[None]:
 
 # --- data loss and power loss ---------------------------------------------------------------------
 @asynccontextmanager
-async def wiped(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def wiped(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Delete all files of a node while all members are in sync. The node must rejoin by itself."""
-    async with bed.losing_data, bed.claimed(strike.fault.target) as node:
+    async with bed.losing_data, bed.claimed(record.fault.target) as node:
         await bed.wait_in_sync(_SYNC_S)
         await bed.kill(node)
         _empty(node)
-        strike.hit(node.name)
+        record.hit(node.name)
         await bed.restart(node)
         yield
         await bed.wait_in_sync(_SYNC_S)
@@ -340,71 +340,71 @@ def _empty(node: TestNode) -> None:
 
 
 @asynccontextmanager
-async def wiped_then_powerless(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def wipe_then_power_loss(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Delete all files of a node, then repeatedly cut its power while it rejoins."""
-    async with bed.losing_data, bed.claimed(strike.fault.target) as node:
+    async with bed.losing_data, bed.claimed(record.fault.target) as node:
         await bed.wait_in_sync(_SYNC_S)
         await bed.kill(node)
         _empty(node)
         bed.cluster.start_node(node)
-        await _lose_power_again(bed, strike, node)
+        await _lose_power_again(bed, record, node)
         yield
         await bed.wait_in_sync(_SYNC_S)
 
 
 @asynccontextmanager
-async def powerless_again(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def repeated_power_loss(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Cut the power of one machine, and cut it repeatedly during start-up."""
-    async with bed.claimed(strike.fault.target) as node:
-        await _lose_power_again(bed, strike, node)
+    async with bed.claimed(record.fault.target) as node:
+        await _lose_power_again(bed, record, node)
         yield
 
 
-async def _lose_power_again(bed: Bed, strike: Strike, node: TestNode) -> None:
-    draw = strike.random
+async def _lose_power_again(bed: ChaosCluster, record: Strike, node: TestNode) -> None:
+    draw = record.random
     for _ in range(draw.randint(2, 4)):
         await asyncio.sleep(draw.uniform(0.1, 3.0))
         if node.process is not None and node.process.poll() is not None:
             code = node.process.returncode
             bed.problems.append(
-                f"stop: {node.name} ended with {code} after a power cut\n{node.log_alarms()}"
+                f"stop: {node.name} exited with {code} after a power cut\n{node.log_alarms()}"
             )
-        await _cut_power(bed, strike, [node])
+        await _cut_power(bed, record, [node])
         await asyncio.to_thread(bed.volumes[node.name].restore)
         bed.cluster.start_node(node)
     await bed.wait_ready([node])
 
 
 @asynccontextmanager
-async def powerless(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def power_loss(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Cut the power of one machine, which loses its unsynced writes."""
-    async with bed.claimed(strike.fault.target) as node:
-        await _cut_power(bed, strike, [node])
+    async with bed.claimed(record.fault.target) as node:
+        await _cut_power(bed, record, [node])
         try:
             yield
         finally:
-            await _power_back(bed, strike, [node])
+            await _restore_power(bed, record, [node])
 
 
 @asynccontextmanager
-async def blackout(bed: Bed, strike: Strike) -> AsyncIterator[None]:
+async def blackout(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
     """Cut the power of all machines at once."""
     async with bed.claimed_many("any", len(bed.nodes)) as nodes:
-        await _cut_power(bed, strike, nodes)
-        await _power_back(bed, strike, nodes)
+        await _cut_power(bed, record, nodes)
+        await _restore_power(bed, record, nodes)
         yield
 
 
-async def _cut_power(bed: Bed, strike: Strike, nodes: list[TestNode]) -> None:
+async def _cut_power(bed: ChaosCluster, record: Strike, nodes: list[TestNode]) -> None:
     for node in nodes:
         bed.volumes[node.name].cut_power()
-        strike.hit(node.name)
+        record.hit(node.name)
     for node in nodes:
         await bed.kill(node)
 
 
-async def _power_back(bed: Bed, strike: Strike, nodes: list[TestNode]) -> None:
+async def _restore_power(bed: ChaosCluster, record: Strike, nodes: list[TestNode]) -> None:
     for node in nodes:
         await asyncio.to_thread(bed.volumes[node.name].restore)
-    strike.healed_s = monotonic()
+    record.removed_s = monotonic()
     await bed.restart(*nodes)

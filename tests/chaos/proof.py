@@ -20,7 +20,7 @@ from tests.support.s3.load_client import Credentials
 _REQUESTS_S: Final = 50.0  # low, because the mixed load is the main workload
 
 
-class Proof:
+class BackgroundProve:
     """Starts `sos prove` immediately and runs it until ``end`` is called."""
 
     def __init__(self, nodes: Sequence[TestNode], credentials: Credentials) -> None:
@@ -46,16 +46,16 @@ class Proof:
         problems = []
         for ruling in report.rulings:
             if ruling.verdict is Verdict.VIOLATED:
-                story = "" if ruling.finding is None else _story(ruling.finding)
+                story = "" if ruling.finding is None else _describe(ruling.finding)
                 problems.append(f"proof: {ruling.property.name}: {ruling.reason}\n{story}")
         if report.undecided:
-            problems.append(f"proof: {report.undecided} histories are too hard to judge")
+            problems.append(f"proof: {report.undecided} histories are too complex to check")
         if not self._run.judge.answers[Property.MULTIPART]:
-            problems.append(f"proof: no upload in parts was judged: {report.notes}")
+            problems.append(f"proof: no multipart upload was checked: {report.notes}")
         return problems
 
 
-def _story(finding: Finding) -> str:
+def _describe(finding: Finding) -> str:
     story = tell(finding)
     lines = [
         f"{line.start:.3f}..{'unknown' if line.stop is None else f'{line.stop:.3f}'} {line.who} "

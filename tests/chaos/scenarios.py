@@ -35,9 +35,12 @@ ELSEWHERE: Final = {
     13: "tests/crash/test_command_failpoints.py::test_a_command_is_whole_or_absent",
     14: "tests/crash/test_put_failpoints.py::test_afterwards_all_is_kept_and_only_garbage_is_swept",
     28: "tests/hostile/test_node_port.py::test_a_recorded_connection_cannot_be_replayed",
-    32: "tests/integration/test_clocks.py::test_a_jump_of_one_wall_clock_changes_nothing_but_its_window_of_signatures",
-    39: "tests/integration/test_full_disk.py::test_a_full_disk_at_start_is_a_message_and_an_exit_code",
-    45: "tests/integration/test_refusals.py::test_without_memory_newcomers_are_refused_and_uploads_go_on",
+    32: "tests/integration/test_clocks.py::"
+        "test_a_jump_of_one_wall_clock_changes_nothing_but_its_window_of_signatures",
+    39: "tests/integration/test_full_disk.py::"
+        "test_a_full_disk_at_start_is_a_message_and_an_exit_code",
+    45: "tests/integration/test_refusals.py::"
+        "test_without_memory_newcomers_are_refused_and_uploads_go_on",
     49: "tests/integration/test_scrub.py::test_damage_on_all_members_is_listed_and_never_bytes",
     50: "tests/integration/test_rebuild.py::test_a_damaged_part_is_put_aside_and_healed",
     51: "tests/integration/test_rebuild.py::test_a_damaged_part_is_put_aside_and_healed",
@@ -52,7 +55,8 @@ ELSEWHERE: Final = {
     65: "tests/hostile/test_flood.py::test_a_slow_crowd_hinders_nobody_and_goes",
     66: "tests/hostile/test_s3_raw.py::test_huge_headers",
     67: "tests/hostile/test_s3_raw.py::test_ambiguous_framing_is_refused_and_closed",
-    68: "tests/integration/test_s3_connection.py::test_continue_is_sent_only_when_nothing_stands_against_the_body",
+    68: "tests/integration/test_s3_connection.py::"
+        "test_continue_is_sent_only_when_nothing_stands_against_the_body",
     69: "tests/hostile/test_s3_raw.py::test_hostile_documents_are_refused_cheaply",
     70: "tests/hostile/test_s3_raw.py::test_compressed_bodies_are_stored_as_sent",
     71: "tests/hostile/test_s3_disconnects.py::test_no_file_is_named_by_a_key",
@@ -72,11 +76,14 @@ ELSEWHERE: Final = {
     84: "tests/hostile/test_auth_matrix.py::test_the_signature_of_one_path_opens_no_other",
     85: "tests/hostile/test_node_port.py::test_half_a_handshake_is_closed_in_time",
     86: "tests/hostile/test_node_port.py::test_msgpack_bombs_after_authentication",
-    87: "tests/hostile/test_node_port.py::test_an_authenticated_node_that_lies_loses_its_connection",
+    87: "tests/hostile/test_node_port.py::"
+        "test_an_authenticated_node_that_lies_loses_its_connection",
     88: "tests/hostile/test_admin_port.py::test_what_is_no_request_gets_a_short_refusal",
     89: "tests/integration/test_cluster_start.py::test_no_secret_is_visible_from_outside",
-    93: "tests/integration/test_gateway_faults.py::test_a_gateway_that_never_ends_its_read_pins_no_pages",
-    94: "tests/integration/test_gateway_faults.py::test_a_link_that_breaks_at_any_message_swaps_once",
+    93: "tests/integration/test_gateway_faults.py::"
+        "test_a_gateway_that_never_ends_its_read_pins_no_pages",
+    94: "tests/integration/test_gateway_faults.py::"
+        "test_a_link_that_breaks_at_any_message_swaps_once",
     95: "tests/integration/test_gateway_faults.py::test_reads_go_on_while_the_catalog_grows",
     97: "tests/integration/test_catch_up.py::test_gateways_serve_while_a_copy_is_installed",
     99: "tests/chaos/test_chaos.py::test_one_hot_key_while_leaders_die",

@@ -67,7 +67,7 @@ class Soak(ChaosRun):
         )
         self.drifts = []
 
-    async def _break(self) -> None:
+    async def _inject_faults(self) -> None:
         samples: list[dict[str, final_checks.Usage]] = []
         end, progress = time.monotonic() + self._seconds, Progress()
         while time.monotonic() < end:

@@ -59,10 +59,10 @@ def test_three_nodes_under_faults(tmp_path: Path, capsys: pytest.CaptureFixture[
     kinds = _kinds()
     flags = ("--brief", "--minutes", f"{SECONDS / 60:.2f}", "--faults", *kinds)
 
-    code, told, figures = _run(tmp_path, *flags)
+    code, output, figures = _run(tmp_path, *flags)
 
     with capsys.disabled():
-        sys.stdout.write(f"\nscripts/chaos.py --seed {SEED} {' '.join(flags)}\n{told[-2000:]}")
+        sys.stdout.write(f"\nscripts/chaos.py --seed {SEED} {' '.join(flags)}\n{output[-2000:]}")
     assert figures["found"] == []
     assert code == 0
     assert figures["kinds"] == len(kinds)
@@ -74,27 +74,27 @@ def test_one_hot_key_while_leaders_die(tmp_path: Path) -> None:
     """P2, P17: 64 clients compare and swap one key while the leader is killed every 5 seconds."""
     flags = ("--swaps", "--clients", "64", "--faults", "kill-leader", "--every", "5", "--brief")
 
-    code, told, figures = _run(tmp_path, *flags, "--minutes", f"{SECONDS / 60:.2f}")
+    code, output, figures = _run(tmp_path, *flags, "--minutes", f"{SECONDS / 60:.2f}")
 
     assert figures["found"] == []
-    assert code == 0, told[-4000:]
+    assert code == 0, output[-4000:]
     assert figures["leader_kills"] >= 2
     assert figures["operations"] > 500
 
 
 @needs("jail", "power")
 @pytest.mark.timeout(240)
-def test_disks_that_ignore_syncs_are_found_out(tmp_path: Path) -> None:
+def test_run_detects_disks_that_ignore_syncs(tmp_path: Path) -> None:
     """Control: if disks ignore syncs, a power cut loses writes, and the run must report that."""
-    code, told, figures = _run(tmp_path, "--control", "--minutes", "0.05")
+    code, output, figures = _run(tmp_path, "--control", "--minutes", "0.05")
 
-    assert code == 0, told[-4000:]
+    assert code == 0, output[-4000:]
     assert figures["found"]
 
 
 @needs("jail", "power")
 @pytest.mark.timeout(240)
-def test_a_cluster_that_loses_power_while_it_forms(tmp_path: Path) -> None:
+def test_cluster_forms_despite_power_loss(tmp_path: Path) -> None:
     """P16: the cluster forms intact once power returns, and no node mistakes the crash for a wiped
     disk (docs/internals/formation.md).
     """

@@ -107,7 +107,7 @@ each_network = pytest.mark.parametrize("network", NETWORKS)
 Network = Callable[[], "AsyncIterator[Pair]"]
 
 
-def _ended(fault: NetworkFault) -> None:
+def _remove_fault(fault: NetworkFault) -> None:
     """Remove the fault twice, which must be harmless, and assert that it had an effect."""
     fault.heal()
     fault.heal()
@@ -115,7 +115,7 @@ def _ended(fault: NetworkFault) -> None:
 
 
 @each_network
-def test_a_cut_is_silence_one_way_and_ends(network: Network) -> None:
+def test_partition_blocks_one_direction_until_removed(network: Network) -> None:
     """The other direction keeps working, the connection stays open, and held bytes arrive later."""
 
     async def scenario() -> None:
@@ -125,7 +125,7 @@ def test_a_cut_is_silence_one_way_and_ends(network: Network) -> None:
                 fault = pair.links.cut([(source, target)])
                 assert await pair.is_silent(source, target)
                 await pair.passes(target, source, within_s=2.0)
-                _ended(fault)
+                _remove_fault(fault)
                 async with asyncio.timeout(10):
                     await pair.ends[target][0].readexactly(1)
                 await pair.passes(source, target)
@@ -134,7 +134,7 @@ def test_a_cut_is_silence_one_way_and_ends(network: Network) -> None:
 
 
 @each_network
-def test_two_cuts_of_one_way_end_when_both_are_healed(network: Network) -> None:
+def test_overlapping_partitions_last_until_both_are_removed(network: Network) -> None:
     """Faults overlap in pairs, so removing one must leave the other active."""
 
     async def scenario() -> None:
@@ -143,7 +143,7 @@ def test_two_cuts_of_one_way_end_when_both_are_healed(network: Network) -> None:
             assert await pair.is_silent("one", "two")
             second = pair.links.cut([("one", "two")])
             assert await pair.is_silent("one", "two")
-            _ended(first)
+            _remove_fault(first)
             assert await pair.is_silent("one", "two")
             second.heal()
             async with asyncio.timeout(10):
@@ -153,24 +153,24 @@ def test_two_cuts_of_one_way_end_when_both_are_healed(network: Network) -> None:
 
 
 @each_network
-def test_delay_and_pace(network: Network) -> None:
+def test_delay_and_bandwidth_limit_slow_traffic(network: Network) -> None:
     """All bytes arrive, after the configured delay or at the configured rate."""
 
     async def scenario() -> None:
         async with network() as pair:  # type: ignore[attr-defined]
             fault = pair.links.delay([("one", "two")], delay_s=0.1, jitter_s=0.0)
             assert await pair.passes("one", "two") >= 0.1
-            _ended(fault)
+            _remove_fault(fault)
             fault = pair.links.narrow("one", bytes_s=500_000)
             assert await pair.passes("one", "two", size=250_000) >= 0.3
-            _ended(fault)
+            _remove_fault(fault)
             assert await pair.passes("one", "two", size=250_000) < 0.3
 
     asyncio.run(scenario())
 
 
 @each_network
-def test_a_reset_ends_both_ends(network: Network) -> None:
+def test_reset_closes_both_ends(network: Network) -> None:
     """Unlike a partition, a reset is visible to both ends immediately."""
 
     async def scenario() -> None:
@@ -188,7 +188,7 @@ def test_a_reset_ends_both_ends(network: Network) -> None:
 
 
 @each_network
-def test_lost_packets_are_sent_again_or_it_says_that_it_cannot(network: Network) -> None:
+def test_packet_loss_is_retransmitted_or_unsupported(network: Network) -> None:
     """TCP retransmits lost packets. The proxy network has no packets and rejects the fault."""
 
     async def scenario() -> None:
@@ -202,12 +202,12 @@ def test_lost_packets_are_sent_again_or_it_says_that_it_cannot(network: Network)
                 await pair.passes("one", "two", size=20_000)
                 if fault.hits():
                     break
-            _ended(fault)
+            _remove_fault(fault)
 
     asyncio.run(scenario())
 
 
-def test_in_a_ring_everyone_sees_another_majority() -> None:
+def test_each_node_of_a_ring_sees_a_different_majority() -> None:
     """Each of five nodes reaches two neighbours, and no two nodes reach the same set."""
     names = ["a", "b", "c", "d", "e"]
     cut: set[Direction] = set(ring(names))

@@ -26,7 +26,7 @@ print("writes", flush=True)
 
 
 @needs("strace")
-def test_whoever_is_let_go_goes_on() -> None:
+def test_process_keeps_running_after_strace_detaches() -> None:
     """Python retries an interrupted write. A write that strace abandons halfway when it detaches
     would fail with ENOSYS.
     """

@@ -12,7 +12,7 @@ from tests.chaos.load import Recorder
 from tests.support.checkers.history import Kind, Op
 from tests.support.checkers.judging import judge
 
-_WORDS: Final = {"P2": "linear", "P6": "listed", "P8": "fresh", "load": "load"}
+_PREFIXES: Final = {"P2": "linear", "P6": "listed", "P8": "fresh", "load": "load"}
 # Prefixes of the problems that no order of operations explains. Any other problem may come from a
 # node that is not ready yet.
 _CONTRADICTIONS: Final = ("linear: ", "listed: ")
@@ -20,7 +20,7 @@ _CONTRADICTIONS: Final = ("linear: ", "listed: ")
 
 def find(ops: Sequence[Op]) -> list[str]:
     """Return the violations in a history."""
-    return [f"{_WORDS[promise]}: {what}" for promise, what in judge(ops)]
+    return [f"{_PREFIXES[promise]}: {what}" for promise, what in judge(ops)]
 
 
 def extend(recorder: Recorder, reads: Iterable[Op]) -> list[str]:
@@ -33,7 +33,7 @@ def extend(recorder: Recorder, reads: Iterable[Op]) -> list[str]:
     return find(recorder.ops)
 
 
-def idle_reigns(ops: Iterable[Op], falls: Sequence[float]) -> list[str]:
+def idle_reigns(ops: Iterable[Op], kills: Sequence[float]) -> list[str]:
     """Report each interval after a leader kill, up to the next, in which no swap succeeded."""
     swaps = sorted(
         op.returned
@@ -41,8 +41,8 @@ def idle_reigns(ops: Iterable[Op], falls: Sequence[float]) -> list[str]:
         if op.kind is Kind.CONDITIONAL_PUT and op.answer == "ok" and op.returned is not None
     )
     return [
-        f"alive: no value was swapped between two falls of the leader, from {start:.1f} s on"
-        for start, stop in pairwise([*falls, math.inf])
+        f"alive: no swap succeeded after the leader kill at {start:.1f} s"
+        for start, stop in pairwise([*kills, math.inf])
         if bisect_left(swaps, start) == bisect_left(swaps, stop)
     ]
 

@@ -26,8 +26,9 @@ from tests.support.prove.memory_store import (
 
 def _run(url: str, *, bucket: str = "", clean_s_min: float = 60.0) -> Run:
     plan = Plan(
-        endpoints=(parse_endpoint(url, ssl.create_default_context()),), bucket=bucket, seconds=1.0, rest_s=0.1,
-        credentials=Credentials(access_key="a", secret_key="b"), last_look_s_max=0.5, clean_s_min=clean_s_min,
+        endpoints=(parse_endpoint(url, ssl.create_default_context()),), bucket=bucket,
+        seconds=1.0, rest_s=0.1, credentials=Credentials(access_key="a", secret_key="b"),
+        last_look_s_max=0.5, clean_s_min=clean_s_min,
     )  # fmt: skip
     return Run(plan)
 
@@ -49,7 +50,7 @@ def _deletes_nothing(upstream: Handler) -> Handler:
     return answer
 
 
-def test_all_versions_go() -> None:
+def test_cleanup_removes_all_versions() -> None:
     """Versions beyond the first page are also removed, and the given bucket is kept."""
     store = VersionedStore()
     store.buckets["ours"] = {}
@@ -90,7 +91,7 @@ def test_a_store_that_is_busy_now_and_then() -> None:
     assert store.buckets == {}
 
 
-def test_a_store_that_deletes_nothing() -> None:
+def test_failed_cleanup_is_bounded_and_reported() -> None:
     """Cleanup stops after a few attempts, and the note names the bucket."""
     store = MemoryStore()
     started = time.monotonic()
@@ -98,11 +99,11 @@ def test_a_store_that_deletes_nothing() -> None:
     report = _check(_deletes_nothing(store))
 
     (bucket,) = store.buckets
-    assert report.notes == (f"bucket {bucket} could not be removed: please do it",)
+    assert report.notes == (f"bucket {bucket} could not be removed: remove it manually",)
     assert time.monotonic() - started < 30
 
 
-def test_a_bucket_that_was_perhaps_never_made() -> None:
+def test_note_says_when_bucket_creation_is_uncertain() -> None:
     """The endpoint may not be a store at all, so the note must not claim that the bucket exists."""
 
     async def answer(request: Request) -> Response:
@@ -111,12 +112,12 @@ def test_a_bucket_that_was_perhaps_never_made() -> None:
     (note,) = _check(answer).notes
 
     assert re.fullmatch(
-        "bucket sos-prove-[0-9a-f]{12} was asked for, and perhaps never made: remove it if it is there",
+        "bucket sos-prove-[0-9a-f]{12} may or may not have been created: remove it if it exists",
         note,
     )
 
 
-def test_what_is_left_in_a_bucket_of_somebody() -> None:
+def test_note_names_the_prefix_left_in_a_given_bucket() -> None:
     """The note names the prefix to remove, and not the user's whole bucket."""
     store = MemoryStore()
     store.buckets["ours"] = {}
@@ -125,12 +126,13 @@ def test_what_is_left_in_a_bucket_of_somebody() -> None:
 
     (note,) = report.notes
     assert re.fullmatch(
-        "what is below sos-prove/[0-9a-f]{8}/ in bucket ours could not be removed: please do it",
+        "the data under sos-prove/[0-9a-f]{8}/ in bucket ours could not be removed: "
+        "remove it manually",
         note,
     )
 
 
-def test_two_runs_in_one_bucket() -> None:
+def test_two_runs_in_one_bucket_do_not_interfere() -> None:
     """Both runs find the bucket empty and start. Neither sees or removes the other's objects."""
     store = MemoryStore()
     store.buckets["ours"] = {}
@@ -146,7 +148,7 @@ def test_two_runs_in_one_bucket() -> None:
     assert store.buckets == {"ours": {}}
 
 
-def test_cleaning_can_be_left() -> None:
+def test_cleanup_can_be_abandoned() -> None:
     """``Run.leave`` ends the cleanup immediately, even if the store no longer responds."""
 
     async def check() -> tuple[Run, float]:

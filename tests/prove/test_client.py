@@ -42,12 +42,13 @@ def _split(text: bytes) -> list[bytes]:
     [
         b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello",
         b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello",
-        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhe\r\n3;x=y\r\nllo\r\n0\r\n\r\n",
+        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
+        b"2\r\nhe\r\n3;x=y\r\nllo\r\n0\r\n\r\n",
         b"HTTP/1.1 200 OK\r\n\r\nhello",
     ],
     ids=["length", "after 100", "chunked", "until it closes"],
 )
-def test_each_framing_of_a_body(answer: bytes) -> None:
+def test_every_body_framing_is_read(answer: bytes) -> None:
     """Each framing of RFC 9112, section 6.3, is read both in one piece and byte by byte."""
     for pieces in ([answer], _split(answer)):
         found = asyncio.run(_ask(pieces))
@@ -58,19 +59,19 @@ def test_each_framing_of_a_body(answer: bytes) -> None:
 @pytest.mark.parametrize(
     "answer", [b"220 mail ESMTP\r\n\r\n", b"\x16\x03\x01\x00\x05hello", b"HTTP/1.1 abc\r\n\r\n"]
 )
-def test_no_http(answer: bytes) -> None:
+def test_non_http_response_is_invalid(answer: bytes) -> None:
     """The error differs from that of a lost connection."""
     with pytest.raises(Garbled):
         asyncio.run(_ask([answer]))
 
 
-def test_an_answer_without_an_end() -> None:
+def test_oversized_response_is_invalid() -> None:
     """The client stops reading at its size limit, before memory runs out."""
     with pytest.raises(Garbled):
         asyncio.run(_ask([b"HTTP/1.1 200 OK\r\n\r\n", *[b"x" * 1000] * 20], 10_000))
 
 
-def test_half_an_answer() -> None:
+def test_truncated_response_is_a_lost_connection() -> None:
     """The request was sent, so it may have taken effect."""
     with pytest.raises(ConnectionLost) as caught:
         asyncio.run(_ask([b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhe"]))
@@ -79,7 +80,7 @@ def test_half_an_answer() -> None:
     assert not isinstance(caught.value, Garbled)
 
 
-def test_a_server_of_the_old_kind() -> None:
+def test_http_1_0_connection_is_not_reused() -> None:
     """An HTTP/1.0 server closes shortly after each response (RFC 9112, section 9.3), so the next
     request must use a new connection.
     """

@@ -61,11 +61,12 @@ def _start(
     keys = {"AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b"}
     return subprocess.Popen(
         [sys.executable, "-m", "sos", "prove", *arguments],
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env={**inherited, **keys, **environment},
+        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
+        env={**inherited, **keys, **environment},
     )  # fmt: skip
 
 
-def test_a_lie_in_words_and_as_a_picture(tmp_path: Path) -> None:
+def test_violation_is_reported_as_text_json_and_html(tmp_path: Path) -> None:
     """The exit code is 1, the history appears on the terminal, in JSON and in a self-contained
     page, and the bucket is removed.
     """
@@ -77,8 +78,8 @@ def test_a_lie_in_words_and_as_a_picture(tmp_path: Path) -> None:
         output, errors = process.communicate(timeout=_DEADLINE_S)
 
     assert process.returncode == 1, errors
-    assert "This store broke its word: If-None-Match: * was not respected" in output
-    assert "Right would have been: 412" in output
+    assert "Consistency violated: If-None-Match: * was not respected" in output
+    assert "Expected: 412" in output
     report = json.loads(document.read_text())
     assert report["verdict"] == "violated"
     (broken,) = [row for row in report["properties"] if row["verdict"] == "violated"]
@@ -118,7 +119,7 @@ def test_nobody_reads_what_it_prints(tmp_path: Path) -> None:
     assert (code, errors) == ({"held": 0, "inconclusive": 2}[report["verdict"]], "")
 
 
-def test_other_keys_take_no_token_along() -> None:
+def test_keys_from_flags_ignore_the_session_token_variable() -> None:
     """AWS_SESSION_TOKEN applies only to the keys in the environment."""
     tokens = set()
 
@@ -139,7 +140,7 @@ def _take_the_terminal() -> None:
     fcntl.ioctl(0, termios.TIOCSCTTY, 0)
 
 
-def test_a_terminal_that_is_closed(tmp_path: Path) -> None:
+def test_closed_terminal_ends_the_run_cleanly(tmp_path: Path) -> None:
     """As with Ctrl-C, the history so far is checked, the exit code is 130, and the data is
     removed.
     """
@@ -166,7 +167,7 @@ def test_a_terminal_that_is_closed(tmp_path: Path) -> None:
     assert store.buckets == {}
 
 
-def test_interrupted_it_cleans_up() -> None:
+def test_interrupt_reports_and_cleans_up() -> None:
     """After Ctrl-C, the command reports on the history so far and removes its data."""
     store = MemoryStore()
 
@@ -179,12 +180,12 @@ def test_interrupted_it_cleans_up() -> None:
         output, errors = process.communicate(timeout=_DEADLINE_S)
 
     assert process.returncode == 130, errors
-    assert "No lie was found" in output
+    assert "No violation was found" in output
     assert "Traceback" not in errors
     assert store.buckets == {}
 
 
-def test_interrupted_three_times_it_ends_at_once() -> None:
+def test_third_interrupt_exits_immediately() -> None:
     """Even if the store hangs, the command exits with 130 and reports what it left behind."""
     store, silence = MemoryStore(), threading.Event()
 
@@ -199,21 +200,21 @@ def test_interrupted_three_times_it_ends_at_once() -> None:
         while "asking" not in process.stdout.readline():
             pass
         silence.set()
-        for told in ("ending", "removing", ""):
+        for expected in ("ending", "removing", ""):
             process.send_signal(signal.SIGINT)
-            while told not in process.stdout.readline():
+            while expected not in process.stdout.readline():
                 pass
         _, errors = process.communicate(timeout=5)
         silence.clear()
 
     (bucket,) = store.buckets
     assert process.returncode == 130
-    note = f"bucket {bucket} could not be removed: please do it"
+    note = f"bucket {bucket} could not be removed: remove it manually"
     assert errors == f"sos: ended before the verdict; {note}\n"
 
 
 @pytest.mark.timeout(240)
-def test_nodes_of_its_own_are_broken_meanwhile(tmp_path: Path) -> None:
+def test_local_run_injects_faults_and_cleans_up(tmp_path: Path) -> None:
     """With `--local`, each fault takes effect, nothing is violated, and nothing is left behind."""
     document = tmp_path / "report.json"
 
@@ -254,7 +255,7 @@ def test_nodes_that_are_cut_off_tell_no_lie(tmp_path: Path) -> None:
         raise Unreached(f"nothing was cut off\n{errors}")
 
 
-def test_a_bug_is_no_verdict(
+def test_internal_error_is_not_reported_as_a_violation(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """An internal error prints one line and does not use the exit code of a violation."""
@@ -271,7 +272,7 @@ def test_a_bug_is_no_verdict(
     assert "ValueError: no such thing" in capsys.readouterr().err
 
 
-def test_a_bucket_in_use_is_left_alone(tmp_path: Path) -> None:
+def test_non_empty_bucket_is_rejected(tmp_path: Path) -> None:
     """A non-empty `--bucket` is rejected in one line, and the previous report is overwritten."""
     store = MemoryStore()
     store.put("precious", "a", b"data")
@@ -283,7 +284,7 @@ def test_a_bucket_in_use_is_left_alone(tmp_path: Path) -> None:
         _, errors = process.communicate(timeout=_DEADLINE_S)
 
     assert process.returncode == 2
-    assert errors == "sos: bucket precious is not empty: a check needs one of its own\n"
+    assert errors == "sos: bucket precious is not empty: the check needs an empty bucket\n"
     assert list(store.buckets["precious"]) == ["a"]
     report = json.loads(document.read_text())
     assert report["verdict"] == "inconclusive"
@@ -291,35 +292,35 @@ def test_a_bucket_in_use_is_left_alone(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "told"),
+    ("arguments", "expected"),
     [
         ([], "give the endpoints of one store, or --local"),
         (["http://x", "--fault", "kill"], "--fault goes with --local"),
-        (["ftp://x"], "'ftp://x' is no endpoint"),
-        (["http://x/bucket"], "an endpoint has no path"),
-        (["http://a..b"], "no host has such a name"),
+        (["ftp://x"], "'ftp://x' is not an endpoint"),
+        (["http://x/bucket"], "an endpoint must not have a path"),
+        (["http://a..b"], "invalid host name"),
         (["http://x", "--ca", __file__], "no certificates there"),
         (["http://x", "--json", "/nonexistent/x.json"], "x.json cannot be written: No such file"),
     ],
 )
-def test_wrong_use_is_told(arguments: list[str], told: str) -> None:
+def test_usage_errors_are_reported(arguments: list[str], expected: str) -> None:
     """Usage errors are reported before any request is sent."""
-    with pytest.raises(click.UsageError, match=told):
+    with pytest.raises(click.UsageError, match=expected):
         prove.main([*arguments, "--access-key", "a", "--secret-key", "b"], standalone_mode=False)
 
 
-def test_what_an_endpoint_refused_is_told() -> None:
+def test_errors_of_each_endpoint_are_reported() -> None:
     """The errors are listed even if the other endpoint's responses suffice for every verdict."""
     store = MemoryStore()
 
-    with _served(store) as good, _served(faulty_stores.knows_no_conditions(store)) as bad:
+    with _served(store) as good, _served(faulty_stores.rejects_conditions(store)) as bad:
         output, _ = _start(good, bad, "--minutes", "0.05").communicate(timeout=_DEADLINE_S)
 
     assert f"Not served by {bad}: 501 NotImplemented" in output
 
 
-def test_the_load_always_has_a_bound() -> None:
-    """"nan" would pass a range check, because every comparison with it is false."""
+def test_rate_must_be_finite() -> None:
+    """ "nan" would pass a range check, because every comparison with it is false."""
     _, errors = _start("http://127.0.0.1:1", "--rate", "nan").communicate(timeout=_DEADLINE_S)
 
     assert "finite numbers" in errors

@@ -33,11 +33,11 @@ CONDITIONAL = {Property.CREATE, Property.SWAP, Property.CONDITIONAL_DELETE}
 
 @dataclass(frozen=True, kw_only=True)
 class Case:
-    trouble: Callable[[Handler], Handler]
+    wrapper: Callable[[Handler], Handler]
     verdict: Verdict
     reason: str
     unsupported: frozenset[Property] = frozenset()
-    untold: frozenset[Property] = frozenset()  # at least these properties
+    inconclusive: frozenset[Property] = frozenset()  # at least these properties
     # Properties that S3 does not promise, of which at least one is reported as violated.
     extras: frozenset[Property] = frozenset()
     rare_status: int | None = None  # a rare status that must occur for ``reason`` to appear
@@ -45,65 +45,96 @@ class Case:
 
 CASES = {
     "refused keys": Case(
-        trouble=faulty_stores.refuses_keys, verdict=Verdict.INCONCLUSIVE, reason="403 InvalidAccessKeyId"
+        wrapper=faulty_stores.refuses_keys,
+        verdict=Verdict.INCONCLUSIVE,
+        reason="403 InvalidAccessKeyId",
     ),
     "read-only": Case(
-        trouble=faulty_stores.is_read_only, verdict=Verdict.INCONCLUSIVE, reason="403 AccessDenied"
+        wrapper=faulty_stores.is_read_only, verdict=Verdict.INCONCLUSIVE, reason="403 AccessDenied"
     ),
     "no conditions": Case(
-        trouble=faulty_stores.knows_no_conditions, verdict=Verdict.HELD, reason="501 NotImplemented",
+        wrapper=faulty_stores.rejects_conditions,
+        verdict=Verdict.HELD,
+        reason="501 NotImplemented",
         unsupported=frozenset(CONDITIONAL),
     ),
     "reads refused": Case(
-        trouble=faulty_stores.is_write_only, verdict=Verdict.INCONCLUSIVE, reason="403 AccessDenied",
-        untold=frozenset(
+        wrapper=faulty_stores.is_write_only,
+        verdict=Verdict.INCONCLUSIVE,
+        reason="403 AccessDenied",
+        inconclusive=frozenset(
             {Property.KEPT, Property.DELETED, Property.GET, Property.HEAD, Property.MULTIPART}
         ),
     ),
     "uploads never completed": Case(
-        trouble=faulty_stores.completes_no_upload(500, "InternalError"), verdict=Verdict.INCONCLUSIVE,
-        reason="500 InternalError", untold=frozenset({Property.MULTIPART}),
+        wrapper=faulty_stores.completes_no_upload(500, "InternalError"),
+        verdict=Verdict.INCONCLUSIVE,
+        reason="500 InternalError",
+        inconclusive=frozenset({Property.MULTIPART}),
     ),
     "no completion of uploads": Case(
-        trouble=faulty_stores.completes_no_upload(501, "NotImplemented"), verdict=Verdict.HELD,
-        reason="501 NotImplemented", unsupported=frozenset({Property.MULTIPART, Property.MULTIPART_AT_ONCE}),
+        wrapper=faulty_stores.completes_no_upload(501, "NotImplemented"),
+        verdict=Verdict.HELD,
+        reason="501 NotImplemented",
+        unsupported=frozenset({Property.MULTIPART, Property.MULTIPART_AT_ONCE}),
     ),
     "a load balancer's 404": Case(
-        trouble=faulty_stores.is_away_for_a_second, verdict=Verdict.HELD, reason=""
+        wrapper=faulty_stores.has_no_backend_for_a_second, verdict=Verdict.HELD, reason=""
     ),
     "copies and uploads written late": Case(
-        trouble=faulty_stores.writes_late, verdict=Verdict.HELD, reason="",
+        wrapper=faulty_stores.writes_late,
+        verdict=Verdict.HELD,
+        reason="",
         extras=frozenset({Property.COPY_AT_ONCE, Property.MULTIPART_AT_ONCE}),
     ),
     "pages read key by key": Case(
-        trouble=faulty_stores.lists_key_by_key, verdict=Verdict.HELD, reason="",
+        wrapper=faulty_stores.lists_key_by_key,
+        verdict=Verdict.HELD,
+        reason="",
         extras=frozenset({Property.LIST_AT_ONCE}),
     ),
     "only the basics": Case(
-        trouble=faulty_stores.knows_only_the_basics, verdict=Verdict.HELD, reason="could be refused",
+        wrapper=faulty_stores.supports_only_basic_operations,
+        verdict=Verdict.HELD,
+        reason="could be rejected",
         unsupported=frozenset(
-            {*CONDITIONAL, Property.COPY, Property.COPY_AT_ONCE, Property.MULTIPART, Property.MULTIPART_AT_ONCE, Property.REFUSED}
+            {
+                *CONDITIONAL,
+                Property.COPY,
+                Property.COPY_AT_ONCE,
+                Property.MULTIPART,
+                Property.MULTIPART_AT_ONCE,
+                Property.REFUSED,
+            }
         ),
     ),
     "only small bodies": Case(
-        trouble=faulty_stores.takes_only_small_bodies, verdict=Verdict.INCONCLUSIVE,
-        reason="no upload of two parts could be judged: 413", untold=frozenset({Property.MULTIPART}),
+        wrapper=faulty_stores.takes_only_small_bodies,
+        verdict=Verdict.INCONCLUSIVE,
+        reason="no two-part upload could be checked: 413",
+        inconclusive=frozenset({Property.MULTIPART}),
         rare_status=413,
     ),
-    "204 for what is absent": Case(trouble=faulty_stores.deletes_what_is_absent, verdict=Verdict.HELD, reason=""),
-    "weak ETags": Case(trouble=faulty_stores.weakens_etags, verdict=Verdict.HELD, reason=""),
-    "short pages": Case(trouble=faulty_stores.lists_short_pages, verdict=Verdict.HELD, reason=""),
+    "204 for what is absent": Case(
+        wrapper=faulty_stores.deletes_what_is_absent, verdict=Verdict.HELD, reason=""
+    ),
+    "weak ETags": Case(wrapper=faulty_stores.weakens_etags, verdict=Verdict.HELD, reason=""),
+    "short pages": Case(wrapper=faulty_stores.lists_short_pages, verdict=Verdict.HELD, reason=""),
     "no parts of closed uploads": Case(
-        trouble=faulty_stores.lists_no_parts_of_closed_uploads, verdict=Verdict.HELD, reason=""
+        wrapper=faulty_stores.lists_no_parts_of_closed_uploads, verdict=Verdict.HELD, reason=""
     ),
     "parts without numbers": Case(
-        trouble=faulty_stores.lists_parts_without_numbers, verdict=Verdict.HELD, reason=""
+        wrapper=faulty_stores.lists_parts_without_numbers, verdict=Verdict.HELD, reason=""
     ),
-    "throttled": Case(trouble=faulty_stores.throttles, verdict=Verdict.INCONCLUSIVE, reason="503 SlowDown"),
+    "throttled": Case(
+        wrapper=faulty_stores.throttles, verdict=Verdict.INCONCLUSIVE, reason="503 SlowDown"
+    ),
     "a web page": Case(
-        trouble=faulty_stores.answers_a_web_page, verdict=Verdict.INCONCLUSIVE, reason="200 without a ListBucketResult"
+        wrapper=faulty_stores.answers_a_web_page,
+        verdict=Verdict.INCONCLUSIVE,
+        reason="200 without a ListBucketResult",
     ),
-}  # fmt: skip
+}
 
 
 async def _ask(
@@ -133,16 +164,18 @@ def reports() -> dict[str, Report]:
             is_judged &= bool(judge.joined) or Property.MULTIPART not in judged
             return is_judged and (not case.extras or bool(judge.broken() & case.extras))
 
-        def has_met_trouble(judge: Judge) -> bool:
-            return case.rare_status in statuses and all(judge.answers[one] for one in case.untold)
+        def has_seen_rare_status(judge: Judge) -> bool:
+            return case.rare_status in statuses and all(
+                judge.answers[one] for one in case.inconclusive
+            )
 
         async def answer(request: Request) -> Response:
             response = await store(request)
             statuses.add(response.status)
             return response
 
-        store, statuses = case.trouble(MemoryStore()), set[int]()
-        is_enough = has_met_trouble if case.rare_status else None
+        store, statuses = case.wrapper(MemoryStore()), set[int]()
+        is_enough = has_seen_rare_status if case.rare_status else None
         if case.verdict is Verdict.HELD:
             is_enough = has_seen_all
         async with slots, Server(answer) as server:
@@ -157,15 +190,15 @@ def reports() -> dict[str, Report]:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_the_verdict_is_truthful(name: str, reports: dict[str, Report]) -> None:
+def test_verdict_matches_the_limitation_of_the_store(name: str, reports: dict[str, Report]) -> None:
     """An unchecked property is not reported as held, and the reason quotes the store's error."""
     case, report = CASES[name], reports[name]
 
     assert report.verdict is case.verdict, report.rulings
     unsupported = {one.property for one in report.rulings if one.verdict is Verdict.UNSUPPORTED}
     assert unsupported == case.unsupported, report.rulings
-    untold = {one.property for one in report.rulings if one.verdict is Verdict.INCONCLUSIVE}
-    assert untold >= case.untold, report.rulings
+    inconclusive = {one.property for one in report.rulings if one.verdict is Verdict.INCONCLUSIVE}
+    assert inconclusive >= case.inconclusive, report.rulings
     assert any(case.reason in one.reason for one in report.rulings), report.rulings
     violated = [one for one in report.rulings if one.verdict is Verdict.VIOLATED]
     assert {one.property for one in violated} <= case.extras, report.rulings
@@ -175,7 +208,7 @@ def test_the_verdict_is_truthful(name: str, reports: dict[str, Report]) -> None:
     assert '"violated"' not in render(report)
 
 
-def test_nobody_there() -> None:
+def test_unreachable_endpoint_is_inconclusive() -> None:
     """Every property is inconclusive, and the run ends immediately."""
     (port,) = free_ports(1)
 
@@ -185,7 +218,7 @@ def test_nobody_there() -> None:
     assert "refused" in report.rulings[0].reason
 
 
-def test_https(tmp_path: Path) -> None:
+def test_https_requires_a_trusted_certificate(tmp_path: Path) -> None:
     """A trusted certificate works. For an untrusted one, the reason names the flags to use."""
     certificate, key = make_certificate(tmp_path)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -195,13 +228,13 @@ def test_https(tmp_path: Path) -> None:
         async with Server(MemoryStore(), tls=context) as server:
             return await _ask(server.url), await _ask(server.url, certificate)
 
-    stranger, friend = asyncio.run(ask())
+    untrusted, trusted = asyncio.run(ask())
 
-    assert "--ca FILE or --insecure" in stranger.rulings[0].reason
-    assert friend.rulings[0].verdict is Verdict.HELD
+    assert "--ca FILE or --insecure" in untrusted.rulings[0].reason
+    assert trusted.rulings[0].verdict is Verdict.HELD
 
 
-def test_a_list_of_garbage() -> None:
+def test_malformed_listing_is_rejected_quickly() -> None:
     """Parsing must not block the event loop, and with it Ctrl-C, for minutes."""
     started = time.process_time()
 
@@ -211,7 +244,7 @@ def test_a_list_of_garbage() -> None:
     assert time.process_time() - started < 2
 
 
-def test_the_words_of_a_store_are_harmless() -> None:
+def test_control_characters_from_the_store_are_removed() -> None:
     """A terminal would interpret the control characters."""
     assert xml_text("<Message>no\x1b[2J&#27;]0;x\x07</Message>", "Message") == "no [2J]0;x "
 
@@ -227,7 +260,7 @@ async def _list_once(handler: Handler) -> Outcome:
 
 
 @pytest.mark.parametrize("refuses", [False, True])
-def test_who_promises_what_503_means(refuses: bool) -> None:
+def test_503_is_definite_only_if_the_endpoint_promises_it(refuses: bool) -> None:
     """SOS promises that a 503 has no effect (docs/consistency.md). For such an endpoint, a write
     that takes effect after a 503 is a violation.
     """
@@ -246,15 +279,17 @@ def test_who_promises_what_503_means(refuses: bool) -> None:
     assert asyncio.run(put()).fate is (Fate.REFUSED if refuses else Fate.UNKNOWN)
 
 
-def test_no_http_there() -> None:
+def test_non_http_endpoint_is_inconclusive() -> None:
     """The port belongs to a server of another protocol."""
 
     async def ask() -> Report:
-        async def babble(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        async def send_smtp_greeting(
+            reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+        ) -> None:
             writer.write(b"220 mail.example.org ESMTP\r\n")
             writer.close()
 
-        async with await asyncio.start_server(babble, "127.0.0.1", 0) as server:
+        async with await asyncio.start_server(send_smtp_greeting, "127.0.0.1", 0) as server:
             return await _ask(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}")
 
     report = asyncio.run(ask())
@@ -263,39 +298,39 @@ def test_no_http_there() -> None:
 
 
 @pytest.mark.parametrize(
-    ("trouble", "told"),
+    ("wrapper", "expected"),
     [
         (partial(faulty_stores.serves_no_object, is_bucket_known=True), "503 SlowDown"),
         (partial(faulty_stores.serves_no_object, is_bucket_known=False), "503 SlowDown"),
-        (faulty_stores.is_write_only, "answers to GET could be judged (403 AccessDenied)"),
+        (faulty_stores.is_write_only, "GET responses could be checked (403 AccessDenied)"),
         (faulty_stores.is_read_only, "only 0 writes were acknowledged (403 AccessDenied)"),
     ],
     ids=["no objects", "no bucket", "no reads", "no writes"],
 )
-def test_an_endpoint_that_cannot_be_judged(
-    trouble: Callable[[Handler], Handler], told: str
+def test_unchecked_endpoint_makes_the_run_inconclusive(
+    wrapper: Callable[[Handler], Handler], expected: str
 ) -> None:
     """Every property holds on the good endpoint, but too little is known about the other one."""
     store = MemoryStore()
 
     async def ask() -> tuple[Report, str]:
-        async with Server(store) as good, Server(trouble(store)) as bad:
+        async with Server(store) as good, Server(wrapper(store)) as bad:
             endpoints = tuple(
                 parse_endpoint(one.url, ssl.create_default_context()) for one in (good, bad)
             )
             plan = Plan(
-                endpoints=endpoints, credentials=Credentials(access_key="a", secret_key="b"), rest_s=0.1,
-                seconds=_SECONDS_MAX, last_look_s_max=0.5,
+                endpoints=endpoints, credentials=Credentials(access_key="a", secret_key="b"),
+                rest_s=0.1, seconds=_SECONDS_MAX, last_look_s_max=0.5,
                 is_enough=lambda judge: all(judge.answers[one] >= ANSWERS_MIN for one in Property),
             )  # fmt: skip
             return await Run(plan).run(), bad.url
 
     report, bad = asyncio.run(ask())
 
-    untold = {one.property for one in report.rulings if one.verdict is not Verdict.HELD}
+    inconclusive = {one.property for one in report.rulings if one.verdict is not Verdict.HELD}
     # The only large upload may have gone to the bad endpoint.
-    assert untold <= {Property.MULTIPART}, report.rulings
+    assert inconclusive <= {Property.MULTIPART}, report.rulings
     assert report.verdict is Verdict.INCONCLUSIVE
     (doubt,) = report.doubts
     assert doubt.startswith(f"{bad}: ")
-    assert told in doubt
+    assert expected in doubt

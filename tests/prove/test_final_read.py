@@ -34,7 +34,7 @@ def _ruling(report: Report, one: Property) -> Ruling:
     return next(ruling for ruling in report.rulings if ruling.property is one)
 
 
-def test_a_bucket_that_is_gone_took_its_objects_along() -> None:
+def test_missing_bucket_counts_as_lost_writes() -> None:
     """If the whole final read gets 404 NoSuchBucket, the acknowledged writes are lost."""
     report = _judge(faulty_stores.loses_its_bucket(MemoryStore()))
 
@@ -46,14 +46,14 @@ def test_a_bucket_that_is_gone_took_its_objects_along() -> None:
     assert report.notes == (), "nothing is left to remove"
 
 
-def test_a_bucket_that_is_away_for_a_moment() -> None:
+def test_briefly_missing_bucket_is_not_a_violation() -> None:
     """S3 may return NoSuchBucket for a while after a bucket is created."""
     report = _judge(faulty_stores.loses_its_bucket(MemoryStore(), seconds=1.0), second_look_s=1.5)
 
     assert Verdict.VIOLATED not in {one.verdict for one in report.rulings}, report.rulings
 
 
-def test_objects_that_cannot_be_read() -> None:
+def test_unreadable_objects_make_durability_inconclusive() -> None:
     """The readable objects do not show whether the unreadable ones were kept."""
     report = _judge(faulty_stores.cannot_read_a_third(MemoryStore()))
 
@@ -62,7 +62,7 @@ def test_objects_that_cannot_be_read() -> None:
     assert "keys could not be read at the end: 500 InternalError" in kept.reason
 
 
-def test_a_last_look_that_only_a_condition_contradicts_is_taken_again() -> None:
+def test_final_read_that_contradicts_only_a_condition_is_repeated() -> None:
     """The PUT that created the key must precede the concurrent PUT. Without a second read, the
     checker would trust a stale GET and blame ``If-None-Match``.
     """

@@ -11,7 +11,8 @@ from sos.tools.prove.properties import Property, find_broken
 
 def _op(number: int, kind: Kind, called: float, *, key: str = "a", value: str = "") -> Op:
     return Op(
-        id=number, kind=kind, called=called, returned=called + 0.5, answer="ok", key=key, value=value
+        id=number, kind=kind, called=called, returned=called + 0.5, answer="ok", key=key,
+        value=value,
     )  # fmt: skip
 
 
@@ -20,7 +21,7 @@ def _complete(number: int, called: float) -> Op:
     return replace(op, upload="u", parts=((1, "w1"),))
 
 
-def test_a_repeated_complete_is_no_second_write() -> None:
+def test_repeated_complete_is_not_a_second_write() -> None:
     """S3 returns 200 for the repeat and does nothing, so a write in between stays current."""
     ops = [
         replace(_op(1, Kind.PART, 0, key="u#1", value="w1"), upload="u"),
@@ -37,7 +38,7 @@ def test_a_repeated_complete_is_no_second_write() -> None:
     assert set(broken) == {Property.GET}
 
 
-def test_a_late_copy_of_a_copy_is_no_copy_of_something_old() -> None:
+def test_late_copy_of_a_copy_violates_only_atomicity() -> None:
     """The response to the copy was lost, and its source was itself written by a copy. S3 does not
     promise that a copy is atomic across its two keys.
     """

@@ -22,13 +22,13 @@ from tests.support.prove import faulty_stores, inconsistent_stores
 from tests.support.prove.memory_store import Handler, MemoryStore, Server
 
 _SECONDS_MAX = 60.0
-_SECOND_LOOK_S = 3.0
-LIARS: dict[Property, Callable[[Handler], Handler]] = {
+_REREAD_PAUSE_S = 3.0
+INCONSISTENT_STORES: dict[Property, Callable[[Handler], Handler]] = {
     Property.GET: inconsistent_stores.CachedGet,
     Property.CREATE: inconsistent_stores.DropsIfNoneMatch,
-    Property.KEPT: inconsistent_stores.ForgetsPuts,
-    Property.LIST: inconsistent_stores.ListsLate,
-    Property.MULTIPART: inconsistent_stores.HalvesMultipart,
+    Property.KEPT: inconsistent_stores.DropsPuts,
+    Property.LIST: inconsistent_stores.StaleListings,
+    Property.MULTIPART: inconsistent_stores.TruncatesMultipart,
 }
 
 
@@ -40,7 +40,7 @@ def _plan(url: str, is_enough: Callable[[Judge], bool], rest_s: float = 2.0) -> 
         seconds=_SECONDS_MAX,
         is_enough=is_enough,
         rest_s=rest_s,
-        second_look_s=_SECOND_LOOK_S,
+        second_look_s=_REREAD_PAUSE_S,
     )
 
 
@@ -72,19 +72,19 @@ def reports() -> dict[Property | None, Report]:
         return await asyncio.gather(
             _judge(MemoryStore(has_own_etags=True), _has_seen_all),
             *(
-                _judge(liar(MemoryStore()), partial(_has_caught, one))
-                for one, liar in LIARS.items()
+                _judge(store(MemoryStore()), partial(_has_caught, one))
+                for one, store in INCONSISTENT_STORES.items()
             ),
         )
 
-    return dict(zip([None, *LIARS], asyncio.run(judge_all()), strict=True))
+    return dict(zip([None, *INCONSISTENT_STORES], asyncio.run(judge_all()), strict=True))
 
 
 def _of(report: Report, verdict: Verdict) -> set[Property]:
     return {ruling.property for ruling in report.rulings if ruling.verdict is verdict}
 
 
-def test_an_honest_store_holds(reports: dict[Property | None, Report]) -> None:
+def test_correct_store_holds_every_property(reports: dict[Property | None, Report]) -> None:
     """Every property holds, although the ETags are not MD5 digests and copies get new ETags."""
     report = reports[None]
 
@@ -92,8 +92,10 @@ def test_an_honest_store_holds(reports: dict[Property | None, Report]) -> None:
     assert report.notes == ()
 
 
-@pytest.mark.parametrize("broken", list(LIARS), ids=lambda one: one.value)
-def test_a_liar_is_named(broken: Property, reports: dict[Property | None, Report]) -> None:
+@pytest.mark.parametrize("broken", list(INCONSISTENT_STORES), ids=lambda one: one.value)
+def test_violated_property_is_identified(
+    broken: Property, reports: dict[Property | None, Report]
+) -> None:
     """Only the violated property is reported, with a short history."""
     report = reports[broken]
 
@@ -103,22 +105,24 @@ def test_a_liar_is_named(broken: Property, reports: dict[Property | None, Report
     assert len(finding.violation.ops) <= 4, finding.violation.ops
 
 
-def test_a_cache_that_outlives_the_rest_loses_nothing() -> None:
+def test_stale_final_read_is_not_a_lost_write() -> None:
     """A later read shows that a stale final GET came from a cache and that no write was lost."""
-    liar = inconsistent_stores.CachedGet(MemoryStore(), seconds=2.0)
+    store = inconsistent_stores.CachedGet(MemoryStore(), seconds=2.0)
 
-    report = asyncio.run(_judge(liar, lambda judge: Property.GET in judge.broken(), rest_s=0.1))
+    report = asyncio.run(_judge(store, lambda judge: Property.GET in judge.broken(), rest_s=0.1))
 
     assert _of(report, Verdict.VIOLATED) == {Property.GET}, report.rulings
 
 
-def test_a_refused_write_that_was_done_is_no_lost_one() -> None:
+def test_applied_rejected_write_is_not_a_lost_write() -> None:
     """A DELETE gets a 403 and still takes effect. That does not count as a lost write."""
 
     def is_enough(judge: Judge) -> bool:
         return judge.unexplained >= 8
 
-    report = asyncio.run(_judge(inconsistent_stores.RefusesWhatItDoes(MemoryStore()), is_enough))
+    report = asyncio.run(
+        _judge(inconsistent_stores.AppliesRejectedWrites(MemoryStore()), is_enough)
+    )
 
     assert _of(report, Verdict.VIOLATED) == {Property.REFUSED}, report.rulings
     finding = next(one.finding for one in report.rulings if one.finding is not None)
@@ -127,41 +131,41 @@ def test_a_refused_write_that_was_done_is_no_lost_one() -> None:
 
 def test_a_copy_that_was_never_made() -> None:
     """An acknowledged copy must change its destination, even if its ETag is unpredictable."""
-    liar = inconsistent_stores.ForgetsCopies(MemoryStore(has_own_etags=True))
+    store = inconsistent_stores.DropsCopies(MemoryStore(has_own_etags=True))
 
-    report = asyncio.run(_judge(liar, lambda judge: Property.KEPT in judge.broken(), 0.1))
+    report = asyncio.run(_judge(store, lambda judge: Property.KEPT in judge.broken(), 0.1))
 
     assert _of(report, Verdict.VIOLATED) == {Property.KEPT}, report.rulings
 
 
 @pytest.mark.parametrize(
-    ("liar", "broken", "told"),
+    ("store", "broken", "expected"),
     [
-        (inconsistent_stores.LabelsLate, Property.ETAG, " under the ETag of "),
-        (partial(inconsistent_stores.Mislabels, method="GET"), Property.ETAG, "another ETag"),
-        (partial(inconsistent_stores.Mislabels, method="HEAD"), Property.ETAG, "another ETag"),
-        (partial(inconsistent_stores.Mislabels, method="PUT"), Property.ETAG, "another ETag"),
+        (inconsistent_stores.StaleETags, Property.ETAG, " under the ETag of "),
+        (partial(inconsistent_stores.WrongETags, method="GET"), Property.ETAG, "another ETag"),
+        (partial(inconsistent_stores.WrongETags, method="HEAD"), Property.ETAG, "another ETag"),
+        (partial(inconsistent_stores.WrongETags, method="PUT"), Property.ETAG, "another ETag"),
         (
-            partial(inconsistent_stores.Mislabels, method="GET", is_list=True),
+            partial(inconsistent_stores.WrongETags, method="GET", is_list=True),
             Property.ETAG,
             "another ETag",
         ),
         (inconsistent_stores.ListsTwice, Property.LIST, " twice"),
-        (inconsistent_stores.ListsStrangers, Property.LIST, "ghost, which nobody wrote"),
+        (inconsistent_stores.ListsUnwrittenKey, Property.LIST, "ghost, which was never written"),
     ],
 )
 def test_an_answer_that_is_wrong_by_itself(
-    liar: Callable[[Handler], Handler], broken: Property, told: str
+    store: Callable[[Handler], Handler], broken: Property, expected: str
 ) -> None:
     """These violations do not depend on the order of operations."""
-    report = asyncio.run(_judge(liar(MemoryStore()), lambda judge: broken in judge.broken()))
+    report = asyncio.run(_judge(store(MemoryStore()), lambda judge: broken in judge.broken()))
 
     assert _of(report, Verdict.VIOLATED) == {broken}, report.rulings
     finding = next(one.finding for one in report.rulings if one.finding is not None)
-    assert told in tell(finding).summary
+    assert expected in tell(finding).summary
 
 
-def test_who_promises_404_for_a_conditional_delete_of_nothing_is_held_to_it() -> None:
+def test_strict_mode_requires_404_for_conditional_delete_of_a_missing_key() -> None:
     """`sos prove --local` applies this stricter rule to SOS."""
 
     async def ask() -> Report:

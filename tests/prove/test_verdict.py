@@ -40,7 +40,7 @@ def _verdicts(judge: Judge, tally: Tally) -> dict[Property, Verdict]:
     return {ruling.property: ruling.verdict for ruling in judge.rule(tally)}
 
 
-def test_a_frequent_lie_hides_no_late_one() -> None:
+def test_frequent_violation_does_not_hide_a_later_one() -> None:
     """The frequent violation also leaves unrelated properties held."""
     judge = Judge()
     _take(judge, _PUT, _GET, _SWAP)
@@ -61,7 +61,7 @@ def test_a_frequent_lie_hides_no_late_one() -> None:
         (Property.SWAP, replace(_SWAP, answer=UNMET)),
     ],
 )
-def test_what_never_worked_has_not_held(one: Property, op: Op) -> None:
+def test_operation_that_never_succeeded_is_inconclusive(one: Property, op: Op) -> None:
     """The operation responds correctly for a missing key, and fails whenever the key exists."""
     judge = Judge()
     _take(judge, op, _PUT, _GET)
@@ -71,7 +71,7 @@ def test_what_never_worked_has_not_held(one: Property, op: Op) -> None:
 
 
 @pytest.mark.parametrize(("last", "undecided"), [("w4", 0), ("w5", 1)])
-def test_one_order_decides_where_there_are_too_many(
+def test_single_order_is_tried_when_the_search_is_too_large(
     monkeypatch: pytest.MonkeyPatch, last: str, undecided: int
 ) -> None:
     """Many writes overlap, as during an election, and the search exceeds its limit.
@@ -96,7 +96,7 @@ def test_one_order_decides_where_there_are_too_many(
     assert verdicts[Property.SWAP] is Verdict.HELD
 
 
-def test_a_proven_lie_stays_one_where_the_next_question_is_too_hard(
+def test_violation_stands_when_its_classification_is_undecided(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The undecided step is whether the history violates only what S3 does not promise."""
@@ -113,7 +113,7 @@ def test_a_proven_lie_stays_one_where_the_next_question_is_too_hard(
 
 
 @pytest.mark.parametrize("later", ["w1", None])
-def test_a_delete_that_misses_what_is_there_is_a_lie(later: str | None) -> None:
+def test_404_for_delete_of_an_existing_key_is_a_violation(later: str | None) -> None:
     """A 404 states that the key is absent, whatever a later read returns."""
     judge = Judge()
     _take(judge, _op(Kind.DELETE, "404"), _PUT, _GET)

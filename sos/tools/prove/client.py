@@ -196,7 +196,7 @@ class Connection(asyncio.Protocol):
         try:
             self._take(data)
         except (ValueError, IndexError):
-            self._fail(Garbled(f"the answer is no HTTP: {bytes(data[:40])!r}", sent=True))
+            self._fail(Garbled(f"the response is not HTTP: {bytes(data[:40])!r}", sent=True))
             self.close()
 
     def _take(self, data: bytes) -> None:
@@ -241,11 +241,11 @@ class Connection(asyncio.Protocol):
         end = self._buffer.find(b"\r\n\r\n")
         if end < 0:
             if len(self._buffer) > _HEAD_BYTES_MAX or not b"HTTP/1.".startswith(self._buffer[:7]):
-                raise ValueError("no HTTP")
+                raise ValueError("not HTTP")
             return False
         lines = self._buffer[:end].decode("latin-1").split("\r\n")
         if not lines[0].startswith("HTTP/1."):
-            raise ValueError("no HTTP")
+            raise ValueError("not HTTP")
         version, number = lines[0].split(" ", 2)[:2]
         status = int(number)
         self._keeps = version != "HTTP/1.0"  # RFC 9112, 9.3
@@ -317,7 +317,7 @@ class Connection(asyncio.Protocol):
             except (OSError, TimeoutError) as error:
                 raise ConnectionLost(f"cannot connect: {error}", sent=False) from error
             if self._transport is None:
-                raise ConnectionLost("closed as soon as it was open", sent=False)
+                raise ConnectionLost("connection closed immediately", sent=False)
         if repeat is not None:
             payload = UNSIGNED
         if payload is None:

@@ -25,9 +25,9 @@ _VERBS = {
 }
 _ANSWERS = {
     "ok": "success",
-    "404": "404 (not there)",
+    "404": "404 (not found)",
     "412": "412 (condition does not hold)",
-    "400": "400 (other parts)",
+    "400": "400 (parts do not match)",
     UNMET: "refused (condition does not hold)",
     "refused": "refused",
     UNSEEN: "success",
@@ -84,18 +84,18 @@ def tell(finding: Finding) -> Story:
 def _summary(finding: Finding, names: _Names) -> str:
     violation, culprit = finding.violation, finding.violation.culprit
     request, response = _what(culprit, names), _culprit_response(finding, names)
-    text = f"{culprit.client.capitalize()} asked {request} and was told: {response}."
+    text = f"{culprit.client.capitalize()} sent {request} and received: {response}."
     if violation.right:
         right = [
             names.translate(_describe_response(culprit, one, names)) for one in violation.right[:3]
         ]
-        text += f" Right would have been: {' or '.join(right)}."
+        text += f" Expected: {' or '.join(right)}."
     others = [op for op in violation.ops if op is not culprit and op.kind not in READS]
     last = max(others, key=lambda op: op.returned or op.called, default=None)
     if last is not None and last.returned is not None and last.returned < culprit.called:
         quiet = culprit.called - last.returned
         waited = f"{quiet:.1f} s" if quiet >= 1 else f"{quiet * 1000:.0f} ms"
-        text += f" The last write here ({_what(last, names)}) had been answered {waited} before."
+        text += f" The last write ({_what(last, names)}) had returned {waited} earlier."
     return text
 
 
@@ -156,7 +156,7 @@ def _condition(condition: str, names: _Names) -> str:
 
 def _answer(op: Op, names: _Names) -> str:
     if op.returned is None:
-        return "no answer"
+        return "no response"
     return _describe_response(
         op, op.listed if op.kind in (Kind.LIST, Kind.PARTS) else op.answer, names
     )

@@ -85,13 +85,13 @@ def render(report: Report) -> str:
     broken = [ruling for ruling in report.rulings if ruling.finding is not None]
     evidence = "".join(_evidence(report, ruling) for ruling in broken)
     if evidence:
-        evidence = f"<h2>The evidence</h2>{evidence}"
+        evidence = f"<h2>Evidence</h2>{evidence}"
     notes = "".join(f"<li>{escape(text)}</li>" for text in limits(report))
     rows = "".join(
         f'<tr><td>{escape(what)}</td><td class="number">{count:,}</td></tr>'
         for what, count in reason_rows(report)
     )
-    troubles = f"<h2>What else was answered</h2><table>{rows}</table>" if rows else ""
+    troubles = f"<h2>Other responses</h2><table>{rows}</table>" if rows else ""
     title = headline(report)
     return (
         '<!doctype html><html lang="en"><head><meta charset="utf-8">'
@@ -102,7 +102,7 @@ def render(report: Report) -> str:
         f"<p>{escape(broken_meanwhile(report))}</p></header>"
         f"{evidence}<h2>All properties</h2>"
         f"<table>{''.join(_row(report, one) for one in report.rulings)}</table>"
-        f"<h2>What this means, and what not</h2><ul>{notes}</ul>{troubles}</main></body></html>\n"
+        f"<h2>Interpretation and limits</h2><ul>{notes}</ul>{troubles}</main></body></html>\n"
     )
 
 
@@ -133,7 +133,7 @@ def _evidence(report: Report, ruling: Ruling) -> str:
         f'<article class="{_tone(report, ruling)}"><h3>{escape(title_of(report, ruling.property))} '
         f'<span class="chip">{verdict_on(report, ruling)}</span></h3><p>{escape(story.summary)}</p>'
         f'<div class="picture">{draw(story)}</div>'
-        f"<details><summary>The same in words</summary><table>{_steps(story)}</table></details>"
+        f"<details><summary>As a table</summary><table>{_steps(story)}</table></details>"
         "</article>"
     )
 
@@ -141,7 +141,7 @@ def _evidence(report: Report, ruling: Ruling) -> str:
 def _steps(story: Story) -> str:
     rows = []
     for line in story.lines:
-        stop = "no answer" if line.stop is None else format_time(line.stop)
+        stop = "no response" if line.stop is None else format_time(line.stop)
         mark = ' class="wrong-row"' if line.is_culprit else ""
         rows.append(
             f"<tr{mark}><td>{format_time(line.start)} to {stop}</td><td>{escape(line.who)}</td>"

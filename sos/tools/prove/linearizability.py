@@ -18,7 +18,7 @@ from sos.tools.prove.model import COMPLETED, REFUSALS, State, Step, changes_noth
 EXPANSIONS_MAX = 200_000
 _NO_VALUES = REFUSALS | {"", "ok", ANY, NONE, UNSEEN}
 _STARTS_MAX = 500
-_SOME = "\0some value that nobody saw"
+_SOME = "\0an unobserved value"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -97,7 +97,7 @@ def explain(group: list[Op], culprit: Op, *, context: int = 20) -> str:
     for op in ordered[max(0, at - context) : at + context // 4]:
         end = "unknown" if op.returned is None else f"{op.returned:.4f}"
         seen = op.listed if op.kind is Kind.LIST else op.answer
-        mark = "  <-- no order of events explains this answer" if op is culprit else ""
+        mark = "  <-- no order of operations explains this response" if op is culprit else ""
         rows.append(
             f"{op.called:.4f}..{end} {op.node} {op.kind.value} {'+'.join(op.touched())}"
             f" value={op.value or '-'} condition={op.condition or '-'} -> {seen}{mark}"

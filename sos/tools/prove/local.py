@@ -113,7 +113,9 @@ class LocalCluster:
             enter_private_mounts()
             mount_small_disk(node.data, _SMALL_DISK_BYTES)
         except OSError as error:
-            return f"no small disk can be mounted here ({(error.strerror or str(error)).lower()})"
+            return (
+                f"a small file system cannot be mounted ({(error.strerror or str(error)).lower()})"
+            )
         node.has_small_disk = True
         return ""
 
@@ -199,6 +201,6 @@ class LocalCluster:
             if time.monotonic() > end:
                 log = node.log_path.read_text(errors="replace").strip().splitlines()[-1:]
                 raise NodeTrouble(
-                    f"waited {_READY_S:.0f} s in vain for {what}; {node.name} said: {log}"
+                    f"timed out after {_READY_S:.0f} s waiting for {what}; {node.name} logged: {log}"
                 )
             await asyncio.sleep(_LOOK_S)

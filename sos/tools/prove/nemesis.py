@@ -157,7 +157,7 @@ async def check_local(run: Run, cluster: LocalCluster, faults: Sequence[str] = F
             run.may_end.set()
 
     run.may_end.clear()
-    run.phase = "three nodes start"
+    run.phase = "starting three nodes"
     disturbing = asyncio.create_task(disturb())
     try:
         await cluster.start()

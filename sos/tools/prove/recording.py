@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from sos.tools.prove.history import ANY, NONE, READS, UNSEEN, WRITES, Kind, Op, values_of
 from sos.tools.prove.model import REFUSALS
 
-NOBODYS = "bytes that nobody wrote"
+NOBODYS = "bytes that were never written"
 _REFUSALS = REFUSALS | {"refused"}
 _DELETES = (Kind.DELETE, Kind.CONDITIONAL_DELETE)
 _HEADER = "{} of a test by `sos prove`\n"
@@ -129,7 +129,7 @@ class Cell:
         """Yield the reads that returned a write with the wrong ETag."""
         for op, value, etag in self.comparable_labels():
             if self.own_etags[value] != etag:
-                text = f"{value} under another ETag than its PUT was answered with"
+                text = f"{value} under another ETag than its PUT returned"
                 yield Flaw(op=op, text=text, is_lost=False, is_label=True)
 
     def value_of_size(self, size: int, etag: str) -> str:
@@ -147,11 +147,11 @@ class Cell:
                 continue
             same = _common_bytes(whole, body)
             if same < min(len(whole), len(body)):
-                return name, f"its first {same:,} bytes, then others, {len(body):,} in all"
+                return name, f"its first {same:,} bytes, then different bytes, {len(body):,} in all"
             if len(body) < len(whole):
                 return name, f"only the first {len(body):,} of its {len(whole):,} bytes"
             return name, f"its {len(whole):,} bytes and {len(body) - len(whole):,} more"
-        return NOBODYS, f"{len(body):,} bytes that no write of this run has"
+        return NOBODYS, f"{len(body):,} bytes that match no write of this run"
 
     # --- the history ---
     def unread(self) -> list[Op]:

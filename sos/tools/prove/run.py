@@ -90,7 +90,7 @@ class Run:
         self.plan = plan
         self.judge = Judge()
         self.tally = Tally()
-        self.phase = "looking at the endpoints"
+        self.phase = "probing the endpoints"
         self.is_removing = False  # only the cleanup remains
         self.notes: list[str] = []
         self._doubts: list[str] = []  # about endpoints
@@ -181,7 +181,7 @@ class Run:
             why = f" ({reasons[0][0]})" if reasons else ""
             reads, writes = (self.judge.heard[name, kind] for kind in (Kind.GET, Kind.PUT))
             if reads < ANSWERS_MIN:
-                yield f"{name}: only {reads} answers to GET could be judged{why}"
+                yield f"{name}: only {reads} GET responses could be checked{why}"
             elif writes < ANSWERS_MIN:
                 yield f"{name}: only {writes} writes were acknowledged{why}"
 
@@ -221,7 +221,7 @@ class Run:
                 return
             self._is_bucket_ours = was_ours or made.fate is Fate.UNKNOWN
             reasons.append(f"{store.endpoint.name}: {_with_message(made.reason, made.text)}")
-        raise _NoUsableEndpoint(f"no bucket can be made at {'; '.join(reasons)}")
+        raise _NoUsableEndpoint(f"cannot create a bucket at {'; '.join(reasons)}")
 
     async def _wait_for_bucket(self, store: Store) -> str:
         """Return "" once the endpoint can list the bucket, or else why not. Raises: BucketInUse."""
@@ -231,7 +231,7 @@ class Run:
             if listed.is_ok:
                 if listed.entries or listed.is_truncated:
                     raise BucketInUse(
-                        f"bucket {self._bucket} is not empty: a check needs one of its own"
+                        f"bucket {self._bucket} is not empty: the check needs an empty bucket"
                     )
                 return ""
             is_shared = "NoSuchBucket" in listed.reason
@@ -240,7 +240,7 @@ class Run:
             await asyncio.sleep(0.2)
         if is_shared and self._is_own_bucket:
             first = self.plan.endpoints[0].name
-            return f"does not know the bucket made through {first}: another store?"
+            return f"does not have the bucket created through {first}: is it another store?"
         return _with_message(listed.reason, listed.text)
 
     # --- load ---
@@ -329,7 +329,7 @@ class Run:
         await asyncio.sleep(self.plan.rest_s)
         readers = [
             Client(
-                f"last look {n + 1}", self._store(endpoint), self._pacer, self._ids, self.tally, n
+                f"final read {n + 1}", self._store(endpoint), self._pacer, self._ids, self.tally, n
             )
             for n, endpoint in enumerate(self._endpoints)
         ]
@@ -360,10 +360,10 @@ class Run:
         (is_clean,) = await asyncio.gather(self._cleaning, return_exceptions=True)
         if is_clean is True:
             return
-        what = "" if self._is_own_bucket else f"what is below {self._prefix} in "
-        advice = "could not be removed: please do it"
+        what = "" if self._is_own_bucket else f"the data under {self._prefix} in "
+        advice = "could not be removed: remove it manually"
         if not self._is_bucket_there:
-            advice = "was asked for, and perhaps never made: remove it if it is there"
+            advice = "may or may not have been created: remove it if it exists"
         self.notes.append(f"{what}bucket {self._bucket} {advice}")
 
     async def _clean_through_any(self) -> bool:

@@ -31,7 +31,7 @@ _NOT_KNOWN = frozenset(
 # A 404 with one of these codes describes the key. Any other concerns the bucket or the address.
 _ABSENT = frozenset({"NoSuchKey", "NoSuchUpload", "NoSuchVersion", "NotFound"})
 NO_BUCKET = "404 NoSuchBucket"  # a value of ``Outcome.reason``
-_LOST = "connection lost before the answer"  # a value of ``Outcome.reason``
+_LOST = "connection lost before the response"  # a value of ``Outcome.reason``
 _TRIES_MAX = 5
 _BAD_PARTS = frozenset({"InvalidPart", "InvalidPartOrder"})
 
@@ -103,13 +103,13 @@ def parse_endpoint(text: str, tls: ssl.SSLContext) -> Endpoint:
     """Parse ``http://HOST[:PORT]`` or ``https://HOST[:PORT]``. Raises: ValueError."""
     parts = urlsplit(text if "://" in text else f"http://{text}")
     if parts.scheme not in ("http", "https") or not parts.hostname:
-        raise ValueError(f"{text!r} is no endpoint: write http://HOST:PORT or https://HOST:PORT")
+        raise ValueError(f"{text!r} is not an endpoint: use http://HOST:PORT or https://HOST:PORT")
     if parts.path.strip("/") or parts.query or parts.username:
-        raise ValueError(f"{text!r}: an endpoint has no path and no user: the bucket is made here")
+        raise ValueError(f"{text!r}: an endpoint must not have a path or a user; see --bucket")
     try:
         parts.hostname.encode("idna")
     except UnicodeError as error:
-        raise ValueError(f"{text!r}: no host has such a name") from error
+        raise ValueError(f"{text!r}: invalid host name") from error
     is_tls = parts.scheme == "https"
     return Endpoint(
         name=f"{parts.scheme}://{parts.netloc}", host=parts.hostname,
@@ -219,7 +219,7 @@ class Store:
         outcome = await self._ask("GET", key, query=f"uploadId={quote(upload, safe='')}")
         listed = _listed(outcome, "ListPartsResult", "Part", "PartNumber")
         if any(_number(number) is None for number in listed.entries):
-            return Outcome(fate=Fate.UNKNOWN, reason="a list with a PartNumber that is none")
+            return Outcome(fate=Fate.UNKNOWN, reason="a listing with an invalid PartNumber")
         return listed
 
     async def complete(self, key: str, upload: str, parts: tuple[tuple[int, str], ...]) -> Outcome:
@@ -267,13 +267,13 @@ class Store:
                 method, path, query=query, body=body, headers=headers, timeout_s=self._timeout_s
             )
         except Garbled:
-            return Outcome(fate=Fate.UNKNOWN, reason="answers that are no HTTP, or have no end")
+            return Outcome(fate=Fate.UNKNOWN, reason="a non-HTTP or oversized response")
         except ConnectionLost as error:
             if error.sent:
                 return Outcome(fate=Fate.UNKNOWN, reason=_LOST)
             return Outcome(fate=Fate.REFUSED, reason=_connect_failure(error))
         except TimeoutError:
-            return Outcome(fate=Fate.UNKNOWN, reason=f"no answer within {self._timeout_s:.0f} s")
+            return Outcome(fate=Fate.UNKNOWN, reason=f"no response within {self._timeout_s:.0f} s")
         is_object = method == "GET" and bool(key) and not query
         if answer.status == 503 and self.endpoint.refuses_by_503:
             return Outcome(fate=Fate.REFUSED, reason="503")
@@ -298,16 +298,16 @@ def _connect_failure(error: ConnectionLost) -> str:
     if isinstance(cause, ssl.SSLCertVerificationError):
         return f"certificate not trusted ({cause.verify_message}): --ca FILE or --insecure"
     if isinstance(cause, ssl.SSLError):
-        return f"no TLS there ({cause.reason})"
+        return f"TLS handshake failed ({cause.reason})"
     if isinstance(cause, socket.gaierror):
         return "no such host"
     if isinstance(cause, TimeoutError):
-        return "nobody answers at this address"
+        return "no server responds at this address"
     if isinstance(cause, OSError):
         return (
             f"cannot connect: {(os.strerror(cause.errno) if cause.errno else str(cause)).lower()}"
         )
-    return "closed as soon as it was open"
+    return "connection closed immediately"
 
 
 def judge_answer(
@@ -360,11 +360,11 @@ def _listed(outcome: Outcome, document: str, element: str, key_tag: str) -> Outc
     if not outcome.is_ok:
         return outcome
     if not outcome.text.rstrip().endswith((f"</{document}>", "/>")):
-        return Outcome(fate=Fate.UNKNOWN, reason=f"a {document} without its end")
+        return Outcome(fate=Fate.UNKNOWN, reason=f"a truncated {document}")
     rows = _entries(outcome.text, element, key_tag)
     entries = dict(rows)
     if "" in entries:
-        return Outcome(fate=Fate.UNKNOWN, reason=f"a list with a row that has no {key_tag}")
+        return Outcome(fate=Fate.UNKNOWN, reason=f"a listing with an entry that has no {key_tag}")
     counts = Counter(key for key, _ in rows)
     repeated = tuple(key for key, count in counts.items() if count > 1)
     return Outcome(

@@ -13,10 +13,10 @@ def headline(report: Report) -> str:
     """Return the overall verdict as one line."""
     broken = [WORDS[one.property].failure for one in report.rulings if is_breach(report, one)]
     if broken:
-        return f"This store broke its word: {', '.join(broken)}"
+        return f"Consistency violated: {', '.join(broken)}"
     if report.verdict is Verdict.INCONCLUSIVE:
-        return "No lie was found, but not everything could be judged"
-    return "No lie was found"
+        return "No violation was found, but not everything could be checked"
+    return "No violation was found"
 
 
 def title_of(report: Report, one: Property) -> str:
@@ -32,7 +32,7 @@ def is_breach(report: Report, ruling: Ruling) -> bool:
 def verdict_on(report: Report, ruling: Ruling) -> str:
     """Return the verdict's label. A property that S3 does not promise is never called violated."""
     if ruling.verdict is Verdict.VIOLATED and not is_breach(report, ruling):
-        return "not kept, and not promised by S3"
+        return "not met, and not promised by S3"
     return ruling.verdict.value
 
 
@@ -47,15 +47,15 @@ def basis(report: Report) -> str:
 
 def broken_meanwhile(report: Report) -> str:
     """List the faults that took effect during the run, or return "" if there were none."""
-    told = ", ".join(f"{name} {count}" for name, count in sorted(report.faults.items()))
-    return f"Broken meanwhile: {told}" if told else ""
+    counts = ", ".join(f"{name} {count}" for name, count in sorted(report.faults.items()))
+    return f"Faults injected: {counts}" if counts else ""
 
 
 def limits(report: Report) -> list[str]:
     """Explain what the verdicts mean and what was not tested, followed by the run's notes."""
     found = [
-        "Held: no response in this run contradicts it. That is no proof: another load, another "
-        "fault or a longer run may."
+        "Held: no response in this run contradicts the property. That is not a proof: another "
+        "load, another fault or a longer run may find a violation."
     ]
     if report.verdict is Verdict.VIOLATED:
         found.append(
@@ -68,7 +68,7 @@ def limits(report: Report) -> list[str]:
             "An extra changes neither the verdict nor the exit code."
         )
     if len(report.endpoints) == 1:
-        found.append("Only one endpoint was asked: the store's other nodes were not tested.")
+        found.append("Only one endpoint was used: the store's other nodes were not tested.")
     if not report.faults:
         found.append(
             "No faults were injected: the store's behaviour when nodes or links fail was not "
@@ -76,10 +76,10 @@ def limits(report: Report) -> list[str]:
         )
     if report.undecided:
         found.append(
-            f"{report.undecided} histories were too tangled to judge; their properties are not "
+            f"{report.undecided} histories were too complex to check; their properties are not "
             "reported as held."
         )
-    found += [f"Not tried as it should have been: {doubt}." for doubt in report.doubts]
+    found += [f"Insufficient coverage: {doubt}." for doubt in report.doubts]
     return found + [f"Note: {note}" for note in report.notes]
 
 

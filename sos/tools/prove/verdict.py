@@ -277,7 +277,7 @@ class Judge:
             self._direct.append((Property.KEPT, Finding(violation=violation)))
         for write, read in cell.refused_but_seen():
             violation = Violation(ops=(write, read), culprit=read, right=())
-            note = f"shows {write.value}, which was refused"
+            note = f"shows {write.value}, which was rejected"
             self._direct.append((Property.REFUSED, Finding(violation=violation, note=note)))
 
     def _blame_refused_write(self, group: list[Op], cell: Cell) -> bool:
@@ -314,16 +314,16 @@ class Judge:
         ``has_failed`` means that some of its requests failed.
         """
         if self.unexamined:
-            return f"{self.unexamined} broken histories were not taken apart"
+            return f"{self.unexamined} histories with violations were not analyzed"
         if one in self._undecided_properties:
-            return f"{self.undecided} histories were too tangled to judge"
+            return f"{self.undecided} histories were too complex to check"
         if has_failed and one in _MUST_SUCCEED and self.answers[one] and not self.successes[one]:
-            return "it never succeeded"
+            return "the operation never succeeded"
         unread = sum(own is one for own, _ in self.unread)
         if unread:
             return f"{unread} keys could not be read at the end"
         if one is Property.MULTIPART and self.answers[one] and not self.joined:
-            return "no upload of two parts could be judged"
+            return "no two-part upload could be checked"
         return ""
 
     def _rule_on(self, one: Property, tally: Tally) -> Ruling:
@@ -350,14 +350,18 @@ class Judge:
         if one is Property.REFUSED and not answers and all(
             self._rule_on(other, tally).verdict is Verdict.UNSUPPORTED for other in _REFUSABLE
         ):  # fmt: skip
-            reason = "nothing is supported that could be refused"
+            reason = "the store supports no request that could be rejected"
             return Ruling(property=one, verdict=Verdict.UNSUPPORTED, answers=0, reason=reason)
         doubt = self._doubt_on(one, has_failed=bool(reasons))
         if answers >= ANSWERS_MIN and not doubt:
             return Ruling(property=one, verdict=Verdict.HELD, answers=answers)
         if needed in self.broken():
             return _blocked_by(one, answers, needed)
-        few = f"only {answers} answers could be judged" if answers else "no answer could be judged"
+        few = (
+            f"only {answers} responses could be checked"
+            if answers
+            else "no response could be checked"
+        )
         why = doubt or few
         return Ruling(
             property=one, verdict=Verdict.INCONCLUSIVE, answers=answers,
@@ -374,7 +378,7 @@ def _is_explained(group: list[Op]) -> bool | None:
 
 
 def _blocked_by(one: Property, answers: int, needed: Property) -> Ruling:
-    reason = f"cannot be told while this is violated: {WORDS[needed].title}"
+    reason = f"cannot be checked while this property is violated: {WORDS[needed].title}"
     return Ruling(property=one, verdict=Verdict.INCONCLUSIVE, answers=answers, reason=reason)
 
 

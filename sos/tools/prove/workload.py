@@ -278,7 +278,7 @@ def _with_response(cell: Cell, op: Op, outcome: Outcome) -> Op:
         wrong = [f"{key.rpartition('/')[2]} twice" for key in outcome.repeated]
         # A store that keeps keys as files may list a directory.
         strange = [key for key in listed if key not in cell.keys and not key.endswith("/")]
-        wrong += [f"{key.rpartition('/')[2]}, which nobody wrote" for key in strange]
+        wrong += [f"{key.rpartition('/')[2]}, which was never written" for key in strange]
         if wrong:
             cell.flaws.append(Flaw(op=op, text=" and ".join(wrong), is_lost=False))
         return op

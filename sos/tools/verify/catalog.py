@@ -38,8 +38,10 @@ from sos.tools.verify.findings import FINDINGS_MAX, Finding, shortage_words
 from sos.tools.verify.readonly import ReadOnlyDisk
 
 _PAGE: Final = 1000
-_LOST: Final = "no member is known to have a good copy: `sos scrub` names the objects"
-_FOUND_AGAIN: Final = "sound, and perhaps the only copy: keep it; it counts once this node runs"
+_LOST: Final = "no member is known to have an intact replica: `sos scrub` lists the objects"
+_FOUND_AGAIN: Final = (
+    "intact, and possibly the only replica: keep it; it counts once this node runs"
+)
 _UNREFERENCED_MAX: Final = 20  # further unreferenced files are only counted
 
 
@@ -94,7 +96,7 @@ def main() -> None:
     try:
         _verify(directory, NodeId(sys.argv[2]) if len(sys.argv) > 2 else None, reporter)
     except Unreadable as error:
-        reporter.refusal(f"{error}: see who owns it")
+        reporter.refusal(f"{error}: check its owner and permissions")
     except (MadeByNewer, Unavailable) as error:
         reporter.refusal(str(error))
     except (OSError, MemoryError) as error:
@@ -184,13 +186,13 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, reporter: Reporter)
     unreferenced = [blob for blob in _files(directory, reporter) if not is_read(view.blob(blob))]
     for blob in unreferenced[:_UNREFERENCED_MAX]:
         what = (
-            "not counted here by the catalog: an unfinished upload, a replica in transit, "
+            "the catalog does not list this replica: an unfinished upload, a replica in transit, "
             "or an orphan"
         )
         reporter.finding("blobs", _relative_path(directory, blob), what, is_damage=False)
     if len(unreferenced) > _UNREFERENCED_MAX:
         more = len(unreferenced) - _UNREFERENCED_MAX
-        what = f"and {more} more files that the catalog does not count here"
+        what = f"and {more} more files that the catalog does not list"
         reporter.finding("blobs", "blobs", what, is_damage=False)
 
 
@@ -238,16 +240,16 @@ def _files(directory: Path, reporter: Reporter) -> Iterator[BlobId]:
         for file in files:
             blob = blob_id_of_name(file)
             if blob is None or blob[-1] != int(name, 16):
-                what = "no name of a blob of this directory"
+                what = "not a valid blob name for this directory"
                 reporter.finding("blobs", f"blobs/{name}/{file}", what, is_damage=False)
             else:
                 yield blob
     for name, what in (
-        (TEMPORARY, "half written files of a process that was killed: the next start removes them"),
+        (TEMPORARY, "partial files of a killed process: the next start removes them"),
         (BEGUN, "partial downloads, which the next resync resumes"),
         (
             QUARANTINE,
-            "replicas that failed their checks stay here until their blobs have enough good ones",
+            "corrupt replicas stay here until their blobs have enough intact replicas",
         ),
     ):
         count = sum(1 for path in (root / name).rglob("*") if path.is_file())

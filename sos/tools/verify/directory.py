@@ -96,7 +96,7 @@ def _raise_unless_damage(error: BaseException) -> None:
 
 
 def _permission_error(path: str | Path) -> NotVerifiable:
-    return NotVerifiable(f"{path} may not be read by this user: see who owns it")
+    return NotVerifiable(f"{path} is not readable by this user: check its owner and permissions")
 
 
 @contextmanager
@@ -113,12 +113,10 @@ def _locked(path: Path) -> Iterator[None]:
     # A backup may omit the lock file. A starting node creates it before anything else.
     if descriptor is None:
         if not os.path.lexists(path / IDENTITY_NAME):
-            raise NotVerifiable(f"{path} is no data directory of a node: it has no identity")
+            raise NotVerifiable(f"{path} is not a data directory: it has no identity")
         yield
         if os.path.lexists(path / LOCK_NAME):
-            raise NotVerifiable(
-                f"{path} was taken into use meanwhile: the findings are not reliable"
-            )
+            raise NotVerifiable(f"{path} was used during the check: the findings are not reliable")
         return
     try:
         try:
@@ -170,7 +168,9 @@ class _Verification:
             self._check_consistency(identity, journal)
             if how is None:
                 return
-            self._damage("catalog", "catalog", f"reading it, or a blob that it names, ended {how}")
+            self._damage(
+                "catalog", "catalog", f"the reader of the catalog and its blobs ended {how}"
+            )
         elif self._report.facts.get("journal_last", 0) > 1 or self._report.facts.get("term", 0) > 0:
             self._damage(
                 "catalog", "catalog/current", "missing, and the journal beside it is not empty"
@@ -179,7 +179,7 @@ class _Verification:
 
     def _blobs_alone(self) -> None:
         if (how := self._run_child()) is not None:
-            self._damage("blobs", "blobs", f"reading them ended {how}")
+            self._damage("blobs", "blobs", f"the reader of the blobs ended {how}")
 
     def _found(self, finding: Finding) -> None:
         self._report.findings.append(finding)
@@ -213,7 +213,7 @@ class _Verification:
         except (StartRefused, FatalStop) as error:
             _raise_unless_damage(error)
             self._damage("identity", "identity", without_advice(str(error)))
-            self._note("identity", "identity", "without it, journal and catalog were not read")
+            self._note("identity", "identity", "unusable, so journal and catalog were not read")
             return None
         if found is None:
             self._note("identity", "identity", "none: this node never started, or was emptied")
@@ -232,26 +232,26 @@ class _Verification:
             name = f"{part}/{MARK_NAME}"
             with self._reading(name):
                 if (self._path / name).read_bytes() != f"{identity.incarnation}\n".encode():
-                    what = f"is of another incarnation than {identity.incarnation}"
+                    what = f"does not belong to incarnation {identity.incarnation}"
                     self._damage("identity", name, what)
 
     def _start_markers(self, disk: ReadOnlyDisk, identity: Identity) -> None:
         """Report the node's own markers that prevent a start even if every byte is intact."""
         if identity.left_behind:
-            self._note("identity", "identity", "stayed behind a `sos recover`: no start uses it")
+            self._note("identity", "identity", "excluded by `sos recover`: the node cannot start")
         if identity.knows_more:
             self._note(
-                "identity", "identity", "has writes that a majority forgot: no start uses it"
+                "identity", "identity", "has writes that a majority lost: the node cannot start"
             )
         note = quarantine.read_note(disk, str(self._path))
         if note is not None and note.is_about(identity):
-            what = f"comes back as an empty member once the others run without it: {note.why}"
+            what = f"rejoins as an empty member once the others run without it: {note.why}"
             self._damage("identity", DAMAGE_NOTE_NAME, what)
 
     def _quarantined(self, disk: ReadOnlyDisk) -> None:
         for aside in quarantine.list_aside(disk, str(self._path)):
             self._note(
-                "identity", os.path.relpath(aside.path, self._path), f"put aside: {aside.why}"
+                "identity", os.path.relpath(aside.path, self._path), f"quarantined: {aside.why}"
             )
 
     def _boots(self) -> None:
@@ -293,7 +293,7 @@ class _Verification:
         facts["journal_first"], facts["journal_last"] = journal.first_index, journal.last_index
         facts["term"] = journal.getCurrentTerm()
         if journal.recovered.torn_tail:
-            what = "the end was never synced: the next start truncates it, and loses nothing"
+            what = "the tail was never synced: the next start truncates it without data loss"
             self._note("journal", "journal", what)
         return journal
 
@@ -324,7 +324,7 @@ class _Verification:
         how = f"of {signal.Signals(-code).name}" if code < 0 else f"with {code}: {last}"
         if not has_begun or (code < 0 and code not in CRASH_CODES):
             raise NotVerifiable(
-                f"not checked to the end: its reader ended {how}, perhaps for want of memory "
+                f"not checked to the end: its reader ended {how}, possibly for lack of memory "
                 "(see `dmesg`)"
             )
         return how
@@ -350,7 +350,7 @@ class _Verification:
         if applied is None:
             return
         if isinstance(formation, Formed) and formation.cluster_id.hex() != facts["cluster_id"]:
-            self._damage("catalog", "catalog", "is of another cluster than the identity")
+            self._damage("catalog", "catalog", "belongs to another cluster than the identity")
         if journal is None:
             return
         point = (applied, facts["applied_term"])

@@ -39,6 +39,6 @@ class Progress:
 def shortage_words(error: BaseException) -> str:
     """Return the message for a verification that ran out of descriptors or memory."""
     return (
-        f"not checked to the end ({str(error) or 'out of memory'}): that says nothing of the "
-        "directory; free memory or raise `ulimit -n`, and run it again"
+        f"not checked to the end ({str(error) or 'out of memory'}): this does not mean that the "
+        "directory is damaged; free memory or raise `ulimit -n`, and run it again"
     )

@@ -64,7 +64,7 @@ def completes_no_upload(status: int, code: str) -> Callable[[Handler], Handler]:
     return wrap
 
 
-def knows_no_conditions(upstream: Handler) -> Handler:
+def rejects_conditions(upstream: Handler) -> Handler:
     async def answer(request: Request) -> Response:
         if request.headers.keys() & _CONDITIONS:
             return refusal(501, "NotImplemented")
@@ -73,7 +73,7 @@ def knows_no_conditions(upstream: Handler) -> Handler:
     return answer
 
 
-def is_away_for_a_second(upstream: Handler) -> Handler:
+def has_no_backend_for_a_second(upstream: Handler) -> Handler:
     """For one second, return the 404 page of a load balancer that has no backend."""
     begin = 0.0
 
@@ -207,7 +207,7 @@ def weakens_etags(upstream: Handler) -> Handler:
     return answer
 
 
-def knows_only_the_basics(upstream: Handler) -> Handler:
+def supports_only_basic_operations(upstream: Handler) -> Handler:
     """Reject conditional requests, copies and multipart uploads."""
 
     async def answer(request: Request) -> Response:

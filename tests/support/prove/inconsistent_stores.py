@@ -45,7 +45,7 @@ class DropsIfNoneMatch:
         return await self._upstream(replace(request, headers=headers))
 
 
-class ForgetsPuts:
+class DropsPuts:
     """Acknowledges one PUT in five without forwarding it."""
 
     def __init__(self, upstream: Handler) -> None:
@@ -65,7 +65,7 @@ class ForgetsPuts:
         return await self._upstream(request)
 
 
-class ListsLate:
+class StaleListings:
     """Returns listings that are half a second stale."""
 
     def __init__(self, upstream: Handler) -> None:
@@ -83,7 +83,7 @@ class ListsLate:
         return late[-1] if late else known[0][1]
 
 
-class HalvesMultipart:
+class TruncatesMultipart:
     """Returns the first half of an object that was uploaded in parts."""
 
     def __init__(self, upstream: Handler) -> None:
@@ -96,7 +96,7 @@ class HalvesMultipart:
         return replace(response, body=response.body[: len(response.body) // 2])
 
 
-class RefusesWhatItDoes:
+class AppliesRejectedWrites:
     """Forwards every DELETE and copy, but returns 403 for about a third of them."""
 
     def __init__(self, upstream: Handler) -> None:
@@ -112,7 +112,7 @@ class RefusesWhatItDoes:
         return response
 
 
-class ForgetsCopies:
+class DropsCopies:
     """Acknowledges half of the copies with an invented ETag, without forwarding them.
 
     Only keys that are never overwritten are affected.
@@ -133,7 +133,7 @@ class ForgetsCopies:
         return await self._upstream(request)
 
 
-class LabelsLate:
+class StaleETags:
     """Returns the current body of an object with an ETag that is up to a second stale."""
 
     def __init__(self, upstream: Handler) -> None:
@@ -152,7 +152,7 @@ class LabelsLate:
         return replace(response, headers={**response.headers, "etag": etag})
 
 
-class Mislabels:
+class WrongETags:
     """Replaces the ETags in responses to ``method`` with random ones.
 
     It affects listings if ``is_list`` is set, and object requests otherwise.
@@ -196,7 +196,7 @@ class ListsTwice:
         return replace(response, body=begin + rows + rows + end)
 
 
-class ListsStrangers:
+class ListsUnwrittenKey:
     """Lists a key that was never written."""
 
     def __init__(self, upstream: Handler) -> None:

@@ -153,7 +153,10 @@ class MemoryStore:
         if "uploads" in request.query:
             name = f"u{self._random.getrandbits(64):x}"
             self._uploads[name] = Upload(key=request.key)
-            row = f"<InitiateMultipartUploadResult><UploadId>{name}</UploadId></InitiateMultipartUploadResult>"
+            row = (
+                f"<InitiateMultipartUploadResult><UploadId>{name}</UploadId>"
+                "</InitiateMultipartUploadResult>"
+            )
             return Response(body=row.encode())
         name = request.query["uploadId"]
         upload = self._uploads.get(name)
@@ -167,7 +170,8 @@ class MemoryStore:
             return Response(status=204)
         if request.method == "GET":
             rows = "".join(
-                f"<Part><PartNumber>{number}</PartNumber><ETag>{md5(body)}</ETag><Size>{len(body)}</Size></Part>"
+                f"<Part><PartNumber>{number}</PartNumber><ETag>{md5(body)}</ETag>"
+                f"<Size>{len(body)}</Size></Part>"
                 for number, body in sorted(upload.parts.items())
             )
             return Response(body=f"<ListPartsResult>{rows}</ListPartsResult>".encode())
@@ -323,7 +327,8 @@ async def _read(reader: asyncio.StreamReader) -> Request | None:
         name: values[0] for name, values in parse_qs(parts.query, keep_blank_values=True).items()
     }
     return Request(
-        method=method, target=target, bucket=bucket, key=unquote(key), query=query, headers=headers, body=body
+        method=method, target=target, bucket=bucket, key=unquote(key), query=query,
+        headers=headers, body=body,
     )  # fmt: skip
 
 
