@@ -201,6 +201,6 @@ class LocalCluster:
             if time.monotonic() > end:
                 log = node.log_path.read_text(errors="replace").strip().splitlines()[-1:]
                 raise NodeTrouble(
-                    f"timed out after {_READY_S:.0f} s waiting for {what}; {node.name} logged: {log}"
+                    f"timed out after {_READY_S:.0f} s waiting for {what}; {node.name} log: {log}"
                 )
             await asyncio.sleep(_LOOK_S)
