@@ -248,7 +248,7 @@ def test_each_version_of_a_lost_blob_is_listed_until_deleted(tmp_path: Path) -> 
         assert cluster.stop_node(node) == 0
         verified = run_sos("verify", str(node.data))
         assert verified.returncode == 1
-        assert "no member is known to have a good copy" in verified.stdout
+        assert "no member is known to have an intact replica" in verified.stdout
         assert verified.stdout.splitlines()[-1].startswith("delete nothing, and start the node")
         file.write_bytes(sound)
         verified = run_sos("verify", str(node.data))

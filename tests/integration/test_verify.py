@@ -300,7 +300,7 @@ def test_harmless_findings_are_notes(stopped: Stopped, tmp_path: Path) -> None:
 
     assert report.is_clean, report.findings
     notes = " ".join(finding.line() for finding in report.findings)
-    for fragment in ("is a copy", "not counted here", "no name of a blob"):
+    for fragment in ("is a copy", "does not list this replica", "not a valid blob name"):
         assert fragment in notes
 
 

@@ -489,7 +489,7 @@ def lock_stopped(disk: Disk, path: str) -> Lock:
         except OSError as error:
             raise StartRefused(f"data directory {path} cannot be read: {error.strerror}") from error
         if IDENTITY_NAME not in names and LOCK_NAME not in names:
-            raise StartRefused(f"{path!r} is no data directory of a node: it has no identity")
+            raise StartRefused(f"{path!r} is not a data directory: it has no identity")
     return lock_directory(disk, path)
 
 
@@ -550,7 +550,7 @@ def _refuse_others_files(disk: Disk, path: str) -> None:
     for part in (os.path.join(path, name) for name in PARTS):
         if disk.exists(part) and (not disk.is_directory(part) or disk.listing(part)):
             raise StartRefused(
-                f"{part} is not empty, and {path} is no data directory of a node: remove it, or "
+                f"{part} is not empty, and {path} is not a data directory: remove it, or "
                 "choose another --data"
             )
 

@@ -354,7 +354,7 @@ def _identity_or_none(disk: Disk, path: str, name: str | None) -> Identity | Non
 def _identity_of(disk: Disk, path: str) -> FoundIdentity:
     found = read_identity(disk, path)
     if found is None:
-        raise StartRefused(f"{path} is no data directory of a node: it has no identity")
+        raise StartRefused(f"{path} is not a data directory: it has no identity")
     return found
 
 

@@ -116,7 +116,9 @@ def _locked(path: Path) -> Iterator[None]:
             raise NotVerifiable(f"{path} is not a data directory: it has no identity")
         yield
         if os.path.lexists(path / LOCK_NAME):
-            raise NotVerifiable(f"{path} was used during the check: the findings are not reliable")
+            raise NotVerifiable(
+                f"{path} was opened by another process meanwhile: the findings are not reliable"
+            )
         return
     try:
         try:
@@ -241,7 +243,7 @@ class _Verification:
             self._note("identity", "identity", "excluded by `sos recover`: the node cannot start")
         if identity.knows_more:
             self._note(
-                "identity", "identity", "has writes that a majority lost: the node cannot start"
+                "identity", "identity", "has writes that a majority forgot: the node cannot start"
             )
         note = quarantine.read_note(disk, str(self._path))
         if note is not None and note.is_about(identity):

@@ -91,7 +91,7 @@ def test_ctrl_c_during_imports_prints_no_traceback(module: str) -> None:
         (["scrub", "--admin", "127.0.0.1:1"], "no answer from the admin listener"),
         (["scrub", "--now", "--data", "/nonexistent"], "cannot be read"),
         (["verify", "/nonexistent"], "no such directory"),
-        (["verify", "/usr"], "no data directory of a node"),
+        (["verify", "/usr"], "is not a data directory"),
         (["rejoin", "/nonexistent", "--yes"], "cannot be used"),
         (["recover", "/nonexistent", "--only", "n1"], "cannot be used"),
         (["recover", "/nonexistent"], "Missing option '--only'"),
@@ -201,9 +201,9 @@ def test_a_command_without_its_subcommand_shows_its_help(arguments: list[str]) -
 
 def test_damage_and_epoch_errors_name_the_next_step(tmp_path: Path) -> None:
     """Each message names the next step, and a directory that is not a node's stays untouched."""
-    _assert_one_line(_sos(["rejoin", str(tmp_path), "--yes"]), "no data directory of a node")
-    _assert_one_line(_sos(["recover", str(tmp_path), "--only", "n1"]), "no data directory of a")
-    _assert_one_line(_sos(["rejoin", str(tmp_path)]), "no data directory of a node")
+    _assert_one_line(_sos(["rejoin", str(tmp_path), "--yes"]), "is not a data directory")
+    _assert_one_line(_sos(["recover", str(tmp_path), "--only", "n1"]), "is not a data directory")
+    _assert_one_line(_sos(["rejoin", str(tmp_path)]), "is not a data directory")
     node = tmp_path / "node"
     node.mkdir()
     (node / "lock").touch()
