@@ -490,8 +490,8 @@ async def measure_return(figures: Figures, cluster: object, seconds: float) -> N
 
 async def measure_scrub(figures: Figures, cluster: object, bench: Bench, mib: int) -> None:
     """Measure a full-speed scrub on all nodes at once."""
-    from sos.admin.client import ask
-    from sos.config.model import Address
+    from sos.admin.client import send_request
+    from sos.net.address import Address
     from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster
 
     assert isinstance(cluster, Cluster)
@@ -501,11 +501,11 @@ async def measure_scrub(figures: Figures, cluster: object, bench: Bench, mib: in
     await asyncio.to_thread(cluster.wait_in_sync, deadline_s=120)
     admin = Address(host="127.0.0.1", port=cluster.nodes[0].admin_port)
     answer = await asyncio.to_thread(
-        ask, admin, "POST", "/scrub", body={}, root_secret_key=ROOT_SECRET_KEY
+        send_request, admin, "POST", "/scrub", body={}, root_secret_key=ROOT_SECRET_KEY
     )
     request = answer.body["request"]
     while True:
-        rows = (await asyncio.to_thread(ask, admin, "GET", "/scrub")).body["nodes"]
+        rows = (await asyncio.to_thread(send_request, admin, "GET", "/scrub")).body["nodes"]
         if all(row.get("request") == request and row["is_done"] for row in rows):
             break
         await asyncio.sleep(0.1)

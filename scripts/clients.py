@@ -536,7 +536,7 @@ def run_all(
     clients: list[Client], *, compat: str, plain_only: bool, has_tls: bool, is_virtual: bool
 ) -> list[Outcome]:
     """Run each client against the cluster, then again while the nodes restart in turn."""
-    from tests.compat.clients.turns import Turns
+    from tests.compat.clients.load_balancer import LoadBalancer
     from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
     from tests.support.s3.tls import make_signed_certificate
 
@@ -550,7 +550,7 @@ def run_all(
             flags += ["--s3-tls-cert", str(certificate), "--s3-tls-key", str(key)]
         with (
             Cluster(Path(directory), flags=flags) as cluster,
-            Turns([node.s3_port for node in cluster.nodes]) as turns,
+            LoadBalancer([node.s3_port for node in cluster.nodes]) as turns,
         ):
             cluster.start()
             for client in clients:

@@ -146,7 +146,7 @@ class Walkthrough:
         body: bytes = b"",
         query: tuple[tuple[str, str], ...] = (),
     ) -> tuple[int, bytes, str]:
-        from sos.cli.presign import presign
+        from sos.cli.demo_examples import presign
 
         path = f"/{BUCKET}/{quote(key, safe='/-_.~')}" if key else f"/{BUCKET}"
         url = presign(

@@ -55,7 +55,7 @@ def main() -> int:
                 _shrink(report, arguments.minutes * 60)
         elif runs == 1 and not arguments.json:
             print(f"seed {seed}: trace {report.digest}", flush=True)
-        progress.tell(lambda: f"{runs} runs, {virtual_s:.0f} virtual seconds, {len(bad)} bad")  # noqa: B023
+        progress.report(lambda: f"{runs} runs, {virtual_s:.0f} virtual seconds, {len(bad)} bad")  # noqa: B023
     wall_s, cpu_s = time.monotonic() - started, time.process_time()
     is_of_nodes = not (arguments.engines or arguments.catalog or arguments.members)
     never = missing(counts, runs) if is_of_nodes else []

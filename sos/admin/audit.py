@@ -10,7 +10,7 @@ from typing import Final
 from sos.admin.authentication import Caller, NotAuthenticated
 from sos.admin.messages import JsonObject, Request, Response
 from sos.base.clock import Clock
-from sos.base.telemetry import Seldom, log
+from sos.base.telemetry import RateLimitedLog, log
 
 _POLL_GAP_S_MAX: Final = 10.0
 
@@ -31,7 +31,7 @@ class AuditLog:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._throttled_log = Seldom(clock)
+        self._throttled_log = RateLimitedLog(clock)
         self._last_poll: JsonObject = {}
         self._last_poll_s = -inf
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, ClassVar, Final, Protocol
 
 from sos.admin import directory_proof
 from sos.admin.messages import Request
-from sos.admin.proof import CHALLENGE_HEADER, SIGNATURE_HEADER, Challenges, Proof
+from sos.admin.signing import CHALLENGE_HEADER, SIGNATURE_HEADER, Challenges, RequestSignature
 from sos.config.cluster_key import plain_key
 
 if TYPE_CHECKING:
@@ -85,7 +85,7 @@ class Caller:
     """The signer of a request. ``access_key`` is empty unless a root key signed."""
 
     credential: Credential
-    proof: Proof
+    proof: RequestSignature
     access_key: str = ""
 
 
@@ -169,7 +169,7 @@ class Authenticator:
     def _signer(self, request: Request, policy: AuthPolicy, root: AccessKeyRecord) -> Caller | None:
         """Return the signer, if it is known. Raises: Forbidden, if a revoked ``root`` signed."""
         for credential, secret in self._secrets(request, policy, root):
-            proof = Proof.verified(
+            proof = RequestSignature.verified(
                 secret,
                 method=request.method,
                 path=request.path,

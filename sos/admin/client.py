@@ -11,11 +11,11 @@ from typing import Any, Final
 
 from sos.admin.fallback_server import WAITING_FIELD
 from sos.admin.messages import JsonObject
-from sos.admin.proof import CHALLENGE_PATH, RANDOM_BYTES, Proof
+from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
 from sos.base.errors import SosError
-from sos.config.loader import Address
+from sos.net.address import Address
 
-ANSWER_S_MAX: Final = 15.0
+RESPONSE_S_MAX: Final = 15.0
 _MESSAGE_CHARS_MAX: Final = 400
 _ADDRESS_ADVICE: Final = "give the address of the node's admin listener (its --admin, or SOS_ADMIN)"
 
@@ -27,11 +27,11 @@ class AdminUnreachable(SosError):
     """The admin port did not respond."""
 
 
-class AnswerLost(AdminUnreachable):
+class ResponseLost(AdminUnreachable):
     """A signed request got no response, so the node may have carried it out."""
 
 
-class WaitsForRoom(AdminUnreachable):
+class WaitingForDiskSpace(AdminUnreachable):
     """Only the supervisor responds. It restarts the node once the disk has free space."""
 
 
@@ -40,7 +40,7 @@ class AdminRefused(SosError):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AdminAnswer:
+class AdminResponse:
     """A response. ``body`` is the decoded JSON, or the text if the body is not JSON."""
 
     status: int
@@ -67,15 +67,15 @@ def fixed_secret(secret: str) -> SecretSource:
     return lambda _: nullcontext(secret)
 
 
-def ask(
+def send_request(
     address: Address,
     method: str,
     path: str,
     *,
     body: JsonObject | None = None,
     root_secret_key: str | None = None,
-    timeout_s: float = ANSWER_S_MAX,
-) -> AdminAnswer:
+    timeout_s: float = RESPONSE_S_MAX,
+) -> AdminResponse:
     """Send one request, signed if ``root_secret_key`` is given.
 
     Raises: AdminUnreachable, AdminRefused.
@@ -83,20 +83,20 @@ def ask(
     payload = b"" if body is None else json.dumps(body).encode()
     if root_secret_key is not None:
         source = fixed_secret(root_secret_key)
-        return ask_signed(address, method, path, payload, source, timeout_s=timeout_s)
+        return send_signed(address, method, path, payload, source, timeout_s=timeout_s)
     with closing(_Connection(address, timeout_s)) as connection:
         return _decode(*connection.request(method, path, payload, {}))
 
 
-def ask_signed(
+def send_signed(
     address: Address,
     method: str,
     path: str,
     payload: bytes,
     source: SecretSource,
     *,
-    timeout_s: float = ANSWER_S_MAX,
-) -> AdminAnswer:
+    timeout_s: float = RESPONSE_S_MAX,
+) -> AdminResponse:
     """Fetch a challenge, send one signed request and unseal the response.
 
     Raises: AdminUnreachable, AdminRefused, and what ``source`` raises.
@@ -104,13 +104,13 @@ def ask_signed(
     with closing(_Connection(address, timeout_s)) as connection:
         challenge, nonce = connection.challenge(), secrets.token_hex(RANDOM_BYTES)
         with source(challenge) as secret:
-            proof = Proof.of(
+            proof = RequestSignature.of(
                 secret, challenge=challenge, nonce=nonce, method=method, path=path, body=payload
             )
             try:
                 status, body = connection.request(method, path, payload, proof.headers)
             except AdminUnreachable as error:
-                raise AnswerLost(f"{error}; the request may have been applied") from error
+                raise ResponseLost(f"{error}; the request may have been applied") from error
     plaintext = proof.unseal(body) if status == 200 else body
     if plaintext is None:
         raise AdminRefused(
@@ -119,7 +119,7 @@ def ask_signed(
     return _decode(status, plaintext)
 
 
-def ask_document(
+def request_json(
     address: Address,
     method: str,
     path: str,
@@ -127,7 +127,7 @@ def ask_document(
     body: JsonObject | None = None,
     root_secret_key: str | None = None,
     has: str | None = None,
-    timeout_s: float = ANSWER_S_MAX,
+    timeout_s: float = RESPONSE_S_MAX,
 ) -> JsonObject:
     """Send one request and return the JSON object of its 200 response.
 
@@ -136,7 +136,7 @@ def ask_document(
 
     Raises: AdminUnreachable, AdminRefused.
     """
-    response = ask(
+    response = send_request(
         address, method, path, body=body, root_secret_key=root_secret_key, timeout_s=timeout_s
     )
     if response.status != 200:
@@ -170,7 +170,7 @@ class _Connection:
         if body.startswith(b"<?xml"):
             raise AdminUnreachable(f"{self._address} is an S3 port: {_ADDRESS_ADVICE}")
         if status == 503 and (response := _decode(status, body)).field(WAITING_FIELD):
-            raise WaitsForRoom(response.message)
+            raise WaitingForDiskSpace(response.message)
         return status, body
 
     def challenge(self) -> str:
@@ -196,8 +196,8 @@ def _not_a_node(address: Address) -> AdminRefused:
     return AdminRefused(f"the server at {address} is not a node: {_ADDRESS_ADVICE}")
 
 
-def _decode(status: int, body: bytes) -> AdminAnswer:
+def _decode(status: int, body: bytes) -> AdminResponse:
     try:
-        return AdminAnswer(status=status, body=json.loads(body))
+        return AdminResponse(status=status, body=json.loads(body))
     except (ValueError, RecursionError):
-        return AdminAnswer(status=status, body=body.decode(errors="replace"))
+        return AdminResponse(status=status, body=body.decode(errors="replace"))

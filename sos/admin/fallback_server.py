@@ -17,7 +17,7 @@ _REQUEST_BYTES_MAX: Final = 64 * 1024
 _DEFER_ACCEPT_S: Final = 5  # how long the kernel holds back a connection that has sent nothing
 
 
-class StandIn:
+class FallbackServer:
     """Answers every request with 503 and ``message``. Takes ownership of ``listener``."""
 
     def __init__(self, listener: socket.socket, message: str) -> None:

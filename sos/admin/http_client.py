@@ -8,7 +8,7 @@ from typing import Final
 
 import aiohttp
 
-from sos.config.loader import Address
+from sos.net.address import Address
 
 _RESPONSE_BYTES_MAX: Final = 16 * 1024 * 1024
 

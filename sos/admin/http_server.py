@@ -20,7 +20,7 @@ from aiohttp.http_exceptions import LineTooLong
 from sos.admin.messages import READ_METHODS, Request, RequestHandler, Response
 from sos.base.limits import LISTEN_BACKLOG
 from sos.base.telemetry import log
-from sos.net.connection_limits import giving_way, places
+from sos.net.connection_limits import choose_evictions, connection_limit
 
 _HEAD_BYTES_MAX: Final = 16 * 1024
 _HEADERS_MAX: Final = 100
@@ -165,9 +165,9 @@ class _ConnectionTable:
                 break
         self._tasks[connection] = task
         evictable = [other for other in self._tasks if not other.is_mutating]
-        slots = places(_CONNECTIONS_MAX, share=_DESCRIPTOR_SHARE)
+        slots = connection_limit(_CONNECTIONS_MAX, share=_DESCRIPTOR_SHARE)
         slots = max(slots - (len(self._tasks) - len(evictable)), 0)
-        for evicted in giving_way(evictable, attrgetter("host"), most=slots):
+        for evicted in choose_evictions(evictable, attrgetter("host"), most=slots):
             self._tasks.pop(evicted).cancel()
 
     def mark_served(self, connection: _Connection) -> None:

@@ -23,8 +23,8 @@ from sos.admin.authentication import (
 )
 from sos.admin.backend import ACCESS_LEVELS, ROOT_ACCOUNT, KeyLimits, KeyRow
 from sos.admin.messages import JsonObject, Response, error_response, json_response
-from sos.admin.proof import CHALLENGE_PATH
 from sos.admin.routing import Call, NotInCluster, PublicCall, RouteTable, Scheduling
+from sos.admin.signing import CHALLENGE_PATH
 from sos.base.errors import Unavailable
 
 ROUTES: Final = RouteTable()

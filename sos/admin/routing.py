@@ -14,7 +14,7 @@ from sos.admin.audit import Audit
 from sos.admin.authentication import ROOT_KEY_ONLY, AuthPolicy, Caller
 from sos.admin.backend import AdminBackend, KeyStore
 from sos.admin.messages import READ_METHODS, JsonObject, Response, error_response
-from sos.admin.proof import Challenges
+from sos.admin.signing import Challenges
 
 Body = TypeVar("Body")
 

@@ -10,9 +10,9 @@ from sos.admin.audit import AuditLog
 from sos.admin.authentication import Authenticator, NotAuthenticated
 from sos.admin.backend import AdminBackend
 from sos.admin.messages import READ_METHODS, Request, Response, error_response, json_response
-from sos.admin.proof import Challenges
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Body, Call, NotInCluster, PublicCall, PublicRoute, Route, Scheduling
+from sos.admin.signing import Challenges
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import FatalStop, OutcomeUnknown, Unavailable, shortage_of
 

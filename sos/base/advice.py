@@ -15,7 +15,7 @@ REJOIN_ADVICE: Final = (
 )
 
 # Shown before an operator gives up blobs of which no member has an intact replica.
-OTHER_COPIES_ADVICE: Final = (
+OTHER_REPLICAS_ADVICE: Final = (
     "a former member may still have them: start any node that went down while it was "
     "rebuilding; on a node that was removed or left out by `sos recover`, run "
     "`sos rejoin DIR`, start it, and run `sos member add`"
@@ -28,7 +28,7 @@ KEEP_ADVICE: Final = (
 )
 
 # `sos doctor` recognizes the stalled-leader warning by this text, also from older nodes.
-NO_WRITES_WORDS: Final = "takes writes, and has completed none"
+STALLED_LEADER_TEXT: Final = "takes writes, and has completed none"
 
 
 def without_advice(why: str) -> str:

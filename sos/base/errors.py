@@ -6,12 +6,6 @@ import errno
 from typing import Final
 
 from sos.base import advice
-from sos.base.advice import KEEP_ADVICE as KEEP_ADVICE  # moved
-from sos.base.advice import LOST_DIRECTORY_ADVICE as LOST_DIRECTORY_ADVICE  # moved
-from sos.base.advice import NO_WRITES_WORDS as NO_WRITES_WORDS  # moved
-from sos.base.advice import OTHER_COPIES_ADVICE as OTHER_COPIES_ADVICE  # moved
-from sos.base.advice import REJOIN_ADVICE as REJOIN_ADVICE  # moved
-from sos.base.advice import without_advice as without_advice  # moved
 
 EXIT_USAGE: Final = 2  # Invalid flags, configuration, seed list or key. Nothing was written.
 # EX_CANTCREAT: a write (not a sync) of the core found the disk full. The supervisor waits for
@@ -82,11 +76,11 @@ class Shortage(Unavailable):
     """A library ran out of memory, descriptors or reader slots. This does not imply corruption."""
 
 
-class ClockOff(Unavailable):
+class ExcessiveClockSkew(Unavailable):
     """This node's clock differs from those of its peers, and the operation depends on the time."""
 
 
-class NotYet(Unavailable):
+class FeatureNotEnabled(Unavailable):
     """A member runs a release that does not support this operation. Nothing was proposed."""
 
 
@@ -106,7 +100,7 @@ class Corruption(SosError):
     """Stored bytes fail their checksum. The replica is quarantined and another is read."""
 
 
-class BadRow(Corruption):
+class CorruptRow(Corruption):
     """A catalog row fails its checksum. Unlike a lost or stale page, every read detects this."""
 
     def __init__(self, message: str, row_key: bytes, value: bytes) -> None:
@@ -166,7 +160,7 @@ def first_error(group: ExceptionGroup[Exception]) -> Exception:
     return error
 
 
-class MadeByNewer(FatalStop):
+class NewerFormat(FatalStop):
     """A valid file or log entry was written by a newer release. It is left untouched.
 
     This is a FatalStop because such an entry can also arrive from a peer while the node runs.
@@ -189,14 +183,14 @@ class DiskFull(SosError, OSError):
     """A write failed with ENOSPC or EDQUOT. No part of it counts, and the caller may retry."""
 
 
-class Removed(FatalStop):
+class NodeRemoved(FatalStop):
     """A committed member list removed this node. It may finish its requests before it exits."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, exit_code=EXIT_REMOVED)
 
 
-class MajorityForgot(FatalStop):
+class MajorityLostWrites(FatalStop):
     """This node has acknowledged entries that a majority lacks.
 
     Its directory must be neither used nor emptied until an operator decides what to do.

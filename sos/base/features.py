@@ -12,21 +12,25 @@ from __future__ import annotations
 
 from typing import Final
 
-from sos.base.errors import MadeByNewer, NotYet
+from sos.base.errors import FeatureNotEnabled, NewerFormat
 
-FIRST: Final = 1  # Also the level of a release that reports none.
-SECOND: Final = 2  # Multipart uploads, versions, tags, bucket settings and restricted keys.
-THIRD: Final = 3  # Accounts, access settings, lifecycle and object lock.
-FOURTH: Final = 4  # Inline bodies are cut to fill whole catalog pages.
-FIFTH: Final = 5  # Command numbers, and thus version ids, are not reused after `sos recover`.
-SIXTH: Final = 6  # The uploads of a deleted bucket are removed incrementally.
+LEVEL_BASE: Final = 1  # Also the level of a release that reports none.
+LEVEL_MULTIPART: Final = (
+    2  # Multipart uploads, versions, tags, bucket settings and restricted keys.
+)
+LEVEL_ACCESS_CONTROL: Final = 3  # Accounts, access settings, lifecycle and object lock.
+LEVEL_PAGED_INLINE: Final = 4  # Inline bodies are cut to fill whole catalog pages.
+LEVEL_RECOVERY_EPOCH: Final = (
+    5  # Command numbers, and thus version ids, are not reused after `sos recover`.
+)
+LEVEL_DEFERRED_CLEANUP: Final = 6  # The uploads of a deleted bucket are removed incrementally.
 # Exactly-once conditional writes, storage classes, keys for objects only, root key rotation.
-SEVENTH: Final = 7
-LEVEL: Final = SEVENTH  # The highest level that this build can apply.
-UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
+LEVEL_IDEMPOTENT_WRITES: Final = 7
+LEVEL: Final = LEVEL_IDEMPOTENT_WRITES  # The highest level that this build can apply.
+LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
 
-class StorageClassNotYet(NotYet):
+class StorageClassNotYet(FeatureNotEnabled):
     """A write names a storage class other than STANDARD, and a member is below level 7."""
 
     def __init__(self, message: str, storage_class: str) -> None:
@@ -35,13 +39,13 @@ class StorageClassNotYet(NotYet):
 
 
 def check_level(what: str, level: int) -> None:
-    """Raise MadeByNewer if this build cannot apply ``level``."""
+    """Raise NewerFormat if this build cannot apply ``level``."""
     if level > LEVEL:
-        shown = "unknown to this one" if level >= UNKNOWN else f"feature level {level}"
-        raise MadeByNewer(what, shown)
+        shown = "unknown to this one" if level >= LEVEL_UNKNOWN else f"feature level {level}"
+        raise NewerFormat(what, shown)
 
 
 def check_version(what: str, version: object, known: int) -> None:
-    """Raise MadeByNewer if ``version`` is above ``known``. Verify the data's checksum first."""
+    """Raise NewerFormat if ``version`` is above ``known``. Verify the data's checksum first."""
     if isinstance(version, int) and version > known:
-        raise MadeByNewer(what, f"version {version}")
+        raise NewerFormat(what, f"version {version}")

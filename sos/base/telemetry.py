@@ -25,8 +25,6 @@ from math import isfinite
 from typing import Any, Final, TextIO
 
 from sos.base.clock import Clock
-from sos.base.metrics import Metrics as Metrics  # moved
-from sos.base.metrics import render as render  # moved
 
 _LEVELS: Final = {"debug": 10, "info": 20, "warning": 30, "error": 40}
 _REQUEST_ID: ContextVar[str] = ContextVar("sos_request_id", default="")
@@ -173,7 +171,7 @@ def _plain(value: object) -> object:
 log: Final = Log()
 
 
-class Seldom:
+class RateLimitedLog:
     """Rate-limits warnings that remote parties can trigger: one per event and kind per minute."""
 
     def __init__(self, clock: Clock) -> None:

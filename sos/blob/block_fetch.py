@@ -41,7 +41,7 @@ _READ_AHEAD_BLOCKS_MAX: Final = 32
 class BlobRead:
     """A read of one blob, with the size, checksum and holders that the catalog records.
 
-    ``is_copy`` marks a resync read, for which no client waits. ``allow_quarantined`` allows intact
+    ``is_resync`` marks a resync read, for which no client waits. ``allow_quarantined`` allows intact
     blocks to come from quarantined replicas.
     """
 
@@ -51,7 +51,7 @@ class BlobRead:
         "block_count",
         "crc64",
         "holders",
-        "is_copy",
+        "is_resync",
         "size_bytes",
     )
 
@@ -62,10 +62,10 @@ class BlobRead:
         crc64: bytes,
         holders: Sequence[PeerAddress],
         *,
-        is_copy: bool = False,
+        is_resync: bool = False,
     ) -> None:
-        self.is_copy = is_copy
-        self.allow_quarantined = is_copy
+        self.is_resync = is_resync
+        self.allow_quarantined = is_resync
         self.blob_id = blob_id
         self.size_bytes = size_bytes
         self.crc64 = crc64
@@ -206,7 +206,7 @@ class BlockFetcher:
         allow_quarantined: bool = False,
     ) -> Blocks:
         if source is not None:
-            if wanted.is_copy:
+            if wanted.is_resync:
                 read_peer = self._from_peer_with_read_ahead
             elif wanted.size_bytes > _SMALL_BYTES:
                 read_peer = self._from_peer_with_slot
@@ -294,7 +294,7 @@ class BlockFetcher:
             wanted.blob_id,
             start,
             end,
-            is_copy=wanted.is_copy,
+            is_resync=wanted.is_resync,
             any_of=wanted.crc64 if allow_quarantined else None,
         ) as answer:
             head = answer.head

@@ -39,7 +39,7 @@ class WrittenBlob:
     holders: tuple[NodeId, ...]
 
 
-class Upload:
+class FanOut:
     """One write in progress, with a replica stream for each member."""
 
     def __init__(self, *, blob_id: BlobId, quorum: int, clock: Clock) -> None:

@@ -23,8 +23,7 @@ from sos.base.limits import (
     PEER_BODY_IDLE_S_MAX,
 )
 from sos.base.telemetry import log
-from sos.blob.fanout import Upload, WrittenBlob
-from sos.blob.memory_budget import UploadRoom
+from sos.blob.fanout import FanOut, WrittenBlob
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerAddress
@@ -32,6 +31,7 @@ from sos.blob.slow_peers import SlowPeers
 from sos.blob.store.buffers import PAGE_BYTES, aligned_buffer, is_aligned
 from sos.blob.store.files import BlobFiles
 from sos.blob.store.format import Buffer
+from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import BlobId, NodeId
 
 # This size divides a block, and is large enough to amortize framing and thread handoffs.
@@ -61,7 +61,7 @@ class BlobWriter:
         is_named: Callable[[BlobId], bool],
         on_late_holder: Callable[[BlobId, NodeId], None],
         clock: Clock | None = None,
-        room: UploadRoom | None = None,
+        room: UploadMemory | None = None,
     ) -> None:
         """``is_named`` returns whether the local catalog references a blob.
 
@@ -74,7 +74,7 @@ class BlobWriter:
         self._is_named = is_named
         self._on_late_holder = on_late_holder
         self._clock = clock or SystemClock()
-        self._room = room or UploadRoom()
+        self._room = room or UploadMemory()
         self._slow_peers = SlowPeers(self._clock, buffer_bytes_max=self._room.held_bytes_max)
         self._background: set[asyncio.Task[None]] = set()
 
@@ -95,13 +95,13 @@ class BlobWriter:
         QueueFull (no memory for another upload), FatalStop.
         """
         assert quorum >= 1
-        upload = Upload(quorum=quorum, clock=self._clock, blob_id=blob_id)
+        upload = FanOut(quorum=quorum, clock=self._clock, blob_id=blob_id)
         with self._room.upload(), self._slow_peers.watching(upload):
             return await self._write(upload, chunks, members, quorum)
 
     async def _write(
         self,
-        upload: Upload,
+        upload: FanOut,
         chunks: AsyncIterator[Buffer],
         members: Sequence[PeerAddress],
         quorum: int,
@@ -175,7 +175,7 @@ class BlobWriter:
         return self._peers.is_suspect(node) or self._slow_peers.is_late(node)
 
     def _track_stragglers(
-        self, upload: Upload, members: Sequence[PeerAddress], quorum_at: float, took_s: float
+        self, upload: FanOut, members: Sequence[PeerAddress], quorum_at: float, took_s: float
     ) -> None:
         """Record each member's lag, and keep following the streams that have not finished.
 
@@ -192,7 +192,7 @@ class BlobWriter:
             if stream.is_alive and self._slow_peers.linger(stream):
                 self._spawn(self._await_late(stream, upload, quorum_at))
 
-    async def _await_late(self, stream: ReplicaStream, upload: Upload, quorum_at: float) -> None:
+    async def _await_late(self, stream: ReplicaStream, upload: FanOut, quorum_at: float) -> None:
         await asyncio.wait((stream.task,), timeout=BLOB_DURABLE_S_MAX)
         self._slow_peers.finished(stream.node, behind_s=self._clock.monotonic() - quorum_at)
         self._slow_peers.ended(stream)
@@ -201,7 +201,7 @@ class BlobWriter:
         else:
             stream.abort_stream("replica did not finish in time")
 
-    def _undo(self, upload: Upload, members: Sequence[PeerAddress]) -> None:
+    def _undo(self, upload: FanOut, members: Sequence[PeerAddress]) -> None:
         """Clean up a failed write: abort running streams, and delete committed replicas."""
         addresses = {member.node: member for member in members}
         for stream in upload.streams:

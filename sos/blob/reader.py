@@ -16,7 +16,7 @@ from sos.blob.block_fetch import BlobRead, BlockFetcher, Blocks
 from sos.blob.rate_limit import unthrottled
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerAddress
-from sos.blob.rpc.pin_keeper import Pinning
+from sos.blob.rpc.pin_keeper import PinKeeper
 from sos.blob.store.files import BlobFiles
 from sos.catalog.schema.model import BlobId, NodeId
 
@@ -32,7 +32,7 @@ class BlobStream:
         self,
         first: memoryview | None,
         rest: Blocks,
-        pinning: Pinning,
+        pinning: PinKeeper,
         *,
         read_from: Callable[[int], Blocks],
     ) -> None:
@@ -159,9 +159,9 @@ class BlobReader:
             raise _unverified(blob_id)
         return False
 
-    def pin(self, copies: Sequence[tuple[BlobId, Sequence[PeerAddress]]]) -> Pinning:
+    def pin(self, copies: Sequence[tuple[BlobId, Sequence[PeerAddress]]]) -> PinKeeper:
         """Pin blobs at their holders for a slow reader, until the result is stopped."""
-        return Pinning(self._files, self._peers, self_id=self._self_id, copies=copies)
+        return PinKeeper(self._files, self._peers, self_id=self._self_id, copies=copies)
 
     async def close(self) -> None:
         """Wait until the corrupt replicas found so far are quarantined."""

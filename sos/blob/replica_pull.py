@@ -58,7 +58,7 @@ class ReplicaPuller:
         """
         others = [holder for holder in holders if holder.node != self._self_id]
         sources = least_busy_first(others, self._pulling, blob_id)
-        wanted = BlobRead(blob_id, size_bytes, crc64, sources, is_copy=True)
+        wanted = BlobRead(blob_id, size_bytes, crc64, sources, is_resync=True)
         asked = Counter(source.node for source in sources[:1])
         self._pulling += asked
         try:
@@ -85,8 +85,8 @@ class ReplicaPuller:
         ``resume`` resumes the partial download of an earlier attempt. Raises: DamagedCopy.
         """
         size_bytes, stop = wanted.size_bytes, wanted.block_count
-        async with self._files.create(wanted.blob_id, is_copy=True) as sink:
-            begun = await sink.go_on(size_bytes, throttle) if resume else 0
+        async with self._files.create(wanted.blob_id, is_resync=True) as sink:
+            begun = await sink.resume(size_bytes, throttle) if resume else 0
             first = block_count(begun)
             async with aclosing(self._blocks.fetch(wanted, first, stop, local=False)) as blocks:
                 async for block in blocks:

@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from sos.base.clock import Clock
-from sos.blob.fanout import Upload
+from sos.blob.fanout import FanOut
 from sos.blob.replica_stream import ReplicaStream
 from sos.catalog.schema.model import NodeId
 
@@ -44,7 +44,7 @@ class SlowPeers:
         """All uploads pause while more than ``buffer_bytes_max`` is buffered."""
         self._clock = clock
         self._buffer_bytes_max = buffer_bytes_max
-        self._uploads: dict[Upload, None] = {}
+        self._uploads: dict[FanOut, None] = {}
         # Streams that outlive their write, with the time at which the write returned.
         self._lingering: defaultdict[NodeId, dict[ReplicaStream, float]] = defaultdict(dict)
         self._polled_at = float("-inf")
@@ -71,7 +71,7 @@ class SlowPeers:
         return len(self._uploads)
 
     @contextmanager
-    def watching(self, upload: Upload) -> Iterator[None]:
+    def watching(self, upload: FanOut) -> Iterator[None]:
         """Track ``upload`` for the duration of the block."""
         self._uploads[upload] = None
         try:

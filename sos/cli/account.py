@@ -8,7 +8,7 @@ import click
 
 from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED, admin_option
-from sos.config.loader import Address
+from sos.net.address import Address
 
 
 @click.group()

@@ -12,14 +12,14 @@ from typing import Any, TypeVar
 
 import click
 
-from sos.admin.client import ask_document
+from sos.admin.client import request_json
 from sos.admin.messages import JsonObject
 from sos.cli.options import DIRECTORY, fail
 from sos.config import root_keys_file
+from sos.config.assembly import read_cluster_key
 from sos.config.cluster_key import plain_key
-from sos.config.loader import Address
-from sos.config.settings import parse_root_secret
-from sos.config.user_files import read_cluster_key
+from sos.config.parsers import parse_root_secret
+from sos.net.address import Address
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
@@ -91,7 +91,7 @@ def request_as_root(
     admin: Address, data: str | None, method: str, path: str, body: JsonObject
 ) -> JsonObject:
     """Send a signed request and return its JSON result. Any failure ends the command."""
-    return ask_document(admin, method, path, body=body, root_secret_key=root_secret(data))
+    return request_json(admin, method, path, body=body, root_secret_key=root_secret(data))
 
 
 def list_as_root(admin: Address, data: str | None, resource: str, *, by: str) -> list[JsonObject]:

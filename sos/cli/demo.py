@@ -15,20 +15,21 @@ from typing import Final
 import click
 from rich.console import Console
 
-from sos.admin.client import ask
+from sos.admin.client import send_request
 from sos.base.clock import SystemClock
 from sos.base.errors import EXIT_FULL, StartRefused
 from sos.cli.demo_config import STATE_FILE, demo_configs
 from sos.cli.demo_examples import show_endpoints
 from sos.cli.options import DIRECTORY
-from sos.cli.progress import Progress
+from sos.cli.progress import StartupProgress
 from sos.config.data_path import check_data_path
-from sos.config.loader import Address, Config
+from sos.config.model import Config
 from sos.config.root_keys_file import RootPair, read_file
+from sos.net.address import Address
 from sos.node.launcher import SystemLauncher, prepare_directory
-from sos.node.processes import Node, NodePhase
-from sos.node.supervisor import RoomWaits
-from sos.node.supervisor_loop import Supervision
+from sos.node.processes import NodePhase, NodeProcesses
+from sos.node.supervisor import DiskSpaceWaiter
+from sos.node.supervisor_loop import SupervisorLoop
 
 _READY_S_MAX: Final = 120.0
 _DEAD_S_MAX: Final = 10.0
@@ -49,13 +50,15 @@ Walk = Callable[["DemoControl"], int]
 class DemoControl:
     """Lets a script control a running demo from its own thread."""
 
-    def __init__(self, nodes: list[Node], supervision: Supervision, console: Console) -> None:
+    def __init__(
+        self, nodes: list[NodeProcesses], supervision: SupervisorLoop, console: Console
+    ) -> None:
         self.nodes = nodes
         self.console = console
-        self._progress = Progress(console)
+        self._progress = StartupProgress(console)
         self._supervision = supervision
-        self._held: set[Node] = set()
-        self.room_waits = RoomWaits(supervision, self.start)  # Main thread only.
+        self._held: set[NodeProcesses] = set()
+        self.space_waiter = DiskSpaceWaiter(supervision, self.start)  # Main thread only.
 
     def endpoint(self, number: int) -> Address:
         """The S3 address of node ``number``, counted from 1."""
@@ -72,7 +75,7 @@ class DemoControl:
 
         def action() -> None:
             self._held.add(node)
-            self.room_waits.end(node)
+            self.space_waiter.end(node)
             node.kill()
             done.set()
 
@@ -97,7 +100,7 @@ class DemoControl:
         self._supervision.post(action)
         done.wait()
 
-    def start(self, node: Node) -> None:
+    def start(self, node: NodeProcesses) -> None:
         """Start a stopped node, or end the demo if that fails. Main thread only."""
         try:
             node.start()
@@ -105,7 +108,7 @@ class DemoControl:
             self.console.print(f"sos: {error}")
             self._supervision.finish(error.exit_code)
 
-    def is_held(self, node: Node) -> bool:
+    def is_held(self, node: NodeProcesses) -> bool:
         return node in self._held
 
     def wait_ready(self, *numbers: int, deadline_s: float = _READY_S_MAX) -> None:
@@ -117,7 +120,7 @@ class DemoControl:
 
     def status(self, number: int) -> dict[str, object]:
         """The JSON of `sos status` of the node. Raises: AdminUnreachable."""
-        body: dict[str, object] = ask(
+        body: dict[str, object] = send_request(
             self.nodes[number - 1].config.admin.listen, "GET", "/status"
         ).body
         return body
@@ -130,7 +133,7 @@ class DemoControl:
 class _Watched:
     """Adapts a demo node to the ``Watched`` protocol of the progress display."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: NodeProcesses) -> None:
         self._node = node
         self.name = node.config.node.name
         self.admin = node.config.admin.listen
@@ -208,7 +211,7 @@ def _run(
     walk: Walk | None,
 ) -> int:
     nodes = _open(count, directory, s3_port, admin_port)
-    supervision = Supervision(nodes)
+    supervision = SupervisorLoop(nodes)
     control = DemoControl(nodes, supervision, console)
     supervision.on_dead = _Restarter(control, supervision)
     console.print(f"starting {count} node{'s' if count > 1 else ''}, data in {directory}")
@@ -222,7 +225,7 @@ def _run(
     return code
 
 
-def _open(count: int, directory: str, s3_port: int, admin_port: int) -> list[Node]:
+def _open(count: int, directory: str, s3_port: int, admin_port: int) -> list[NodeProcesses]:
     """Acquire the nodes' ports and directories. Raises: StartRefused, after removing new files."""
     state_path = os.path.join(directory, STATE_FILE)
     is_first = not os.path.exists(state_path)
@@ -231,14 +234,14 @@ def _open(count: int, directory: str, s3_port: int, admin_port: int) -> list[Nod
         raise StartRefused("; ".join(problems))
     is_new = prepare_directory(directory)
     configs: list[Config] = []
-    nodes: list[Node] = []
+    nodes: list[NodeProcesses] = []
     try:
         configs = demo_configs(count, directory, s3_port, admin_port)
         for config in configs:
             log_path = os.path.join(directory, f"{config.node.name}.log")
             launcher = SystemLauncher(config, log_path=log_path, flags=_PORT_FLAGS)
             launcher.open()
-            nodes.append(Node(config, launcher, SystemClock()))
+            nodes.append(NodeProcesses(config, launcher, SystemClock()))
     except StartRefused:
         if is_first:
             with suppress(OSError):
@@ -259,18 +262,18 @@ class _Restarter:
     A node whose disk is full is restarted once space is free.
     """
 
-    def __init__(self, control: DemoControl, supervision: Supervision) -> None:
+    def __init__(self, control: DemoControl, supervision: SupervisorLoop) -> None:
         self._control = control
         self._supervision = supervision
-        self._deaths: dict[Node, list[float]] = {}
+        self._deaths: dict[NodeProcesses, list[float]] = {}
 
-    def __call__(self, node: Node) -> None:
+    def __call__(self, node: NodeProcesses) -> None:
         name, console = node.config.node.name, self._control.console
         if self._control.is_held(node):
             return
         if node.exit_code == EXIT_FULL:
             console.print(f"{name} has no space left on its disk: free some, and it starts again")
-            self._control.room_waits.begin(node)
+            self._control.space_waiter.begin(node)
             return
         now = time.monotonic()
         deaths = [at for at in self._deaths.get(node, []) if now - at < _RESTART_WINDOW_S] + [now]
@@ -283,7 +286,7 @@ class _Restarter:
         self._control.start(node)
 
 
-def _last_line(node: Node) -> str:
+def _last_line(node: NodeProcesses) -> str:
     path = Path(node.config.node.data).parent / f"{node.config.node.name}.log"
     try:
         lines = path.read_text(errors="replace").strip().splitlines()

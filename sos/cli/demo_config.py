@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from sos.base.errors import StartRefused
-from sos.config.loader import Config, load
+from sos.config.loader import load
+from sos.config.model import Config
 
 STATE_FILE: Final = "demo.json"
 _NODE_PORTS: Final = range(10000, 32760, 2)  # Below the ephemeral port range.

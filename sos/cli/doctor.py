@@ -14,8 +14,8 @@ from rich.console import Console
 
 from sos import __version__
 from sos.admin.authentication import ROOT_REVOKED_WORDS
-from sos.admin.client import AdminUnreachable, WaitsForRoom
-from sos.base.errors import NO_WRITES_WORDS
+from sos.admin.client import AdminUnreachable, WaitingForDiskSpace
+from sos.base.advice import STALLED_LEADER_TEXT
 from sos.base.limits import DISK_RESERVE_BYTES
 from sos.cli.options import admin_option
 from sos.cli.status import fetch
@@ -26,7 +26,7 @@ from sos.cluster.health.status_types import (
     parse_status,
 )
 from sos.cluster.recovery.quarantine import KEPT_WORDS
-from sos.config.loader import Address
+from sos.net.address import Address
 
 # At this sync latency a leader transfers leadership, if another member is clearly faster.
 _SLOW_SYNC_MS: Final = 100.0
@@ -83,7 +83,7 @@ def doctor(admin: Address, as_json: bool) -> None:
     """Say what is wrong and what to do. The exit code is 1 if anything is broken or at risk."""
     try:
         findings = diagnose(fetch(admin))
-    except WaitsForRoom as error:
+    except WaitingForDiskSpace as error:
         do = (
             "free space on that file system, or enlarge it (and mount it, if it is not mounted): "
             "the node then starts by itself, and nothing is lost; give --admin HOST:PORT of "
@@ -248,7 +248,7 @@ def _finding_for_warning(warning: str) -> Finding:
     if KEPT_WORDS in warning:
         do = "delete it when nobody needs it any more"
         return Finding(severity=Severity.NOTE, what=warning, do=do)
-    if NO_WRITES_WORDS in warning:
+    if STALLED_LEADER_TEXT in warning:
         do = "unless another finding names a cause, restart that node and report it with its log"
         return Finding(severity=Severity.BROKEN, what=warning, do=do)
     do = "correct what the warning names; if it describes work in progress, wait"

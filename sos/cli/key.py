@@ -14,8 +14,8 @@ from sos.base.errors import SosError
 from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED, UserPath, admin_option, fail
 from sos.cli.root_rotation import rotate_root_key
-from sos.config.loader import Address
-from sos.s3.routing.target import is_bucket_name
+from sos.net.address import Address
+from sos.s3.routing.addressing import is_bucket_name
 
 
 @click.group()

@@ -19,14 +19,14 @@ from rich.console import Console
 from rich.markup import escape
 from rich.table import Table
 
-from sos.admin.client import AdminUnreachable, ask, ask_signed
+from sos.admin.client import AdminUnreachable, send_request, send_signed
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import JsonObject
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.options import TRIMMED, CommandFailed, admin_option, fail
 from sos.cli.progress import LiveLine
 from sos.cli.status import fetch, s3_address
-from sos.config.loader import Address
+from sos.net.address import Address
 
 _POLL_INTERVAL_S: Final = 0.5
 _RESPONSE_S_MAX: Final = 10.0
@@ -233,14 +233,16 @@ def _poll(
 
 def _request(admin: Address, secret: str, data: str | None, change: JsonObject) -> _Progress:
     """Send the request once. Raises: CommandFailed, AdminRefused, AdminUnreachable."""
-    response = ask(
+    response = send_request(
         admin, "POST", "/member", body=change, root_secret_key=secret, timeout_s=_RESPONSE_S_MAX
     )
     # If the root key is revoked, the node accepts its data directory as the credential.
     if response.status == 403 and data is not None:
         payload, source = json.dumps(change).encode(), partial(placed_secret, data)
         with suppress(OSError):  # the first refusal is the more useful error
-            retry = ask_signed(admin, "POST", "/member", payload, source, timeout_s=_RESPONSE_S_MAX)
+            retry = send_signed(
+                admin, "POST", "/member", payload, source, timeout_s=_RESPONSE_S_MAX
+            )
             response = response if retry.status == 403 else retry
     if not isinstance(response.body, dict):
         fail(f"the node at {admin} answered {response.status}: {response.message}")

@@ -11,9 +11,9 @@ from rich.console import Console
 from rich.markup import escape
 from rich.status import Status
 
-from sos.admin.client import AdminUnreachable, WaitsForRoom, ask
+from sos.admin.client import AdminUnreachable, WaitingForDiskSpace, send_request
 from sos.base.errors import StartRefused
-from sos.config.model import Address
+from sos.net.address import Address
 
 READY: Final = "ready"
 _POLL_S: Final = 0.05
@@ -36,7 +36,7 @@ class Watched(Protocol):
         """Why the node's processes have exited, or None while they run."""
 
 
-class Progress:
+class StartupProgress:
     """Waits until nodes are ready, and shows what each is waiting for."""
 
     def __init__(self, console: Console) -> None:
@@ -122,8 +122,8 @@ def node_state(admin: Address, ended: Callable[[], str | None]) -> str:
     if why is not None:
         return why
     try:
-        answer = ask(admin, "GET", "/status", timeout_s=_ANSWER_S_MAX)
-    except WaitsForRoom:
+        answer = send_request(admin, "GET", "/status", timeout_s=_ANSWER_S_MAX)
+    except WaitingForDiskSpace:
         return "waiting for room on the disk"
     except AdminUnreachable:
         return "starting"

@@ -22,7 +22,7 @@ from sos.host.user_files import clean_pem, read_file
 from sos.tools.prove.client import Credentials
 from sos.tools.prove.html_report import render
 from sos.tools.prove.json_report import to_document
-from sos.tools.prove.local import LocalCluster, NodeTrouble
+from sos.tools.prove.local import LocalCluster, NodeNotReady
 from sos.tools.prove.nemesis import FAULTS, check_local
 from sos.tools.prove.properties import EXTRAS
 from sos.tools.prove.run import BucketInUse, Plan, Report, Run
@@ -203,7 +203,7 @@ def prove(
         print_report(console, report)
         for status in _write(report, json_file, html_file):
             console.print(status, markup=False, highlight=False, soft_wrap=True)
-    except (BucketInUse, NodeTrouble) as error:
+    except (BucketInUse, NodeNotReady) as error:
         why, code = str(error), 2
     except KeyboardInterrupt:
         why, code = "; ".join(["ended before the verdict", *run.notes]), _EXIT_INTERRUPTED

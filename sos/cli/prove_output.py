@@ -11,8 +11,8 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from sos.tools.prove.explanation import tell
-from sos.tools.prove.properties import WORDS, Property
+from sos.tools.prove.explanation import explain_finding
+from sos.tools.prove.properties import PROPERTY_TEXTS, Property
 from sos.tools.prove.run import Report, Run
 from sos.tools.prove.text_report import (
     basis,
@@ -86,7 +86,7 @@ async def show_progress(run: Run, console: Console) -> None:
 
 def _line(run: Run) -> str:
     found = run.judge.broken() - run.plan.extras
-    broken = ", ".join(WORDS[one].title for one in Property if one in found)
+    broken = ", ".join(PROPERTY_TEXTS[one].title for one in Property if one in found)
     violations = f"; VIOLATED so far: {broken}" if broken else ""
     return f"  {run.elapsed_s:.0f} s: {run.phase}, {run.tally.requests} requests{violations}"
 
@@ -101,7 +101,9 @@ def _live(run: Run) -> RenderableType:
             is_extra = one in run.plan.extras
             state = Text("not kept, not promised") if is_extra else Text("violated", "bold red")
         table.add_row(
-            WORDS[one].title, state, Text(f"{count:,} answers judged" if count else "...", "dim")
+            PROPERTY_TEXTS[one].title,
+            state,
+            Text(f"{count:,} answers judged" if count else "...", "dim"),
         )
     return Group(Text(_line(run).strip(), "bold"), table)
 
@@ -143,13 +145,16 @@ def _table(report: Report) -> Table:
             title_of(report, ruling.property),
             Text(verdict_on(report, ruling), colour),
             Text(answers, justify="right"),
-            Text((not is_one_reason and ruling.reason) or WORDS[ruling.property].claim, "dim"),
+            Text(
+                (not is_one_reason and ruling.reason) or PROPERTY_TEXTS[ruling.property].claim,
+                "dim",
+            ),
         )
     return table
 
 
 def _print_violation(console: Console, name: Text, finding: Finding) -> None:
-    story = tell(finding)
+    story = explain_finding(finding)
     console.print()
     console.print(
         Text.assemble(name, f": {story.summary}"),

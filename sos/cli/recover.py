@@ -14,10 +14,10 @@ from sos.base.clock import SystemClock
 from sos.base.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
 from sos.base.text_input import split_list
 from sos.cli.options import DIRECTORY, UserPath, confirm, fail
-from sos.cluster.recovery.force_recover import Plan, Survey
+from sos.cluster.recovery.force_recover import RecoveryPlan, Survey
 from sos.cluster.recovery.force_recover import recover as recover_directory
-from sos.config.loader import parse_address
 from sos.host.disk import OwnersDisk
+from sos.net.address import parse_address
 from sos.raft.epochs import count_of
 
 
@@ -91,8 +91,8 @@ def recover(
     survey, plan = run(is_sure=False)
     if not plan.is_done:
         if not force:
-            _refuse_living(survey, plan)
-        for line in _picture(survey, plan):
+            refuse_running_members(survey, plan)
+        for line in describe_plan(survey, plan):
             click.echo(line)
         if not yes:
             confirm("Begin a new epoch with these members alone?")
@@ -101,7 +101,7 @@ def recover(
         click.echo(line)
 
 
-def _refuse_living(survey: Survey, plan: Plan) -> None:
+def refuse_running_members(survey: Survey, plan: RecoveryPlan) -> None:
     """Fail if a member that must be stopped still responds. Raises: CommandFailed.
 
     A running member would later exit, or continue as a separate cluster.
@@ -170,7 +170,7 @@ def _probe(address: str) -> _Probe:
     return _Probe.RUNNING
 
 
-def _picture(survey: Survey, plan: Plan) -> list[str]:
+def describe_plan(survey: Survey, plan: RecoveryPlan) -> list[str]:
     """Describe which members continue and what may be lost."""
     lines = [
         f"members: {', '.join(member.node for member in survey.members.members)}",
@@ -223,7 +223,7 @@ def _picture(survey: Survey, plan: Plan) -> list[str]:
     return [*lines, *(losses or [sound])]
 
 
-def next_steps(survey: Survey, plan: Plan) -> list[str]:
+def next_steps(survey: Survey, plan: RecoveryPlan) -> list[str]:
     """The instructions to print after the recovery."""
     node = survey.node
     joined = [m.name for m in survey.members.members if m.node not in plan.survivors.nodes]

@@ -17,10 +17,9 @@ from sos.cli.options import DIRECTORY, TRIMMED, confirm
 from sos.cluster.bootstrap.identity import lock_stopped
 from sos.cluster.recovery.force_recover import member_list
 from sos.cluster.recovery.rebuild import declare_moved, rejoin_empty
-from sos.config.loader import parse_address
-from sos.config.model import reached_at
 from sos.host.disk import OwnersDisk
-from sos.raft.members import Member, MemberList
+from sos.net.address import parse_address, reachable_address
+from sos.raft.member_list import MemberList, RaftMember
 
 
 @click.command()
@@ -90,7 +89,7 @@ def _is_served(members: MemberList, name: str) -> bool:
     others = [one for one in members.members if one.s3_address and one.name != name]
     answers: SimpleQueue[bool] = SimpleQueue()
 
-    def ask(member: Member) -> None:
+    def ask(member: RaftMember) -> None:
         serves = False
         try:
             serves = _serves(member)
@@ -103,10 +102,10 @@ def _is_served(members: MemberList, name: str) -> bool:
     return any(answers.get() for _ in others)
 
 
-def _serves(member: Member) -> bool:
+def _serves(member: RaftMember) -> bool:
     """Probe a member with HeadBucket. A 404 or 403 needs a quorum; without one the reply is 503."""
     node, s3 = parse_address(member.address), parse_address(member.s3_address)
-    host, timeout_s = reached_at(s3, node.host).host, READ_BARRIER_S_MAX + 2.0
+    host, timeout_s = reachable_address(s3, node.host).host, READ_BARRIER_S_MAX + 2.0
     # The certificate is not verified: the probe sends no secret and reads only the status.
     unverified = ssl.create_default_context()
     unverified.check_hostname = False

@@ -7,13 +7,13 @@ from functools import partial
 from typing import Final
 
 from sos.admin.authentication import ROTATE_ROOT_PATH
-from sos.admin.client import AnswerLost, SecretSource, ask_signed, fixed_secret
+from sos.admin.client import ResponseLost, SecretSource, fixed_secret, send_signed
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import JsonObject
 from sos.cli.credentials import cluster_key, environment_root_secret
 from sos.cli.options import CommandFailed, fail
 from sos.config import root_keys_file
-from sos.config.loader import Address
+from sos.net.address import Address
 
 _RESPONSE_S_MAX: Final = 30.0  # the node needs two read barriers and a commit
 _IF_DONE: Final = (
@@ -27,10 +27,10 @@ def rotate_root_key(admin: Address, data: str | None, key_file: str | None) -> J
     failures = []
     for name, source in _credentials(data, key_file).items():
         try:
-            response = ask_signed(
+            response = send_signed(
                 admin, "POST", ROTATE_ROOT_PATH, b"{}", source, timeout_s=_RESPONSE_S_MAX
             )
-        except AnswerLost as error:
+        except ResponseLost as error:
             fail(f"{error}: {_IF_DONE}")
         except OSError as error:
             failures.append(f"{name} cannot be used ({error.filename or data}: {error.strerror})")

@@ -14,19 +14,19 @@ from rich.console import Console
 from rich.table import Table
 
 from sos.admin.client import (
-    ANSWER_S_MAX,
+    RESPONSE_S_MAX,
     AdminRefused,
     AdminUnreachable,
-    ask,
-    ask_document,
     for_terminal,
+    request_json,
+    send_request,
 )
 from sos.admin.messages import JsonObject
-from sos.base.errors import OTHER_COPIES_ADVICE
+from sos.base.advice import OTHER_REPLICAS_ADVICE
 from sos.cli.credentials import data_option, has_root_secret, root_secret
 from sos.cli.options import admin_option, fail
 from sos.cli.progress import LiveLine
-from sos.config.loader import Address
+from sos.net.address import Address
 
 POLL_INTERVAL_S: Final = 0.25
 # The command stops waiting for a member that has not reported for this long. Members report every
@@ -76,9 +76,9 @@ def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
         return
     secret = root_secret(data)
     scrub_id = _start(admin, secret)
-    rows = _follow(console, admin, scrub_id, secret)
+    rows = follow_scrub(console, admin, scrub_id, secret)
     _add_object_names(rows, admin, data)
-    problems = _problems(rows, scrub_id)
+    problems = scrub_problems(rows, scrub_id)
     if as_json:
         click.echo(json.dumps({"nodes": rows, "problems": problems}, indent=2))
     else:
@@ -93,7 +93,7 @@ def _start(admin: Address, secret: str) -> str:
     """Start a scrub and return its id. Authentication needs a leader, so wait for an election."""
     deadline_s = time.monotonic() + _LEADERLESS_S_MAX
     while True:
-        response = ask(admin, "POST", "/scrub", body={}, root_secret_key=secret)
+        response = send_request(admin, "POST", "/scrub", body={}, root_secret_key=secret)
         if response.status == 200:
             return str(response.body["request"])
         if (
@@ -105,8 +105,8 @@ def _start(admin: Address, secret: str) -> str:
         time.sleep(POLL_INTERVAL_S)
 
 
-def _fetch(admin: Address, timeout_s: float = ANSWER_S_MAX) -> JsonObject:
-    return ask_document(admin, "GET", "/scrub", has="nodes", timeout_s=timeout_s)
+def _fetch(admin: Address, timeout_s: float = RESPONSE_S_MAX) -> JsonObject:
+    return request_json(admin, "GET", "/scrub", has="nodes", timeout_s=timeout_s)
 
 
 def _add_object_names(rows: list[JsonObject], admin: Address, data: str | None) -> None:
@@ -117,7 +117,7 @@ def _add_object_names(rows: list[JsonObject], admin: Address, data: str | None) 
             click.echo(_NAMES_ADVICE, err=True)
             return
         try:
-            objects = ask_document(admin, "GET", "/damaged", root_secret_key=root_secret(data))
+            objects = request_json(admin, "GET", "/damaged", root_secret_key=root_secret(data))
         except (AdminRefused, AdminUnreachable) as error:  # the rest is still worth showing
             click.echo(for_terminal(f"damaged objects could not be asked for: {error}"), err=True)
             return
@@ -125,7 +125,7 @@ def _add_object_names(rows: list[JsonObject], admin: Address, data: str | None) 
         row["damaged_objects"] = objects.get(row["name"], [])
 
 
-def _follow(console: Console, admin: Address, request: str, secret: str) -> list[JsonObject]:
+def follow_scrub(console: Console, admin: Address, request: str, secret: str) -> list[JsonObject]:
     """Poll until each member has finished its pass or gone silent, and return its last report."""
     tracker = _Tracker(request)
     timeout_s = QUIET_S  # short at first, so that the progress line soon shows a silent node
@@ -136,7 +136,7 @@ def _follow(console: Console, admin: Address, request: str, secret: str) -> list
                 cause = f"the node at {admin} has not come back to its cluster"
             except AdminUnreachable as error:
                 status, cause = {"nodes": []}, str(error)
-                timeout_s = ANSWER_S_MAX  # the node may only be busy
+                timeout_s = RESPONSE_S_MAX  # the node may only be busy
             tracker.update(status["nodes"])
             if tracker.is_node_lost():
                 fail(f"{cause}; this scrub is not known to be complete; {_OTHERS_CONTINUE}")
@@ -146,7 +146,7 @@ def _follow(console: Console, admin: Address, request: str, secret: str) -> list
             waiting = tracker.unfinished()
             if status["nodes"] and not waiting:
                 return tracker.last_rows(taken_out=status.get("taken_out", ()))
-            line.show("; ".join(map(_at, waiting)) or f"{cause}; asking again")
+            line.show("; ".join(map(describe_progress, waiting)) or f"{cause}; asking again")
             time.sleep(POLL_INTERVAL_S)
 
 
@@ -245,7 +245,7 @@ def _resend(
         )
         console.print(for_terminal(text), soft_wrap=True, markup=False)
     try:
-        result = ask_document(
+        result = request_json(
             admin, "POST", "/scrub", body={"request": request}, root_secret_key=secret
         )
     except (AdminRefused, AdminUnreachable):  # these members are reported as not scrubbed
@@ -261,7 +261,7 @@ def _has_request(row: JsonObject, request: str) -> bool:
     return request in (row.get("request"), *row.get("requests", ()))
 
 
-def _at(row: JsonObject) -> str:
+def describe_progress(row: JsonObject) -> str:
     """Describe one member's progress for the progress line."""
     done, total = row.get("bytes_done", 0), row.get("bytes_total", 0)
     if _is_quiet(row):
@@ -279,7 +279,7 @@ def _at(row: JsonObject) -> str:
     return f"{row['name']} {share}{speed}, {row.get('found', 0)} bad"
 
 
-def _problems(rows: list[JsonObject], request: str) -> list[str]:
+def scrub_problems(rows: list[JsonObject], request: str) -> list[str]:
     """Return one line for each problem that needs an operator."""
     problems = []
     objects: dict[str, None] = {}
@@ -300,7 +300,7 @@ def _problems(rows: list[JsonObject], request: str) -> list[str]:
     count = max((row.get("damaged_blobs", 0) for row in rows), default=0)
     if count:
         problems.append(
-            f"{count} blobs are damaged on all members; {OTHER_COPIES_ADVICE}. "
+            f"{count} blobs are damaged on all members; {OTHER_REPLICAS_ADVICE}. "
             "Wait while `sos scrub` shows their number falling. "
             "Otherwise, unless a GET still succeeds, write these objects again or delete them "
             "(if there are many, only `scrub.object.damaged` in a node's log lists all of them): "

@@ -13,7 +13,7 @@ from rich.markup import escape
 from rich.table import Table
 from rich.text import Text
 
-from sos.admin.client import ANSWER_S_MAX, AdminUnreachable, ask_document
+from sos.admin.client import RESPONSE_S_MAX, AdminUnreachable, request_json
 from sos.cli.options import admin_option
 from sos.cli.progress import keep_cursor
 from sos.cluster.health.status_types import (
@@ -22,8 +22,7 @@ from sos.cluster.health.status_types import (
     UnformedStatus,
     parse_status,
 )
-from sos.config.loader import Address
-from sos.config.model import parse_address, reached_at
+from sos.net.address import Address, parse_address, reachable_address
 
 _MIB: Final = 1 << 20
 _WATCH_TIMEOUT_S: Final = 3.0  # A live view shows a hung node's last status for at most this long.
@@ -52,9 +51,9 @@ def status(admin: Address, as_json: bool, watch: bool, every: float) -> None:
         show(body)
 
 
-def fetch(admin: Address, *, timeout_s: float = ANSWER_S_MAX) -> dict[str, Any]:
+def fetch(admin: Address, *, timeout_s: float = RESPONSE_S_MAX) -> dict[str, Any]:
     """Return the JSON of /status. Raises: AdminUnreachable, AdminRefused."""
-    return ask_document(admin, "GET", "/status", has="cluster_id", timeout_s=timeout_s)
+    return request_json(admin, "GET", "/status", has="cluster_id", timeout_s=timeout_s)
 
 
 def show(body: dict[str, Any]) -> None:
@@ -161,7 +160,7 @@ def s3_address(row: dict[str, Any]) -> str:
 def _dialable(s3_listener: str, node_address: str) -> str:
     """Replace a wildcard host in ``s3_listener`` with the host of ``node_address``."""
     try:
-        return str(reached_at(parse_address(s3_listener), parse_address(node_address).host))
+        return str(reachable_address(parse_address(s3_listener), parse_address(node_address).host))
     except ValueError:  # A member list need not contain an S3 address.
         return s3_listener
 

@@ -7,7 +7,7 @@ import re
 
 from sos.admin.backend import ROOT_ACCOUNT, AccountRow, KeyLimits, KeyPair, KeyRow
 from sos.base.clock import Clock, IdSource
-from sos.base.errors import NotYet, Unavailable
+from sos.base.errors import FeatureNotEnabled, Unavailable
 from sos.catalog.schema.commands import (
     CreateAccessKey,
     CreateAccount,
@@ -25,7 +25,7 @@ from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.store.views import View
 from sos.cluster.bootstrap.formation_record import rotated_access_key
 from sos.cluster.local_member import LocalMember
-from sos.cluster.root_key_sync import RootKey
+from sos.cluster.root_key_sync import RootKeySync
 
 _SECRET_BYTES = 30
 # Raft shares this event loop. Listing thousands of keys at once would delay its heartbeats long
@@ -40,7 +40,9 @@ class AccessKeys:
     Every result follows a read barrier or a commit, except that of ``root_key``.
     """
 
-    def __init__(self, member: LocalMember, root: RootKey, *, ids: IdSource, clock: Clock) -> None:
+    def __init__(
+        self, member: LocalMember, root: RootKeySync, *, ids: IdSource, clock: Clock
+    ) -> None:
         self._member = member
         self._ids = ids
         self._clock = clock
@@ -168,8 +170,8 @@ class AccessKeys:
         """Commit ``command``. If a member is too old for it, the error names ``what``."""
         try:
             return await self._member.propose(command)
-        except NotYet as error:
-            raise NotYet(
+        except FeatureNotEnabled as error:
+            raise FeatureNotEnabled(
                 f"{what} needs every member to run this release, and nothing was changed: upgrade "
                 "or start the members that `sos status` shows as older or not reachable"
             ) from error

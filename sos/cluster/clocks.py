@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 
 from sos.base.limits import CLOCK_SKEW_S_MAX
 from sos.catalog.schema.model import NodeId
-from sos.raft.members import MemberList
+from sos.raft.member_list import MemberList
 
 
 class ClusterClock:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from sos.base.features import FOURTH, SEVENTH
+from sos.base.features import LEVEL_IDEMPOTENT_WRITES, LEVEL_PAGED_INLINE
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cluster.peer_state import Peers
+from sos.cluster.peer_state import PeerState
 from sos.raft.node import RaftNode
 
 
@@ -20,7 +20,7 @@ class FeatureGate:
         node: NodeId,
         raft: RaftNode,
         store: CatalogStore,
-        peers: Peers,
+        peers: PeerState,
         connected: Callable[[], Collection[str]],
         is_new_cluster: bool,
     ) -> None:
@@ -75,8 +75,15 @@ class FeatureGate:
 
         An upgraded cluster is not raised, so that it can still go back to its former release.
         """
-        self._is_new_cluster = self._is_new_cluster and self.applied_level() < FOURTH
+        self._is_new_cluster = self._is_new_cluster and self.applied_level() < LEVEL_PAGED_INLINE
         if not self._is_new_cluster:
             return None
         supported = self.supported_level()
-        return next((level for level in (SEVENTH, FOURTH) if supported >= level), None)
+        return next(
+            (
+                level
+                for level in (LEVEL_IDEMPOTENT_WRITES, LEVEL_PAGED_INLINE)
+                if supported >= level
+            ),
+            None,
+        )

@@ -8,13 +8,13 @@ from sos.base.packing import PackingError
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
-from sos.cluster.membership.discovery import Contacts
+from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.requests import ChangeRequests
-from sos.cluster.messages import AppKind, AppRefused, UnknownKind
-from sos.cluster.peer_state import Peers, check_leader
+from sos.cluster.messages import AppKind, InvalidMessage, UnknownKind
+from sos.cluster.peer_state import PeerState, check_leader
 from sos.cluster.proposer import Proposer, RemoteOrigin
 from sos.cluster.schedulers.log_holds import LogHolds
-from sos.cluster.schedulers.scrub import Scrubs
+from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch, encode_point
 from sos.raft.node import RaftNode
 
@@ -29,10 +29,10 @@ class Inbox:
         *,
         raft: RaftNode,
         proposer: Proposer,
-        peers: Peers,
+        peers: PeerState,
         snapshots: SnapshotFetch,
-        scrubs: Scrubs,
-        contacts: Contacts,
+        scrubs: ScrubScheduler,
+        contacts: PeerDiscovery,
         change_requests: ChangeRequests,
         log_holds: LogHolds,
     ) -> None:
@@ -55,7 +55,7 @@ class Inbox:
             self._dispatch(NodeId(peer), kind, fields)
         except UnknownKind as error:
             log.debug("core.message.unknown", peer=peer, why=str(error))
-        except (AppRefused, PackingError) as error:
+        except (InvalidMessage, PackingError) as error:
             log.warning("core.message.refused", peer=peer, why=str(error))
 
     def _dispatch(self, peer: NodeId, kind: AppKind, fields: list[Any]) -> None:
@@ -67,21 +67,21 @@ class Inbox:
             rows = messages.check_rows(fields[0], middle_max=_ANSWER_MAX)
             self._proposer.take_answers(peer, rows)
         elif kind is AppKind.REPORT:
-            report = messages.check_report(fields)
+            report = messages.decode_report(fields)
             self._peers.take_report(peer, report, commit_index=self._raft.commit_index)
             if self._contacts.is_listed:
                 # An applied entry was durable in the peer's log first.
                 self._peers.record_durable_index(peer, report.applied_index)
         elif kind is AppKind.DISK:
-            self._peers.take_disk(peer, messages.check_disk(fields))
+            self._peers.take_disk(peer, messages.decode_disk(fields))
         elif kind is AppKind.UNREACHED:
-            self._peers.take_unreached(peer, messages.check_unreached(fields))
+            self._peers.take_unreached(peer, messages.decode_connectivity(fields))
         elif kind is AppKind.CATALOG_COPY:
-            self._peers.take_catalog_copy(peer, messages.check_catalog_copy(fields))
+            self._peers.take_catalog_copy(peer, messages.decode_snapshot_progress(fields))
         elif kind is AppKind.CLOCK and type(fields[0]) is int:
             self._peers.take_clock(peer, fields[0])
         elif kind is AppKind.LOG_END:
-            end = messages.check_log_end(fields)
+            end = messages.decode_log_end(fields)
             self._peers.take_log_end(peer, end)
             self._check_for_rollback(peer, end.last_index, end.last_term)
         elif kind is AppKind.TABLE:
@@ -98,7 +98,7 @@ class Inbox:
         elif kind is AppKind.SCRUB_STATE and type(fields[0]) is dict:
             self._scrubs.take_state(peer, fields[0])
         elif kind is AppKind.JOIN:
-            self._contacts.take_join(messages.check_join(peer, fields))
+            self._contacts.take_join(messages.decode_join(peer, fields))
         elif kind is AppKind.MEMBERS:
             self._contacts.take_members(messages.check_members(fields))
         elif kind in (AppKind.MEMBER_REQUEST, AppKind.MEMBER_ANSWER):
@@ -121,9 +121,9 @@ class Inbox:
             return
         is_later = term > self._raft.log_end[1]
         if not is_later and self._contacts.are_enough(self._peers.whole):
-            self._contacts.refuse_older(peer)
+            self._contacts.refuse_rolled_back(peer)
         else:
-            self._raft.forgot(peer, index)
+            self._raft.peer_rolled_back(peer, index)
 
     def _verify_leader_log(self, applied_index: int) -> None:
         """Stop this node if the leader's log really ends before ``applied_index``.

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from sos.link.protocol import Job
-from sos.link.server import Connection, LinkServer
+from sos.link.server import GatewayConnection, LinkServer
 
 Ended = Callable[[bool, dict[str, Any]], None]
 
@@ -17,7 +17,7 @@ class Jobs:
     def __init__(self, link: LinkServer) -> None:
         self._link = link
         self._count = 0
-        self._running: dict[int, tuple[Connection, Ended]] = {}
+        self._running: dict[int, tuple[GatewayConnection, Ended]] = {}
 
     def start(self, kind: str, arguments: dict[str, Any], ended: Ended) -> int | None:
         """Start a job and return its id. Without gateway 0, return None and never call
@@ -40,7 +40,7 @@ class Jobs:
             running[0].send_job(cancel)
 
     def done(
-        self, connection: Connection, job_id: int, is_done: bool, values: dict[str, Any]
+        self, connection: GatewayConnection, job_id: int, is_done: bool, values: dict[str, Any]
     ) -> None:
         """Accept a job's result from the gateway."""
         running = self._running.get(job_id)
@@ -48,7 +48,7 @@ class Jobs:
             del self._running[job_id]
             running[1](is_done, values)
 
-    def gateway_lost(self, connection: Connection) -> None:
+    def gateway_lost(self, connection: GatewayConnection) -> None:
         """Fail all jobs that were running on this gateway."""
         for job_id, (gateway, ended) in list(self._running.items()):
             if gateway is connection:

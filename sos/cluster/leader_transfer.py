@@ -51,7 +51,7 @@ class Successor:
     disk: DiskReport
 
 
-class HandOver:
+class LeaderTransferPolicy:
     """The policy for leadership transfers. The leader consults it with every report."""
 
     def __init__(self, clock: Clock) -> None:

@@ -17,28 +17,28 @@ from sos.catalog.schema.results import Result
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.clocks import ClusterClock
 from sos.cluster.feature_gate import FeatureGate
-from sos.cluster.health.blob_probes import Reach
+from sos.cluster.health.blob_probes import BlobProbes
 from sos.cluster.health.digests import DigestMonitor
 from sos.cluster.health.disk_admission import DiskAdmission
 from sos.cluster.health.disk_latency import SyncTimes
-from sos.cluster.health.disk_space import DiskWatch
-from sos.cluster.health.partitions import Cuts
-from sos.cluster.health.under_replication import Risks
+from sos.cluster.health.disk_space import DiskSpaceMonitor
+from sos.cluster.health.partitions import PartitionDetector
+from sos.cluster.health.under_replication import UnderReplicationMonitor
 from sos.cluster.inbox import Inbox
 from sos.cluster.jobs import Jobs
-from sos.cluster.membership.discovery import Contacts
-from sos.cluster.membership.pending_change import Changes
-from sos.cluster.membership.reconciler import MemberDriver
+from sos.cluster.membership.discovery import PeerDiscovery
+from sos.cluster.membership.pending_change import PendingChange
+from sos.cluster.membership.reconciler import MembershipReconciler
 from sos.cluster.membership.requests import ChangeRequests
-from sos.cluster.peer_state import Peers
-from sos.cluster.proposer import OwnProposals, Proposer
+from sos.cluster.peer_state import PeerState
+from sos.cluster.proposer import CoreProposals, Proposer
 from sos.cluster.read_barrier import Barriers
 from sos.cluster.schedulers.compaction import Compaction
-from sos.cluster.schedulers.lifecycle import Expiry
+from sos.cluster.schedulers.lifecycle import LifecycleScheduler
 from sos.cluster.schedulers.log_holds import LogHolds
-from sos.cluster.schedulers.replica_reports import HolderReports
-from sos.cluster.schedulers.resync import CatchUp
-from sos.cluster.schedulers.scrub import Scrubs
+from sos.cluster.schedulers.replica_reports import ReplicaReportQueue
+from sos.cluster.schedulers.resync import ResyncScheduler
+from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch
 from sos.cluster.ticker import Ticker
 from sos.link.server import LinkServer
@@ -76,7 +76,7 @@ class CorruptBodiesMarker:
         """Return whether the marker file exists. Only start-up creates it, so False is final."""
         if self._may_exist:
             with suppress(OSError):
-                self._may_exist = check_markers.has_rotten_bodies(self._catalog)
+                self._may_exist = check_markers.has_corrupt_bodies(self._catalog)
         return self._may_exist
 
 
@@ -98,40 +98,40 @@ class LocalMember:
     raft: RaftNode
     ticker: Ticker
     proposer: Proposer
-    core_proposals: OwnProposals
+    core_proposals: CoreProposals
     barriers: Barriers
     feature_gate: FeatureGate
 
     # Communication with other cores and with this node's gateways.
     transport: NodeTransport
     inbox: Inbox
-    peers: Peers
+    peers: PeerState
     cluster_clock: ClusterClock
     link: LinkServer
     jobs: Jobs
 
     # Membership.
-    contacts: Contacts
-    changes: Changes
+    contacts: PeerDiscovery
+    changes: PendingChange
     change_requests: ChangeRequests
-    driver: MemberDriver
+    driver: MembershipReconciler
 
     # Health.
-    disk: DiskWatch
+    disk: DiskSpaceMonitor
     disk_admission: DiskAdmission
     sync_times: SyncTimes
     digests: DigestMonitor
     corrupt_bodies: CorruptBodiesMarker
-    blob_probes: Reach
-    partitions: Cuts
-    risks: Risks
+    blob_probes: BlobProbes
+    partitions: PartitionDetector
+    risks: UnderReplicationMonitor
 
     # Background work.
     inventory_generation: InventoryGeneration
-    replica_reports: HolderReports
-    catch_up: CatchUp
-    lifecycle: Expiry
-    scrubs: Scrubs
+    replica_reports: ReplicaReportQueue
+    resync_scheduler: ResyncScheduler
+    lifecycle: LifecycleScheduler
+    scrubs: ScrubScheduler
     snapshots: SnapshotFetch
     log_holds: LogHolds
     compaction: Compaction

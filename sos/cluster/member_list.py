@@ -7,13 +7,13 @@ from collections.abc import Collection, Sequence
 from sos.catalog.schema import model
 from sos.catalog.schema.model import NodeId
 from sos.link.protocol import MemberState
-from sos.raft.members import Member, MemberList
+from sos.raft.member_list import MemberList, RaftMember
 
 
 def to_raft_list(members: Sequence[model.Member], *, epoch: int = 0) -> MemberList:
     """Convert the catalog's members to Raft's list, which is sorted by node id."""
     rows = [
-        Member(
+        RaftMember(
             node=member.node,
             address=member.address,
             blob_address=member.blob_address,

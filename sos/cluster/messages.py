@@ -17,16 +17,16 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from sos.base.features import FIRST
+from sos.base.features import LEVEL_BASE
 from sos.base.limits import COMMAND_BYTES_MAX
 from sos.base.packing import PackingError, check_request_rows, pack, unpack
 from sos.catalog.schema.model import NodeId
-from sos.cluster.health.partitions import Unreached
+from sos.cluster.health.partitions import ConnectivityReport
 from sos.cluster.health.status_types import LeaderTable, to_document
 from sos.cluster.leader_transfer import DiskReport
-from sos.cluster.membership.join_candidates import Newcomer
-from sos.link.snapshot_progress import CatalogCopy
-from sos.raft.members import NODE_ID, Member
+from sos.cluster.membership.join_candidates import JoinCandidate
+from sos.link.snapshot_progress import SnapshotProgress
+from sos.raft.member_list import NODE_ID, RaftMember
 from sos.raft.messages import MEMBERS_MAX
 
 _ADDRESS_CHARS_MAX: Final = 300
@@ -59,11 +59,11 @@ class AppKind(IntEnum):
     CATALOG_COPY = 23
 
 
-class AppRefused(ValueError):
+class InvalidMessage(ValueError):
     """The message does not fit its schema."""
 
 
-class UnknownKind(AppRefused):
+class UnknownKind(InvalidMessage):
     """The message kind belongs to a later release."""
 
 
@@ -80,7 +80,7 @@ class NodeReport:
     # The inventory generation. It rises whenever a replica may have been lost unreported, and the
     # leader then compares the node's blobs with the catalog again.
     doubt: int
-    level: int = FIRST  # The highest level that the release supports (``sos.base.features``).
+    level: int = LEVEL_BASE  # The highest level that the release supports (``sos.base.features``).
     # The settings that should be equal on all members, by flag.
     settings: Mapping[str, str] = field(default_factory=dict)
 
@@ -117,8 +117,8 @@ def encode_disk(disk: DiskReport) -> bytes:
     return pack([int(AppKind.DISK), sync_us, *flags])
 
 
-def check_disk(fields: Sequence[Any]) -> DiskReport:
-    """Decode a DISK message. Raises: AppRefused."""
+def decode_disk(fields: Sequence[Any]) -> DiskReport:
+    """Decode a DISK message. Raises: InvalidMessage."""
     sync_us, is_full = known_fields(fields, (int, bool), "DiskReport")
     # Early releases omit these fields.
     is_old, takes_rows, is_hung = (len(fields) > at and fields[at] is True for at in (2, 3, 4))
@@ -150,42 +150,46 @@ def encode_log_end(last: tuple[int, int], applied: tuple[int, int]) -> bytes:
     return pack([int(AppKind.LOG_END), *last, *applied])
 
 
-def check_log_end(fields: Sequence[Any]) -> LogEnd:
-    """Decode a LOG_END message. Raises: AppRefused."""
+def decode_log_end(fields: Sequence[Any]) -> LogEnd:
+    """Decode a LOG_END message. Raises: InvalidMessage."""
     kinds = (int,) * (4 if len(fields) >= 4 else 2)
     return LogEnd(*known_fields(fields, kinds, "LogEnd"))
 
 
-def encode_unreached(unreached: Unreached) -> bytes:
+def encode_connectivity(unreached: ConnectivityReport) -> bytes:
     """Encode the connectivity report, which goes to the leader twice a second."""
     ports = dict(unreached.blob_ports)
     return pack([int(AppKind.UNREACHED), unreached.cores, ports, unreached.tried])
 
 
-def check_unreached(fields: Sequence[Any]) -> Unreached:
-    """Decode an UNREACHED message. Raises: AppRefused."""
+def decode_connectivity(fields: Sequence[Any]) -> ConnectivityReport:
+    """Decode an UNREACHED message. Raises: InvalidMessage."""
     cores, ports = known_fields(fields, (list, dict), "connectivity report")
     tried = fields[2] if len(fields) > 2 else None
     if tried is not None and type(tried) is not list:
-        raise AppRefused("invalid connectivity report: the probed members must be a list")
+        raise InvalidMessage("invalid connectivity report: the probed members must be a list")
     if not all(type(text) is str for text in (*cores, *ports, *ports.values(), *(tried or ()))):
-        raise AppRefused("invalid connectivity report: ids, addresses and errors must be strings")
+        raise InvalidMessage(
+            "invalid connectivity report: ids, addresses and errors must be strings"
+        )
     errors = {address: why[:_ERROR_CHARS_MAX] for address, why in ports.items()}
-    return Unreached(
+    return ConnectivityReport(
         cores=tuple(cores), blob_ports=errors, tried=None if tried is None else tuple(tried)
     )
 
 
-def encode_catalog_copy(copy: CatalogCopy) -> bytes:
+def encode_snapshot_progress(copy: SnapshotProgress) -> bytes:
     """Encode the progress of a snapshot download, which goes to the leader twice a second."""
     return pack([int(AppKind.CATALOG_COPY), *copy])
 
 
-def check_catalog_copy(fields: Sequence[Any]) -> CatalogCopy:
-    """Decode a CATALOG_COPY message. Raises: AppRefused."""
+def decode_snapshot_progress(fields: Sequence[Any]) -> SnapshotProgress:
+    """Decode a CATALOG_COPY message. Raises: InvalidMessage."""
     kinds = (str, int, int, int, str)
     source, done, total, bytes_s, error = known_fields(fields, kinds, "snapshot progress")
-    return CatalogCopy(source[:_ADDRESS_CHARS_MAX], done, total, bytes_s, error[:_ERROR_CHARS_MAX])
+    return SnapshotProgress(
+        source[:_ADDRESS_CHARS_MAX], done, total, bytes_s, error[:_ERROR_CHARS_MAX]
+    )
 
 
 def encode_table(table: LeaderTable) -> bytes:
@@ -194,11 +198,11 @@ def encode_table(table: LeaderTable) -> bytes:
 
 
 def decode_table(fields: Sequence[Any]) -> LeaderTable:
-    """Decode a TABLE message for display. Raises: AppRefused."""
+    """Decode a TABLE message for display. Raises: InvalidMessage."""
     try:
         return msgspec.convert(fields[0], LeaderTable)
     except msgspec.ValidationError as error:
-        raise AppRefused(f"invalid LeaderTable: {error}") from error
+        raise InvalidMessage(f"invalid LeaderTable: {error}") from error
 
 
 class MemberProgress(msgspec.Struct, frozen=True, kw_only=True):
@@ -230,11 +234,11 @@ class CommitProgress(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def decode_commit_progress(fields: Sequence[Any]) -> CommitProgress:
-    """Decode the replication facts of a TABLE message. Raises: AppRefused."""
+    """Decode the replication facts of a TABLE message. Raises: InvalidMessage."""
     try:
         return msgspec.convert(fields[0], CommitProgress)
     except msgspec.ValidationError as error:
-        raise AppRefused(f"invalid CommitProgress: {error}") from error
+        raise InvalidMessage(f"invalid CommitProgress: {error}") from error
 
 
 def encode_point_question(index: int) -> bytes:
@@ -257,7 +261,7 @@ def encode_hold_log(fetch: int) -> bytes:
     return pack([int(AppKind.HOLD_LOG), fetch])
 
 
-def encode_join(newcomer: Newcomer) -> bytes:
+def encode_join(newcomer: JoinCandidate) -> bytes:
     """Encode the announcement that a node outside the member list sends twice a second."""
     return pack(
         [
@@ -272,7 +276,7 @@ def encode_join(newcomer: Newcomer) -> bytes:
     )
 
 
-def encode_members(members: Sequence[Member]) -> bytes:
+def encode_members(members: Sequence[RaftMember]) -> bytes:
     """Encode the reply to an announcement: the member addresses, for a node with an outdated
     catalog.
     """
@@ -293,14 +297,14 @@ def encode_scrub_state(state: dict[str, Any]) -> bytes:
 def decode_app(payload: bytes) -> tuple[AppKind, list[Any]]:
     """Return a message's kind and its fields, of which there is at least one.
 
-    Raises: AppRefused, or its subclass UnknownKind, which is expected during an upgrade.
+    Raises: InvalidMessage, or its subclass UnknownKind, which is expected during an upgrade.
     """
     try:
         fields = unpack(payload)
     except PackingError as error:
-        raise AppRefused(str(error)) from error
+        raise InvalidMessage(str(error)) from error
     if type(fields) is not list or len(fields) < 2 or type(fields[0]) is not int:
-        raise AppRefused("invalid message: expected a list that starts with the kind")
+        raise InvalidMessage("invalid message: expected a list that starts with the kind")
     try:
         kind = AppKind(fields[0])
     except ValueError as error:
@@ -311,25 +315,25 @@ def decode_app(payload: bytes) -> tuple[AppKind, list[Any]]:
 def known_fields(fields: Sequence[Any], kinds: Sequence[type], what: str) -> Sequence[Any]:
     """Check the types of the fields that this release knows, and drop any later ones.
 
-    Raises: AppRefused.
+    Raises: InvalidMessage.
     """
     known = fields[: len(kinds)]
     if [type(one) for one in known] != [*kinds]:
         expected = ", ".join(kind.__name__ for kind in kinds)
-        raise AppRefused(f"invalid {what}: expected ({expected})")
+        raise InvalidMessage(f"invalid {what}: expected ({expected})")
     return known
 
 
 def _encode_level(level: int) -> Sequence[int]:
     """Omit the first level, because the first release rejects a message with extra fields."""
-    return () if level == FIRST else (level,)
+    return () if level == LEVEL_BASE else (level,)
 
 
 def _decode_level(fields: Sequence[Any], at: int) -> int:
-    """Read the feature level, which the first release does not send. Raises: AppRefused."""
-    level = fields[at] if len(fields) > at else FIRST
-    if type(level) is not int or level < FIRST:
-        raise AppRefused("invalid feature level: expected a positive integer")
+    """Read the feature level, which the first release does not send. Raises: InvalidMessage."""
+    level = fields[at] if len(fields) > at else LEVEL_BASE
+    if type(level) is not int or level < LEVEL_BASE:
+        raise InvalidMessage("invalid feature level: expected a positive integer")
     return level
 
 
@@ -352,16 +356,16 @@ def _decode_settings(fields: Sequence[Any], at: int) -> dict[str, str]:
 
 def check_rows(rows: object, *, middle_max: int) -> list[tuple[bytes, int, bytes]]:
     """Validate the (request id, number, bytes) rows of PROPOSALS and ANSWERS. Raises:
-    AppRefused.
+    InvalidMessage.
     """
     try:
         return check_request_rows(rows, number_max=middle_max, size_max_bytes=COMMAND_BYTES_MAX)
     except PackingError as error:
-        raise AppRefused(str(error)) from error
+        raise InvalidMessage(str(error)) from error
 
 
-def check_report(fields: Sequence[Any]) -> NodeReport:
-    """Decode a REPORT message. Raises: AppRefused."""
+def decode_report(fields: Sequence[Any]) -> NodeReport:
+    """Decode a REPORT message. Raises: InvalidMessage."""
     kinds = (int, list, bool, bool, str, int, int)
     known = known_fields(fields, kinds, "NodeReport")
     applied, digests, disk_low, is_fit, version, free, doubt = known
@@ -369,7 +373,7 @@ def check_report(fields: Sequence[Any]) -> NodeReport:
         type(row) is list and len(row) == 2 and type(row[0]) is int and type(row[1]) is bytes
         for row in digests
     ):
-        raise AppRefused("invalid NodeReport: digests must be (int, bytes) pairs")
+        raise InvalidMessage("invalid NodeReport: digests must be (int, bytes) pairs")
     return NodeReport(
         applied_index=applied,
         digests=tuple((row[0], row[1]) for row in digests),
@@ -383,14 +387,14 @@ def check_report(fields: Sequence[Any]) -> NodeReport:
     )
 
 
-def check_join(peer: NodeId, fields: Sequence[Any]) -> Newcomer:
-    """Decode a JOIN message. Raises: AppRefused."""
+def decode_join(peer: NodeId, fields: Sequence[Any]) -> JoinCandidate:
+    """Decode a JOIN message. Raises: InvalidMessage."""
     kinds = (str, str, str, bool, str)
     known = known_fields(fields, kinds, "join announcement")
     address, blob_address, s3_address, asks, version = known
     if max(map(len, (address, blob_address, s3_address, version))) > _ADDRESS_CHARS_MAX:
-        raise AppRefused("invalid join announcement: an address is too long")
-    return Newcomer(
+        raise InvalidMessage("invalid join announcement: an address is too long")
+    return JoinCandidate(
         node=peer,
         address=address,
         blob_address=blob_address,
@@ -401,20 +405,20 @@ def check_join(peer: NodeId, fields: Sequence[Any]) -> Newcomer:
     )
 
 
-def check_members(fields: Sequence[Any]) -> tuple[Member, ...]:
-    """Decode a MEMBERS message, sorted by node id. Raises: AppRefused."""
+def check_members(fields: Sequence[Any]) -> tuple[RaftMember, ...]:
+    """Decode a MEMBERS message, sorted by node id. Raises: InvalidMessage."""
     if not fields or type(fields[0]) is not list or len(fields[0]) > MEMBERS_MAX:
-        raise AppRefused("invalid member list: expected a list within the size limit")
+        raise InvalidMessage("invalid member list: expected a list within the size limit")
     members = []
     for row in fields[0]:
         if type(row) is not list:
-            raise AppRefused("invalid member: expected a list")
+            raise InvalidMessage("invalid member: expected a list")
         known = known_fields(row, (str, str, str, str, bool), "member")
         node, address, blob_address, s3_address, leaving = known
         if NODE_ID.fullmatch(node) is None:
-            raise AppRefused("invalid member: malformed node id")
+            raise InvalidMessage("invalid member: malformed node id")
         members.append(
-            Member(
+            RaftMember(
                 node=node,
                 address=address,
                 blob_address=blob_address,

@@ -7,15 +7,15 @@ from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
 
 from sos.base.clock import Clock
-from sos.base.errors import MajorityForgot
+from sos.base.errors import MajorityLostWrites
 from sos.base.features import LEVEL
 from sos.catalog.schema.model import NodeId
-from sos.cluster.health.partitions import Unreached
+from sos.cluster.health.partitions import ConnectivityReport
 from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.messages import LogEnd, NodeReport
-from sos.link.snapshot_progress import CatalogCopy
-from sos.raft.members import MemberList
+from sos.link.snapshot_progress import SnapshotProgress
+from sos.raft.member_list import MemberList
 
 REPORT_S: Final = 0.5
 _FRESH_S: Final = 3.0  # An older table or report is ignored.
@@ -84,7 +84,7 @@ class _LatestByPeer(Generic[_Message]):
         }
 
 
-class Peers:
+class PeerState:
     """What this node knows about its peers from their reports. It includes this node's own
     report.
     """
@@ -94,8 +94,10 @@ class Peers:
         self._reports: dict[NodeId, _ReceivedReport] = {}
         self._disks: _LatestByPeer[DiskReport] = _LatestByPeer(clock)
         self._clocks: dict[NodeId, tuple[float, int]] = {}
-        self._unreached: _LatestByPeer[Unreached] = _LatestByPeer(clock)
-        self._snapshot_downloads: _LatestByPeer[CatalogCopy] = _LatestByPeer(clock, _UP_TO_DATE_S)
+        self._unreached: _LatestByPeer[ConnectivityReport] = _LatestByPeer(clock)
+        self._snapshot_downloads: _LatestByPeer[SnapshotProgress] = _LatestByPeer(
+            clock, _UP_TO_DATE_S
+        )
         self._table: tuple[float, NodeId, LeaderTable] | None = None
         # A peer's level is kept while it is disconnected, on the assumption that it returns with
         # the same release.
@@ -196,17 +198,17 @@ class Peers:
         """Return the peer's disk report, if it is fresh."""
         return self._disks.fresh(peer)
 
-    def take_unreached(self, peer: NodeId, unreached: Unreached) -> None:
+    def take_unreached(self, peer: NodeId, unreached: ConnectivityReport) -> None:
         self._unreached.take(peer, unreached)
 
-    def unreached(self) -> dict[NodeId, Unreached]:
+    def unreached(self) -> dict[NodeId, ConnectivityReport]:
         """Return every fresh connectivity report."""
         return self._unreached.all_fresh()
 
-    def take_catalog_copy(self, peer: NodeId, copy: CatalogCopy) -> None:
+    def take_catalog_copy(self, peer: NodeId, copy: SnapshotProgress) -> None:
         self._snapshot_downloads.take(peer, copy)
 
-    def catalog_copy(self, peer: NodeId) -> CatalogCopy | None:
+    def catalog_copy(self, peer: NodeId) -> SnapshotProgress | None:
         """Return the progress of the peer's snapshot download. It expires when the download
         ends.
         """
@@ -270,12 +272,12 @@ class Peers:
 
 
 def check_leader(*, log_end: int, applied_index: int) -> None:
-    """Raise MajorityForgot if the leader's log ends before an entry that this node has applied.
+    """Raise MajorityLostWrites if the leader's log ends before an entry that this node has applied.
 
     A leader holds every committed entry, unless the disks of a majority were rolled back.
     """
     if log_end < applied_index:
-        raise MajorityForgot(
+        raise MajorityLostWrites(
             f"the leader's log ends at entry {log_end}, and entry {applied_index} was "
             "acknowledged: a majority forgot it, as happens when disks are put back to an "
             "older state"

@@ -17,7 +17,7 @@ from typing import Final, Protocol
 
 from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown
-from sos.base.features import FIFTH, FIRST
+from sos.base.features import LEVEL_BASE, LEVEL_RECOVERY_EPOCH
 from sos.base.limits import COMMIT_S_MAX, ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX
 from sos.catalog.schema.codec import (
     command_level,
@@ -38,7 +38,7 @@ from sos.raft.api import Applied, ProposeOutcome, Refused, RefusedReason
 # small entries cost more CPU than batches.
 _ENTRIES_IN_FLIGHT_MAX: Final = 8
 _RETRY_S: Final = 0.025
-_RAISE_FOR_RECOVERY: Final = encode_command(RaiseLevel(level=FIFTH))
+_RAISE_FOR_RECOVERY: Final = encode_command(RaiseLevel(level=LEVEL_RECOVERY_EPOCH))
 
 Row = tuple[bytes, int, bytes]  # (request id, first index, command)
 
@@ -74,18 +74,18 @@ class Proposer:
         raft: Consensus,
         *,
         clock: Clock,
-        lowest_level: Callable[[], int] = lambda: FIRST,
-        may_hear_more: Callable[[], bool] = lambda: False,
+        lowest_level: Callable[[], int] = lambda: LEVEL_BASE,
+        awaits_level_reports: Callable[[], bool] = lambda: False,
     ) -> None:
         """``lowest_level`` returns the highest feature level that every member supports.
 
-        ``may_hear_more`` returns whether a connected member has yet to report its level.
+        ``awaits_level_reports`` returns whether a connected member has yet to report its level.
         """
         self._raft = raft
         self._clock = clock
         self._lowest_level = lowest_level
-        self._may_hear_more = may_hear_more
-        self.level = FIRST  # The highest level that this node has proposed.
+        self._may_hear_more = awaits_level_reports
+        self.level = LEVEL_BASE  # The highest level that this node has proposed.
         # Full disks block commits, so a new entry would only time out with an unknown outcome.
         self.is_blocked_by_full_disks = False
         self._queue: deque[tuple[Row, Origin]] = deque()
@@ -166,7 +166,7 @@ class Proposer:
         log.
         """
         level = command_level(command)
-        if level > FIRST and level > self._lowest_level():
+        if level > LEVEL_BASE and level > self._lowest_level():
             return False
         self.level = max(self.level, level)
         return True
@@ -317,7 +317,7 @@ class RemoteOrigin:
             self._raft.send_app(self._peer, encode_answers(rows))
 
 
-class OwnProposals:
+class CoreProposals:
     """Proposes the core's own commands, and retries them as a gateway would.
 
     These commands are replica reports, GC watermarks, feature levels and access keys.

@@ -10,14 +10,15 @@ from typing import Final
 from sos.admin.authentication import DIRECTORY_SIGNER, ROOT_REVOKED_WORDS
 from sos.base.clock import Clock
 from sos.base.errors import Unavailable
-from sos.base.telemetry import Seldom, log
+from sos.base.telemetry import RateLimitedLog, log
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
 from sos.cluster.bootstrap.formation_record import is_root_pair_of
 from sos.cluster.local_member import LocalMember
 from sos.config import root_keys_file
-from sos.config.loader import Secrets
+from sos.config.model import Secrets
 from sos.config.root_keys_file import RootPair
-from sos.host.disk import telling_full, write_all
+from sos.host.disk import write_all
+from sos.host.io_errors import raising_disk_full
 
 _REVOKED_WARNING: Final = (
     f"{ROOT_REVOKED_WORDS}, so keys, accounts and members cannot be changed: "
@@ -26,7 +27,7 @@ _REVOKED_WARNING: Final = (
 _POLL_S: Final = 0.2
 
 
-class RootKey:
+class RootKeySync:
     """Follows the root key through rotations, whether they arrive by log entry or by snapshot."""
 
     def __init__(self, member: LocalMember, *, given: Secrets, clock: Clock) -> None:
@@ -37,7 +38,7 @@ class RootKey:
         self._given_key = given.root_access_key  # This is cleared after the warning.
         self._written: RootPair | None = None
         self._is_file_ahead = False
-        self._seldom = Seldom(clock)
+        self._seldom = RateLimitedLog(clock)
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
@@ -126,10 +127,10 @@ class RootKey:
         """Replace the file atomically. Only its owner may read it. Raises: OSError."""
         temporary = f"{self.path}.tmp"
         flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
-        with telling_full(self.path):
+        with raising_disk_full(self.path):
             descriptor = os.open(temporary, flags, 0o600)
         try:
-            with telling_full(self.path):
+            with raising_disk_full(self.path):
                 write_all(os.pwrite, descriptor, root_keys_file.render_file(pair), 0)
             os.fsync(descriptor)
         finally:

@@ -31,7 +31,7 @@ from sos.config.model import (
 )
 from sos.config.parsers import Seed
 from sos.config.rendering import toml_value
-from sos.host.memory_sizes import gateways_for, memory_bytes
+from sos.host.memory_budget import gateways_for, memory_bytes
 from sos.host.user_files import read_file
 from sos.net.address import ANY_HOSTS, Address
 

@@ -17,16 +17,10 @@ from typing import Any, Final
 from sos.base.errors import StartRefused
 from sos.base.text_input import decode_text, trim
 from sos.config.assembly import Draft, build_config
-from sos.config.model import SETTINGS
-from sos.config.model import Config as Config  # moved
-from sos.config.model import NodeConfig as NodeConfig  # moved
-from sos.config.model import Secrets as Secrets  # moved
-from sos.config.parsers import Seed as Seed  # moved
+from sos.config.model import SETTINGS, Config
 from sos.config.settings import Setting
 from sos.host.cpu_count import usable_cpus
 from sos.host.user_files import read_file, resolve_path
-from sos.net.address import Address as Address  # moved
-from sos.net.address import parse_address as parse_address  # moved
 
 
 class ConfigProblems(StartRefused):

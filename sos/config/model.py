@@ -16,15 +16,9 @@ from typing import Annotated, Final
 from sos.base import limits
 from sos.base.values import value
 from sos.config import parsers
-from sos.config.parsers import NAME_PATTERN as NAME_PATTERN  # moved
-from sos.config.parsers import Seed as Seed  # moved
-from sos.config.parsers import one_of
+from sos.config.parsers import Seed, one_of
 from sos.config.settings import Option, declared_settings
-from sos.net.address import ANY_HOSTS as ANY_HOSTS  # moved
-from sos.net.address import Address as Address  # moved
-from sos.net.address import is_loopback as is_loopback  # moved
-from sos.net.address import parse_address as parse_address  # moved
-from sos.net.address import reached_at as reached_at  # moved
+from sos.net.address import Address
 
 DOMAIN_FLAG: Final = "--s3-domain"
 _REPORTED_CHARS_MAX: Final = 200
@@ -407,7 +401,7 @@ _COMPARED: Final = tuple(setting for setting in SETTINGS if setting.option.is_co
 assert all(setting.section == "s3" for setting in _COMPARED)
 
 
-def common_settings(s3: S3Config) -> dict[str, str]:
+def compared_settings(s3: S3Config) -> dict[str, str]:
     """The settings that should be equal on all members, by flag, as this node reports them.
 
     They change responses to clients but are not replicated, so `sos doctor` compares them.

@@ -8,7 +8,6 @@ from typing import Any, get_args
 
 from sos.base.values import value
 from sos.config.parsers import Format
-from sos.config.parsers import parse_root_secret as parse_root_secret  # moved
 
 
 @value(kw_only=False)

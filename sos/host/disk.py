@@ -17,19 +17,8 @@ from typing import Final, TypeVar
 from sos.base.errors import (
     is_shortage,
 )
-from sos.host.disk_interface import Disk as Disk  # moved
-from sos.host.disk_interface import File as File  # moved
-from sos.host.disk_interface import FileIdentity as FileIdentity  # moved
-from sos.host.disk_interface import Lock as Lock  # moved
-from sos.host.io_errors import as_disk_full
-from sos.host.io_errors import is_disk_fault as is_disk_fault  # moved
-from sos.host.io_errors import is_no_space as is_no_space  # moved
-from sos.host.io_errors import lock_is_held as lock_is_held  # moved
-from sos.host.io_errors import misplaced as misplaced  # moved
-from sos.host.io_errors import only_lacked_room as only_lacked_room  # moved
-from sos.host.io_errors import start_refusal as start_refusal  # moved
-from sos.host.io_errors import sync_failed as sync_failed  # moved
-from sos.host.io_errors import telling_full as telling_full  # moved
+from sos.host.disk_interface import FileIdentity
+from sos.host.io_errors import as_disk_full, lock_is_held, sync_failed
 
 FILE_MODE: Final = 0o600
 DIRECTORY_MODE: Final = 0o700
@@ -222,7 +211,7 @@ class DirectoryMark:
         return not os.path.samestat(self._first, now)
 
 
-class SystemLooks:
+class SystemDiskReader:
     """The read-only methods of ``Disk``, which `sos verify` also uses."""
 
     def listing(self, path: str) -> list[str]:
@@ -238,7 +227,7 @@ class SystemLooks:
         return os.stat(path).st_size
 
 
-class SystemDisk(SystemLooks):
+class SystemDisk(SystemDiskReader):
     """The real ``Disk``. Files are 0600 and directories 0700, as they hold keys and user data."""
 
     def create(self, path: str) -> SystemFile:

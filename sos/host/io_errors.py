@@ -30,7 +30,7 @@ def is_no_space(error: BaseException | None) -> bool:
     return isinstance(error, OSError) and error.errno in _NO_SPACE
 
 
-def only_lacked_room(error: BaseException) -> bool:
+def is_caused_by_full_disk(error: BaseException) -> bool:
     """Whether ``error`` is a ``DiskFull``, or a stop that one caused.
 
     A sync can also fail with ENOSPC, but it never raises ``DiskFull``.
@@ -46,7 +46,7 @@ def only_lacked_room(error: BaseException) -> bool:
 
 
 @contextmanager
-def telling_full(path: str | os.PathLike[str]) -> Iterator[None]:
+def raising_disk_full(path: str | os.PathLike[str]) -> Iterator[None]:
     """Convert ENOSPC and EDQUOT to ``DiskFull`` for writes to ``path`` that bypass ``Disk``.
 
     Never use this around a sync.
@@ -77,7 +77,7 @@ def start_refusal(path: str, error: OSError) -> StartRefused | None:
     return StartRefused(f"--data {path}: {told}", exit_code=EXIT_DISK)
 
 
-def misplaced(error: BaseException) -> StartRefused | None:
+def misplaced_path_refusal(error: BaseException) -> StartRefused | None:
     """The startup error if ``error`` met a file in place of a directory, or the reverse.
 
     Such an error comes from a manual change, not from a disk fault or a bug.

@@ -26,7 +26,7 @@ _SHORT_TRIM_INTERVAL_S: Final = (
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 
 
-class FreeMemory:
+class MemoryMonitor:
     """Reports a shortage when this process uses more than ``short_at_bytes``.
 
     ``forget`` releases pooled buffers that were not needed recently.

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from sos.base.errors import Shortage
 
 
-class Pool(ThreadPoolExecutor):
+class ThreadPool(ThreadPoolExecutor):
     """If no new thread can start, jobs wait for existing threads. With none, raises Shortage.
 
     The standard executor raises but leaves the job queued. The job then runs later, on descriptors

@@ -13,12 +13,12 @@ from __future__ import annotations
 
 from sos.link.client import CoreLink, JobProgress
 from sos.link.protocol import Barrier, Job, MemberState, NodeState, ProtocolError
-from sos.link.server import Connection, LinkHandler, LinkServer
+from sos.link.server import GatewayConnection, LinkHandler, LinkServer
 
 __all__ = [
     "Barrier",
-    "Connection",
     "CoreLink",
+    "GatewayConnection",
     "Job",
     "JobProgress",
     "LinkHandler",

@@ -14,8 +14,8 @@ from sos.catalog.schema.codec import decode_result, encode_command
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.results import Rejection, Result
-from sos.link.path import Address
-from sos.link.pending import Operations, Rounds
+from sos.link.address import Address
+from sos.link.pending import BarrierRounds, Operations
 from sos.link.protocol import (
     VERSION,
     Barrier,
@@ -27,7 +27,7 @@ from sos.link.protocol import (
     decode_state,
     encode_frame,
 )
-from sos.net.sockets import adopt
+from sos.net.listener import adopt
 
 _END_JOBS_S: Final = 1.0  # How long to wait for cancelled jobs, which may be blocked on a disk.
 # A restarted core listens within a second, and an attempt to connect costs about 50 us.
@@ -74,7 +74,7 @@ class CoreLink:
         self._hello = encode_frame(Kind.HELLO, VERSION, gateway, token)
         self._clock = clock
         self._operations = Operations(clock=clock, session=ids.random_bytes(8))
-        self._rounds = Rounds(clock=clock)
+        self._rounds = BarrierRounds(clock=clock)
         self._reports: dict[int, asyncio.Future[None]] = {}
         self._report_count = 0
         self._jobs: dict[int, asyncio.Task[None]] = {}

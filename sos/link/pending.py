@@ -13,9 +13,9 @@ from typing import Any, Final
 from sos import __version__
 from sos.base.clock import Clock
 from sos.base.errors import (
+    FeatureNotEnabled,
     NodeUnavailable,
     NoMajority,
-    NotYet,
     OutcomeUnknown,
     QueueFull,
     StorageFull,
@@ -144,7 +144,9 @@ class Operations:
             elif answer == Answer.QUEUE_FULL and not operation.was_unknown:
                 self._end(operation, _queue_error(payload))
             elif answer == Answer.NOT_YET and not operation.was_unknown:
-                self._end(operation, NotYet(f"this needs every node at version {__version__}"))
+                self._end(
+                    operation, FeatureNotEnabled(f"this needs every node at version {__version__}")
+                )
             else:
                 operation.was_unknown |= answer == Answer.UNKNOWN
                 self._outbox.append(operation)
@@ -193,7 +195,7 @@ class Operations:
             operation.future.set_result(outcome)
 
 
-class Rounds:
+class BarrierRounds:
     """A gateway's read barriers. One round is in flight, and later callers share the next."""
 
     def __init__(self, *, clock: Clock) -> None:

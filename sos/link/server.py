@@ -8,7 +8,7 @@ import struct
 from typing import Any, Final, Protocol, cast
 
 from sos.catalog.schema.model import BlobId
-from sos.link.path import Address
+from sos.link.address import Address
 from sos.link.protocol import (
     VERSION,
     Answer,
@@ -31,42 +31,46 @@ _CREDENTIALS: Final = struct.Struct("iII")  # ``struct ucred`` of unix(7)
 class LinkHandler(Protocol):
     """The core's handlers for frames from gateways. They run on the loop and must not block."""
 
-    def on_gateway(self, connection: Connection) -> None:
+    def on_gateway(self, connection: GatewayConnection) -> None:
         """Called after a gateway's hello. Its number is ``connection.gateway``."""
 
-    def on_gateway_lost(self, connection: Connection) -> None: ...
+    def on_gateway_lost(self, connection: GatewayConnection) -> None: ...
 
     def on_operations(
-        self, connection: Connection, operations: list[tuple[bytes, int, bytes]]
+        self, connection: GatewayConnection, operations: list[tuple[bytes, int, bytes]]
     ) -> None:
         """Handle (request id, first index, command) rows. Each must eventually be answered."""
 
-    def on_barrier(self, connection: Connection, round_number: int) -> None: ...
+    def on_barrier(self, connection: GatewayConnection, round_number: int) -> None: ...
 
     def on_holders(
         self,
-        connection: Connection,
+        connection: GatewayConnection,
         report: int,
         gained: tuple[BlobId, ...],
         lost: tuple[BlobId, ...],
     ) -> None: ...
 
     def on_job_progress(
-        self, connection: Connection, job_id: int, values: dict[str, Any]
+        self, connection: GatewayConnection, job_id: int, values: dict[str, Any]
     ) -> None: ...
 
     def on_job_done(
-        self, connection: Connection, job_id: int, is_done: bool, values: dict[str, Any]
+        self, connection: GatewayConnection, job_id: int, is_done: bool, values: dict[str, Any]
     ) -> None: ...
 
-    def on_damage(self, connection: Connection, text: str) -> None: ...
+    def on_damage(self, connection: GatewayConnection, text: str) -> None: ...
 
-    def on_restore(self, connection: Connection, row_key: bytes, original: bytes) -> None: ...
+    def on_restore(
+        self, connection: GatewayConnection, row_key: bytes, original: bytes
+    ) -> None: ...
 
-    def on_metrics(self, connection: Connection, scrape: int, samples: list[Any]) -> None: ...
+    def on_metrics(
+        self, connection: GatewayConnection, scrape: int, samples: list[Any]
+    ) -> None: ...
 
 
-class Connection(asyncio.Protocol):
+class GatewayConnection(asyncio.Protocol):
     """The connection to one gateway. The answers from one loop iteration share a frame."""
 
     def __init__(self, server: LinkServer, handler: LinkHandler) -> None:
@@ -198,7 +202,7 @@ class LinkServer:
 
     def __init__(self, *, address: Address, token: str, handler: LinkHandler) -> None:
         self.token = token
-        self.connections: dict[Connection, None] = {}  # Ordered by the time of the hello.
+        self.connections: dict[GatewayConnection, None] = {}  # Ordered by the time of the hello.
         self.state = NodeState()
         self.applied_index = 0  # Sent with every frame of results.
         self._handler = handler
@@ -210,7 +214,7 @@ class LinkServer:
         self.loop = asyncio.get_running_loop()
         self._listener = self._address.listen()
         self._server = await self.loop.create_server(
-            lambda: Connection(self, self._handler), sock=self._listener
+            lambda: GatewayConnection(self, self._handler), sock=self._listener
         )
 
     def push_state(self, state: NodeState) -> None:
@@ -231,7 +235,7 @@ class LinkServer:
         """Whether any gateway serves S3 requests."""
         return any(connection.is_serving for connection in self.connections)
 
-    def take_silent(self) -> list[Connection]:
+    def take_silent(self) -> list[GatewayConnection]:
         """Return the gateways that sent no heartbeat since the last call. They send one per
         second.
         """
@@ -240,7 +244,7 @@ class LinkServer:
             connection.is_alive = False
         return silent
 
-    def first_gateway(self) -> Connection | None:
+    def first_gateway(self) -> GatewayConnection | None:
         """Return the connection of gateway 0 if it accepts jobs."""
         ready = (c for c in self.connections if c.gateway == 0 and c.takes_jobs)
         return next(ready, None)

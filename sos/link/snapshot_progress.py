@@ -11,7 +11,7 @@ from sos.base.limits import MIB
 OWN_DISK_WORDS: Final = "this node's disk"
 
 
-class CatalogCopy(NamedTuple):
+class SnapshotProgress(NamedTuple):
     """The progress of one transfer from the node named ``source``.
 
     ``bytes_total`` is 0 until the source has written the snapshot. ``last_error`` is the reason why
@@ -33,7 +33,7 @@ class CatalogCopy(NamedTuple):
         return round(left / self.bytes_s, 1) if left > 0 and self.bytes_s > 0 else None
 
     @property
-    def lacks_room(self) -> bool:
+    def lacks_space(self) -> bool:
         """Whether the previous attempt failed because the receiver lacked disk space."""
         return OWN_DISK_WORDS in self.last_error
 

@@ -30,7 +30,7 @@ def is_loopback(address: str) -> bool:
     return _LOOPBACK_PATTERN.match(address) is not None
 
 
-def reached_at(listen: Address, host: str) -> Address:
+def reachable_address(listen: Address, host: str) -> Address:
     """The address at which peers reach a listener: ``host`` replaces a wildcard host."""
     return Address(host=host, port=listen.port) if listen.host in ANY_HOSTS else listen
 

@@ -17,12 +17,12 @@ def descriptors_max() -> int:
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
-def places(most: int, *, share: int) -> int:
+def connection_limit(most: int, *, share: int) -> int:
     """The connection limit: ``most``, or 1/``share`` of the descriptor limit if that is lower."""
     return max(min(most, descriptors_max() // share), 1)
 
 
-def giving_way(
+def choose_evictions(
     unauthenticated: Collection[T], host_of: Callable[[T], str], *, most: int
 ) -> list[T]:
     """Choose connections to evict so that ``most`` remain. The input is ordered oldest first.

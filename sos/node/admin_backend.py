@@ -14,8 +14,8 @@ from sos.cluster.bootstrap.identity import DataDirectory, Empty
 from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.health.status import formed_status, waiting_status
 from sos.cluster.recovery import rebuild
-from sos.config.loader import Config
-from sos.host.disk import Disk
+from sos.config.model import Config
+from sos.host.disk_interface import Disk
 from sos.link.server import LinkServer
 from sos.net.tls import CertificateWarnings
 from sos.node.core_state import CoreState

@@ -21,7 +21,7 @@ from sos.base.errors import (
     EXIT_SHORT,
     Corruption,
     FatalStop,
-    MajorityForgot,
+    MajorityLostWrites,
     Shortage,
     StartRefused,
     is_shortage,
@@ -34,18 +34,23 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.access_keys import AccessKeys
 from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.formation import form
-from sos.cluster.bootstrap.formation_record import Founder, member_nodes
-from sos.cluster.bootstrap.identity import DataDirectory, Formed, damaged_words
+from sos.cluster.bootstrap.formation_record import FormationConfig, member_nodes
+from sos.cluster.bootstrap.identity import DataDirectory, Formed, damaged_message
 from sos.cluster.health.disk_latency import MeasuredDisk
 from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.recovery import rebuild
 from sos.cluster.recovery.directory_checks import OpenDirectory
 from sos.cluster.recovery.epoch_fencing import stop_left_behind
 from sos.cluster.recovery.rebuild_quorum import RebuildQuorum
-from sos.config.model import reached_at
-from sos.host.disk import is_disk_fault, misplaced, only_lacked_room, start_refusal
-from sos.link.path import Address, LinkAddress
+from sos.host.io_errors import (
+    is_caused_by_full_disk,
+    is_disk_fault,
+    misplaced_path_refusal,
+    start_refusal,
+)
+from sos.link.address import Address, LinkAddress
 from sos.link.server import LinkServer
+from sos.net.address import reachable_address
 from sos.node import startup
 from sos.node.admin_backend import CoreAdminBackend
 from sos.node.core_state import CoreState
@@ -123,7 +128,7 @@ class CoreProcess:
             if error is not None:
                 is_disk = isinstance(error, OSError) and start_refusal(config.node.data, error)
                 is_refusal = isinstance(error, StartRefused | FatalStop) or is_disk
-                if is_refusal and not only_lacked_room(error):
+                if is_refusal and not is_caused_by_full_disk(error):
                     raise error
                 self.stop_now(error)
             await stopping
@@ -237,7 +242,7 @@ class CoreProcess:
         """Wait until a majority runs without this node, then quarantine the damaged directory."""
         config = self._config
         assert self._directory.damage is not None
-        self._state.waiting_for = (damaged_words(self._directory.damage),)
+        self._state.waiting_for = (damaged_message(self._directory.damage),)
         log.warning("core.damaged.waits", why=self._directory.damage)
         quorum = RebuildQuorum(config.node.name)
         self._transport.set_raft_handler(quorum)
@@ -245,7 +250,7 @@ class CoreProcess:
         rebuild.take_place(
             self._directory, disk=self._disk, path=config.node.data, clock=self._clock
         )
-        self._transport.greet_unformed()
+        self._transport.notify_unformed_peers()
 
     async def _formation_record(self) -> FormationRecord:
         """Form or join the cluster. A formed node returns at once, and keeps answering unformed
@@ -255,16 +260,18 @@ class CoreProcess:
         return await form(
             transport=self._transport,
             directory=self._directory,
-            founder=Founder(
+            founder=FormationConfig(
                 name=config.node.name,
                 seeds=config.node.seeds,
-                blob_address=str(reached_at(config.node.blob_listen, config.node.address.host)),
+                blob_address=str(
+                    reachable_address(config.node.blob_listen, config.node.address.host)
+                ),
                 s3_address=str(config.s3.listen),
                 region=config.s3.region,
                 root_access_key=config.secrets.root_access_key or None,
                 root_secret_key=config.secrets.root_secret_key or None,
                 join=tuple(map(str, config.node.join)),
-                alone_s=single_node.listens_s(config),
+                alone_s=single_node.listen_duration_s(config),
             ),
             codec=codec,
             clock=self._clock,
@@ -297,11 +304,11 @@ class CoreProcess:
 
     def stop_now(self, error: BaseException) -> NoReturn:
         """Exit the process at once, because nothing may be acknowledged after a fatal error."""
-        code, error = EXIT_BUG, misplaced(error) or error
+        code, error = EXIT_BUG, misplaced_path_refusal(error) or error
         if is_shortage(error):
             code = EXIT_SHORT
             log.error("core.fatal", why=str(error) or repr(error), exit_code=code)
-        elif only_lacked_room(error):
+        elif is_caused_by_full_disk(error):
             code = EXIT_FULL
             log.error("core.fatal", why=str(error), exit_code=code)
         elif isinstance(error, FatalStop | StartRefused):
@@ -323,7 +330,7 @@ class CoreProcess:
                 suspect(self._catalog)
             if code == EXIT_DAMAGE:
                 self._note_damage(str(error))
-            if isinstance(error, MajorityForgot):
+            if isinstance(error, MajorityLostWrites):
                 self._directory.write_knows_more()
         finally:  # If a marker could not be written, the next start detects the problem again.
             os._exit(code)

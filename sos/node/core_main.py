@@ -12,18 +12,16 @@ from typing import Final
 import uvloop
 
 from sos.base import failpoints
+from sos.base.advice import LOST_DIRECTORY_ADVICE, REJOIN_ADVICE, without_advice
 from sos.base.clock import SystemIds, node_clock
 from sos.base.errors import (
     EXIT_DAMAGE,
     EXIT_SHORT,
-    LOST_DIRECTORY_ADVICE,
-    REJOIN_ADVICE,
     FatalStop,
-    MadeByNewer,
+    NewerFormat,
     Shortage,
     StartRefused,
     is_shortage,
-    without_advice,
 )
 from sos.base.telemetry import log
 from sos.cluster.health.disk_latency import SyncTimes, TimedDisk
@@ -35,8 +33,9 @@ from sos.cluster.recovery.directory_checks import (
 )
 from sos.cluster.recovery.force_recover import recall
 from sos.cluster.recovery.rebuild import note_damage
-from sos.config.loader import Config
-from sos.host.disk import SystemDisk, misplaced, start_refusal
+from sos.config.model import Config
+from sos.host.disk import SystemDisk
+from sos.host.io_errors import misplaced_path_refusal, start_refusal
 from sos.node import startup
 from sos.node.core import CoreProcess
 from sos.node.inheritance import Inheritance, receive
@@ -61,7 +60,7 @@ def main() -> int:
             log.error("core.fatal", why=str(error) or repr(error), exit_code=EXIT_SHORT)
             return EXIT_SHORT
         refused = start_refusal(config.node.data, error) if isinstance(error, OSError) else None
-        refused = refused or misplaced(error)
+        refused = refused or misplaced_path_refusal(error)
         if refused is None:
             raise
         sys.stderr.write(f"sos: {refused}\n")
@@ -90,10 +89,10 @@ def _start_and_run(inheritance: Inheritance) -> int:
         check_parts(opened.directory)
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             return runner.run(_run(inheritance, opened))
-    except (StartRefused, MadeByNewer) as error:
+    except (StartRefused, NewerFormat) as error:
         advice = ""
         if opened is not None:
-            startup.remove_unpromised(opened, config.node.data)
+            startup.undo_first_start(opened, config.node.data)
             if _note_damage(config, opened, error):
                 return error.exit_code
             if error.exit_code == EXIT_DAMAGE and REJOIN_ADVICE not in str(error):
@@ -101,7 +100,7 @@ def _start_and_run(inheritance: Inheritance) -> int:
         sys.stderr.write(f"sos: {error}{advice}\n")
         return error.exit_code
     except FatalStop as error:
-        if (refused := misplaced(error)) is not None:
+        if (refused := misplaced_path_refusal(error)) is not None:
             sys.stderr.write(f"sos: {refused}\n")
             return refused.exit_code
         code = EXIT_SHORT if is_shortage(error) else error.exit_code

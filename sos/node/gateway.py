@@ -30,28 +30,24 @@ from sos.base.errors import (
     is_shortage,
 )
 from sos.base.limits import DRAIN_S_MAX
-from sos.base.telemetry import Metrics, log
+from sos.base.metrics import Metrics
+from sos.base.telemetry import log
 from sos.blob.store.buffers import forget_unneeded
 from sos.catalog.integrity.scan import scan_running
 from sos.catalog.store.reader import CatalogReader
-from sos.host.disk import SystemDisk, is_disk_fault, is_no_space, misplaced
-from sos.host.memory_monitor import FreeMemory
-from sos.host.thread_pool import Pool
+from sos.host.disk import SystemDisk
+from sos.host.io_errors import is_disk_fault, is_no_space, misplaced_path_refusal
+from sos.host.memory_monitor import MemoryMonitor
+from sos.host.thread_pool import ThreadPool
 from sos.link import CoreLink
-from sos.link.path import LinkAddress
+from sos.link.address import LinkAddress
 from sos.net.tls import Certificate
-from sos.node.gateway_jobs import open_jobs as open_jobs  # moved
-from sos.node.gateway_jobs import run_in_background
-from sos.node.gateway_services import Edges as Edges  # moved
-from sos.node.gateway_services import Gateway as Gateway  # moved
-from sos.node.gateway_services import memory_sizes, open_app
-from sos.node.gateway_services import open_gateway as open_gateway  # moved
-from sos.node.gateway_services import open_use_cases as open_use_cases  # moved
+from sos.node.gateway_jobs import open_jobs, run_in_background
+from sos.node.gateway_services import GatewayPlatform, memory_sizes, open_app, open_gateway
 from sos.node.inheritance import Inheritance, receive
 from sos.s3.app import S3App
 from sos.s3.http.server import HttpServer
-from sos.s3.routing.target import S3Settings
-from sos.service.services import Services as UseCases  # moved  # noqa: F401
+from sos.s3.settings import S3Settings
 from sos.workers.snapshot_transfer import verify_in_child
 
 T = TypeVar("T")
@@ -85,7 +81,7 @@ def main() -> None:
         if is_shortage(error):  # The supervisor keeps restarting the gateway.
             log.error("gateway.short", reason=str(error) or repr(error))
             raise SystemExit(EXIT_SHORT) from error
-        if (refused := misplaced(error)) is not None:
+        if (refused := misplaced_path_refusal(error)) is not None:
             sys.stderr.write(f"sos: {refused}\n")
             raise SystemExit(refused.exit_code) from error
         if is_disk_fault(error):
@@ -105,7 +101,7 @@ async def _run(inheritance: Inheritance) -> None:
     config = inheritance.config
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
-    loop.set_default_executor(Pool())
+    loop.set_default_executor(ThreadPool())
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     metrics, clock = Metrics(), node_clock(config.test.clock_file)
@@ -130,7 +126,7 @@ async def _run(inheritance: Inheritance) -> None:
             sigv2=config.s3.sigv2,
         )
         sizes = memory_sizes(config)
-        memory = FreeMemory(sizes.short_at, forget_unneeded)
+        memory = MemoryMonitor(sizes.short_at, forget_unneeded)
         stack.callback(memory.close)
         app = S3App(
             settings=settings,
@@ -138,7 +134,7 @@ async def _run(inheritance: Inheritance) -> None:
             metrics=metrics,
             clock=clock,
             shows_index=config.test.enabled,
-            streamed_bytes_max=sizes.answers,
+            streamed_bytes_max=sizes.responses,
             is_memory_short=memory.is_short,
             tls_bytes_max=sizes.uploads,
             other_domains=link.other_domains,
@@ -166,7 +162,7 @@ async def _run(inheritance: Inheritance) -> None:
         if state is None:
             _exit_if_removed(link)
             return
-        edges = Edges(
+        edges = GatewayPlatform(
             clock=clock,
             ids=SystemIds(),
             disk=SystemDisk(),

@@ -15,16 +15,16 @@ from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.verify import ReplicaChecker
 from sos.catalog.schema.model import NodeId
 from sos.cluster.recovery.quarantine import has_only_copy
-from sos.host.disk_errors import SCRUB_NAME
-from sos.host.disk_sizes import disk_sizes
+from sos.config.disk_sizes import disk_sizes
 from sos.link.client import JobProgress
 from sos.link.protocol import Job
+from sos.node.disk_errors import SCRUB_NAME
 from sos.node.gateway_services import Gateway
 from sos.s3.protocol.version_ids import version_id
-from sos.workers.gc import Upkeep
-from sos.workers.inline_repair import put_back_rotten
-from sos.workers.lifecycle import ExpiryWalk
-from sos.workers.replica_count import count_copies
+from sos.workers.gc import GarbageCollector
+from sos.workers.inline_repair import restore_inline_bodies
+from sos.workers.lifecycle import LifecycleScan
+from sos.workers.replica_count import count_replicas
 from sos.workers.resync import Resync
 from sos.workers.scrub import Scrub
 from sos.workers.scrub_state import ScrubStateFile
@@ -54,7 +54,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
         verify=gateway.edges.verify_copy,
         on_fatal=gateway.edges.die,
     )
-    collector = Upkeep(
+    collector = GarbageCollector(
         access=gateway.access,
         members=gateway.members,
         files=gateway.files,
@@ -66,7 +66,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
     )
 
     scrub = _open_scrub(gateway, stack)
-    expiry = ExpiryWalk(gateway.access, gateway.clock)
+    expiry = LifecycleScan(gateway.access, gateway.clock)
 
     async def run_job(job: Job, progress: JobProgress) -> dict[str, Any]:
         arguments = job.arguments
@@ -82,7 +82,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
                 await gateway.peers.try_out(gateway.members.at(**arguments))
                 return {}
             case "count_copies":
-                return await count_copies(gateway.access, **arguments)
+                return await count_replicas(gateway.access, **arguments)
             case "scrub":
                 return await scrub.run_paced(progress.report)
             case "scrub_now":
@@ -97,7 +97,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
     gateway.link.on_job(run_job)
     stack.push_async_callback(gateway.link.end_jobs)
     run_in_background(collector.run, stack)
-    run_in_background(lambda: put_back_rotten(gateway.access, catalog), stack)
+    run_in_background(lambda: restore_inline_bodies(gateway.access, catalog), stack)
 
 
 def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:

@@ -17,40 +17,40 @@ from sos.base.errors import (
     FatalStop,
 )
 from sos.base.limits import BLOB_DURABLE_S_MAX
-from sos.base.telemetry import Metrics
-from sos.blob.memory_budget import UploadRoom
+from sos.base.metrics import Metrics
 from sos.blob.quorum_writer import BlobWriter
 from sos.blob.rate_limit import TokenBucket, resync_throttle
 from sos.blob.reader import BlobReader
 from sos.blob.replica_pull import ReplicaPuller
-from sos.blob.rpc.batch_fetch import BundleReader, BundleServer
+from sos.blob.rpc.batch_fetch import BatchReader, BatchServer
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerIdentity
 from sos.blob.rpc.server import PeerServer
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import FAN_OUT
+from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.reader import CatalogReader
-from sos.config.loader import Config
-from sos.host.disk import Disk
-from sos.host.disk_sizes import disk_sizes
-from sos.host.memory_sizes import MemorySizes, sizes_for
-from sos.host.shared_memory import Siblings
-from sos.host.thread_pool import Pool
+from sos.config.disk_sizes import disk_sizes
+from sos.config.model import Config
+from sos.host.disk_interface import Disk
+from sos.host.gateway_locks import GatewayLocks
+from sos.host.memory_budget import MemorySizes, sizes_for
+from sos.host.thread_pool import ThreadPool
 from sos.link import CoreLink, NodeState
 from sos.node.inheritance import Inheritance
 from sos.s3.app import S3App
-from sos.s3.auth.authenticate import Gate
+from sos.s3.auth.authenticate import Authenticator
 from sos.s3.handlers import Handlers
-from sos.s3.http.upload_admission import Intake
+from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.protocol.checksums import new_hasher
-from sos.s3.routing.target import S3Settings
-from sos.service.catalog_client import CatalogAccess
-from sos.service.peer_fallback import Elsewhere
+from sos.s3.settings import S3Settings
+from sos.service.catalog_client import CatalogClient
+from sos.service.peer_fallback import PeerFallback
 from sos.service.peers import MemberAddresses
 from sos.service.server_side_copy import Copier
 from sos.service.services import Services
-from sos.workers.replica_reports import HolderNotices
+from sos.workers.replica_reports import ReplicaReporter
 from sos.workers.resync_pull import Puller
 from sos.workers.snapshot_transfer import SnapshotServer
 
@@ -60,7 +60,7 @@ _PREPARE_POLL_S: Final = 0.02
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Edges:
+class GatewayPlatform:
     """A gateway's access to its machine. The simulation substitutes its own implementation."""
 
     clock: Clock
@@ -78,17 +78,17 @@ class Gateway:
     """The components of a running gateway that its jobs and services share."""
 
     config: Config
-    edges: Edges
+    edges: GatewayPlatform
     number: int
     link: CoreLink
-    access: CatalogAccess
+    access: CatalogClient
     members: MemberAddresses
     files: BlobFiles
     peers: PeerClient
     peer_server: PeerServer
     blob_reader: BlobReader
-    elsewhere: Elsewhere
-    notices: HolderNotices
+    elsewhere: PeerFallback
+    notices: ReplicaReporter
     puller: Puller
     snapshots: SnapshotServer
     self_id: NodeId
@@ -107,7 +107,7 @@ async def open_gateway(
     link: CoreLink,
     state: NodeState,
     stack: AsyncExitStack,
-    edges: Edges,
+    edges: GatewayPlatform,
     metrics: Metrics,
 ) -> Gateway:
     """Build the catalog client and the blob components, and start serving the blob port."""
@@ -115,7 +115,7 @@ async def open_gateway(
     data = Path(config.node.data)
     reader = _open_reader(data / "catalog", link, edges)
     stack.callback(reader.close)
-    siblings = Siblings(inheritance.siblings)
+    siblings = GatewayLocks(inheritance.siblings)
     stack.callback(siblings.close)
     overrides = {entry.name: str(entry.address) for entry in config.test.blob_dial}
     members = MemberAddresses(link, overrides)
@@ -130,10 +130,10 @@ async def open_gateway(
     identity = PeerIdentity(cluster_id=state.cluster_id, node=state.node, cluster_key=key)
     peers = PeerClient(identity, ids=edges.ids, belongs=lambda node: members.has_any((node,)))
     stack.push_async_callback(peers.close)
-    elsewhere = Elsewhere(members=members, peers=peers, self_id=state.node)
-    access = CatalogAccess(link, reader, find_original=elsewhere.find_original)
+    elsewhere = PeerFallback(members=members, peers=peers, self_id=state.node)
+    access = CatalogClient(link, reader, find_original=elsewhere.find_original)
     link.on_state(access.follow_generation)
-    notices = HolderNotices(
+    notices = ReplicaReporter(
         link,
         self_id=state.node,
         members=members,
@@ -166,7 +166,7 @@ async def open_gateway(
         clock=edges.clock,
         throttle=throttle,
         siblings=siblings,
-        restore_bodies=access.restore_bodies,
+        repair_inline_bodies=access.repair_inline_bodies,
         on_fatal=edges.die,
     )
     snapshots.serve(peer_server)
@@ -177,14 +177,14 @@ async def open_gateway(
         members=members,
         files=files,
         replicas=ReplicaPuller(files, blob_reader.blocks, self_id=state.node),
-        bundles=BundleReader(files, peers, self_id=state.node),
+        bundles=BatchReader(files, peers, self_id=state.node),
         link=link,
         throttle=throttle,
         metrics=metrics,
         self_id=state.node,
         on_missed=notices.missed,
     )
-    BundleServer(files, throttle=throttle).serve(peer_server)
+    BatchServer(files, throttle=throttle).serve(peer_server)
     puller.serve(peer_server)
     await peer_server.start(inheritance.sockets["blob"])
     stack.push_async_callback(peer_server.close)
@@ -207,7 +207,7 @@ async def open_gateway(
     )
 
 
-def _open_reader(directory: Path, link: CoreLink, edges: Edges) -> CatalogReader:
+def _open_reader(directory: Path, link: CoreLink, edges: GatewayPlatform) -> CatalogReader:
     """Open the catalog. Corruption stops the node, as restarting the gateway would not fix it."""
     try:
         return edges.open_reader(directory)
@@ -217,7 +217,7 @@ def _open_reader(directory: Path, link: CoreLink, edges: Edges) -> CatalogReader
 
 
 async def _open_files(
-    inheritance: Inheritance, directory: str, edges: Edges, siblings: Siblings
+    inheritance: Inheritance, directory: str, edges: GatewayPlatform, siblings: GatewayLocks
 ) -> BlobFiles:
     """Open the blob directory. Gateway 0 creates any missing subdirectories."""
     if inheritance.gateway == 0:
@@ -243,16 +243,16 @@ async def _open_files(
 
 def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExitStack) -> None:
     """Connect the S3 handlers to ``app``, which then starts serving requests."""
-    executor = Pool(_HASH_THREADS, thread_name_prefix="hash")
+    executor = ThreadPool(_HASH_THREADS, thread_name_prefix="hash")
     stack.callback(executor.shutdown)
     services = open_use_cases(gateway, stack, executor)
-    gate = Gate(gateway.access, settings=settings, clock=gateway.clock)
+    gate = Authenticator(gateway.access, settings=settings, clock=gateway.clock)
     handlers = Handlers(
         services=services,
         gate=gate,
         settings=settings,
         clock=gateway.clock,
-        intake=Intake(executor, memory_sizes(gateway.config).uploads),
+        intake=UploadAdmission(executor, memory_sizes(gateway.config).uploads),
     )
     app.open(gate, handlers.dispatch, cors=handlers.settings, forms=handlers.forms)
     app.probes.open(gateway.access)
@@ -268,7 +268,7 @@ def open_use_cases(gateway: Gateway, stack: AsyncExitStack, executor: Executor) 
         is_named=gateway.access.is_named,
         on_late_holder=gateway.notices.late,
         clock=clock,
-        room=UploadRoom(memory_sizes(gateway.config).uploads),
+        room=UploadMemory(memory_sizes(gateway.config).uploads),
     )
     stack.push_async_callback(writer.close)
     services = Services.build(

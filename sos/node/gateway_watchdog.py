@@ -27,18 +27,18 @@ _RUNNING: Final = "R"
 _RUNNING_LIMIT_FACTOR: Final = 10
 
 
-class StoppedReaders:
+class GatewayWatchdog:
     """Counts, once a second, how long each gateway has been stopped or silent."""
 
-    def __init__(self, parent: int, looks_max: int) -> None:
+    def __init__(self, parent: int, checks_max: int) -> None:
         """``parent`` is the supervisor's pid. Only its children are killed, because a pid in LMDB's
         reader table may have been reused.
 
-        ``looks_max`` is the limit in consecutive checks. It is not a duration, because a node that
+        ``checks_max`` is the limit in consecutive checks. It is not a duration, because a node that
         was suspended as a whole may resume minutes later, with its core first.
         """
         self._parent = parent
-        self._checks_max = looks_max
+        self._checks_max = checks_max
         self._stopped_checks: dict[int, int] = {}
         self._silent_checks: dict[int, int] = {}
 

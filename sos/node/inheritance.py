@@ -28,7 +28,7 @@ class Inheritance:
     - ``sockets`` are keyed by role: "node" and "admin" for a core, "s3" and "blob" for a gateway.
     - ``link_token`` authenticates a gateway to its core. The core thus rejects the gateways of a
       second supervisor that was started on the same directory.
-    - ``siblings`` is the descriptor for ``sos.host.shared_memory`` if there are several gateways.
+    - ``siblings`` is the descriptor for ``sos.host.gateway_locks`` if there are several gateways.
     """
 
     config: Config

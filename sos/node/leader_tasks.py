@@ -12,10 +12,10 @@ from sos.base.telemetry import log
 from sos.catalog.schema.commands import RaiseLevel, RaiseSweepFloor
 from sos.cluster import messages
 from sos.cluster.health.member_status import leader_table, member_views, reporting_members
-from sos.cluster.health.under_replication import Copies
-from sos.cluster.leader_transfer import DiskReport, HandOver, Successor, fastest
+from sos.cluster.health.under_replication import ReplicaSummary
+from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
 from sos.cluster.local_member import LocalMember
-from sos.cluster.schedulers.gc_watermark import FloorSamples
+from sos.cluster.schedulers.gc_watermark import WatermarkSamples
 from sos.cluster.schedulers.resync import MemberView
 from sos.raft.epochs import count_of
 from sos.raft.messages import encode_members
@@ -30,8 +30,8 @@ class LeaderTasks:
 
     def __init__(self, member: LocalMember, *, clock: Clock, gc_age_s: float) -> None:
         self._member = member
-        self._transfer_policy = HandOver(clock)
-        self._gc_samples = FloorSamples(clock=clock, age_s=gc_age_s)
+        self._transfer_policy = LeaderTransferPolicy(clock)
+        self._gc_samples = WatermarkSamples(clock=clock, age_s=gc_age_s)
         self._proposals: dict[type, asyncio.Task[None]] = {}  # Keyed by the command's type.
         self._loop = asyncio.get_running_loop()
 
@@ -41,7 +41,7 @@ class LeaderTasks:
     def reset(self) -> None:
         """Discard the state of the last term. Called when this node gains or loses leadership."""
         member = self._member
-        member.catch_up.reset()
+        member.resync_scheduler.reset()
         member.lifecycle.reset()
         member.risks.reset()
         member.driver.reset()
@@ -121,7 +121,11 @@ class LeaderTasks:
         member = self._member
         # A member that is about to be removed would transfer leadership back at once, and the
         # pre-removal verification would start over.
-        rows = (row for row in member.raft.members.members if row.name != member.changes.leaver)
+        rows = (
+            row
+            for row in member.raft.members.members
+            if row.name != member.changes.member_to_remove
+        )
         staying = {row.node for row in rows if not row.leaving} - {member.node}
         return [
             Successor(node=view.node, disk=disk)
@@ -137,7 +141,7 @@ class LeaderTasks:
         raft = self._member.raft
         leaving = {row.node for row in raft.members.members if row.leaving}
         staying = [view for view in views if view.node not in leaving]
-        self._member.catch_up.update(staying, commit_index=raft.commit_index)
+        self._member.resync_scheduler.update(staying, commit_index=raft.commit_index)
 
     def _update_under_replication(self, views: list[MemberView]) -> None:
         """Count the blobs that have too few replicas on the connected members."""
@@ -146,9 +150,9 @@ class LeaderTasks:
         with member.store.view() as catalog:
             blob_count = catalog.counters().blob_count
         connected = [
-            Copies(
+            ReplicaSummary(
                 node=view.node,
-                blobs_owed=view.blobs_owed if member.catch_up.is_compared(view) else None,
+                blobs_owed=view.blobs_owed if member.resync_scheduler.is_compared(view) else None,
                 is_leaving=listed[view.node].leaving,
             )
             for view in views
@@ -168,9 +172,9 @@ class LeaderTasks:
         survivors = raft.list_to_record
         if survivors is None or gate.awaits_reports():
             return
-        if gate.applied_level() < features.FIFTH:
-            if gate.supported_level() >= features.FIFTH:
-                self._propose(RaiseLevel(level=features.FIFTH))
+        if gate.applied_level() < features.LEVEL_RECOVERY_EPOCH:
+            if gate.supported_level() >= features.LEVEL_RECOVERY_EPOCH:
+                self._propose(RaiseLevel(level=features.LEVEL_RECOVERY_EPOCH))
                 return
             log.warning("core.recovered.ids_may_repeat", why="a survivor runs an older release")
         nodes = [row.node for row in survivors.members]

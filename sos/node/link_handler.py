@@ -13,7 +13,7 @@ from sos.catalog.schema.model import BlobId
 from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.proposer import Row
 from sos.link.protocol import Answer, Barrier
-from sos.link.server import Connection
+from sos.link.server import GatewayConnection
 from sos.node.core_state import CoreState
 from sos.node.crash_check import CrashCheck
 
@@ -34,12 +34,12 @@ class CoreLinkHandler:
         self._crash_check = CrashCheck(catalog, stop)
         self._stop = stop
 
-    def on_gateway(self, connection: Connection) -> None:
+    def on_gateway(self, connection: GatewayConnection) -> None:
         log.info("core.gateway", gateway=connection.gateway)
         if self._state.replica is not None:
             self._crash_check.start_if_needed()
 
-    def on_gateway_lost(self, connection: Connection) -> None:
+    def on_gateway_lost(self, connection: GatewayConnection) -> None:
         log.info("core.gateway_lost", gateway=connection.gateway)
         self._metrics.forget(connection)
         if (member := self._state.member) is not None:
@@ -47,7 +47,7 @@ class CoreLinkHandler:
             # The gateway may have known of lost replicas that it had not reported yet.
             member.inventory_generation.advance()
 
-    def on_operations(self, connection: Connection, operations: list[Row]) -> None:
+    def on_operations(self, connection: GatewayConnection, operations: list[Row]) -> None:
         replica = self._state.replica
         if replica is not None and not replica.epoch_fence.is_checking:
             replica.member.proposer.submit(operations, connection)
@@ -55,7 +55,7 @@ class CoreLinkHandler:
         for row in operations:
             connection.answer(row[0], Answer.NO_LEADER)
 
-    def on_barrier(self, connection: Connection, round_number: int) -> None:
+    def on_barrier(self, connection: GatewayConnection, round_number: int) -> None:
         replica = self._state.replica
         if replica is None:
             connection.fail_barrier(round_number)
@@ -73,7 +73,7 @@ class CoreLinkHandler:
 
     def on_holders(
         self,
-        connection: Connection,
+        connection: GatewayConnection,
         report: int,
         gained: tuple[BlobId, ...],
         lost: tuple[BlobId, ...],
@@ -85,23 +85,25 @@ class CoreLinkHandler:
                 gained, lost, lambda is_done: connection.answer_holders(report, is_done)
             )
 
-    def on_job_progress(self, connection: Connection, job_id: int, values: dict[str, Any]) -> None:
+    def on_job_progress(
+        self, connection: GatewayConnection, job_id: int, values: dict[str, Any]
+    ) -> None:
         if (member := self._state.member) is not None:
-            member.catch_up.progress(job_id, values)
+            member.resync_scheduler.progress(job_id, values)
             member.scrubs.progress(job_id, values)
             member.snapshots.take_progress(job_id, values)
 
     def on_job_done(
-        self, connection: Connection, job_id: int, is_done: bool, values: dict[str, Any]
+        self, connection: GatewayConnection, job_id: int, is_done: bool, values: dict[str, Any]
     ) -> None:
         if (member := self._state.member) is not None:
             member.jobs.done(connection, job_id, is_done, values)
 
-    def on_damage(self, connection: Connection, text: str) -> None:
+    def on_damage(self, connection: GatewayConnection, text: str) -> None:
         """Stop the node, because a gateway read a record that fails its checksum."""
         self._stop(FatalStop(f"gateway: {text}", exit_code=EXIT_DAMAGE))
 
-    def on_restore(self, connection: Connection, row_key: bytes, original: bytes) -> None:
+    def on_restore(self, connection: GatewayConnection, row_key: bytes, original: bytes) -> None:
         """Overwrite a corrupt catalog row with the bytes that a gateway recovered.
 
         The request is dropped while the catalog accepts no writes. The gateway then reads the
@@ -116,5 +118,5 @@ class CoreLinkHandler:
         except FatalStop as error:
             self._stop(error)
 
-    def on_metrics(self, connection: Connection, scrape: int, samples: list[Any]) -> None:
+    def on_metrics(self, connection: GatewayConnection, scrape: int, samples: list[Any]) -> None:
         self._metrics.answer(connection, scrape, samples)

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from sos.base.errors import FatalStop, Removed
+from sos.base.errors import FatalStop, NodeRemoved
 from sos.base.limits import DRAIN_S_MAX
 from sos.base.telemetry import log
 from sos.cluster.local_member import LocalMember
 from sos.cluster.recovery import quarantine
 from sos.cluster.recovery.only_member import OnlyMember
-from sos.host.disk import Disk
+from sos.host.disk_interface import Disk
 from sos.node.gateway_state import GatewayState
 
 # A removed node keeps running this long, so that it can answer the request that removed it.
@@ -47,10 +47,10 @@ class MemberListWatcher:
         self.last_seen = member.raft.members
         try:
             self._update_only_member_marker()
-            member.contacts.look()
+            member.contacts.update()
             if not self._has_been_listed and member.contacts.is_listed:
                 self._on_first_listed()
-        except Removed as error:
+        except NodeRemoved as error:
             self._on_removed(error)
         except FatalStop as error:
             # The disk was rolled back or cloned, so this node must not send anything more.
@@ -70,7 +70,7 @@ class MemberListWatcher:
 
     def _on_first_listed(self) -> None:
         if not self._was_member_at_start:
-            self._member.transport.forget_starts()
+            self._member.transport.reset_boot_numbers()
         # Now that this node is a member, it needs only its newest quarantined directory.
         try:
             quarantine.drop_oldest(self._disk, self._data)

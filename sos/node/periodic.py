@@ -15,14 +15,14 @@ from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
 from sos.cluster.health.member_status import reporting_members
-from sos.cluster.health.partitions import Unreached
+from sos.cluster.health.partitions import ConnectivityReport
 from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.local_member import LocalMember
 from sos.cluster.messages import NodeReport
 from sos.cluster.peer_state import REPORT_S
-from sos.config.loader import Config
+from sos.config.model import Config
 from sos.node.gateway_state import GatewayState
-from sos.node.gateway_watchdog import StoppedReaders
+from sos.node.gateway_watchdog import GatewayWatchdog
 from sos.node.leader_tasks import LeaderTasks
 from sos.node.member_list_watcher import MemberListWatcher
 
@@ -46,7 +46,7 @@ def periodic_tasks(
     config: Config,
 ) -> list[PeriodicTask]:
     """Return every periodic task of a member, apart from the Raft tick."""
-    watchdog = StoppedReaders(os.getppid(), looks_max=round(config.test.stopped_reader_s))
+    watchdog = GatewayWatchdog(os.getppid(), checks_max=round(config.test.stopped_reader_s))
 
     def housekeeping() -> None:
         _check_disk_space(member, gateway_state)
@@ -161,7 +161,7 @@ class Reporter:
         ]
         probes = member.blob_probes
         probes.probe_members(fit if member.contacts.is_listed and member.has_job_gateway else ())
-        unreached = Unreached(
+        unreached = ConnectivityReport(
             cores=tuple(member.contacts.away_s()),
             blob_ports=probes.failing_ports(),
             tried=probes.confirmed_members(),
@@ -169,9 +169,9 @@ class Reporter:
         if member.raft.is_leader:
             member.peers.take_unreached(member.node, unreached)
         elif (leader := member.raft.leader) is not None:
-            member.raft.send_app(leader, messages.encode_unreached(unreached))
+            member.raft.send_app(leader, messages.encode_connectivity(unreached))
             if (progress := member.snapshots.progress()) is not None:
-                member.raft.send_app(leader, messages.encode_catalog_copy(progress))
+                member.raft.send_app(leader, messages.encode_snapshot_progress(progress))
 
 
 def _check_disk_space(member: LocalMember, gateway_state: GatewayState) -> None:
@@ -185,7 +185,7 @@ def _compact_log(member: LocalMember) -> None:
     member.raft.compact(member.store.durable_index)
 
 
-def _evict_stuck_readers(member: LocalMember, watchdog: StoppedReaders) -> None:
+def _evict_stuck_readers(member: LocalMember, watchdog: GatewayWatchdog) -> None:
     member.store.clear_stale_readers()
     reading = member.store.reading_processes()
     silent = {gateway.pid for gateway in member.link.take_silent() if gateway.pid}

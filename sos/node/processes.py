@@ -49,8 +49,8 @@ class _Child(NamedTuple):
     started: float
 
 
-class Node:
-    """The processes of one node. ``Supervision`` calls every method from the main thread."""
+class NodeProcesses:
+    """The processes of one node. ``SupervisorLoop`` calls every method from the main thread."""
 
     def __init__(self, config: Config, launcher: Launcher, clock: Clock) -> None:
         self.config = config

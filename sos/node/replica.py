@@ -13,7 +13,7 @@ from sos.cluster.local_member import LocalMember
 from sos.cluster.messages import encode_log_end
 from sos.cluster.peer_state import ApplyBacklog
 from sos.cluster.recovery.epoch_fencing import EpochFence
-from sos.cluster.root_key_sync import RootKey
+from sos.cluster.root_key_sync import RootKeySync
 from sos.node.gateway_state import GatewayState
 from sos.node.leader_tasks import LeaderTasks
 from sos.node.member_list_watcher import MemberListWatcher
@@ -28,7 +28,7 @@ class Replica:
         member: LocalMember,
         *,
         clock: Clock,
-        root_key: RootKey,
+        root_key: RootKeySync,
         epoch_fence: EpochFence,
         member_list: MemberListWatcher,
         gateway_state: GatewayState,
@@ -139,7 +139,7 @@ class Replica:
         if member.ticker.is_stopped:
             return
         if member.contacts.is_listed:
-            member.peers.record_durable_index(node, member.raft.held_by(peer))
+            member.peers.record_durable_index(node, member.raft.durable_index_of(peer))
         member.raft.on_disconnected(peer)
         member.peers.forget(node)
         member.contacts.newcomers.forget(node)

@@ -11,14 +11,9 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
+from sos.base.advice import REJOIN_ADVICE
 from sos.base.clock import Clock, IdSource
-from sos.base.errors import (
-    EXIT_DAMAGE,
-    REJOIN_ADVICE,
-    Corruption,
-    StartRefused,
-    is_shortage,
-)
+from sos.base.errors import EXIT_DAMAGE, Corruption, StartRefused, is_shortage
 from sos.base.limits import DEDUPE_ENTRIES
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.model import FormationRecord
@@ -35,11 +30,12 @@ from sos.cluster.bootstrap.identity import (
     lock_directory,
 )
 from sos.cluster.recovery.directory_checks import OpenDirectory, has_catalog, is_journal_unused
-from sos.cluster.recovery.rebuild import load_or_return
-from sos.config.loader import Config, Secrets
-from sos.host.disk import Disk, is_disk_fault
-from sos.host.disk_sizes import disk_sizes
-from sos.link.path import SOCKET_NAME
+from sos.cluster.recovery.rebuild import load_or_rebuild
+from sos.config.disk_sizes import disk_sizes
+from sos.config.model import Config, Secrets
+from sos.host.disk_interface import Disk
+from sos.host.io_errors import is_disk_fault
+from sos.link.address import SOCKET_NAME
 from sos.raft.log.journal import FileJournal, open_journal
 from sos.raft.transport.boot_numbers import BOOTS_NAME
 
@@ -55,7 +51,7 @@ def open_directory(config: Config, *, disk: Disk, ids: IdSource, clock: Clock) -
     # write.
     with suppress(OSError):
         os.unlink(os.path.join(path, "catalog", COMPACTED_FILE))
-    directory = load_or_return(config, disk=disk, ids=ids, clock=clock)
+    directory = load_or_rebuild(config, disk=disk, ids=ids, clock=clock)
     is_new = directory is None
     if directory is None:
         directory = DataDirectory.create(disk, path, name=config.node.name, ids=ids)
@@ -90,7 +86,7 @@ def check_inodes(path: str) -> None:
                 raise
 
 
-def remove_unpromised(opened: OpenDirectory, path: str) -> None:
+def undo_first_start(opened: OpenDirectory, path: str) -> None:
     """Delete the files of a first start that was refused before the node made any promise to a
     peer.
 

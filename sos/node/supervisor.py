@@ -15,7 +15,7 @@ from contextlib import ExitStack
 from math import inf
 from typing import Final
 
-from sos.admin.fallback_server import StandIn
+from sos.admin.fallback_server import FallbackServer
 from sos.base.clock import SystemClock
 from sos.base.errors import (
     DAMAGE_NOTE_NAME,
@@ -29,12 +29,11 @@ from sos.base.telemetry import make_lossy
 from sos.catalog.store.address_space import limit_malloc_arenas
 from sos.config.model import Config
 from sos.host.disk import DirectoryMark
-from sos.host.disk_errors import check_disk_errors, has_room_again, note_disk_error
 from sos.net.binding import open_listener
+from sos.node.disk_errors import check_disk_errors, has_space_again, record_disk_error
 from sos.node.launcher import SystemLauncher
-from sos.node.processes import Node as Node  # moved
-from sos.node.processes import NodePhase as NodePhase  # moved
-from sos.node.supervisor_loop import Supervision as Supervision  # moved
+from sos.node.processes import NodeProcesses
+from sos.node.supervisor_loop import SupervisorLoop
 
 # A second failure within this time of a restart is persistent: repeated damage points to the disk,
 # and a repeated shortage to the machine.
@@ -50,19 +49,21 @@ def raise_descriptor_limit() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
-class RoomWaits:
+class DiskSpaceWaiter:
     """Restarts nodes that stopped on a full disk once space is free, any number of times.
 
     Meanwhile a fallback server on the admin port reports why the node is down.
     """
 
-    def __init__(self, supervision: Supervision, start: Callable[[Node], None]) -> None:
+    def __init__(self, supervision: SupervisorLoop, start: Callable[[NodeProcesses], None]) -> None:
         self._supervision = supervision
         self._start = start
-        self._started: dict[Node, float] = {}
-        self._waits: dict[Node, ExitStack] = {}  # The resources held for each waiting node.
+        self._started: dict[NodeProcesses, float] = {}
+        self._waits: dict[
+            NodeProcesses, ExitStack
+        ] = {}  # The resources held for each waiting node.
 
-    def begin(self, node: Node) -> None:
+    def begin(self, node: NodeProcesses) -> None:
         """Start waiting for a node that exited with ``EXIT_FULL``."""
         node.exit_code = 0  # A shutdown during the wait is not a failure.
         now = time.monotonic()
@@ -77,7 +78,7 @@ class RoomWaits:
                 return
             if fallback is not None:
                 fallback.answer()
-            if time.monotonic() < not_before or not has_room_again(node.config):
+            if time.monotonic() < not_before or not has_space_again(node.config):
                 self._supervision.later(_SPACE_POLL_S, poll)
                 return
             self.end(node)
@@ -86,23 +87,23 @@ class RoomWaits:
 
         self._supervision.later(_SPACE_POLL_S, poll)
 
-    def end(self, node: Node) -> None:
+    def end(self, node: NodeProcesses) -> None:
         """Cancel the wait of ``node``, if any, and release its admin port."""
         if node in self._waits:
             self._waits.pop(node).close()
 
 
-def _open_fallback(config: Config) -> StandIn | None:
+def _open_fallback(config: Config) -> FallbackServer | None:
     """Open the fallback admin server. If the port is taken, the next start reports that."""
     reason = f"{config.node.name} has stopped and waits for room on the disk of {config.node.data}"
     try:
         listener = open_listener(config.admin.listen, purpose="administration", flag="--admin")
-        return StandIn(listener, reason)
+        return FallbackServer(listener, reason)
     except (StartRefused, OSError):
         return None
 
 
-class _Reviver:
+class RestartPolicy:
     """Restarts a node after the failures that a new process can fix.
 
     - A node that left a damage marker is rebuilt as an empty member (docs/internals/recovery.md).
@@ -110,12 +111,12 @@ class _Reviver:
     - A node whose disk was full is restarted whenever space is free.
     """
 
-    def __init__(self, supervision: Supervision) -> None:
+    def __init__(self, supervision: SupervisorLoop) -> None:
         self._supervision = supervision
         self._started: dict[int, float] = {}  # The time of the last restart for each exit code.
-        self._room_waits = RoomWaits(supervision, self._start)
+        self._space_waiter = DiskSpaceWaiter(supervision, self._start)
 
-    def on_dead(self, node: Node) -> None:
+    def on_dead(self, node: NodeProcesses) -> None:
         """Restart the node, unless it failed in the same way just before."""
         now, code = time.monotonic(), node.exit_code
         if code == EXIT_FULL:
@@ -123,7 +124,7 @@ class _Reviver:
                 f"sos: no space is left on the disk of {node.config.node.data}: "
                 "free some, and the node starts again by itself; nothing is lost\n"
             )
-            self._room_waits.begin(node)
+            self._space_waiter.begin(node)
             return
         has_marker = os.path.exists(os.path.join(node.config.node.data, DAMAGE_NOTE_NAME))
         helps = code == EXIT_SHORT or (code == EXIT_DAMAGE and has_marker)
@@ -140,7 +141,7 @@ class _Reviver:
         self._started[code] = now
         self._start(node)
 
-    def _start(self, node: Node) -> None:
+    def _start(self, node: NodeProcesses) -> None:
         try:
             node.start()
         except StartRefused as error:
@@ -158,15 +159,15 @@ def serve(config: Config) -> int:
     check_disk_errors(config, clock.wall_ms())
     raise_descriptor_limit()
     limit_malloc_arenas()
-    node = Node(config, SystemLauncher(config), clock)
+    node = NodeProcesses(config, SystemLauncher(config), clock)
     node.launcher.open()
     directory = DirectoryMark(config.node.data)
-    supervision = Supervision([node])
-    supervision.on_dead = _Reviver(supervision).on_dead
+    supervision = SupervisorLoop([node])
+    supervision.on_dead = RestartPolicy(supervision).on_dead
     supervision.listen()
     node.start()
     code = supervision.run()
     # Do not blame a disk that was mounted over the directory after the start.
     if code == EXIT_DISK and not directory.is_replaced():
-        note_disk_error(config, clock.wall_ms())
+        record_disk_error(config, clock.wall_ms())
     return code

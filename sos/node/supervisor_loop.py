@@ -10,15 +10,17 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from types import FrameType
 
-from sos.node.processes import Node, NodePhase
+from sos.node.processes import NodePhase, NodeProcesses
 
 
-class Supervision:
+class SupervisorLoop:
     """The main thread's event loop. It supervises nodes until ``finish`` or a signal stops them."""
 
-    def __init__(self, nodes: Sequence[Node]) -> None:
+    def __init__(self, nodes: Sequence[NodeProcesses]) -> None:
         self.nodes = list(nodes)
-        self.on_dead: Callable[[Node], None] | None = None  # Called when a node exits unexpectedly.
+        self.on_dead: Callable[[NodeProcesses], None] | None = (
+            None  # Called when a node exits unexpectedly.
+        )
         self._is_finishing = False
         self._code = 0
         self._posted: deque[Callable[[], None]] = deque()

@@ -15,39 +15,38 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.bootstrap.identity import DataDirectory, Formed
 from sos.cluster.clocks import ClusterClock
 from sos.cluster.feature_gate import FeatureGate
-from sos.cluster.health.blob_probes import Reach
+from sos.cluster.health.blob_probes import BlobProbes
 from sos.cluster.health.digests import DigestMonitor
 from sos.cluster.health.disk_admission import DiskAdmission
 from sos.cluster.health.disk_latency import MeasuredDisk
-from sos.cluster.health.disk_space import DiskWatch
+from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.health.member_status import member_views
-from sos.cluster.health.partitions import Cuts
-from sos.cluster.health.under_replication import Risks
+from sos.cluster.health.partitions import PartitionDetector
+from sos.cluster.health.under_replication import UnderReplicationMonitor
 from sos.cluster.inbox import Inbox
 from sos.cluster.jobs import Jobs
 from sos.cluster.local_member import CorruptBodiesMarker, InventoryGeneration, LocalMember
 from sos.cluster.member_list import to_raft_list
-from sos.cluster.membership.discovery import Contacts
-from sos.cluster.membership.pending_change import Changes
-from sos.cluster.membership.reconciler import MemberDriver
-from sos.cluster.membership.removal_check import LastLook
+from sos.cluster.membership.discovery import PeerDiscovery
+from sos.cluster.membership.pending_change import PendingChange
+from sos.cluster.membership.reconciler import MembershipReconciler
+from sos.cluster.membership.removal_check import RemovalCheck
 from sos.cluster.membership.requests import ChangeRequests
-from sos.cluster.peer_state import Peers
-from sos.cluster.proposer import OwnProposals, Proposer
+from sos.cluster.peer_state import PeerState
+from sos.cluster.proposer import CoreProposals, Proposer
 from sos.cluster.read_barrier import Barriers
 from sos.cluster.recovery.epoch_fencing import EpochFence
-from sos.cluster.root_key_sync import RootKey
+from sos.cluster.root_key_sync import RootKeySync
 from sos.cluster.schedulers.compaction import Compaction
-from sos.cluster.schedulers.lifecycle import Expiry
+from sos.cluster.schedulers.lifecycle import LifecycleScheduler
 from sos.cluster.schedulers.log_holds import LogHolds
-from sos.cluster.schedulers.replica_reports import HolderReports
-from sos.cluster.schedulers.resync import CatchUp
-from sos.cluster.schedulers.scrub import Scrubs
+from sos.cluster.schedulers.replica_reports import ReplicaReportQueue
+from sos.cluster.schedulers.resync import ResyncScheduler
+from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch, installed_at
 from sos.cluster.ticker import Ticker
-from sos.config.loader import Config
-from sos.config.model import common_settings
-from sos.host.disk_sizes import disk_sizes
+from sos.config.disk_sizes import disk_sizes
+from sos.config.model import Config, compared_settings
 from sos.link.server import LinkServer
 from sos.node.gateway_state import GatewayState
 from sos.node.leader_tasks import LeaderTasks
@@ -56,7 +55,7 @@ from sos.node.periodic import Reporter, periodic_tasks
 from sos.node.replica import Replica
 from sos.raft.api import RaftListener, RaftSettings
 from sos.raft.log.journal import FileJournal
-from sos.raft.members import MemberList
+from sos.raft.member_list import MemberList
 from sos.raft.messages import decode_members
 from sos.raft.node import RaftNode
 from sos.raft.transport.node_transport import NodeTransport
@@ -95,7 +94,7 @@ def build_replica(
 
     # Consensus and the request path.
     ticker = Ticker(lambda: replica.tick())
-    disk_space = DiskWatch(config.node.data, sizes=disk_sizes(config))
+    disk_space = DiskSpaceMonitor(config.node.data, sizes=disk_sizes(config))
     listed = store.members()
     raft = RaftNode(
         self_id=node,
@@ -108,13 +107,13 @@ def build_replica(
         ids=ids,
         settings=RaftSettings(
             apply_gather_s=_APPLY_GATHER_S,
-            entry_room_bytes=disk_space.floor_bytes,
-            vote_room_bytes=min(disk_space.floor_bytes // 8, MIB),
+            entry_free_bytes_min=disk_space.floor_bytes,
+            vote_free_bytes_min=min(disk_space.floor_bytes // 8, MIB),
         ),
         installed_at=installed_at(store.boundary),
         listener=_RaftEvents(ticker, lambda: member),
     )
-    peers = Peers(clock=clock)
+    peers = PeerState(clock=clock)
     cluster_clock = ClusterClock(members=lambda: raft.members, clocks_ms=peers.clocks_ms)
     feature_gate = FeatureGate(
         node=node,
@@ -128,33 +127,33 @@ def build_replica(
         raft,
         clock=clock,
         lowest_level=feature_gate.supported_level,
-        may_hear_more=feature_gate.awaits_reports,
+        awaits_level_reports=feature_gate.awaits_reports,
     )
     barriers = Barriers(raft)
-    core_proposals = OwnProposals(
+    core_proposals = CoreProposals(
         proposer, clock=clock, session=ids.random_bytes(8), applied=lambda: raft.applied_index
     )
 
     # Background work. Gateway 0 runs the jobs, and the core schedules them.
     jobs = Jobs(link)
     inventory_generation = InventoryGeneration(identity.boot)
-    replica_reports = HolderReports(
+    replica_reports = ReplicaReportQueue(
         core_proposals.propose,
         node=node,
         boot=identity.boot,
         are_counted=partial(_are_replicas_recorded, store, node),
-        on_doubt=inventory_generation.advance,
+        on_overflow=inventory_generation.advance,
         last_sequence=partial(_last_report_sequence, store, node),
     )
-    catch_up = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancel)
-    lifecycle = Expiry(
+    resync_scheduler = ResyncScheduler(clock=clock, start_job=jobs.start, cancel_job=jobs.cancel)
+    lifecycle = LifecycleScheduler(
         clock=clock,
         now_ms=cluster_clock.majority_time_ms,
         start_job=jobs.start,
         cancel_job=jobs.cancel,
         period_s=config.test.sweep_period_s * _GC_PERIODS_PER_LIFECYCLE_RUN,
     )
-    scrubs = Scrubs(
+    scrubs = ScrubScheduler(
         node=node,
         start_job=jobs.start,
         broadcast=partial(_broadcast, raft, transport),
@@ -178,7 +177,7 @@ def build_replica(
     log_holds = LogHolds(raft=raft, store=store, clock=clock)
 
     # Membership.
-    contacts = Contacts(
+    contacts = PeerDiscovery(
         node=node,
         config=config,
         raft=raft,
@@ -187,22 +186,22 @@ def build_replica(
         clock=clock,
         peers=peers,
     )
-    changes = Changes(clock=clock)
-    risks = Risks(clock=clock, start_job=jobs.start)
-    blob_probes = Reach(jobs.start, clock)
-    driver = MemberDriver(
+    changes = PendingChange(clock=clock)
+    risks = UnderReplicationMonitor(clock=clock, start_job=jobs.start)
+    blob_probes = BlobProbes(jobs.start, clock)
+    driver = MembershipReconciler(
         node=node,
         clock=clock,
         raft=raft,
         store=store,
         contacts=contacts,
         peers=peers,
-        catch_up=catch_up,
+        resync_scheduler=resync_scheduler,
         changes=changes,
         views=lambda: member_views(member),
         risks=risks,
         reach=blob_probes,
-        last_look=LastLook(catch_up, scrubs),
+        removal_check=RemovalCheck(resync_scheduler, scrubs),
         away_s_min=config.test.wiped_away_s,
         # A learner must support every command that is in the catalog or on its way there.
         level=lambda: max(feature_gate.applied_level(), proposer.level),
@@ -215,7 +214,7 @@ def build_replica(
         removed=lambda: None if member_list.removal_reason is None else node,
         told_leader=peers.table_sender,
         running=lambda: _reachable_members(member),
-        who_answers=transport.who_answers,
+        probe_identity=transport.probe_identity,
         is_valid_root=lambda access_key: root_key.is_valid(access_key),
     )
 
@@ -259,11 +258,11 @@ def build_replica(
         digests=DigestMonitor(node, peers),
         corrupt_bodies=CorruptBodiesMarker(data / "catalog"),
         blob_probes=blob_probes,
-        partitions=Cuts(clock),
+        partitions=PartitionDetector(clock),
         risks=risks,
         inventory_generation=inventory_generation,
         replica_reports=replica_reports,
-        catch_up=catch_up,
+        resync_scheduler=resync_scheduler,
         lifecycle=lifecycle,
         scrubs=scrubs,
         snapshots=snapshots,
@@ -272,7 +271,7 @@ def build_replica(
     )
 
     # The parts that drive the components.
-    root_key: RootKey = RootKey(member, given=config.secrets, clock=clock)
+    root_key: RootKeySync = RootKeySync(member, given=config.secrets, clock=clock)
     gateway_state: GatewayState = GatewayState(member, domain=config.s3.domain)
     member_list: MemberListWatcher = MemberListWatcher(
         member,
@@ -288,7 +287,7 @@ def build_replica(
         member_list,
         gateway_state,
         clock=clock,
-        settings=common_settings(config.s3),
+        settings=compared_settings(config.s3),
     )
     replica: Replica = Replica(
         member,

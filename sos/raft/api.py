@@ -229,7 +229,7 @@ class RaftSettings:
     batch_bytes: int = RAFT_BATCH_BYTES
     unacked_bytes_max: int = PEER_UNACKED_BYTES_MAX
     # The largest append for one peer in one tick. It costs the leader's loop about 0.8 ms.
-    part_bytes: int = 512 * KIB
+    append_bytes_max: int = 512 * KIB
     # The pause between appends to a lagging peer that the quorum does not need. It leaves the
     # leader time for clients.
     append_pause_s: float = 0.003
@@ -243,11 +243,11 @@ class RaftSettings:
     held_bytes_max: int = 64 * MIB
     # How long applied entries may wait for later ones to share a transaction.
     apply_gather_s: float = 0.0
-    # Below ``entry_room_bytes`` of free space, a node accepts no entry except the first of a term.
-    # Below ``vote_room_bytes``, it neither votes nor adopts a new term. The node thus waits for
+    # Below ``entry_free_bytes_min`` of free space, a node accepts no entry except the first of a term.
+    # Below ``vote_free_bytes_min``, it neither votes nor adopts a new term. The node thus waits for
     # space instead of stopping on a failed write. 0 disables the check.
-    entry_room_bytes: int = 0
-    vote_room_bytes: int = 0
+    entry_free_bytes_min: int = 0
+    vote_free_bytes_min: int = 0
     # Keeps a leader without a quorum from filling the log.
     uncommitted_entries_max: int = 2 * PROPOSALS_QUEUED_MAX
 

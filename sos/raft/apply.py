@@ -14,7 +14,7 @@ from typing import Final
 
 from sos.base.clock import Clock
 from sos.base.errors import EXIT_BUG, FatalStop
-from sos.base.features import UNKNOWN, check_level
+from sos.base.features import LEVEL_UNKNOWN, check_level
 from sos.base.limits import KIB
 from sos.raft.api import Entry, EntryKind, Log, LogEntry, RaftSettings, StateMachine
 from sos.raft.engine import COMMAND, NO_OP, RaftEngine
@@ -169,7 +169,7 @@ class Applier:
                 return first - 1
 
     def _apply(self, entries: list[Entry]) -> None:
-        log_entries = [_log_entry(entry) for entry in entries]
+        log_entries = [decode_entry(entry) for entry in entries]
         results = self._machine.apply(log_entries, hold=True)
         for entry in log_entries:
             # Code that reacts to a new member list reads it from the catalog, so commit it
@@ -205,13 +205,13 @@ class Applier:
         return any(self._is_slow_to_apply(command[1:]) for command, _, _ in entries)
 
 
-def _log_entry(entry: Entry) -> LogEntry:
+def decode_entry(entry: Entry) -> LogEntry:
     command, index, term = entry
     if command == NO_OP:
         return LogEntry(index=index, term=term, kind=EntryKind.NOOP, payload=b"")
     kind = PROPOSED_KINDS.get(command[1]) if command[:1] == COMMAND and len(command) > 1 else None
     if kind is None and command[:1] == COMMAND:
-        check_level(f"log entry {index}", UNKNOWN)
+        check_level(f"log entry {index}", LEVEL_UNKNOWN)
     if kind is None:
         raise FatalStop(f"entry {index} is of an unknown kind", exit_code=EXIT_BUG)
     return LogEntry(index=index, term=term, kind=kind, payload=command[1:])

@@ -98,7 +98,7 @@ class Election:
         self._votes: set[NodeId] = set()
         self._votes_term = 0
         # The term of the leader that asked this node to campaign at once, if any.
-        self._now_term: int | None = None
+        self._transfer_term: int | None = None
 
     def log_end(self) -> tuple[int, int]:
         """(term, index) of the last entry. A more up-to-date log compares greater."""
@@ -110,8 +110,8 @@ class Election:
         membership = self._membership
         if not membership.is_voter:
             return False  # Only a voter campaigns, so an empty node waits.
-        if self._now_term is not None:
-            self._now_term = None
+        if self._transfer_term is not None:
+            self._transfer_term = None
             return True
         log_term, log_index = self.log_end()
         if not self._may_elect(log_index, log_term):
@@ -134,11 +134,11 @@ class Election:
 
     def tick(self) -> None:
         """Expire the election timeout if the leader has requested a transfer to this node."""
-        if self._now_term is None:
+        if self._transfer_term is None:
             return
-        if self._engine.is_leader() or self._engine.term() != self._now_term:
+        if self._engine.is_leader() or self._engine.term() != self._transfer_term:
             # The request is from an earlier term, and other nodes may have led since.
-            self._now_term = None
+            self._transfer_term = None
         else:
             self._engine.campaign_within(-1.0)
 
@@ -197,4 +197,4 @@ class Election:
     def on_transfer(self, peer: NodeId, message: m.Transfer) -> None:
         """Campaign at the leader's request, without a pre-vote."""
         if message.term == self._engine.term() and peer == self._engine.leader():
-            self._now_term = message.term
+            self._transfer_term = message.term

@@ -11,7 +11,7 @@ from bisect import bisect_left
 from collections.abc import Collection
 from typing import Final, TypeAlias, assert_never
 
-from sos.base.errors import MajorityForgot
+from sos.base.errors import MajorityLostWrites
 from sos.base.values import value
 from sos.raft import messages as m
 from sos.raft.api import Log, LogView, NodeId
@@ -99,7 +99,7 @@ class Follower:
         self._engine = engine
         self._log = log
         self._membership = membership
-        self._candidacy = election
+        self._election = election
         self._send = send
         self._replies: list[tuple[NodeId, m.AppendReply]] = []
         # The latest term in which this node dropped entries for lack of disk space.
@@ -140,14 +140,14 @@ class Follower:
             case WouldTruncateCommitted():
                 # The data directory must not be quarantined, because it may hold the entry's only
                 # replica.
-                raise MajorityForgot(
+                raise MajorityLostWrites(
                     f"{peer} would replace committed entry {verdict.index}: a majority forgot "
                     "entries that it had acknowledged, for example because disks were put back "
                     "to an older state"
                 )
             case _:
                 assert_never(verdict)
-        self._candidacy.heard_leader()
+        self._election.heard_leader()
 
     def on_append_when_full(self, peer: NodeId, message: m.Append, *, spare_bytes: int) -> None:
         """Handle an append while the disk is full.
@@ -208,7 +208,7 @@ class Follower:
         if self._is_outdated(peer, term):
             return
         self._engine.heartbeat_from(peer, term)
-        self._candidacy.heard_leader()
+        self._election.heard_leader()
         self._send(
             peer, m.AppendReply(term, self._engine.commit_index() + 1, reset=False, success=False)
         )
@@ -238,12 +238,12 @@ class Follower:
         if self._is_outdated(peer, message.term):
             return False
         engine.heartbeat_from(peer, message.term)
-        self._candidacy.heard_leader()
+        self._election.heard_leader()
         next_index = max(2, engine.commit_index() + 1)
         self.reply(peer, next_index, reset=True, success=False)
         return next_index <= message.first_index
 
-    def on_barrier_answer(self, answer: m.BarrierAnswer) -> bool:
+    def on_barrier_answer(self, answer: m.ReadIndexReply) -> bool:
         """Use a read index as the leader's commit index, as far as the log is known to match.
 
         Returns True if the commit index can advance in the next tick.

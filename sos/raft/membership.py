@@ -8,7 +8,7 @@ from typing import Final
 from sos.raft import messages as m
 from sos.raft.api import Log, NodeId
 from sos.raft.engine import COMMAND, RaftEngine
-from sos.raft.members import ListHistory, MemberList, check_change
+from sos.raft.member_list import ListHistory, MemberList, check_change
 from sos.raft.replication import Replicator
 
 SCAN_ENTRIES: Final = 4096
@@ -29,17 +29,17 @@ class Membership:
     ) -> None:
         self.self_id = self_id
         self._engine = engine
-        self._feed = replicator
+        self._replicator = replicator
         self._lists = ListHistory(base_index=applied_index, base=members, recovered=recovered)
         self._learners: frozenset[NodeId] = frozenset()
         # Maps each removed member to the index of the list that removed it.
         self._departing: dict[NodeId, int] = {}
-        self.voters: frozenset[NodeId] = self._lists.in_force.nodes
+        self.voters: frozenset[NodeId] = self._lists.effective.nodes
         self._propagate()
 
     @property
-    def in_force(self) -> MemberList:
-        return self._lists.in_force
+    def effective(self) -> MemberList:
+        return self._lists.effective
 
     @property
     def unrecorded(self) -> MemberList | None:
@@ -51,7 +51,7 @@ class Membership:
         """Whether the state machine has applied the effective list, and so knows the removed
         nodes.
         """
-        return self._lists.in_force is self._lists.base
+        return self._lists.effective is self._lists.base
 
     @property
     def learners(self) -> frozenset[NodeId]:
@@ -121,7 +121,7 @@ class Membership:
         proposed = m.decode_members(payload)
         lists = self._lists
         refusal = check_change(
-            lists.in_force,
+            lists.effective,
             proposed,
             leader=self.self_id,
             own_term_committed=self._engine.own_term_committed(),
@@ -160,7 +160,7 @@ class Membership:
                 del self._departing[node]
                 self._propagate()
             else:
-                self._feed.set_limit(node, index)
+                self._replicator.set_limit(node, index)
                 is_due = True
         return is_due
 
@@ -173,8 +173,8 @@ class Membership:
         return (heard + 1) * 2 > len(voters) + 1
 
     def _propagate(self) -> None:
-        self.voters = self._lists.in_force.nodes
+        self.voters = self._lists.effective.nodes
         for node in [node for node in self._departing if node in self.voters]:
             del self._departing[node]  # The node is a member again.
         self._engine.set_peers(self.voters, self._learners | frozenset(self._departing))
-        self._feed.set_limits({node: index - 1 for node, index in self._departing.items()})
+        self._replicator.set_limits({node: index - 1 for node, index in self._departing.items()})

@@ -15,7 +15,7 @@ from sos.base.features import check_version
 from sos.base.limits import ENTRY_BYTES_MAX, FRAME_BYTES_MAX
 from sos.base.packing import PackingError, pack, unpack
 from sos.base.values import value
-from sos.raft.members import NODE_ID, Member, MemberList
+from sos.raft.member_list import NODE_ID, MemberList, RaftMember
 
 APP_BYTE: Final = b"\xc1"
 MEMBERS_BYTE: Final = b"\x02"
@@ -100,7 +100,7 @@ class NewerTerm:
 
 
 @value(kw_only=False)
-class ReadAsk:
+class ConfirmTerm:
     """The leader's request that a voter confirm its term (Raft dissertation 6.4)."""
 
     seq: int
@@ -108,14 +108,14 @@ class ReadAsk:
 
 
 @value(kw_only=False)
-class ReadAnswer:
+class ConfirmTermReply:
     seq: int
     term: int
     is_current: bool
 
 
 @value(kw_only=False)
-class BarrierAsk:
+class ReadIndexRequest:
     """A request to the leader for a read index. ``term`` is the sender's current term."""
 
     seq: int
@@ -123,7 +123,7 @@ class BarrierAsk:
 
 
 @value(kw_only=False)
-class BarrierAnswer:
+class ReadIndexReply:
     """The read index. An ``index`` of 0 means that the sender is not the leader."""
 
     seq: int
@@ -156,10 +156,10 @@ Message: TypeAlias = (
     | PreVote
     | PreVoteOk
     | NewerTerm
-    | ReadAsk
-    | ReadAnswer
-    | BarrierAsk
-    | BarrierAnswer
+    | ConfirmTerm
+    | ConfirmTermReply
+    | ReadIndexRequest
+    | ReadIndexReply
     | Transfer
     | App
 )
@@ -176,10 +176,10 @@ _PLAIN: Final[dict[int, tuple[Callable[..., Message], int, int]]] = {
     6: (PreVote, 3, 0),
     7: (PreVoteOk, 1, 0),
     8: (NewerTerm, 1, 0),
-    9: (ReadAsk, 2, 0),
-    10: (ReadAnswer, 2, 1),
-    11: (BarrierAsk, 2, 0),
-    12: (BarrierAnswer, 3, 0),
+    9: (ConfirmTerm, 2, 0),
+    10: (ConfirmTermReply, 2, 1),
+    11: (ReadIndexRequest, 2, 0),
+    12: (ReadIndexReply, 3, 0),
     13: (Transfer, 1, 0),
 }
 _KIND: Final[dict[object, tuple[int, tuple[str, ...]]]] = {
@@ -302,7 +302,7 @@ def encode_members(members: MemberList) -> bytes:
 def decode_members(payload: bytes) -> MemberList:
     """Decode the payload of a member list entry.
 
-    Raises: MessageRefused, or MadeByNewer if the leader runs a release that this node cannot
+    Raises: MessageRefused, or NewerFormat if the leader runs a release that this node cannot
     follow.
     """
     if payload[:1] != MEMBERS_BYTE:
@@ -326,7 +326,7 @@ def decode_members(payload: bytes) -> MemberList:
     return MemberList(members=members, epoch=epoch)
 
 
-def _decode_member(row: object) -> Member:
+def _decode_member(row: object) -> RaftMember:
     if type(row) is not list or len(row) != 6 or type(row[5]) is not bool:
         raise MessageRefused("not a member")
     if any(type(text) is not str or len(text) > ADDRESS_CHARS_MAX for text in row[:5]):
@@ -334,7 +334,7 @@ def _decode_member(row: object) -> Member:
     node, name, address, blob_address, s3_address, leaving = row
     if not NODE_ID.fullmatch(node) or name != node.partition("@")[0]:
         raise MessageRefused("not a member")
-    return Member(
+    return RaftMember(
         node=node,
         address=address,
         blob_address=blob_address,

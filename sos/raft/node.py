@@ -40,7 +40,7 @@ from sos.raft.apply import Applier
 from sos.raft.election import Election
 from sos.raft.engine import RaftEngine, check_library
 from sos.raft.follower import Follower
-from sos.raft.members import MemberList
+from sos.raft.member_list import MemberList
 from sos.raft.membership import Membership
 from sos.raft.proposals import Proposals
 from sos.raft.read_index import ReadIndex
@@ -119,7 +119,7 @@ class RaftNode:
 
     def _make_parts(self, members: MemberList, recovered: MemberList | None, ids: IdSource) -> None:
         engine, log, clock, settings = self._engine, self._log, self._clock, self._settings
-        self._feed = Replicator(
+        self._replicator = Replicator(
             engine=engine,
             log=log,
             send=self._links.send,
@@ -131,12 +131,12 @@ class RaftNode:
         self._membership = membership = Membership(
             self_id=self.self_id,
             engine=engine,
-            replicator=self._feed,
+            replicator=self._replicator,
             applied_index=engine.applied_index(),
             members=members,
             recovered=recovered,
         )
-        self._candidacy = Election(
+        self._election = Election(
             may_elect=self.listener.may_elect,
             engine=engine,
             log=log,
@@ -149,7 +149,7 @@ class RaftNode:
             engine=engine,
             log=log,
             membership=membership,
-            election=self._candidacy,
+            election=self._election,
             send=self._send,
         )
         self._proposals = Proposals(
@@ -194,7 +194,7 @@ class RaftNode:
     @property
     def leader_silent_s(self) -> float:
         """Seconds since this node last heard from a leader, or 0 on the leader."""
-        return 0.0 if self._engine.is_leader() else self._candidacy.leader_silent_s
+        return 0.0 if self._engine.is_leader() else self._election.leader_silent_s
 
     @property
     def term(self) -> int:
@@ -230,7 +230,7 @@ class RaftNode:
     @property
     def members(self) -> MemberList:
         """The effective member list, which may not be committed yet."""
-        return self._membership.in_force
+        return self._membership.effective
 
     @property
     def is_list_applied(self) -> bool:
@@ -241,7 +241,7 @@ class RaftNode:
         """The highest index that ``node`` is known to hold durably. Valid only on the leader."""
         return self._engine.match_index(node)
 
-    def held_by(self, peer: NodeId) -> int:
+    def durable_index_of(self, peer: NodeId) -> int:
         """The highest committed index that is known to be durable on ``peer``, or 0 if unknown.
 
         A follower knows this only of its leader, which announces a commit only after its own log is
@@ -252,14 +252,14 @@ class RaftNode:
             return min(self._engine.match_index(peer), commit_index)
         return commit_index if peer == self._engine.leader() else 0
 
-    def forgot(self, peer: NodeId, index: int) -> None:
+    def peer_rolled_back(self, peer: NodeId, index: int) -> None:
         """Record that the log of ``peer`` ends at ``index``, before entries that it acknowledged.
 
         If this node is the leader, it sends the missing entries again.
         """
         if self._engine.is_leader() and self._engine.match_index(peer) > index:
             self._engine.forget_match(peer, index)
-            self._feed.connected(peer)
+            self._replicator.connected(peer)
             self._replication_due = True
             self._wake()
 
@@ -290,7 +290,7 @@ class RaftNode:
     @property
     def unacked_bytes_peak(self) -> int:
         """The most bytes that were ever in flight to one peer."""
-        return self._feed.unacked_bytes_peak
+        return self._replicator.unacked_bytes_peak
 
     def peers(self) -> tuple[PeerStatus, ...]:
         """Return the status of the other members and the learners."""
@@ -318,7 +318,7 @@ class RaftNode:
         early.
         """
         if self._engine.term() == 0:
-            self._candidacy.leader_is_gone()
+            self._election.leader_is_gone()
 
     def propose(self, payload: bytes, done: ProposeDone) -> None:
         """Append ``payload`` to the log of this leader.
@@ -436,7 +436,7 @@ class RaftNode:
         self._engine.set_connected(peer, True)
         self._follower.connected()
         if self._engine.is_leader() and self._membership.is_replication_target(peer):
-            self._feed.connected(peer)
+            self._replicator.connected(peer)
             self._replication_due = True
             self._wake()
 
@@ -445,7 +445,7 @@ class RaftNode:
         self._engine.use_clock()
         self._engine.set_connected(peer, False)
         if peer == self._engine.leader():
-            self._candidacy.leader_is_gone()
+            self._election.leader_is_gone()
             self._read_index.leader_is_gone()
 
     def on_frame(self, peer: NodeId, frame: bytes) -> None:
@@ -457,7 +457,7 @@ class RaftNode:
     def _tick(self) -> None:
         engine, log = self._engine, self._log
         self._links.flush()  # Replies queued since the last tick must not wait for this one.
-        self._candidacy.tick()
+        self._election.tick()
         if self._proposals.are_queued and self._proposals.take():
             self.send_appends()  # PySyncObj would wait for its next heartbeat.
             self._links.flush()  # Send before the local sync blocks this thread.
@@ -482,7 +482,7 @@ class RaftNode:
         if self._replication_due:
             self._replication_due = False
             for peer in self._membership.replication_targets():
-                self._schedule_replication(self._feed.catch_up(peer))
+                self._schedule_replication(self._replicator.catch_up(peer))
         if self._proposals.are_held:
             self._request_transfer()
         if self._membership.release_departing():
@@ -497,19 +497,19 @@ class RaftNode:
 
     # --- hooks that the engine calls --------------------------------------------------------------
     def may_campaign(self) -> bool:
-        has_space = self.listener.free_bytes() >= self._settings.vote_room_bytes
-        return has_space and self._candidacy.may_campaign()
+        has_space = self.listener.free_bytes() >= self._settings.vote_free_bytes_min
+        return has_space and self._election.may_campaign()
 
     def before_leading(self) -> None:
         """Discard the state left from an earlier term as leader."""
-        self._feed.reset()
+        self._replicator.reset()
         self._membership.before_leading()
 
     def send_appends(self) -> None:
         """Send entries or a heartbeat to every connected replication target."""
         self._engine.next_heartbeat_in(self._settings.heartbeat_s)
         for peer in self._membership.replication_targets():
-            self._schedule_replication(self._feed.send_to(peer))
+            self._schedule_replication(self._replicator.send_to(peer))
 
     def _schedule_replication(self, due_in_s: float | None) -> None:
         """Schedule a tick for when the next append is due."""
@@ -541,7 +541,7 @@ class RaftNode:
             self._follower.reply_from_engine(node, next_index, reset=reset, success=success)
         elif kind == "request_vote":
             if self._engine.is_connected(node):
-                log_term, log_index = self._candidacy.log_end()
+                log_term, log_index = self._election.log_end()
                 self._send(node, m.RequestVote(self._engine.term(), log_index, log_term))
         elif kind == "response_vote":
             self._send(node, m.Vote(self._engine.term()))
@@ -558,7 +558,7 @@ class RaftNode:
                 self.listener.on_app_message(peer, message.payload)
                 return
             case m.Append() if not self._has_entry_space():
-                spare_bytes = self.listener.free_bytes() - self._settings.vote_room_bytes
+                spare_bytes = self.listener.free_bytes() - self._settings.vote_free_bytes_min
                 self._follower.on_append_when_full(peer, message, spare_bytes=spare_bytes)
             case m.NeedSnapshot() if not self._has_entry_space():
                 self._follower.treat_as_heartbeat(peer, message.term)
@@ -566,19 +566,19 @@ class RaftNode:
                 self._follower.on_append(peer, message)
             case m.AppendReply():
                 self._on_append_reply(peer, message)
-            case m.ReadAsk():
+            case m.ConfirmTerm():
                 is_current = message.term == engine.term()
-                self._send(peer, m.ReadAnswer(message.seq, engine.term(), is_current))
+                self._send(peer, m.ConfirmTermReply(message.seq, engine.term(), is_current))
                 return
-            case m.ReadAnswer():
+            case m.ConfirmTermReply():
                 if message.term <= engine.term():
                     self._read_index.confirmed_by(peer, message)
                     return
                 self._adopt(peer, message.term)
-            case m.BarrierAsk():
+            case m.ReadIndexRequest():
                 self._read_index.asked_by(peer, message)
                 return
-            case m.BarrierAnswer():
+            case m.ReadIndexReply():
                 commits = self._follower.on_barrier_answer(message)
                 self._read_index.answered(message)
                 if not commits:
@@ -587,38 +587,40 @@ class RaftNode:
                 if self._follower.on_need_snapshot(peer, message):
                     self.listener.on_need_snapshot(peer, message.first_index)
             case m.RequestVote():
-                self._candidacy.on_request(peer, message)
+                self._election.on_request(peer, message)
             case m.Vote():
-                self._candidacy.on_vote(peer, message)
+                self._election.on_vote(peer, message)
             case m.PreVote():
-                self._candidacy.on_pre_vote(peer, message)
+                self._election.on_pre_vote(peer, message)
             case m.PreVoteOk():
-                self._candidacy.on_pre_vote_ok(peer, message)
+                self._election.on_pre_vote_ok(peer, message)
             case m.NewerTerm():
                 self._adopt(peer, message.term)
             case m.Transfer():
-                self._candidacy.on_transfer(peer, message)
+                self._election.on_transfer(peer, message)
             case _:
                 assert_never(message)
         self._wake()
 
     def _has_entry_space(self) -> bool:
-        return self.listener.free_bytes() >= self._settings.entry_room_bytes
+        return self.listener.free_bytes() >= self._settings.entry_free_bytes_min
 
     def _lacks_vote_space(self, message: m.Message) -> bool:
         """Whether ``message`` may require writing a term or vote while the disk has no space for
         it.
         """
         match message:
-            case m.App() | m.ReadAsk() | m.BarrierAsk() | m.BarrierAnswer() | m.PreVote():
+            case (
+                m.App() | m.ConfirmTerm() | m.ReadIndexRequest() | m.ReadIndexReply() | m.PreVote()
+            ):
                 return False
             case m.RequestVote() | m.Vote() | m.PreVoteOk() | m.Transfer() | m.NewerTerm():
                 wants = True
-            case m.Append() | m.AppendReply() | m.ReadAnswer() | m.NeedSnapshot():
+            case m.Append() | m.AppendReply() | m.ConfirmTermReply() | m.NeedSnapshot():
                 wants = message.term > self._engine.term()
             case _:
                 assert_never(message)
-        return wants and self.listener.free_bytes() < self._settings.vote_room_bytes
+        return wants and self.listener.free_bytes() < self._settings.vote_free_bytes_min
 
     def _on_append_reply(self, peer: NodeId, reply: m.AppendReply) -> None:
         engine = self._engine
@@ -628,7 +630,7 @@ class RaftNode:
             and engine.is_leader()
             and self._membership.is_replication_target(peer)
         ):
-            self._replication_due |= self._feed.replied(peer, reply)
+            self._replication_due |= self._replicator.replied(peer, reply)
 
     def _adopt(self, peer: NodeId, term: int) -> None:
         """Step down into ``term`` if it is higher than the current term."""

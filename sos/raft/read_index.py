@@ -260,13 +260,13 @@ class ReadIndex:
             if isinstance(stranded, LocalBarrier):
                 requests.add(stranded)
             else:
-                self._send(stranded.node, m.BarrierAnswer(stranded.seq, engine.term(), 0))
+                self._send(stranded.node, m.ReadIndexReply(stranded.seq, engine.term(), 0))
         leader = engine.leader()
         if leader is not None and engine.is_connected(leader):
             requests.follow(engine.term())
             seq = requests.next_request(now_s=self._clock.monotonic())
             if seq is not None:
-                self._send(leader, m.BarrierAsk(seq, engine.term()))
+                self._send(leader, m.ReadIndexRequest(seq, engine.term()))
 
     def _advance_rounds(self) -> None:
         """On the leader, start a round if one is due and finish the rounds that a quorum
@@ -284,7 +284,7 @@ class ReadIndex:
             )
             if seq is not None:
                 for peer in self._membership.connected_voters():
-                    self._send(peer, m.ReadAsk(seq, term))
+                    self._send(peer, m.ConfirmTerm(seq, term))
         self._answer_confirmed()
 
     def _answer_confirmed(self) -> None:
@@ -296,27 +296,27 @@ class ReadIndex:
                 if isinstance(waiter, LocalBarrier):
                     waiter.done(index)
                 else:
-                    self._send(waiter.node, m.BarrierAnswer(waiter.seq, term, index))
+                    self._send(waiter.node, m.ReadIndexReply(waiter.seq, term, index))
 
-    def confirmed_by(self, peer: str, answer: m.ReadAnswer) -> None:
+    def confirmed_by(self, peer: str, answer: m.ConfirmTermReply) -> None:
         """Count a peer's confirmation that it is still in this leader's term."""
         if answer.is_current and answer.term == self._engine.term() and self._engine.is_leader():
             self._rounds.answered(peer, answer.seq, answer.term)
             self._advance_rounds()
 
-    def asked_by(self, peer: str, ask: m.BarrierAsk) -> None:
+    def asked_by(self, peer: str, ask: m.ReadIndexRequest) -> None:
         """Handle a follower's request, which itself confirms the term and may complete a quorum."""
         engine, membership = self._engine, self._membership
         if engine.own_term_committed() and self._rounds.is_confirmed(
             ask.term == engine.term(), {peer}, membership.voters, membership.self_id
         ):
-            self._send(peer, m.BarrierAnswer(ask.seq, ask.term, engine.commit_index()))
+            self._send(peer, m.ReadIndexReply(ask.seq, ask.term, engine.commit_index()))
             return
         deadline_s = self._clock.monotonic() + self._settings.barrier_s_max
         self._rounds.add(RemoteBarrier(peer, ask.seq, deadline_s))
         self.tick()
 
-    def answered(self, answer: m.BarrierAnswer) -> None:
+    def answered(self, answer: m.ReadIndexReply) -> None:
         """Handle the leader's reply to this node's request."""
         if answer.index == 0:
             self._requests.unanswered(answer.seq, now_s=self._clock.monotonic())

@@ -156,7 +156,7 @@ class Replicator:
         room = settings.unacked_bytes_max - state.unacked_bytes
         pause_s = self._pause_s(state)
         if next_index < stop and room > 0 and not state.probing and not pause_s:
-            entries = self._read(next_index, stop, min(room, settings.part_bytes))
+            entries = self._read(next_index, stop, min(room, settings.append_bytes_max))
         size_bytes = sum([len(entry[0]) for entry in entries])
         if size_bytes > room and state.unacked_bytes:
             entries = []  # The entry is larger than the rest of the window.

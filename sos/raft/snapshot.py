@@ -74,7 +74,7 @@ def check_attached(log: LogView, applied: tuple[int, int]) -> None:
     Raises: LogDetached if it does not, which means that this node has lost data.
     """
     if not holds(log, *applied):
-        raise LogDetached(misfit_words(log, applied))
+        raise LogDetached(detached_message(log, applied))
 
 
 def will_attach(log: LogView, applied: tuple[int, int], *, is_as_installed: bool) -> bool:
@@ -87,7 +87,7 @@ def will_attach(log: LogView, applied: tuple[int, int], *, is_as_installed: bool
     return (is_as_installed and applied[0] >= log.first_index) or holds(log, *applied)
 
 
-def misfit_words(log: LogView, applied: tuple[int, int]) -> str:
+def detached_message(log: LogView, applied: tuple[int, int]) -> str:
     """Describe a log that does not contain the last applied entry."""
     return (
         f"catalog is at entry {applied[0]} of term {applied[1]}, which the journal "

@@ -30,28 +30,30 @@ from sos.s3.exchange import XML, Exchange, RequestIds, Response
 from sos.s3.http.head import parse_head, printable
 from sos.s3.http.parser import render_head
 from sos.s3.http.proxies import TrustedProxies
-from sos.s3.http.request_body import QUEUE_BYTES_MAX, BodyIdle, ClientGone
-from sos.s3.http.response import AnswerSender
+from sos.s3.http.request_body import QUEUE_BYTES_MAX, ClientGone, ClientTimeout
+from sos.s3.http.response import ResponseSender
 from sos.s3.probes import PROBE_PATHS, Probes
 from sos.s3.protocol.dates import format_http_date
 from sos.s3.protocol.retries import attempt_number
 from sos.s3.protocol.xml import render_error
 from sos.s3.request_log import RequestRecord
-from sos.s3.routing.target import host_bucket, may_name_bucket, parse_target
+from sos.s3.routing.addressing import host_bucket, may_name_bucket
+from sos.s3.routing.target import parse_target
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
     from sos.base.clock import Clock, IdSource
-    from sos.base.telemetry import Metrics
-    from sos.s3.auth.authenticate import Gate
+    from sos.base.metrics import Metrics
+    from sos.s3.auth.authenticate import Authenticator
     from sos.s3.client import Client
     from sos.s3.exchange import RawBody
     from sos.s3.http.connection import Connection
     from sos.s3.http.head import RequestHead
     from sos.s3.http.parser import WireError, WireHead
     from sos.s3.http.request_body import RequestBody
-    from sos.s3.routing.target import S3Settings, Target
+    from sos.s3.routing.target import Target
+    from sos.s3.settings import S3Settings
 
 # An unread body occupies two TLS buffers, which never shrink, and its own queue.
 _TLS_COPIES: Final = 3
@@ -94,13 +96,13 @@ class S3App:
         self._tls_bytes_left = tls_bytes_max
         self._is_memory_short = is_memory_short
         self._clock = clock
-        self._authenticator: Gate | None = None
+        self._authenticator: Authenticator | None = None
         self._dispatch: Callable[[Exchange], Awaitable[Response]] | None = None
         self._cors: CorsHandler | None = None
         self._forms: FormHandler | None = None
         self._settings = settings
         self._ids = RequestIds(ids)
-        self._sender = AnswerSender(streamed_bytes_max)
+        self._sender = ResponseSender(streamed_bytes_max)
         self._shows_index = shows_index
         self._date_s = 0
         self._date_text = ""
@@ -113,7 +115,7 @@ class S3App:
 
     def open(
         self,
-        authenticator: Gate,
+        authenticator: Authenticator,
         dispatch: Callable[[Exchange], Awaitable[Response]],
         *,
         cors: CorsHandler,
@@ -140,7 +142,7 @@ class S3App:
                 if self._shows_index and record.session and (index := record.session.served_index):
                     headers = [*response.headers, ("x-sos-index", str(index))]
                     response = response._replace(headers=headers)
-                head = self._render(response, request_id, closes=connection.answer_closes())
+                head = self._render(response, request_id, closes=connection.response_closes())
                 body_start = connection.written_bytes + len(head)
                 await self._send(head, response, wire.method, connection)
                 status = response.status
@@ -168,10 +170,10 @@ class S3App:
                     sent_bytes=0 if body_start is None else connection.written_bytes - body_start,
                 )
 
-    def refuse(self, error: WireError | BodyIdle, connection: Connection) -> None:
+    def refuse(self, error: WireError | ClientTimeout, connection: Connection) -> None:
         """Answer input that is malformed or has timed out. Never raises."""
         failure: S3Error
-        if isinstance(error, BodyIdle):
+        if isinstance(error, ClientTimeout):
             failure = RequestTimeout(close=True)
         elif error.too_large:
             failure = RequestHeaderSectionTooLarge("8192", close=True)
@@ -179,7 +181,7 @@ class S3App:
             failure = BadRequest(
                 message=f"An error occurred when parsing the HTTP request: {error}"
             )
-        connection.close_after_answer()
+        connection.close_after_response()
         request_id = self._ids.next()
         response = self._error_response(failure, "", request_id)
         connection.write(self._render(response, request_id, closes=True) + response.body)
@@ -228,7 +230,7 @@ class S3App:
             failure = InternalError()
         record.error_code = failure.code
         if failure.close:
-            connection.close_after_answer()
+            connection.close_after_response()
         response = self._error_response(failure, record.resource, request_id)
         if wire.method == "HEAD" and failure.status in _STATUSES_WITH_REGION:
             region = ("x-amz-bucket-region", self._settings.region)
@@ -251,7 +253,7 @@ class S3App:
         if self._authenticator is not None and may_name_bucket(
             host := head.headers.get("host", "")
         ):
-            body.is_held_back = True
+            body.is_throttled = True
             await self._check_host(host)
         target = parse_target(head, self._settings)
         record.operation, record.bucket, record.key = target.label, target.bucket, target.key
@@ -262,7 +264,7 @@ class S3App:
                 headers=_WAIT_FOR_START,
                 close=True,
             )
-        body.is_held_back = True  # until its TLS memory is reserved
+        body.is_throttled = True  # until its TLS memory is reserved
         if "origin" in head.headers and self._cors is not None:
             record.cors = await self._cors.cors_headers(head, target)
             if target.is_preflight:
@@ -323,7 +325,7 @@ class S3App:
         if ahead_bytes > self._tls_bytes_left:
             raise SlowDown(message="No memory is left for another upload.", close=True)
         self._tls_bytes_left -= ahead_bytes
-        body.is_held_back = False
+        body.is_throttled = False
         return ahead_bytes
 
     def _error_response(self, error: S3Error, resource: str, request_id: str) -> Response:
@@ -381,7 +383,7 @@ class S3App:
 
 def _tls_ahead_bytes(body: RequestBody) -> int:
     """The memory that TLS may use for ``body``. Small bodies count as 0, so they never starve."""
-    coming = body.coming_bytes
+    coming = body.remaining_bytes
     return 0 if coming <= QUEUE_BYTES_MAX else int(min(_TLS_COPIES * coming, _TLS_BYTES_MAX))
 
 

@@ -32,7 +32,7 @@ class Client(Protocol):
         """The scheme that the client used: ``http`` or ``https``."""
         ...
 
-    def note_admitted(self) -> None:
+    def note_authenticated(self) -> None:
         """Stop counting the connection as unauthenticated.
 
         This is called when a request is signed, or is allowed without a signature.

@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 
     from sos.catalog.schema.model import FormationRecord, VersionNumber
     from sos.catalog.store.views import View
-    from sos.s3.routing.operations import CopySource
-    from sos.service.catalog_client import CatalogAccess
+    from sos.s3.protocol.copy_source import CopySource
+    from sos.service.catalog_client import CatalogClient
 
 
 # S3 uses this canonical id for anonymous requests (S3 User Guide, ACL overview).
@@ -33,7 +33,7 @@ class ClusterConstants:
 class ClusterInfo:
     """Reads the cluster's constants from the catalog once, and converts ids with them."""
 
-    def __init__(self, catalog: CatalogAccess) -> None:
+    def __init__(self, catalog: CatalogClient) -> None:
         self._catalog = catalog
         self._constants: ClusterConstants | None = None
 

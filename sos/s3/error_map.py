@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from typing import Final, assert_never
 
 from sos.base.errors import (
-    ClockOff,
+    ExcessiveClockSkew,
+    FeatureNotEnabled,
     MembersChanged,
     NodeFull,
     NodeUnavailable,
     NoMajority,
-    NotYet,
     QueueFull,
     ReplicasUnreachable,
     Shortage,
@@ -68,7 +68,7 @@ def unavailable_error(error: Unavailable, *, is_retry: bool = False) -> S3Error:
             error.storage_class,
             message=f"Not every node of the cluster stores this storage class: {error}.",
         )
-    if isinstance(error, NotYet):
+    if isinstance(error, FeatureNotEnabled):
         return FeatureNotImplemented(
             message=f"Not every node of the cluster knows this operation: {error}. {effect}"
         )
@@ -88,7 +88,7 @@ def _cause_and_advice(error: Unavailable) -> tuple[str, str]:
                 "The disk of this node is full, so it cannot follow the cluster",
                 "Please use another node",
             )
-        case ClockOff():
+        case ExcessiveClockSkew():
             return (
                 "The clock of this node differs from that of the others, and this bucket has"
                 " lifecycle rules or locks",

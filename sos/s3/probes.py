@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Final
 from sos.base.errors import Unavailable
 from sos.s3.errors import RETRY
 from sos.s3.exchange import Response
-from sos.s3.routing.target import host_bucket
+from sos.s3.routing.addressing import host_bucket
 
 if TYPE_CHECKING:
     from sos.s3.http.head import RequestHead
-    from sos.service.catalog_client import CatalogAccess
+    from sos.service.catalog_client import CatalogClient
 
 _MINIO_BUCKET: Final = "minio"
 # "_sos" is not a valid bucket name, so these paths hide no object.
@@ -42,11 +42,11 @@ class Probes:
 
     def __init__(self, domains: tuple[str, ...]) -> None:
         self._domains = domains
-        self._access: CatalogAccess | None = None
+        self._access: CatalogClient | None = None
         self._check: asyncio.Task[bool] | None = None
         self._reuse_until_s = 0.0
 
-    def open(self, access: CatalogAccess) -> None:
+    def open(self, access: CatalogClient) -> None:
         """Mark the gateway as serving S3 requests."""
         self._access = access
 
@@ -85,7 +85,7 @@ class Probes:
             self._check = loop.create_task(self._pass_barrier(self._access))
         return await asyncio.shield(self._check)
 
-    async def _pass_barrier(self, access: CatalogAccess) -> bool:
+    async def _pass_barrier(self, access: CatalogClient) -> bool:
         try:
             await access.link.barrier()
         except Unavailable:

@@ -67,8 +67,8 @@ class RequestRecord:
         self.operation = "None"
         self.resource = self.bucket = self.key = self.error_code = ""
 
-    def note_admitted(self) -> None:
-        self._connection.note_admitted()
+    def note_authenticated(self) -> None:
+        self._connection.note_authenticated()
 
     def note_access_key(self, access_key: str, *, is_verified: bool) -> None:
         if is_verified:

@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from sos.base.errors import NotYet
+from sos.base.errors import FeatureNotEnabled
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
 from sos.catalog.schema.commands import CreateBucket, DeleteBucket, PutBucketSetting, SetVersioning
 from sos.catalog.schema.model import CANONICAL_ID, AccountId, account_number
@@ -50,7 +50,7 @@ class BucketService:
         if session.peek(lambda view: _has_only_many_uploads(view.bucket(bucket))):
             # This flag raises the feature level and so prevents a downgrade; it is used only when
             # needed. While an older release runs, one command removes all uploads.
-            with suppress(NotYet):
+            with suppress(FeatureNotEnabled):
                 return await session.propose(replace(command, abandons_uploads=True))
         return await session.propose(command)
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
-from sos.base.errors import BadRow, Corruption, NodeUnavailable, Unavailable
+from sos.base.errors import Corruption, CorruptRow, NodeUnavailable, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
 from sos.catalog.store.environment import LmdbError
@@ -97,7 +97,7 @@ class _SharedView:
             self._view = None
 
 
-class CatalogAccess:
+class CatalogClient:
     """Reads the local catalog and proposes commands through the link to the core."""
 
     def __init__(
@@ -105,7 +105,7 @@ class CatalogAccess:
         link: CatalogLink,
         reader: Views,
         *,
-        find_original: Callable[[BadRow], Awaitable[bytes]] | None = None,
+        find_original: Callable[[CorruptRow], Awaitable[bytes]] | None = None,
         drain_s: float = DRAIN_S,
     ) -> None:
         """``find_original`` and ``drain_s`` configure the ``ReadRepair``."""
@@ -150,9 +150,9 @@ class CatalogAccess:
         try:
             return self._query_now(query)
         except Corruption as error:
-            raise self.damaged(error) from error
+            raise self.report_corruption(error) from error
 
-    async def look(
+    async def peek_or_repair(
         self,
         query: Callable[[View], T],
         *,
@@ -172,22 +172,22 @@ class CatalogAccess:
         """
         return self.peek(lambda view: view.blob_file(blob) is not None)
 
-    async def restore_bodies(self) -> BadRow | None:
+    async def repair_inline_bodies(self) -> CorruptRow | None:
         """Scan all inline bodies and repair the corrupt ones. A failed repair stops no node.
 
         Returns the last corrupt row found, whether or not it was repaired. Raises: Unavailable.
         """
-        bad: BadRow | None = None
+        bad: CorruptRow | None = None
         after: bytes | None = b""
         while after is not None:
-            scan = partial(View.rotten_bodies, after=after, limit=_SCAN_BATCH_ROWS)
+            scan = partial(View.corrupt_bodies, after=after, limit=_SCAN_BATCH_ROWS)
             after, corrupt_rows = self.peek(scan)
             for bad in corrupt_rows:
                 await self.repair.restore(bad, ())
             await asyncio.sleep(0)  # let requests run
         return bad
 
-    def damaged(self, error: Corruption) -> Unavailable:
+    def report_corruption(self, error: Corruption) -> Unavailable:
         """Report the corruption to the core, and return the error to raise in its place."""
         return self.repair.report(error)
 

@@ -12,7 +12,7 @@ import hashlib
 from typing import TYPE_CHECKING, NamedTuple
 
 from sos.base.packing import pack
-from sos.catalog.schema.commands import FINGERPRINT_BYTES
+from sos.catalog.schema.commands import FINGERPRINT_BYTES, listed_fields
 from sos.catalog.schema.fields import (
     checksum_fields,
     condition_fields,
@@ -20,7 +20,6 @@ from sos.catalog.schema.fields import (
     lock_fields,
     source_condition_fields,
 )
-from sos.catalog.schema.upload_codec import listed_fields
 
 if TYPE_CHECKING:
     from sos.catalog.schema.commands import DeleteEntry
@@ -29,8 +28,8 @@ if TYPE_CHECKING:
         CompleteRequest,
         CopyRequest,
         Invocation,
+        ObjectRef,
         PutRequest,
-        Target,
         UploadDigests,
     )
 
@@ -43,7 +42,7 @@ class Attempt(NamedTuple):
     now_ms: int
 
 
-def put_prefix(invocation: Invocation, target: Target, condition: WriteCondition) -> bytes:
+def put_prefix(invocation: Invocation, target: ObjectRef, condition: WriteCondition) -> bytes:
     """The first half of a PUT's fingerprint."""
     return _head(invocation, "put", target, condition)
 
@@ -94,7 +93,7 @@ def of_complete(request: CompleteRequest, now_ms: int) -> Attempt | None:
 
 def of_delete(
     invocation: Invocation | None,
-    target: Target,
+    target: ObjectRef,
     condition: WriteCondition,
     entries: tuple[DeleteEntry, ...],
     *,
@@ -113,7 +112,7 @@ def of_delete(
 
 
 def _head(
-    invocation: Invocation, operation: str, target: Target, condition: WriteCondition
+    invocation: Invocation, operation: str, target: ObjectRef, condition: WriteCondition
 ) -> bytes:
     return _digest(invocation.id, operation, target, condition_fields(condition))
 

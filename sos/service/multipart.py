@@ -40,9 +40,9 @@ if TYPE_CHECKING:
     from sos.service.requests import (
         CompleteRequest,
         CreateUploadRequest,
-        Found,
+        FoundObject,
+        ObjectRef,
         PartCopyRequest,
-        Target,
         UploadBody,
     )
     from sos.service.server_side_copy import Copier
@@ -98,7 +98,7 @@ class UploadService:
         )
 
     async def find(
-        self, session: CatalogSession, target: Target, upload: UploadId
+        self, session: CatalogSession, target: ObjectRef, upload: UploadId
     ) -> UploadRecord | Rejection:
         """Return the open upload with this id, if it belongs to the target's key."""
 
@@ -110,7 +110,7 @@ class UploadService:
     async def put_part(
         self,
         session: CatalogSession,
-        target: Target,
+        target: ObjectRef,
         upload: UploadRecord,
         number: int,
         body: UploadBody,
@@ -144,10 +144,10 @@ class UploadService:
 
     async def copy_part(
         self, session: CatalogSession, request: PartCopyRequest, upload: UploadRecord
-    ) -> Result | Found:
+    ) -> Result | FoundObject:
         """Store a range of an object as a part.
 
-        Returns the source's ``Found`` if the range exceeds the source or the maximum part size. All
+        Returns the source's ``FoundObject`` if the range exceeds the source or the maximum part size. All
         bytes come from one version. The source may change before the commit, which is harmless
         because a part is not visible.
         """
@@ -165,8 +165,12 @@ class UploadService:
         return Rejection.SOURCE_CHANGED
 
     async def _copy_part(
-        self, session: CatalogSession, request: PartCopyRequest, upload: UploadRecord, found: Found
-    ) -> Result | Found:
+        self,
+        session: CatalogSession,
+        request: PartCopyRequest,
+        upload: UploadRecord,
+        found: FoundObject,
+    ) -> Result | FoundObject:
         if found.record.is_marker:
             return marker_rejection(request.source)
         condition = without_future(request.source_condition, self._clock.wall_ms())
@@ -179,7 +183,7 @@ class UploadService:
         algorithm = upload.algorithm or whole_algorithm(upload)
         assert algorithm is not None, "an upload without an algorithm has a FULL_OBJECT checksum"
         async with (
-            self._copier.turn(stop - start),
+            self._copier.slot(stop - start),
             aclosing(self._reader.read(session, found, start, stop)) as chunks,
         ):
             body = self._copier.body(chunks, stop - start, algorithm)
@@ -249,7 +253,7 @@ class UploadService:
                 found[number] = blob
         return found
 
-    async def abort(self, session: CatalogSession, target: Target, upload: UploadId) -> Result:
+    async def abort(self, session: CatalogSession, target: ObjectRef, upload: UploadId) -> Result:
         """Delete the upload and its parts."""
         return await session.propose(
             AbortUpload(
@@ -262,7 +266,13 @@ class UploadService:
         )
 
     async def list_parts(
-        self, session: CatalogSession, target: Target, upload: UploadId, *, after: int, limit: int
+        self,
+        session: CatalogSession,
+        target: ObjectRef,
+        upload: UploadId,
+        *,
+        after: int,
+        limit: int,
     ) -> ListedParts | Rejection:
         """Return the upload and up to ``limit`` of its parts with numbers above ``after``."""
 
@@ -323,7 +333,7 @@ class UploadService:
 
 
 def _find(
-    view: View, bucket: BucketRecord, target: Target, upload: UploadId
+    view: View, bucket: BucketRecord, target: ObjectRef, upload: UploadId
 ) -> UploadRecord | Rejection:
     record = view.upload(upload)
     if record is None or (record.bucket_id, record.key) != (bucket.bucket_id, target.key):

@@ -15,7 +15,7 @@ from sos.catalog.schema.commands import (
 from sos.catalog.schema.results import Rejection
 from sos.service import invocations
 from sos.service.object_reader import SOURCE_REJECTIONS, find_record, marker_rejection
-from sos.service.requests import Found, Target
+from sos.service.requests import FoundObject, ObjectRef
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock
@@ -94,7 +94,7 @@ class CopyService:
         # No version has commit index 0, so apply returns the saved result or a rejection.
         return await self._propose_copy(session, request, None, 0)
 
-    async def _check_source(self, session: CatalogSession, source: Target) -> None:
+    async def _check_source(self, session: CatalogSession, source: ObjectRef) -> None:
         """Raise Corruption if the source has no replica left.
 
         A copy does not read the bytes that it shares, and the client may delete the source
@@ -113,14 +113,14 @@ class CopyService:
             raise Corruption("no member has the source's bytes")
 
     async def _copy_bytes(
-        self, session: CatalogSession, request: CopyRequest, found: Found
+        self, session: CatalogSession, request: CopyRequest, found: FoundObject
     ) -> Result:
         """Read the source to compute its checksum. A multipart source is stored as a new body."""
         record = found.record
         if record.manifest is not None and record.size_bytes > OBJECT_BYTES_MAX:
             return Rejection.SOURCE_TOO_LARGE
         async with (
-            self._copier.turn(record.size_bytes),
+            self._copier.slot(record.size_bytes),
             aclosing(self._reader.read(session, found, 0, record.size_bytes)) as chunks,
         ):
             body = self._copier.body(

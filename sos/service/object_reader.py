@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption
 from sos.catalog.rules.access_keys import account_of
-from sos.catalog.rules.bucket import is_admitted
+from sos.catalog.rules.bucket import is_still_authorized
 from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.lifecycle import first_expiry
 from sos.catalog.schema.model import NULL_VERSION, Versioning
@@ -21,7 +21,7 @@ from sos.service.parts import (
     find_span,
     replica_locations,
 )
-from sos.service.requests import Found, Target
+from sos.service.requests import FoundObject, ObjectRef
 from sos.service.server_side_copy import one_piece
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     )
     from sos.catalog.store.views import View
     from sos.service.parts import Segment
-    from sos.service.peer_fallback import Elsewhere
+    from sos.service.peer_fallback import PeerFallback
     from sos.service.peers import MemberAddresses
     from sos.service.session import CatalogSession
 
@@ -47,7 +47,7 @@ class ObjectReader:
     """Finds objects and opens their bytes."""
 
     def __init__(
-        self, *, members: MemberAddresses, blobs: BlobReader, fallback: Elsewhere | None = None
+        self, *, members: MemberAddresses, blobs: BlobReader, fallback: PeerFallback | None = None
     ) -> None:
         """``fallback`` reads from other members when the local catalog is corrupt."""
         self._members = members
@@ -57,11 +57,11 @@ class ObjectReader:
     async def find(
         self,
         session: CatalogSession,
-        target: Target,
+        target: ObjectRef,
         *,
         with_body: bool,
         part_number: int | None = None,
-    ) -> Found | Rejection:
+    ) -> FoundObject | Rejection:
         """Return the target's version from a linearizable read.
 
         Another member answers if the local rows are corrupt. With ``part_number``, the result
@@ -81,11 +81,11 @@ class ObjectReader:
     async def find_local(
         self,
         session: CatalogSession,
-        target: Target,
+        target: ObjectRef,
         *,
         with_body: bool,
         part_number: int | None = None,
-    ) -> Found | Rejection:
+    ) -> FoundObject | Rejection:
         """Like ``find``, but from the local catalog only, for the fallback read of another node.
 
         Neither node can authorize that request. This method therefore answers only the owner of a
@@ -93,9 +93,13 @@ class ObjectReader:
         """
         answer = self._query(session, target, with_body=with_body, part_number=part_number)
 
-        def query(view: View) -> Found | Rejection:
+        def query(view: View) -> FoundObject | Rejection:
             account, bucket = account_of(view, target.access_key), view.bucket(target.bucket)
-            if account is not None and bucket is not None and not is_admitted(bucket, account, 0):
+            if (
+                account is not None
+                and bucket is not None
+                and not is_still_authorized(bucket, account, 0)
+            ):
                 return Rejection.ACCESS_CHANGED
             return answer(view)
 
@@ -104,14 +108,14 @@ class ObjectReader:
     def _query(
         self,
         session: CatalogSession,
-        target: Target,
+        target: ObjectRef,
         *,
         with_body: bool,
         part_number: int | None = None,
-    ) -> Callable[[View], Found | Rejection]:
+    ) -> Callable[[View], FoundObject | Rejection]:
         lookups = session.lookups
 
-        def query(view: View) -> Found | Rejection:
+        def query(view: View) -> FoundObject | Rejection:
             if not lookups.is_valid_key(view, target.access_key):
                 return Rejection.INVALID_ACCESS_KEY
             bucket = lookups.bucket(view, target.bucket)
@@ -134,21 +138,21 @@ class ObjectReader:
 
         return query
 
-    def _locate(self, view: View, record: ObjectRecord) -> Found:
+    def _locate(self, view: View, record: ObjectRecord) -> FoundObject:
         if record.manifest is not None:
-            return Found(record=record, data=None, crc64=b"", holders=())
+            return FoundObject(record=record, data=None, crc64=b"", holders=())
         if record.blob is None:
-            return Found(record=record, data=b"", crc64=b"", holders=())
+            return FoundObject(record=record, data=b"", crc64=b"", holders=())
         if record.inline:
             data = view.inline_body(record.blob)
             if data is None:
                 raise Corruption(f"the small body {record.blob.hex()} has no row")
-            return Found(record=record, data=data, crc64=b"", holders=())
+            return FoundObject(record=record, data=data, crc64=b"", holders=())
         blob = view.blob_file(record.blob)
         if blob is None:
             raise Corruption(f"the blob {record.blob.hex()} has no row")
         holders = self._members.of(frozenset(blob.holders))
-        return Found(record=record, data=None, crc64=blob.crc64, holders=holders)
+        return FoundObject(record=record, data=None, crc64=blob.crc64, holders=holders)
 
     def record_if_no_replicas(self, view: View, blob: BlobId | None) -> BlobRecord | None:
         """Return the record of a blob file if the catalog lists no member with a replica of it."""
@@ -166,7 +170,7 @@ class ObjectReader:
         )
 
     async def open(
-        self, session: CatalogSession, found: Found, start: int, stop: int
+        self, session: CatalogSession, found: FoundObject, start: int, stop: int
     ) -> BlobStream | PartsStream:
         """Open bytes ``[start, stop)`` of an object that is not inline, and verify the first block.
 
@@ -186,7 +190,9 @@ class ObjectReader:
             stop=stop,
         )
 
-    async def was_replaced(self, session: CatalogSession, target: Target, found: Found) -> bool:
+    async def was_replaced(
+        self, session: CatalogSession, target: ObjectRef, found: FoundObject
+    ) -> bool:
         """Whether ``target`` was overwritten or deleted since it was ``found``.
 
         If so, a Corruption from ``open`` only means that the old bytes were garbage collected.
@@ -253,7 +259,7 @@ class ObjectReader:
         return SourceStream(stream, stream.aclose)
 
     async def read(
-        self, session: CatalogSession, found: Found, start: int, stop: int
+        self, session: CatalogSession, found: FoundObject, start: int, stop: int
     ) -> AsyncGenerator[memoryview, None]:
         """Yield bytes ``[start, stop)`` of any object, inline or not. Raises: as ``open``."""
         if found.data is not None:
@@ -264,7 +270,7 @@ class ObjectReader:
                 yield view
 
     async def list_parts(
-        self, session: CatalogSession, found: Found, *, after: int, limit: int
+        self, session: CatalogSession, found: FoundObject, *, after: int, limit: int
     ) -> list[PartRecord]:
         """Return up to ``limit`` parts of an object with numbers above ``after``.
 
@@ -276,7 +282,7 @@ class ObjectReader:
         return session.peek(lambda view: [*view.parts(manifest, after, limit).values()])
 
 
-def find_record(view: View, bucket: BucketRecord, target: Target) -> ObjectRecord | Rejection:
+def find_record(view: View, bucket: BucketRecord, target: ObjectRef) -> ObjectRecord | Rejection:
     """Return the version that ``target`` names. It may be a delete marker."""
     version = target.version
     if version is None:
@@ -286,8 +292,8 @@ def find_record(view: View, bucket: BucketRecord, target: Target) -> ObjectRecor
     return view.version(bucket.bucket_id, target.key, version) or Rejection.NO_SUCH_VERSION
 
 
-def _without_location(record: ObjectRecord) -> Found:
-    return Found(record=record, data=None, crc64=b"", holders=())
+def _without_location(record: ObjectRecord) -> FoundObject:
+    return FoundObject(record=record, data=None, crc64=b"", holders=())
 
 
 # A copy reports a failed lookup of its source with these rejections.
@@ -298,6 +304,6 @@ SOURCE_REJECTIONS: Final = {
 }
 
 
-def marker_rejection(source: Target) -> Rejection:
+def marker_rejection(source: ObjectRef) -> Rejection:
     """Return the rejection for a copy whose source is a delete marker."""
     return Rejection.NO_SUCH_SOURCE_KEY if source.version is None else Rejection.SOURCE_IS_MARKER

@@ -23,7 +23,7 @@ from sos.catalog.schema.commands import (
 from sos.catalog.schema.model import ALWAYS, WriteCondition
 from sos.catalog.schema.results import Rejection
 from sos.service import invocations
-from sos.service.requests import Target
+from sos.service.requests import ObjectRef
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -59,7 +59,7 @@ class ObjectService:
     async def check_write(
         self,
         session: CatalogSession,
-        target: Target,
+        target: ObjectRef,
         condition: WriteCondition,
         size_bytes: int | None = None,
         invocation: Invocation | None = None,
@@ -101,7 +101,7 @@ class ObjectService:
     ) -> Rejection | None:
         """Return the rejection that any write to ``bucket`` would get now, or None."""
         return await self.check_write(
-            session, Target(access_key=access_key, bucket=bucket, key=""), ALWAYS
+            session, ObjectRef(access_key=access_key, bucket=bucket, key=""), ALWAYS
         )
 
     async def put(self, session: CatalogSession, request: PutRequest, upload: UploadBody) -> Result:
@@ -142,7 +142,7 @@ class ObjectService:
         return result
 
     async def put_tags(
-        self, session: CatalogSession, target: Target, tags: tuple[tuple[str, str], ...]
+        self, session: CatalogSession, target: ObjectRef, tags: tuple[tuple[str, str], ...]
     ) -> Result:
         """Replace the tags of the target's version. Returns ``Stored`` or a rejection."""
         if tags:
@@ -175,7 +175,7 @@ class ObjectService:
         )
 
     async def put_acl(
-        self, session: CatalogSession, target: Target, acl: str, seen: ObjectRecord
+        self, session: CatalogSession, target: ObjectRef, acl: str, seen: ObjectRecord
     ) -> Result:
         """Replace the ACL of a version, provided its ACL and owner are still as in ``seen``."""
         return await session.propose(
@@ -193,7 +193,7 @@ class ObjectService:
     async def delete(
         self,
         session: CatalogSession,
-        target: Target,
+        target: ObjectRef,
         condition: WriteCondition,
         *,
         bypasses: bool = False,
@@ -243,7 +243,7 @@ class ObjectService:
                 bypasses=bypasses,
             )
 
-        target = Target(access_key, bucket, "")
+        target = ObjectRef(access_key, bucket, "")
         attempt = invocations.of_delete(
             invocation, target, ALWAYS, entries, bypasses=bypasses, now_ms=self._clock.wall_ms()
         )
@@ -271,7 +271,7 @@ class ObjectService:
 
 
 def _predict_rejection(
-    view: View, lookups: Lookups, target: Target, condition: WriteCondition
+    view: View, lookups: Lookups, target: ObjectRef, condition: WriteCondition
 ) -> Rejection | None:
     """Evaluate the rules of apply on one view. Only apply can accept the write."""
     if not lookups.is_valid_key(view, target.access_key):

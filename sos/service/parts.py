@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
     from sos.blob.rpc.handshake import PeerAddress
-    from sos.blob.rpc.pin_keeper import Pinning
+    from sos.blob.rpc.pin_keeper import PinKeeper
     from sos.catalog.schema.model import BlobId, Checksum, NodeId, UploadId
     from sos.catalog.store.views import View
 
@@ -100,7 +100,7 @@ class PartsStream:
         self,
         segments: Sequence[Segment],
         open_one: Callable[[Segment, int], Awaitable[SourceStream]],
-        pinning: Pinning,
+        pinning: PinKeeper,
     ) -> None:
         """``open_one`` opens a segment at an offset. ``pinning`` protects all parts from
         deletion.

@@ -11,7 +11,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
-from sos.base.errors import BadRow, Corruption, NodeUnavailable, Unavailable
+from sos.base.errors import Corruption, CorruptRow, NodeUnavailable, Unavailable
 from sos.base.limits import KIB
 from sos.base.packing import pack, unpack
 from sos.base.telemetry import log
@@ -25,7 +25,7 @@ from sos.catalog.schema.model import AccessKeyId, Expiry, NodeId, UploadId
 from sos.catalog.schema.records import decode_object, encode_object, seal
 from sos.catalog.schema.results import Rejection
 from sos.service.parts import PartSpan, Segment
-from sos.service.requests import Found, Target
+from sos.service.requests import FoundObject, ObjectRef
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -53,18 +53,18 @@ class LocalReader(Protocol):
     async def find_local(
         self,
         session: CatalogSession,
-        target: Target,
+        target: ObjectRef,
         *,
         with_body: bool,
         part_number: int | None = None,
-    ) -> Found | Rejection: ...
+    ) -> FoundObject | Rejection: ...
 
     async def find_local_segments(
         self, session: CatalogSession, manifest: UploadId, start: int, stop: int
     ) -> list[Segment] | None: ...
 
 
-class Elsewhere:
+class PeerFallback:
     """The client and the server of fallback reads, over the blob port."""
 
     def __init__(self, *, members: MemberAddresses, peers: PeerClient, self_id: NodeId) -> None:
@@ -77,14 +77,14 @@ class Elsewhere:
 
         async def serve_key(request: bytes) -> list[Any]:
             access_key, bucket, key, with_body = unpack(request)
-            target = Target(access_key=AccessKeyId(access_key), bucket=bucket, key=key)
+            target = ObjectRef(access_key=AccessKeyId(access_key), bucket=bucket, key=key)
             session = sessions.internal()
             found = await reader.find_local(session, target, with_body=with_body)
             return _encode_found(found, session.served_index)
 
         async def serve_version(request: bytes) -> list[Any]:
             access_key, bucket, key, with_body, version, part_number = unpack(request)
-            target = Target(
+            target = ObjectRef(
                 access_key=AccessKeyId(access_key), bucket=bucket, key=key, version=version
             )
             session = sessions.internal()
@@ -120,7 +120,7 @@ class Elsewhere:
 
         server.add_route("POST", _ROW_ROUTE, partial(_serve_request, serve_row))
 
-    async def find_original(self, bad: BadRow) -> bytes:
+    async def find_original(self, bad: CorruptRow) -> bytes:
         """Fetch the intact value of a corrupt inline body's row. Raises: Unavailable."""
 
         def original(fields: list[Any]) -> bytes:
@@ -132,8 +132,13 @@ class Elsewhere:
         return await self._call_any_member(_ROW_ROUTE, [bad.row_key], original)
 
     async def find(
-        self, session: CatalogSession, target: Target, *, with_body: bool, part_number: int | None
-    ) -> Found | Rejection:
+        self,
+        session: CatalogSession,
+        target: ObjectRef,
+        *,
+        with_body: bool,
+        part_number: int | None,
+    ) -> FoundObject | Rejection:
         """Return the answer of the first member that responds. Raises: Unavailable."""
         request = [target.access_key, target.bucket, target.key, with_body]
         if target.version is None and part_number is None:
@@ -170,7 +175,7 @@ class Elsewhere:
 
     def _decode_found_with_span(
         self, session: CatalogSession, fields: list[Any]
-    ) -> Found | Rejection:
+    ) -> FoundObject | Rejection:
         """Raises: as ``_decode_found``."""
         key_fields, span = fields
         found = self._decode_found(session, key_fields)
@@ -178,13 +183,13 @@ class Elsewhere:
             return found
         return found._replace(span=_decode_span(span))
 
-    def _decode_found(self, session: CatalogSession, fields: list[Any]) -> Found | Rejection:
+    def _decode_found(self, session: CatalogSession, fields: list[Any]) -> FoundObject | Rejection:
         """Raises: ValueError, TypeError, Corruption."""
         index, rejection, record, body, crc64, holders, *bucket_fields = fields
         session.served_index = index
         if rejection is not None:
             return Rejection(rejection)
-        found = Found(
+        found = FoundObject(
             record=decode_object(_ROW_KEY, record),
             data=body,
             crc64=crc64,
@@ -219,7 +224,7 @@ def _decode_segments(fields: list[Any]) -> list[Segment] | None:
     return [each._replace(holders=tuple(map(NodeId, each.holders))) for each in segments]
 
 
-def _encode_found(found: Found | Rejection, served_index: int) -> list[Any]:
+def _encode_found(found: FoundObject | Rejection, served_index: int) -> list[Any]:
     if isinstance(found, Rejection):
         return [served_index, found.value, None, None, b"", []]
     record = seal(_ROW_KEY, encode_object(found.record))

@@ -12,8 +12,8 @@ from contextlib import contextmanager
 from traceback import clear_frames
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
-from sos.base.errors import BadRow, Corruption, NodeUnavailable, Unavailable
-from sos.catalog.integrity.row_repair import bad_small_body
+from sos.base.errors import Corruption, CorruptRow, NodeUnavailable, Unavailable
+from sos.catalog.integrity.row_repair import inline_body_error
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Container, Iterator
@@ -42,7 +42,7 @@ class ReadRepair:
     def __init__(
         self,
         link: RepairLink,
-        find_original: Callable[[BadRow], Awaitable[bytes]] | None,
+        find_original: Callable[[CorruptRow], Awaitable[bytes]] | None,
         drain_s: float,
     ) -> None:
         """``find_original`` fetches the intact value of a row from another member.
@@ -62,7 +62,7 @@ class ReadRepair:
         """
         # The frames refer to the view, which would hold its reader slot during the peer request.
         clear_frames(error.__traceback__)
-        bad = bad_small_body(error)
+        bad = inline_body_error(error)
         if bad is None or bad.row_key in tried or self._find_original is None:
             return None
         with self._in_flight():
@@ -83,7 +83,7 @@ class ReadRepair:
                 return await fallback()
         finally:
             # Corruption beyond a single row may hide stale rows with valid checksums.
-            checks_max = _DRAIN_CHECKS_MAX if isinstance(error, BadRow) else 1
+            checks_max = _DRAIN_CHECKS_MAX if isinstance(error, CorruptRow) else 1
             self._report_when_idle(str(error), checks_max)
 
     def report(self, error: Corruption) -> Unavailable:

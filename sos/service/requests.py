@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from sos.service.parts import PartSpan
 
 
-class Target(NamedTuple):
+class ObjectRef(NamedTuple):
     """The caller's access key and the object that it addresses. No ``version`` means the
     current.
     """
@@ -54,7 +54,7 @@ class Invocation(NamedTuple):
 class PutRequest(NamedTuple):
     """A PutObject without its body."""
 
-    target: Target
+    target: ObjectRef
     headers: StoredHeaders
     condition: WriteCondition = ALWAYS
     tags: tuple[tuple[str, str], ...] = ()
@@ -71,8 +71,8 @@ class CopyRequest:
     and compute a new checksum.
     """
 
-    target: Target
-    source: Target
+    target: ObjectRef
+    source: ObjectRef
     headers: StoredHeaders | None
     source_condition: CopySourceCondition = SOURCE_ALWAYS
     condition: WriteCondition = ALWAYS
@@ -87,7 +87,7 @@ class CopyRequest:
 class CreateUploadRequest(NamedTuple):
     """A CreateMultipartUpload. ``algorithm`` is None if the client named no checksum algorithm."""
 
-    target: Target
+    target: ObjectRef
     headers: StoredHeaders
     algorithm: ChecksumAlgorithm | None
     composite: bool
@@ -101,7 +101,7 @@ class LockRequest(NamedTuple):
     A retention without a ``mode`` removes the retention.
     """
 
-    target: Target
+    target: ObjectRef
     mode: LockMode | None = None
     until_ms: int = 0
     legal_hold: bool | None = None
@@ -111,9 +111,9 @@ class LockRequest(NamedTuple):
 class PartCopyRequest(NamedTuple):
     """An UploadPartCopy. ``span`` is bytes ``[start, stop)`` of the source, or None for all."""
 
-    target: Target
+    target: ObjectRef
     number: int
-    source: Target
+    source: ObjectRef
     span: tuple[int, int] | None
     source_condition: CopySourceCondition
 
@@ -121,7 +121,7 @@ class PartCopyRequest(NamedTuple):
 class CompleteRequest(NamedTuple):
     """A CompleteMultipartUpload. A field is None if the client did not send it."""
 
-    target: Target
+    target: ObjectRef
     upload: UploadId
     parts: tuple[ListedPart, ...]
     condition: WriteCondition
@@ -139,7 +139,7 @@ class UploadDigests(NamedTuple):
     also: Checksum | None = None
 
 
-class Found(NamedTuple):
+class FoundObject(NamedTuple):
     """The record of a version, with its inline ``data`` or the ``holders`` of its blob.
 
     A multipart object has neither; ``ObjectReader.open`` looks up the parts that it needs.

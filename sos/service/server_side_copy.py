@@ -47,7 +47,7 @@ class Copier:
         self._executor = executor
 
     @asynccontextmanager
-    async def turn(self, size_bytes: int) -> AsyncIterator[None]:
+    async def slot(self, size_bytes: int) -> AsyncIterator[None]:
         """Hold a slot while a copy reads its source. Small copies need none. Raises: QueueFull."""
         if size_bytes <= _SMALL_BYTES:
             yield

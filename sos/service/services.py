@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from sos.base.clock import Clock, IdSource
     from sos.blob.quorum_writer import BlobWriter
     from sos.blob.reader import BlobReader
-    from sos.service.catalog_client import CatalogAccess
-    from sos.service.peer_fallback import Elsewhere
+    from sos.service.catalog_client import CatalogClient
+    from sos.service.peer_fallback import PeerFallback
     from sos.service.peers import MemberAddresses
     from sos.service.server_side_copy import Copier
 
@@ -37,7 +37,7 @@ class Services:
     @classmethod
     def build(
         cls,
-        catalog: CatalogAccess,
+        catalog: CatalogClient,
         *,
         members: MemberAddresses,
         blob_writer: BlobWriter,
@@ -45,7 +45,7 @@ class Services:
         copier: Copier,
         clock: Clock,
         ids: IdSource,
-        fallback: Elsewhere | None = None,
+        fallback: PeerFallback | None = None,
     ) -> Self:
         """``fallback`` reads from other members when the local catalog is corrupt."""
         bodies = BodyStore(

@@ -14,9 +14,9 @@ from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 from weakref import WeakValueDictionary
 
-from sos.base.errors import ClockOff, NotAllowed, NotYet, QueueFull
+from sos.base.errors import ExcessiveClockSkew, FeatureNotEnabled, NotAllowed, QueueFull
 from sos.base.failpoints import hit
-from sos.base.features import SEVENTH, StorageClassNotYet
+from sos.base.features import LEVEL_IDEMPOTENT_WRITES, StorageClassNotYet
 from sos.base.limits import COMMIT_S_MAX
 from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.commands import (
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
     from sos.catalog.schema.commands import Command
     from sos.catalog.schema.results import Rejection, Result
-    from sos.service.catalog_client import CatalogAccess
+    from sos.service.catalog_client import CatalogClient
     from sos.service.invocations import Attempt
     from sos.service.lookups import Lookups
 
@@ -88,7 +88,7 @@ class Authorization(Protocol):
 class SessionFactory:
     """Opens the sessions of one gateway, and holds the state that they share."""
 
-    def __init__(self, catalog: CatalogAccess) -> None:
+    def __init__(self, catalog: CatalogClient) -> None:
         self.catalog = catalog
         # Buckets that have rejected a stale token. Writes to them are authorized before proposing.
         self.fenced_buckets: set[str] = set()
@@ -150,7 +150,7 @@ class CatalogSession:
     ) -> Awaitable[T]:
         """Pass a read barrier, then authorize the request and run ``query`` in the same view.
 
-        ``fallback`` is as in ``CatalogAccess.read``. Raises: Unavailable, NotAllowed.
+        ``fallback`` is as in ``CatalogClient.read``. Raises: Unavailable, NotAllowed.
         """
         return self._read(self._authorization, query, fallback)
 
@@ -189,7 +189,7 @@ class CatalogSession:
         self, query: Callable[[View], T], fallback: Callable[[], Awaitable[T]]
     ) -> Awaitable[T]:
         """Like ``peek``, but handle corruption as ``read`` does."""
-        return self._catalog.look(query, fallback=fallback)
+        return self._catalog.peek_or_repair(query, fallback=fallback)
 
     def _read(
         self,
@@ -220,7 +220,7 @@ class CatalogSession:
                 result = await self._send(command, attempt)
             else:
                 result = await self._propose_fenced(authorization, command, attempt)
-        except NotYet as error:
+        except FeatureNotEnabled as error:
             if (name := _storage_class(command)) != STANDARD_CLASS:
                 raise StorageClassNotYet(str(error), name) from error
             raise
@@ -288,13 +288,16 @@ class CatalogSession:
     async def _send_once(self, write: ConditionalWrite, attempt: Attempt) -> Result:
         """Propose with deduplication, or without it while a member runs an older release.
 
-        Catching NotYet is not enough. After a leader change it arrives as an unknown outcome, and
+        Catching FeatureNotEnabled is not enough. After a leader change it arrives as an unknown outcome, and
         the client would get a 500 during a rolling upgrade.
         """
         link = self._catalog.link
-        if link.state.reported_level >= SEVENTH or self.peek(View.level) >= SEVENTH:
+        if (
+            link.state.reported_level >= LEVEL_IDEMPOTENT_WRITES
+            or self.peek(View.level) >= LEVEL_IDEMPOTENT_WRITES
+        ):
             once = Idempotent(fingerprint=attempt.fingerprint, now_ms=attempt.now_ms, write=write)
-            with suppress(NotYet):
+            with suppress(FeatureNotEnabled):
                 return await link.propose(once)
         return await link.propose(write)
 
@@ -302,7 +305,7 @@ class CatalogSession:
         """Reject a write from a skewed clock if the bucket has lifecycle rules or object lock.
 
         A wrong timestamp would expire the version early, or end its retention early.
-        Raises: ClockOff, Unavailable, NotAllowed.
+        Raises: ExcessiveClockSkew, Unavailable, NotAllowed.
         """
 
         def depends_on_time(view: View) -> bool:
@@ -312,7 +315,7 @@ class CatalogSession:
         # Authorizing again would renew the token on decisions that the handler made under the old.
         checked = None if authorization.handler_retries else authorization
         if await self._read(checked, depends_on_time):
-            raise ClockOff("the clock of this node differs from that of others")
+            raise ExcessiveClockSkew("the clock of this node differs from that of others")
 
 
 def conflict_attempts() -> Iterator[None]:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from sos.blob.store.files import BlobFiles
     from sos.blob.store.quarantine import QuarantinedFile
     from sos.catalog.store.views import View
-    from sos.service.catalog_client import CatalogAccess
+    from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
 
 _PAGE: Final = 1000
@@ -37,13 +37,13 @@ _PINS_S: Final = 60.0
 _INDEX_BYTES: Final = 8  # A blob id starts with the applied index at which its upload began.
 
 
-class Upkeep:
+class GarbageCollector:
     """The garbage collector. Only gateway 0 runs it, as two would unlink the same files."""
 
     def __init__(
         self,
         *,
-        access: CatalogAccess,
+        access: CatalogClient,
         members: MemberAddresses,
         files: BlobFiles,
         clock: Clock,

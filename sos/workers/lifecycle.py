@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import BucketRecord, UploadId
     from sos.catalog.schema.results import ListedObject
     from sos.catalog.store.views import View
-    from sos.service.catalog_client import CatalogAccess
+    from sos.service.catalog_client import CatalogClient
 
 _ROWS_MAX: Final = 1000  # Rows per page, which take about 3 ms.
 # The limit on rows times rules per page, which takes up to another 5 ms.
@@ -51,10 +51,10 @@ class _Found(NamedTuple):
     cursor: _Cursor | None
 
 
-class ExpiryWalk:
+class LifecycleScan:
     """Scans each bucket once a day, which suffices because everything expires at midnight."""
 
-    def __init__(self, access: CatalogAccess, clock: Clock) -> None:
+    def __init__(self, access: CatalogClient, clock: Clock) -> None:
         self._access = access
         self._clock = clock
         self._done: dict[int, tuple[Rules, int]] = {}

@@ -13,7 +13,7 @@ from sos.catalog.schema.model import Versioning, VersionNumber
 if TYPE_CHECKING:
     from sos.catalog.schema.model import BlobId, BlobRecord, BucketRecord, UploadId
     from sos.catalog.store.views import View
-    from sos.service.catalog_client import CatalogAccess
+    from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
 
 # Computes a version's S3 id from the cluster secret (``sos.s3.protocol.version_ids``).
@@ -31,7 +31,7 @@ class LostBlobs:
     """
 
     def __init__(
-        self, access: CatalogAccess, members: MemberAddresses, version_id: VersionId
+        self, access: CatalogClient, members: MemberAddresses, version_id: VersionId
     ) -> None:
         self._version_id = version_id
         self._access = access

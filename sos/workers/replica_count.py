@@ -22,7 +22,7 @@ class Catalog(Protocol):
     def peek(self, query: Callable[[View], _Found], /) -> _Found: ...
 
 
-async def count_copies(
+async def count_replicas(
     catalog: Catalog,
     *,
     nodes: Sequence[NodeId],

@@ -26,7 +26,7 @@ from sos.catalog.schema.model import BlobId
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
-    from sos.base.telemetry import Metrics
+    from sos.base.metrics import Metrics
     from sos.blob.rpc.client import PeerClient
     from sos.blob.rpc.exchange import PeerExchange
     from sos.blob.rpc.handshake import PeerAddress
@@ -50,7 +50,7 @@ class ReportingLink(Protocol):
     async def report_holders(self, gained: Sequence[BlobId], lost: Sequence[BlobId]) -> None: ...
 
 
-class HolderNotices:
+class ReplicaReporter:
     """Collects late and lost replicas briefly, and reports them in batches."""
 
     def __init__(

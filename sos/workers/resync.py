@@ -25,9 +25,9 @@ if TYPE_CHECKING:
     from sos.blob.rpc.handshake import PeerAddress
     from sos.blob.store.files import BlobFiles
     from sos.catalog.schema.model import BlobRecord
-    from sos.catalog.schema.results import OwedBlob
+    from sos.catalog.schema.results import MissingReplica
     from sos.catalog.store.views import View
-    from sos.service.catalog_client import CatalogAccess
+    from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
 
 _PAGE: Final = 4096  # Ids per inventory page, which makes 64 KiB on the wire.
@@ -149,7 +149,7 @@ class Resync:
     def __init__(
         self,
         *,
-        access: CatalogAccess,
+        access: CatalogClient,
         members: MemberAddresses,
         files: BlobFiles,
         peers: PeerClient,
@@ -182,7 +182,7 @@ class Resync:
         # Use a read barrier. A stale view would overlook blobs that the member is listed for but
         # has lost.
         copies, counters, last = await self._access.read(
-            lambda view: (view.member_copies(node), view.counters(), view.last_blob())
+            lambda view: (view.member_replicas(node), view.counters(), view.last_blob())
         )
         owed = (0, 0) if copies is None else (copies.blobs_owed, copies.bytes_owed)
         rows, row_bytes = (counters.blob_count, counters.blob_bytes) if full else owed
@@ -264,7 +264,9 @@ class Resync:
             after = owed.blob
             await asyncio.sleep(_PAUSE_S)
 
-    def _owed_page(self, node: NodeId, after: bytes, view: View) -> list[tuple[OwedBlob, bool]]:
+    def _owed_page(
+        self, node: NodeId, after: bytes, view: View
+    ) -> list[tuple[MissingReplica, bool]]:
         """Return a page of missing replicas, each with whether any member holds the blob."""
         page = view.owed(node, after, ROWS)
         return [(owed, self._members.has_any(view.holders(owed.blob))) for owed in page]

@@ -33,17 +33,17 @@ from sos.blob.store.format import BLOB_ID_BYTES
 from sos.catalog.schema.model import BlobId, NodeId
 
 if TYPE_CHECKING:
-    from sos.base.telemetry import Metrics
+    from sos.base.metrics import Metrics
     from sos.blob.rate_limit import Throttle
     from sos.blob.replica_pull import ReplicaPuller
-    from sos.blob.rpc.batch_fetch import BundleReader
+    from sos.blob.rpc.batch_fetch import BatchReader
     from sos.blob.rpc.exchange import PeerExchange
     from sos.blob.rpc.handshake import PeerAddress
     from sos.blob.rpc.server import PeerServer
     from sos.blob.store.files import BlobFiles
     from sos.catalog.schema.model import BlobRecord
     from sos.catalog.store.views import View
-    from sos.service.catalog_client import CatalogAccess
+    from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
 
 ROUTE: Final = "/pull"
@@ -119,11 +119,11 @@ class Puller:
     def __init__(
         self,
         *,
-        access: CatalogAccess,
+        access: CatalogClient,
         members: MemberAddresses,
         files: BlobFiles,
         replicas: ReplicaPuller,
-        bundles: BundleReader,
+        bundles: BatchReader,
         link: ReportingLink,
         throttle: Throttle,
         metrics: Metrics,

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from sos.blob.store.files import BlobFiles
     from sos.blob.store.verify import ReplicaChecker
     from sos.catalog.schema.model import NodeId
-    from sos.service.catalog_client import CatalogAccess
+    from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
     from sos.workers.resync_pull import Outcomes
     from sos.workers.scrub_state import ScrubStateFile
@@ -60,7 +60,7 @@ class Scrub:
     def __init__(
         self,
         *,
-        access: CatalogAccess,
+        access: CatalogClient,
         members: MemberAddresses,
         files: BlobFiles,
         checker: ReplicaChecker,

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from sos.base.clock import Clock
     from sos.catalog.schema.model import NodeId
     from sos.catalog.store.views import View
-    from sos.service.catalog_client import CatalogAccess
+    from sos.service.catalog_client import CatalogClient
     from sos.workers.scrub_state import ScrubStateFile
 
 _SAVE_S: Final = 10.0  # A restart repeats at most this much of the paced pass.
@@ -23,7 +23,7 @@ class ScrubProgress:
     """The state that the scrub jobs, the scanner and the repairer share."""
 
     def __init__(
-        self, access: CatalogAccess, self_id: NodeId, clock: Clock, memory: ScrubStateFile
+        self, access: CatalogClient, self_id: NodeId, clock: Clock, memory: ScrubStateFile
     ) -> None:
         self._access = access
         self._self_id = self_id
@@ -102,7 +102,7 @@ class ScrubProgress:
         """Return the size of all replicas that the catalog lists on this node."""
 
         def query(view: View) -> int:
-            copies = view.member_copies(self._self_id)
+            copies = view.member_replicas(self._self_id)
             owed = 0 if copies is None else copies.bytes_owed
             return max(view.counters().blob_bytes - owed, 0)
 

@@ -14,7 +14,7 @@ from sos.base.limits import (
     RESYNC_BATCH_BLOBS,
 )
 from sos.base.telemetry import log
-from sos.blob.store.verify import Checked, Expected, State
+from sos.blob.store.verify import Checked, Expected, ReplicaState
 from sos.catalog.schema.model import BlobId, BlobRecord
 from sos.workers.lost_blobs import LostBlobs, VersionId
 
@@ -23,9 +23,9 @@ if TYPE_CHECKING:
     from sos.blob.store.files import BlobFiles
     from sos.blob.store.verify import ReplicaChecker
     from sos.catalog.schema.model import NodeId
-    from sos.catalog.schema.results import OwedBlob
+    from sos.catalog.schema.results import MissingReplica
     from sos.catalog.store.views import View
-    from sos.service.catalog_client import CatalogAccess
+    from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
     from sos.workers.resync_pull import Outcomes
     from sos.workers.scrub_progress import ScrubProgress
@@ -43,7 +43,7 @@ class ScrubRepairer:
     def __init__(
         self,
         *,
-        access: CatalogAccess,
+        access: CatalogClient,
         members: MemberAddresses,
         files: BlobFiles,
         checker: ReplicaChecker,
@@ -176,7 +176,7 @@ class ScrubRepairer:
     async def _quarantine(self, checked: Checked) -> bool:
         """Quarantine a corrupt replica, and return whether the blob's file is now absent."""
         expected = checked.expected
-        if checked.state is State.DAMAGED and await self._files.quarantine(
+        if checked.state is ReplicaState.DAMAGED and await self._files.quarantine(
             expected.blob_id, size_bytes=expected.size_bytes, crc64=expected.crc64
         ):
             return True
@@ -215,13 +215,13 @@ class ScrubRepairer:
         Either it has been replaced, its loss is not committed yet, or its replacement is bad too.
         """
         blob = checked.expected.blob_id
-        if checked.state is State.SOUND:
+        if checked.state is ReplicaState.SOUND:
             if self.unrepaired.pop(blob, None) is not None:  # Both jobs may check the same blob.
                 self._progress.repaired += 1
                 log.info("scrub.replica.repaired", blob=blob.hex())
-        elif checked.state is not State.UNREADABLE and await self._quarantine(checked):
+        elif checked.state is not ReplicaState.UNREADABLE and await self._quarantine(checked):
             self._on_lost(blob)
 
 
-def _missing_page(node: NodeId, after: bytes) -> Callable[[View], list[OwedBlob]]:
+def _missing_page(node: NodeId, after: bytes) -> Callable[[View], list[MissingReplica]]:
     return lambda view: view.owed(node, after, PAGE_ROWS)

@@ -12,10 +12,10 @@ from sos.base.limits import (
     SCRUB_FILE_BYTES_MIN,
     SCRUB_PARALLEL,
 )
-from sos.base.telemetry import Seldom
+from sos.base.telemetry import RateLimitedLog
 from sos.blob.rate_limit import TokenBucket
 from sos.blob.store.reader import Unreadable
-from sos.blob.store.verify import SLICE_BYTES, Checked, Expected, State, groups, not_sound
+from sos.blob.store.verify import SLICE_BYTES, Checked, Expected, ReplicaState, groups, not_sound
 from sos.catalog.schema import keys
 from sos.catalog.schema.model import BlobRecord
 from sos.workers.scrub_state import Position
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from sos.blob.store.verify import ReplicaChecker
     from sos.catalog.schema.model import NodeId
     from sos.catalog.store.views import View
-    from sos.service.catalog_client import CatalogAccess
+    from sos.service.catalog_client import CatalogClient
     from sos.workers.scrub_progress import ScrubProgress
 
 from sos.workers.scrub_repair import PAGE_ROWS, ScrubRepairer
@@ -39,7 +39,7 @@ class ScrubScanner:
     def __init__(
         self,
         *,
-        access: CatalogAccess,
+        access: CatalogClient,
         checker: ReplicaChecker,
         progress: ScrubProgress,
         repairer: ScrubRepairer,
@@ -53,7 +53,7 @@ class ScrubScanner:
         self._repairer = repairer
         self._scan_catalog = scan_catalog
         self._self_id = self_id
-        self._seldom = Seldom(clock)
+        self._seldom = RateLimitedLog(clock)
 
     async def scan(self, position: Position, bucket: TokenBucket | None) -> None:
         """Verify the local replicas in id order and then the catalog records, from ``position``.
@@ -91,7 +91,7 @@ class ScrubScanner:
         try:
             await self._scan_catalog()
         except Corruption as error:
-            raise self._access.damaged(error) from error
+            raise self._access.report_corruption(error) from error
 
     async def _may_continue(self, position: Position, bucket: TokenBucket | None) -> bool:
         """Return whether the pass continues. A paced pass waits for a manual one, then may be
@@ -138,7 +138,7 @@ class ScrubScanner:
             self._progress.found += 1
             self._progress.repaired += 1
 
-        return await self._access.look(query, on_restored=count)
+        return await self._access.peek_or_repair(query, on_restored=count)
 
     async def _read_paced(
         self, local: Sequence[Expected], position: Position, bucket: TokenBucket
@@ -184,15 +184,15 @@ class ScrubScanner:
                         await bucket.take(count)
         except (FileNotFoundError, Corruption, Unreadable) as error:
             return not_sound(expected, error)
-        return Checked(expected=expected, state=State.SOUND)
+        return Checked(expected=expected, state=ReplicaState.SOUND)
 
     async def _record_results(self, checked: Sequence[Checked], position: Position) -> None:
         for one in checked:
             position.blobs_done += 1
             position.bytes_done += one.expected.size_bytes
-            if one.state is State.UNREADABLE:
+            if one.state is ReplicaState.UNREADABLE:
                 self._count_unreadable(position, one.why)
-            elif one.state is not State.SOUND:
+            elif one.state is not ReplicaState.SOUND:
                 try:
                     is_lost = await self._repairer.report_bad(one)
                 except DiskFull as error:

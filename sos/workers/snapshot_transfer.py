@@ -25,8 +25,8 @@ from sos.blob.store.disk_threads import await_uncancelled
 from sos.catalog.integrity.scan import scan_copy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.environment import INCOMING, LmdbError
-from sos.host.disk import is_disk_fault, write_all
-from sos.host.disk_sizes import free_bytes
+from sos.host.disk import free_bytes, write_all
+from sos.host.io_errors import is_disk_fault
 from sos.link.snapshot_progress import OWN_DISK_WORDS
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from sos.blob.rpc.handshake import PeerAddress
     from sos.blob.rpc.server import PeerServer
     from sos.catalog.store.reader import CatalogReader
-    from sos.host.shared_memory import Siblings
+    from sos.host.gateway_locks import GatewayLocks
     from sos.service.peers import MemberAddresses
     from sos.workers.resync import Report
 
@@ -75,16 +75,16 @@ class SnapshotServer:
         reader: CatalogReader,
         clock: Clock,
         throttle: Throttle,
-        siblings: Siblings,
-        restore_bodies: Callable[[], Awaitable[object]],
+        siblings: GatewayLocks,
+        repair_inline_bodies: Callable[[], Awaitable[object]],
         on_fatal: Callable[[FatalStop], None],
     ) -> None:
         """A snapshot must leave ``floor_bytes`` free, below which a node accepts no log entries.
 
-        ``restore_bodies`` repairs corrupt inline bodies in the local catalog. ``on_fatal`` stops
+        ``repair_inline_bodies`` repairs corrupt inline bodies in the local catalog. ``on_fatal`` stops
         the process after an I/O error.
         """
-        self._restore_bodies = restore_bodies
+        self._restore_bodies = repair_inline_bodies
         self._served: set[NodeId] = set()
         self._on_fatal = on_fatal
         self._floor_bytes = floor_bytes
@@ -114,7 +114,7 @@ class SnapshotServer:
             return
         path = self._directory / f"{exchange.sender}.{token}"
         # Write one snapshot at a time per node, because each relies on the free space it measured.
-        async with self._siblings.alone((b"copy of the catalog",)):
+        async with self._siblings.lock((b"copy of the catalog",)):
             if not path.exists():
                 if int(offset) > 0:
                     await exchange.answer(Status.NOT_HERE)

@@ -13,13 +13,13 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from tests.chaos.driver import ChaosRun, Report
+from tests.chaos.driver import ChaosReport, ChaosRun
 from tests.chaos.formation import form_clusters
 from tests.chaos.nemeses import NEMESES
 from tests.chaos.soak import Soak
 from tests.chaos.verdict import contradictions
 from tests.support import ledger
-from tests.support.faults.capabilities import ABILITIES, JAIL, missing, table
+from tests.support.faults.capabilities import CAPABILITIES, JAIL, missing, table
 
 _JAILED: Final = "CHAOS_RUN_IS_JAILED"
 
@@ -121,12 +121,12 @@ def _run(directory: Path, arguments: argparse.Namespace, kinds: list[str]) -> Ch
     )  # fmt: skip
 
 
-def _print_report(report: Report) -> None:
-    for line in table(list(ABILITIES)):
+def _print_report(report: ChaosReport) -> None:
+    for line in table(list(CAPABILITIES)):
         _say(line)
     for problem in report.problems:
         _say(f"VIOLATED {problem}")
-    for record in report.strikes:
+    for record in report.injected_faults:
         if not record.hits:
             _say(f"{record.fault.kind}: {'; '.join(record.notes) or 'had no effect'}")
     _say("\n".join(report.lines()))

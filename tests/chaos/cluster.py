@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster, TestNode
-from tests.support.faults.capabilities import ABILITIES, missing
+from tests.support.faults.capabilities import CAPABILITIES, missing
 from tests.support.faults.plan import Fault, Streams
 from tests.support.faults.proxy import Proxies
 from tests.support.faults.volumes import Volume
@@ -72,7 +72,7 @@ class NotFired(Exception):
 
 
 @dataclass(slots=True, kw_only=True)
-class Strike:
+class FaultRecord:
     """The record of one injected fault.
 
     ``hits`` counts how often the fault took effect. A kind of fault without any hit fails the run.
@@ -156,7 +156,7 @@ class ChaosCluster:
     def _has(self, ability: str) -> bool:
         why = missing(ability)
         if why is not None:
-            fallback = ABILITIES[ability].fallback or "faults that need it are skipped"
+            fallback = CAPABILITIES[ability].fallback or "faults that need it are skipped"
             self.fallbacks.append(f"{ability} is missing ({why}): {fallback}")
         return why is None
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from sos.base.errors import EXIT_DISK
 from sos.blob.store.layout import FAN_OUT
-from tests.chaos.cluster import ChaosCluster, NotFired, Strike
+from tests.chaos.cluster import ChaosCluster, FaultRecord, NotFired
 from tests.support.cluster.nodes import TestNode
 from tests.support.faults import tmpfs
 from tests.support.faults.strace import Injection, injected
@@ -23,7 +23,7 @@ _CORRUPT_MAX: Final = 5
 
 @asynccontextmanager
 async def _syscall_faults(
-    record: Strike, node: TestNode, *rules: tuple[str, str]
+    record: FaultRecord, node: TestNode, *rules: tuple[str, str]
 ) -> AsyncIterator[list[Injection]]:
     """Inject system call faults into a node. Each pair is a process and a ``strace`` rule."""
     children = node.children()
@@ -45,7 +45,7 @@ async def _syscall_faults(
 
 
 @asynccontextmanager
-async def slow(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def slow(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Delay every sync by 200 ms."""
     rule = "fdatasync,fsync:delay_enter=200000"
     async with (
@@ -56,7 +56,7 @@ async def slow(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def unreadable(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def unreadable(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Fail every third read of a blob."""
     async with (
         bed.claimed(record.fault.target) as node,
@@ -66,7 +66,7 @@ async def unreadable(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def interrupted(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def interrupted(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Interrupt every third write before its first byte."""
     rule = "pwrite64,pwritev,writev:error=EINTR:when=1+3"
     async with (
@@ -77,7 +77,7 @@ async def interrupted(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def unsynced(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def unsynced(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Fail one sync, then restart the node.
 
     The node must exit with ``EXIT_DISK`` and acknowledge nothing after the failure.
@@ -94,7 +94,7 @@ async def unsynced(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
             await bed.restart(node)
 
 
-async def _expect_disk_exit(bed: ChaosCluster, record: Strike, node: TestNode) -> None:
+async def _expect_disk_exit(bed: ChaosCluster, record: FaultRecord, node: TestNode) -> None:
     code = await bed.wait_ended(node, 20.0)
     if code != EXIT_DISK:
         bed.problems.append(
@@ -105,7 +105,7 @@ async def _expect_disk_exit(bed: ChaosCluster, record: Strike, node: TestNode) -
 
 
 @asynccontextmanager
-async def read_only(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def read_only(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Make the file system turn read-only after an error, then repair it."""
     async with bed.claimed(record.fault.target) as node:
         volume = bed.volumes[node.name]
@@ -120,21 +120,21 @@ async def read_only(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def full(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def full(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Fill the disk of one node with an unrelated file."""
     async with bed.claimed(record.fault.target) as node, _filled(record, node):
         yield
 
 
 @asynccontextmanager
-async def all_full(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def all_full(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Fill the disks of all nodes."""
     async with bed.claimed_many("any", len(bed.nodes)) as nodes, _filled(record, *nodes):
         yield
 
 
 @asynccontextmanager
-async def _filled(record: Strike, *nodes: TestNode) -> AsyncIterator[None]:
+async def _filled(record: FaultRecord, *nodes: TestNode) -> AsyncIterator[None]:
     filled = []
     try:
         for node in nodes:
@@ -159,7 +159,7 @@ def _is_full(directory: Path) -> bool:
 
 
 @asynccontextmanager
-async def corrupt(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def corrupt(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Flip a bit in, truncate or delete some replicas of one node.
 
     The replicas on the other nodes are intact.

@@ -19,7 +19,7 @@ from urllib.parse import quote
 
 from tests.chaos import final_checks, verdict
 from tests.chaos.availability import WriteProbe
-from tests.chaos.cluster import ChaosCluster, NotFired, Strike
+from tests.chaos.cluster import ChaosCluster, FaultRecord, NotFired
 from tests.chaos.load import MixedLoad, Recorder, position_of
 from tests.chaos.multi_key_clients import MultiKeyClients
 from tests.chaos.nemeses import NEMESES, Nemesis
@@ -42,13 +42,13 @@ _FAULT_FREE_S: Final = 2.0  # fault-free load before and after the faults
 
 
 @dataclass(kw_only=True)
-class Report:
+class ChaosReport:
     """The events and findings of a run. ``problems`` is empty if every promise held."""
 
     seed: int
     nodes: int
     seconds: float
-    strikes: list[Strike] = field(default_factory=list)
+    injected_faults: list[FaultRecord] = field(default_factory=list)
     skipped: dict[str, str] = field(default_factory=dict)  # kind -> reason
     fallbacks: list[str] = field(default_factory=list)
     outcomes: Counter[str] = field(default_factory=Counter)
@@ -66,12 +66,12 @@ class Report:
     @property
     def faults(self) -> Counter[str]:
         """How often each kind of fault took effect."""
-        return Counter(record.fault.kind for record in self.strikes if record.hits)
+        return Counter(record.fault.kind for record in self.injected_faults if record.hits)
 
     @property
     def scenarios(self) -> set[int]:
         """The numbers of the scenarios that the run covered."""
-        effective = [record for record in self.strikes if record.hits]
+        effective = [record for record in self.injected_faults if record.hits]
         return {n for s in effective for n in (*NEMESES[s.fault.kind].scenarios, *s.scenarios)}
 
     def figures(self) -> dict[str, object]:
@@ -170,7 +170,9 @@ class ChaosRun:
         self._marked_s = time.monotonic()
         self._seed = seed
         self._bed = ChaosCluster(directory, count=nodes, seed=seed, syncs_ignored=syncs_ignored)
-        self._report = Report(seed=seed, nodes=nodes, seconds=seconds, problems=self._bed.problems)
+        self._report = ChaosReport(
+            seed=seed, nodes=nodes, seconds=seconds, problems=self._bed.problems
+        )
         self._nemeses = [n for n in map(NEMESES.__getitem__, kinds) if self._is_supported(n, nodes)]
 
     def _is_supported(self, nemesis: Nemesis, nodes: int) -> bool:
@@ -181,7 +183,7 @@ class ChaosRun:
             self._report.skipped[nemesis.kind.name] = "; ".join(reasons)
         return not reasons
 
-    def run(self) -> Report:
+    def run(self) -> ChaosReport:
         """Set up the cluster, run all phases, and reset_repeatedly the cluster down."""
         bed = self._bed
         try:
@@ -280,7 +282,7 @@ class ChaosRun:
             next_s = time.monotonic() + self._every_s
             await asyncio.gather(*(self._inject(fault) for fault in batch))
             await asyncio.sleep(max(stream.uniform(0.2, 0.8), next_s - time.monotonic()))
-            progress.tell(self._progress_line)
+            progress.report(self._progress_line)
         self._report.problems += [f"fault: {kind} never took effect" for kind in sorted(missed)]
 
     def _progress_line(self) -> str:
@@ -289,8 +291,8 @@ class ChaosRun:
         return f"{faults.total()} faults of {len(faults)} kinds, {len(report.problems)} problems"
 
     async def _inject(self, fault: Fault) -> None:
-        nemesis, record = NEMESES[fault.kind], Strike(fault=fault)
-        self._report.strikes.append(record)
+        nemesis, record = NEMESES[fault.kind], FaultRecord(fault=fault)
+        self._report.injected_faults.append(record)
         await asyncio.sleep(fault.start_s)
         called = time.monotonic()
         try:
@@ -318,7 +320,7 @@ class ChaosRun:
         if gap_s > WRITE_GAP_S_MAX:
             self._report.problems.append(f"alive: no write for {gap_s:.1f} s during {kind}")
 
-    async def _note_recovery(self, record: Strike, due_s: float) -> None:
+    async def _note_recovery(self, record: FaultRecord, due_s: float) -> None:
         """Record how soon writes resumed, which requires a leader that a majority follows."""
         kind, removed_s = record.fault.kind, record.removed_s or record.ended_s
         recovery_s = await self._probe.recovery_s(removed_s, timeout_s=_TIMEOUT_FACTOR * due_s)
@@ -341,8 +343,8 @@ class ChaosRun:
         report.groups = sum(1 for _ in groups(recorder.ops))
         found = verdict.find(recorder.ops)
         if self._swaps:
-            falls = [record.began_s for record in report.strikes if record.hits]
-            found += verdict.idle_reigns(recorder.ops, falls)
+            falls = [record.began_s for record in report.injected_faults if record.hits]
+            found += verdict.leaders_without_swaps(recorder.ops, falls)
         found += [f"bytes: {line}" for line in recorder.wrong_bytes]
         found += [
             f"unexpected response ({n}x): {text}"

@@ -19,7 +19,12 @@ from sos.raft.log.journal import open_journal
 from sos.tools.verify.directory import verify_directory
 from sos.tools.verify.readonly import ReadOnlyDisk
 from tests.support.cluster.nodes import CLUSTER_KEY, ROOT_SECRET_KEY, TestNode
-from tests.support.cluster.objects import blobs_on_disk, catalog_view, named_blobs, temporary_files
+from tests.support.cluster.objects import (
+    blobs_on_disk,
+    catalog_view,
+    referenced_blobs,
+    temporary_files,
+)
 
 _CLEAN_S: Final = 40.0  # orphans are deleted only after a minimum age
 _EQUAL_S: Final = 20.0
@@ -50,7 +55,7 @@ def inventories_are_clean(nodes: Sequence[TestNode]) -> Iterator[str]:
     for node in nodes:
         while True:
             left = blobs_on_disk(node)
-            named = {record.blob for record in named_blobs(node)}
+            named = {record.blob for record in referenced_blobs(node)}
             temporary = temporary_files(node)
             if left == named and not temporary:
                 break

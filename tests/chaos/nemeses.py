@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from tests.chaos import disks, networks, processes
-from tests.chaos.cluster import ChaosCluster, Strike
+from tests.chaos.cluster import ChaosCluster, FaultRecord
 from tests.support.faults.plan import Kind
 
-Act = Callable[[ChaosCluster, Strike], AbstractAsyncContextManager[None]]
+Act = Callable[[ChaosCluster, FaultRecord], AbstractAsyncContextManager[None]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 
-from tests.chaos.cluster import ChaosCluster, Strike
+from tests.chaos.cluster import ChaosCluster, FaultRecord
 from tests.support.faults.links import (
     Direction,
     NetworkFault,
-    NotPossibleHere,
+    UnsupportedFault,
     apart,
     around,
     between,
@@ -29,7 +29,7 @@ async def _leader(bed: ChaosCluster) -> str:
     return found
 
 
-async def _target(bed: ChaosCluster, record: Strike) -> str:
+async def _target(bed: ChaosCluster, record: FaultRecord) -> str:
     if record.fault.target == "leader":
         return await _leader(bed)
     if record.fault.target == "follower":
@@ -39,7 +39,7 @@ async def _target(bed: ChaosCluster, record: Strike) -> str:
 
 
 @asynccontextmanager
-async def _active(record: Strike, target: str, *faults: NetworkFault) -> AsyncIterator[None]:
+async def _active(record: FaultRecord, target: str, *faults: NetworkFault) -> AsyncIterator[None]:
     try:
         yield
     finally:
@@ -52,14 +52,14 @@ async def _active(record: Strike, target: str, *faults: NetworkFault) -> AsyncIt
 
 @asynccontextmanager
 async def _partitioned(
-    bed: ChaosCluster, record: Strike, target: str, directions: Sequence[Direction]
+    bed: ChaosCluster, record: FaultRecord, target: str, directions: Sequence[Direction]
 ) -> AsyncIterator[None]:
     async with _active(record, target, bed.links.cut(directions)):
         yield
 
 
 @asynccontextmanager
-async def cut_off(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def cut_off(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Isolate one node from all others."""
     name = await _target(bed, record)
     async with _partitioned(bed, record, name, around(name, bed.names)):
@@ -67,7 +67,7 @@ async def cut_off(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def split(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def split(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Partition the nodes so that no side has a majority: 2+2+1 or 1+1+1."""
     names = record.random.sample(bed.names, len(bed.names))
     size = 2 if len(names) > 3 else 1
@@ -77,7 +77,7 @@ async def split(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def leader_outbound_cut(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def leader_outbound_cut(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Drop the traffic from the leader to one follower, in that direction only."""
     leader = await _leader(bed)
     follower = record.random.choice([name for name in bed.names if name != leader])
@@ -86,7 +86,7 @@ async def leader_outbound_cut(bed: ChaosCluster, record: Strike) -> AsyncIterato
 
 
 @asynccontextmanager
-async def leader_inbound_cut(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def leader_inbound_cut(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Drop all traffic to the leader, while its own messages still arrive."""
     leader = await _leader(bed)
     ways = [(name, leader) for name in bed.names if name != leader]
@@ -95,7 +95,7 @@ async def leader_inbound_cut(bed: ChaosCluster, record: Strike) -> AsyncIterator
 
 
 @asynccontextmanager
-async def ringed(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def ringed(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Connect each of five nodes only to its two neighbours, so each sees a different majority."""
     names = record.random.sample(bed.names, len(bed.names))
     async with _partitioned(bed, record, "-".join(names), ring(names)):
@@ -103,7 +103,7 @@ async def ringed(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def bridged(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def bridged(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Partition two nodes from each other, while all others reach both."""
     one, other = record.random.sample(bed.names, 2)
     async with _partitioned(bed, record, f"{one}|{other}", between(one, other)):
@@ -111,7 +111,7 @@ async def bridged(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def flapping(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def flapping(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Isolate one node for 200 ms of every 400 ms."""
     name = await _target(bed, record)
 
@@ -126,18 +126,18 @@ async def flapping(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def high_latency(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def high_latency(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Add 50 ms of latency, 30 ms of jitter and 10% packet loss to every link."""
     every = [way for name in bed.names for way in around(name, bed.names) if way[0] == name]
     faults = [bed.links.delay(every, delay_s=0.05, jitter_s=0.03)]
-    with suppress(NotPossibleHere):
+    with suppress(UnsupportedFault):
         faults.append(bed.links.lose(every, percent=10))
     async with _active(record, "*", *faults):
         yield
 
 
 @asynccontextmanager
-async def narrow(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def narrow(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Limit the outgoing traffic of one node to 250 kB/s."""
     name = await _target(bed, record)
     async with _active(record, name, bed.links.narrow(name, bytes_s=250_000)):
@@ -145,7 +145,7 @@ async def narrow(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def connections_reset(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def connections_reset(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Repeatedly reset the connections between two nodes, also in the middle of a message."""
     one, other = record.random.sample(bed.names, 2)
 

@@ -15,14 +15,14 @@ from pathlib import Path
 from time import monotonic, time
 from typing import Final
 
-from tests.chaos.cluster import CRASH_POINTS, ChaosCluster, NotFired, Strike
+from tests.chaos.cluster import CRASH_POINTS, ChaosCluster, FaultRecord, NotFired
 from tests.support.cluster.nodes import TestNode, is_alive
 
 _SYNC_S: Final = 60.0
 
 
 @asynccontextmanager
-async def killed(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def killed(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Kill every process of a node with SIGKILL."""
     async with bed.claimed(record.fault.target) as node:
         await bed.kill(node)
@@ -34,7 +34,7 @@ async def killed(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def all_killed(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def all_killed(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Kill all nodes with SIGKILL and restart them together."""
     async with bed.claimed_many("any", len(bed.nodes)) as nodes:
         for node in nodes:
@@ -46,7 +46,7 @@ async def all_killed(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def core_killed(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def core_killed(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Kill only the core. The gateways must stop serving from their view, and the node must
     exit.
     """
@@ -61,7 +61,7 @@ async def core_killed(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def gateway_killed(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def gateway_killed(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Kill a gateway. The supervisor must replace it, and the core must keep running."""
     async with bed.claimed(record.fault.target) as node:
         core, gateway = _child(node, "core"), _child(node, "gateway-0")
@@ -86,7 +86,7 @@ def _child(node: TestNode, name: str) -> int:
 
 # --- pauses and starvation ------------------------------------------------------------------------
 @asynccontextmanager
-async def paused(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def paused(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Pause every process of a node with SIGSTOP."""
     async with bed.claimed(record.fault.target) as node:
         assert node.process is not None
@@ -95,7 +95,7 @@ async def paused(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def core_paused(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def core_paused(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Pause only the core, while its gateways keep running."""
     async with (
         bed.claimed(record.fault.target) as node,
@@ -105,7 +105,7 @@ async def core_paused(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def gateway_paused(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def gateway_paused(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Pause only a gateway, while its core keeps running."""
     async with (
         bed.claimed(record.fault.target) as node,
@@ -115,7 +115,7 @@ async def gateway_paused(bed: ChaosCluster, record: Strike) -> AsyncIterator[Non
 
 
 @asynccontextmanager
-async def _stopped(record: Strike, node: TestNode, pids: list[int]) -> AsyncIterator[None]:
+async def _stopped(record: FaultRecord, node: TestNode, pids: list[int]) -> AsyncIterator[None]:
     try:
         for pid in pids:
             os.kill(pid, signal.SIGSTOP)
@@ -133,7 +133,7 @@ def _is_stopped(pid: int) -> bool:
 
 
 @asynccontextmanager
-async def throttled(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def throttled(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Let a node run for 10 ms of every 100 ms, as a CPU quota of 10% would."""
     async with bed.claimed(record.fault.target) as node:
         pids = list(node.children().values())
@@ -164,7 +164,7 @@ async def _cancelled(task: asyncio.Task[None]) -> None:
 
 
 @asynccontextmanager
-async def out_of_descriptors(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def out_of_descriptors(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Exhaust the file descriptors of a gateway, and open new connections to it."""
     async with bed.claimed(record.fault.target) as node:
         gateway = _child(node, "gateway-0")
@@ -204,7 +204,7 @@ def was_dropped(client: socket.socket) -> bool:
 
 # --- stops and restarts ---------------------------------------------------------------------------
 @asynccontextmanager
-async def stopped(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def stopped(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Stop a node with SIGTERM, and restart it.
 
     The node transfers its leadership, completes the requests in flight and exits with 0.
@@ -217,7 +217,7 @@ async def stopped(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
             await bed.restart(node)
 
 
-async def _stop(bed: ChaosCluster, record: Strike, node: TestNode) -> None:
+async def _stop(bed: ChaosCluster, record: FaultRecord, node: TestNode) -> None:
     assert node.process is not None
     node.process.terminate()
     code = await bed.wait_ended(node, 30.0)
@@ -227,7 +227,7 @@ async def _stop(bed: ChaosCluster, record: Strike, node: TestNode) -> None:
 
 
 @asynccontextmanager
-async def rolled(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def rolled(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Restart the nodes one at a time, as in a rolling upgrade."""
     for name in bed.names:
         async with bed.claimed(name) as node:
@@ -237,7 +237,7 @@ async def rolled(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def crashed_at_a_point(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def crashed_at_a_point(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Kill the first process that reaches a random failpoint on the write path."""
     point = record.random.choice(list(CRASH_POINTS))
     async with bed.claimed(record.fault.target) as node:
@@ -269,7 +269,7 @@ async def crashed_at_a_point(bed: ChaosCluster, record: Strike) -> AsyncIterator
 
 # --- clocks ---------------------------------------------------------------------------------------
 @asynccontextmanager
-async def clock_jumped(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def clock_jumped(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Shift the wall clock of a node by ten minutes.
 
     Signatures tolerate that skew, so clients must see no effect.
@@ -306,7 +306,7 @@ def _clock_error_s(node: TestNode) -> float:
 
 
 @asynccontextmanager
-async def monotonic_clock_shifted(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def monotonic_clock_shifted(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Restart a node with its monotonic clock shifted by a day, as a reboot would shift it."""
     async with bed.claimed(record.fault.target) as node:
         usual = node.prefix
@@ -322,7 +322,7 @@ async def monotonic_clock_shifted(bed: ChaosCluster, record: Strike) -> AsyncIte
 
 # --- data loss and power loss ---------------------------------------------------------------------
 @asynccontextmanager
-async def wiped(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def wiped(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Delete all files of a node while all members are in sync. The node must rejoin by itself."""
     async with bed.losing_data, bed.claimed(record.fault.target) as node:
         await bed.wait_in_sync(_SYNC_S)
@@ -340,7 +340,7 @@ def _empty(node: TestNode) -> None:
 
 
 @asynccontextmanager
-async def wipe_then_power_loss(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def wipe_then_power_loss(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Delete all files of a node, then repeatedly cut its power while it rejoins."""
     async with bed.losing_data, bed.claimed(record.fault.target) as node:
         await bed.wait_in_sync(_SYNC_S)
@@ -353,14 +353,14 @@ async def wipe_then_power_loss(bed: ChaosCluster, record: Strike) -> AsyncIterat
 
 
 @asynccontextmanager
-async def repeated_power_loss(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def repeated_power_loss(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Cut the power of one machine, and cut it repeatedly during start-up."""
     async with bed.claimed(record.fault.target) as node:
         await _lose_power_again(bed, record, node)
         yield
 
 
-async def _lose_power_again(bed: ChaosCluster, record: Strike, node: TestNode) -> None:
+async def _lose_power_again(bed: ChaosCluster, record: FaultRecord, node: TestNode) -> None:
     draw = record.random
     for _ in range(draw.randint(2, 4)):
         await asyncio.sleep(draw.uniform(0.1, 3.0))
@@ -376,7 +376,7 @@ async def _lose_power_again(bed: ChaosCluster, record: Strike, node: TestNode) -
 
 
 @asynccontextmanager
-async def power_loss(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def power_loss(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Cut the power of one machine, which loses its unsynced writes."""
     async with bed.claimed(record.fault.target) as node:
         await _cut_power(bed, record, [node])
@@ -387,7 +387,7 @@ async def power_loss(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def blackout(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
+async def blackout(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Cut the power of all machines at once."""
     async with bed.claimed_many("any", len(bed.nodes)) as nodes:
         await _cut_power(bed, record, nodes)
@@ -395,7 +395,7 @@ async def blackout(bed: ChaosCluster, record: Strike) -> AsyncIterator[None]:
         yield
 
 
-async def _cut_power(bed: ChaosCluster, record: Strike, nodes: list[TestNode]) -> None:
+async def _cut_power(bed: ChaosCluster, record: FaultRecord, nodes: list[TestNode]) -> None:
     for node in nodes:
         bed.volumes[node.name].cut_power()
         record.hit(node.name)
@@ -403,7 +403,7 @@ async def _cut_power(bed: ChaosCluster, record: Strike, nodes: list[TestNode]) -
         await bed.kill(node)
 
 
-async def _restore_power(bed: ChaosCluster, record: Strike, nodes: list[TestNode]) -> None:
+async def _restore_power(bed: ChaosCluster, record: FaultRecord, nodes: list[TestNode]) -> None:
     for node in nodes:
         await asyncio.to_thread(bed.volumes[node.name].restore)
     record.removed_s = monotonic()

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final
 
-from sos.tools.prove.explanation import tell
+from sos.tools.prove.explanation import explain_finding
 from sos.tools.prove.properties import Property
 from sos.tools.prove.run import Plan, Report, Run
 from sos.tools.prove.s3 import Endpoint
@@ -56,7 +56,7 @@ class BackgroundProve:
 
 
 def _describe(finding: Finding) -> str:
-    story = tell(finding)
+    story = explain_finding(finding)
     lines = [
         f"{line.start:.3f}..{'unknown' if line.stop is None else f'{line.stop:.3f}'} {line.who} "
         f"{line.through}: {line.what} -> {line.answer}{'  <--' if line.is_culprit else ''}"

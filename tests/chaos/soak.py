@@ -73,7 +73,7 @@ class Soak(ChaosRun):
         while time.monotonic() < end:
             await asyncio.sleep(_SAMPLE_S)
             samples.append(await asyncio.to_thread(final_checks.usage, self._bed.nodes))
-            progress.tell(lambda: f"{len(samples)} samples")
+            progress.report(lambda: f"{len(samples)} samples")
         self.drifts = list(drifts(samples))
         self._report.problems += [f"bounded: {drift}" for drift in self.drifts if drift.is_growth]
 

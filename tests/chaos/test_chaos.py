@@ -70,7 +70,7 @@ def test_three_nodes_under_faults(tmp_path: Path, capsys: pytest.CaptureFixture[
 
 
 @pytest.mark.timeout(SECONDS + 240)
-def test_one_hot_key_while_leaders_die(tmp_path: Path) -> None:
+def test_hot_key_stays_linearizable_under_leader_kills(tmp_path: Path) -> None:
     """P2, P17: 64 clients compare and swap one key while the leader is killed every 5 seconds."""
     flags = ("--swaps", "--clients", "64", "--faults", "kill-leader", "--every", "5", "--brief")
 

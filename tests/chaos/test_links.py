@@ -13,7 +13,14 @@ import pytest
 
 from tests.support.cluster.nodes import free_ports
 from tests.support.faults.capabilities import needs
-from tests.support.faults.links import Direction, Links, NetworkFault, NotPossibleHere, around, ring
+from tests.support.faults.links import (
+    Direction,
+    Links,
+    NetworkFault,
+    UnsupportedFault,
+    around,
+    ring,
+)
 from tests.support.faults.proxy import Proxies
 from tests.support.faults.wires import Wires
 
@@ -66,9 +73,9 @@ async def _over_wires() -> AsyncIterator[Pair]:
     links = Wires(NAMES)
     try:
         address = (links.place("two").host, 10_000)
-        with links.room("two").entered():
+        with links.namespace("two").entered():
             listener = socket.create_server(address)
-        with links.room("one").entered():
+        with links.namespace("one").entered():
             dialler = socket.socket()
         async with _connected(links, listener, dialler, address) as pair:
             yield pair
@@ -195,7 +202,7 @@ def test_packet_loss_is_retransmitted_or_unsupported(network: Network) -> None:
         async with network() as pair:  # type: ignore[attr-defined]
             try:
                 fault = pair.links.lose([("one", "two")], percent=10)
-            except NotPossibleHere:
+            except UnsupportedFault:
                 assert isinstance(pair.links, Proxies)
                 return
             for _ in range(500):  # each round sends only a few packets

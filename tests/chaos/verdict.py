@@ -10,7 +10,7 @@ from typing import Final
 
 from tests.chaos.load import Recorder
 from tests.support.checkers.history import Kind, Op
-from tests.support.checkers.judging import judge
+from tests.support.checkers.judging import check_history
 
 _PREFIXES: Final = {"P2": "linear", "P6": "listed", "P8": "fresh", "load": "load"}
 # Prefixes of the problems that no order of operations explains. Any other problem may come from a
@@ -20,7 +20,7 @@ _CONTRADICTIONS: Final = ("linear: ", "listed: ")
 
 def find(ops: Sequence[Op]) -> list[str]:
     """Return the violations in a history."""
-    return [f"{_PREFIXES[promise]}: {what}" for promise, what in judge(ops)]
+    return [f"{_PREFIXES[promise]}: {what}" for promise, what in check_history(ops)]
 
 
 def extend(recorder: Recorder, reads: Iterable[Op]) -> list[str]:
@@ -33,7 +33,7 @@ def extend(recorder: Recorder, reads: Iterable[Op]) -> list[str]:
     return find(recorder.ops)
 
 
-def idle_reigns(ops: Iterable[Op], kills: Sequence[float]) -> list[str]:
+def leaders_without_swaps(ops: Iterable[Op], kills: Sequence[float]) -> list[str]:
     """Report each interval after a leader kill, up to the next, in which no swap succeeded."""
     swaps = sorted(
         op.returned

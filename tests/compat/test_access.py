@@ -261,7 +261,7 @@ def test_policy_can_require_tls(site: Site, s3: Any, bucket: str) -> None:
 
 
 # --- ACLs, ownership, public access block ---------------------------------------------------------
-def test_a_new_bucket_is_closed(s3: Any, bucket: str) -> None:
+def test_new_bucket_is_private_with_acls_disabled(s3: Any, bucket: str) -> None:
     """A new bucket has the AWS defaults of 2023: BucketOwnerEnforced and all public access blocked.
 
     Only ACLs that grant the owner full control and nothing else are accepted.
@@ -359,7 +359,7 @@ def test_public_objects_by_acl(site: Site, s3: Any, bucket: str) -> None:
     assert len(s3.get_object_acl(Bucket=bucket, Key="open")["Grants"]) == 1
 
 
-def test_grants_one_by_one(site: Site, s3: Any, bucket: str) -> None:
+def test_grant_headers_set_individual_permissions(site: Site, s3: Any, bucket: str) -> None:
     """Grant headers define the whole ACL. The owner keeps access even without a grant."""
     s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=WRITER)
     s3.delete_public_access_block(Bucket=bucket)
@@ -393,7 +393,7 @@ def test_grants_one_by_one(site: Site, s3: Any, bucket: str) -> None:
         assert refused(call)[:2] == ("InvalidArgument", 400)
 
 
-def test_what_a_bucket_no_longer_configures(s3: Any, bucket: str) -> None:
+def test_deleting_access_settings_enables_public_acls(s3: Any, bucket: str) -> None:
     """GET of deleted ownership controls or a deleted public access block returns 404.
 
     As in AWS, ACLs are then enabled and nothing is blocked.

@@ -24,7 +24,7 @@ def prepared(site: Site) -> str:
 
 
 @pytest.mark.parametrize(("row", "case"), CASES)
-def test_bad_input_gets_its_exact_answer(
+def test_bad_input_gets_the_documented_response(
     site: Site, prepared: str, row: Row, case: Case, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """Each case has the documented status, code and connection state, and logs nothing."""
@@ -59,7 +59,7 @@ def _assert_nothing_is_stored(site: Site, bucket: str, case: Case) -> None:
         client.request("DELETE", f"/{bucket}/new")
 
 
-def test_every_row_is_named() -> None:
+def test_cases_cover_every_documented_row() -> None:
     """Each row of the table in docs/s3-compatibility.md is tested or says why it is not."""
     page = (Path(__file__).parents[2] / "docs" / "s3-compatibility.md").read_text()
     table, _, _ = page[page.index("| input | answer | state |") :].partition("\n\n")

@@ -11,7 +11,7 @@ import boto3
 import pytest
 from botocore.config import Config
 
-from sos.s3.routing.target import S3Settings
+from sos.s3.settings import S3Settings
 from tests.compat.conftest import Site
 from tests.compat.test_access import ENFORCED, WRITER, anonymous, policy
 from tests.compat.test_multipart import refused

@@ -181,7 +181,7 @@ def test_uploading_a_part_again_replaces_it(s3: Any, bucket: str) -> None:
     assert read(s3, bucket) == data_of(70_000, 2)
 
 
-def test_complete_again_answers_the_same_even_after_an_overwrite(s3: Any, bucket: str) -> None:
+def test_repeated_complete_is_idempotent_after_an_overwrite(s3: Any, bucket: str) -> None:
     """A client that lost the response retries. It gets the original response, and nothing
     changes.
     """
@@ -224,7 +224,7 @@ def test_invalid_part_lists_are_rejected(s3: Any, bucket: str) -> None:
     assert read(s3, bucket) == b"two"
 
 
-def test_conditions_are_decided_at_the_end(s3: Any, bucket: str) -> None:
+def test_conditions_are_evaluated_on_complete(s3: Any, bucket: str) -> None:
     """Complete evaluates If-None-Match and If-Match. A write to the key since Create is a
     conflict.
     """

@@ -265,7 +265,7 @@ def test_response_overrides_replace_headers(client: RawClient, bucket: str) -> N
     assert [name for name, _ in got.headers].count("content-type") == 1
 
 
-def test_checksums_are_shown_on_demand(client: RawClient, bucket: str) -> None:
+def test_checksums_are_returned_on_request(client: RawClient, bucket: str) -> None:
     """With x-amz-checksum-mode, a full read returns the checksum and a ranged read does not."""
     data = b"checked"
     digest = base64.b64encode(hashlib.sha256(data).digest()).decode()
@@ -396,7 +396,7 @@ def test_copy_failures(client: RawClient, bucket: str) -> None:
 
 
 # --- deletes --------------------------------------------------------------------------------------
-def test_delete_many(client: RawClient, bucket: str) -> None:
+def test_batch_delete_reports_each_key(client: RawClient, bucket: str) -> None:
     """One request deletes many keys. The 200 response lists the keys that failed."""
     for key in ("a", "b", "c%2Fd"):
         put(client, bucket, key)
@@ -516,7 +516,7 @@ def test_list_buckets_by_pages(site: Site, client: RawClient) -> None:
         ("website", 404, "NoSuchWebsiteConfiguration"),
     ],
 )
-def test_what_is_not_configured_is_told_truthfully(
+def test_unconfigured_subresources_return_their_defaults(
     client: RawClient, bucket: str, selector: str, status: int, expected: str
 ) -> None:
     """GET of an unconfigured subresource returns an empty document or its specific 404."""
@@ -541,7 +541,7 @@ def test_subresources_of_an_object(client: RawClient, bucket: str) -> None:
 
 
 # --- listings -------------------------------------------------------------------------------------
-def test_listing_pages_join_to_the_whole(client: RawClient, bucket: str) -> None:
+def test_listing_pages_cover_every_key_once(client: RawClient, bucket: str) -> None:
     """The pages together contain each key and common prefix exactly once."""
     names = [f"{letter}/{number}" for letter in "abc" for number in range(4)] + ["z", "a"]
     for name in names:

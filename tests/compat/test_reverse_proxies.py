@@ -22,7 +22,7 @@ import pytest
 from botocore.config import Config
 
 from sos.base.limits import MIB
-from sos.s3.routing.target import S3Settings
+from sos.s3.settings import S3Settings
 from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, Endpoint, serve
 from tests.support.s3.tls import make_certificate
 

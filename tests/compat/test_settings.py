@@ -142,7 +142,7 @@ def test_tags_of_buckets(s3: Any, bucket: str) -> None:
     assert refused(lambda: s3.get_bucket_tagging(Bucket=bucket))[0] == "NoSuchTagSet"
 
 
-def test_a_bucket_begins_with_tags(s3: Any, bucket: str) -> None:
+def test_create_bucket_sets_tags(s3: Any, bucket: str) -> None:
     """Repeating CreateBucket with tags returns 409, even in us-east-1 (S3 API: CreateBucket)."""
     name = f"{bucket}-tagged"
     create = partial(s3.create_bucket, Bucket=name, CreateBucketConfiguration={"Tags": TAGS})
@@ -151,7 +151,7 @@ def test_a_bucket_begins_with_tags(s3: Any, bucket: str) -> None:
     assert refused(create)[:2] == ("BucketAlreadyOwnedByYou", 409)
 
 
-def test_a_bucket_that_is_there_is_not_opened_by_creating_it(s3: Any, bucket: str) -> None:
+def test_create_bucket_cannot_widen_access_to_an_existing_bucket(s3: Any, bucket: str) -> None:
     """A repeated CreateBucket succeeds only if the bucket already has the requested settings."""
     create = partial(s3.create_bucket, Bucket=bucket)
     create()
@@ -314,7 +314,7 @@ def test_preflight(site: Site, s3: Any, bucket: str) -> None:
     assert send(site, "OPTIONS", f"/{bucket}/k", wanted).status == 403
 
 
-def test_real_requests_carry_the_headers(site: Site, s3: Any, bucket: str) -> None:
+def test_cross_origin_responses_have_cors_headers(site: Site, s3: Any, bucket: str) -> None:
     """Error responses have CORS headers too. A request without Origin gets none."""
     s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": RULES})
     s3.put_object(Bucket=bucket, Key="k", Body=b"x")

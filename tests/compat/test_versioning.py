@@ -280,7 +280,7 @@ def test_multipart_makes_versions(s3: Any, versioned: str) -> None:
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 1000])
-def test_versions_come_in_pages(s3: Any, bucket: str, size: int) -> None:
+def test_version_listing_is_paginated(s3: Any, bucket: str, size: int) -> None:
     """Each version is listed once, by key and then newest first, for any page size."""
     s3.put_object(Bucket=bucket, Key="a", Body=b"null")
     set_versioning(s3, bucket, "Enabled")

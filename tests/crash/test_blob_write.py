@@ -159,7 +159,7 @@ def _batch(rng: random.Random) -> list[SmallBlob]:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_power_loss_after_a_bundle(seed: int) -> None:
+def test_power_loss_after_a_batch(seed: int) -> None:
     """P1, P12: every small blob that a resync stored in a batch survives a power loss."""
     rng = random.Random(seed)
     blobs, disk = _batch(rng), _simulated()
@@ -197,7 +197,7 @@ def test_power_loss_during_a_batch(seed: int) -> None:
 
 
 @pytest.mark.parametrize("is_batched", [False, True])
-def test_a_neighbours_failed_sync_of_the_directory_counts(is_batched: bool) -> None:
+def test_another_writers_failed_directory_sync_fails_the_write(is_batched: bool) -> None:
     """P12: another writer's failed sync may have lost this name, yet the next sync succeeds."""
     disk, path = _simulated(), blob_path("/blobs", BLOB)
     files = _files(disk)
@@ -288,7 +288,7 @@ def test_resync_syncs_each_block_as_it_writes() -> None:
     disk, block = _simulated(), random.Random(1).randbytes(MIB)
 
     async def begin() -> None:
-        sink = _files(disk).create(BLOB, is_copy=True)
+        sink = _files(disk).create(BLOB, is_resync=True)
         await sink.write(block)
         await sink.abort(keeps=True)
 
@@ -304,7 +304,7 @@ def test_disk_bound_resync_skips_intermediate_syncs() -> None:
     disk = _simulated()
 
     async def copy() -> None:
-        async with _files(disk).create(BLOB, is_copy=True) as sink:
+        async with _files(disk).create(BLOB, is_resync=True) as sink:
             for _ in range(12):
                 await sink.write(bytes(MIB))
             await sink.commit()
@@ -324,7 +324,7 @@ def test_partial_download_resumes_from_the_bytes_on_disk(failing: str) -> None:
     disk.stale_cache = True
 
     async def first_run() -> None:
-        sink = _files(disk).create(BLOB, is_copy=True)
+        sink = _files(disk).create(BLOB, is_resync=True)
         disk.fail(failing, 1, "eio")
         # A trailing partial block is written at the end, before the last sync.
         cut = len(content) - (MIB // 2 if failing == "fsync" else 0)
@@ -334,8 +334,8 @@ def test_partial_download_resumes_from_the_bytes_on_disk(failing: str) -> None:
             await sink.commit()
 
     async def second_run() -> bytes:
-        async with _files(disk).create(BLOB, is_copy=True) as sink:
-            assert await sink.go_on(len(content), unthrottled) == len(content)
+        async with _files(disk).create(BLOB, is_resync=True) as sink:
+            assert await sink.resume(len(content), unthrottled) == len(content)
             return sink.crc64
 
     asyncio.run(first_run())

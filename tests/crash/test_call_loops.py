@@ -10,7 +10,7 @@ from contextlib import closing
 import pytest
 
 from tests.support.crash.calls import KINDS, PATHS, WRITE_KINDS, Run, run_path, sample, writes
-from tests.support.node_sim.schedule import listening
+from tests.support.node_sim.schedule import capturing_logs
 
 
 @pytest.mark.timeout(240)
@@ -40,7 +40,7 @@ def test_delete_frees_space_despite_enospc(call: str) -> None:
     """P14: on a full disk a rename can fail, and so can an unlink on a copy-on-write disk."""
     run = Run(PATHS["delete"])
     disk = run.machine.disk
-    with listening(run.cluster), closing(run.cluster):
+    with capturing_logs(run.cluster), closing(run.cluster):
         run.begin()
         run.put("blob", 200_000)
         run.until(run.cluster.is_whole)
@@ -63,7 +63,7 @@ def test_a_coordinator_loses_power_ahead_of_slow_replicas() -> None:
 def test_check_detects_a_lost_blob() -> None:
     """Control: the check fails if the catalog row exists but the blob is gone."""
     run = Run(PATHS["put"])
-    with listening(run.cluster), closing(run.cluster):
+    with capturing_logs(run.cluster), closing(run.cluster):
         run.begin()
         run.put("blob", 20_000)
         run.until(run.cluster.is_whole)
@@ -77,12 +77,12 @@ def test_check_detects_a_lost_blob() -> None:
 
 
 @pytest.mark.parametrize("call", range(1, 12, 2))
-def test_a_wiped_node_that_loses_power_in_its_start_elects_nobody(call: int) -> None:
+def test_wiped_node_cannot_elect_a_stale_leader_after_power_loss(call: int) -> None:
     """P16: however much of its new identity survives, the node cannot vote as its old self."""
     run = Run(PATHS["member"])
     cluster, wiped = run.cluster, run.machine
     current, stale, _ = cluster.machines.values()
-    with listening(cluster), closing(cluster):
+    with capturing_logs(cluster), closing(cluster):
         run.begin()
         stale.kill()
         run.until(lambda: cluster.leader() is not None)

@@ -202,7 +202,7 @@ def _stop(child: subprocess.Popen[str]) -> None:
         child.stdin.close()
 
 
-def test_every_crash_state_is_readable_and_whole(tmp_path: Path, recording: Recording) -> None:
+def test_every_crash_state_is_readable_and_consistent(tmp_path: Path, recording: Recording) -> None:
     """P1, P12, P22: every state is readable, and at most the previous commit is rolled back."""
     commits = range(2, len(recording.files))
 
@@ -266,9 +266,7 @@ def entries() -> list[Entry]:
 
 
 @pytest.mark.parametrize("point", ["apply.before_txn", "apply.in_txn", "apply.after_commit"])
-def test_a_core_killed_in_apply_continues_where_its_catalog_stands(
-    tmp_path: Path, point: str
-) -> None:
+def test_core_killed_in_apply_resumes_at_its_applied_index(tmp_path: Path, point: str) -> None:
     """P22: effects and applied index commit atomically, so a replay gives the same digests."""
     path = tmp_path / "catalog"
     CatalogStore.create(path, formation()).close()
@@ -295,7 +293,7 @@ def test_a_core_killed_in_apply_continues_where_its_catalog_stands(
         assert view.scan_digest() == view.digests().record_sum
 
 
-def test_a_copy_is_durable_before_it_is_the_current_one(
+def test_snapshot_is_durable_before_it_becomes_current(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P1, P22: the snapshot is synced before the ``current`` pointer refers to it."""

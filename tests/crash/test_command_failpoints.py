@@ -132,7 +132,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.mark.parametrize("point", POINTS)
 @pytest.mark.parametrize("prepare", [complete, abort, delete_many, copy])
-def test_a_command_is_whole_or_absent(
+def test_command_is_atomic_across_a_kill(
     cluster: Cluster, prepare: Callable[[TestNode, str], Command], point: str
 ) -> None:
     """P3, P5: all nodes show all of the command or none of it, consistent with its response."""

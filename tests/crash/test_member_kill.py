@@ -22,7 +22,7 @@ def test_every_failpoint_has_a_case() -> None:
     assert set(POINTS) == {name for name in NAMES if name.startswith("member.")}
 
 
-def test_a_change_goes_on_whoever_dies(tmp_path: Path) -> None:
+def test_membership_change_survives_leader_kills(tmp_path: Path) -> None:
     """P1, P12, P16: the command succeeds although the leader dies midway, and nothing is lost."""
     with Cluster(tmp_path) as cluster:
         for node in cluster.nodes:

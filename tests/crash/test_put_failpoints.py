@@ -24,9 +24,9 @@ from tests.support.cluster.objects import (
     content,
     get_settled,
     make_bucket,
-    named_blobs,
     put,
     put_ok,
+    referenced_blobs,
     request,
     temporary_files,
     until,
@@ -139,7 +139,9 @@ def test_every_put_failpoint_has_a_case() -> None:
 
 
 @pytest.mark.parametrize("case", CASES, ids=str)
-def test_killed_at(cluster: Cluster, acknowledged: Acknowledged, case: Case) -> None:
+def test_put_is_atomic_across_a_kill(
+    cluster: Cluster, acknowledged: Acknowledged, case: Case
+) -> None:
     """P1, P3, P5: acknowledged writes survive, others are atomic, and all nodes agree."""
     leader = cluster.leader()
     coordinator, other = (node for node in cluster.nodes if node is not leader)
@@ -187,7 +189,7 @@ def test_killed_at(cluster: Cluster, acknowledged: Acknowledged, case: Case) -> 
         cluster.wait(lambda node=node: not temporary_files(node), "no temporary file is left")  # type: ignore[misc]
 
 
-def test_a_retry_after_the_answer_was_lost(cluster: Cluster, acknowledged: Acknowledged) -> None:
+def test_retry_after_a_lost_response(cluster: Cluster, acknowledged: Acknowledged) -> None:
     """After a commit with a lost response, a plain retry succeeds and If-None-Match gets 412."""
     leader = cluster.leader()
     coordinator = next(node for node in cluster.nodes if node is not leader)
@@ -245,7 +247,7 @@ def test_blob_io_error_stops_the_node(
     cluster.wait_ready()
 
 
-def test_afterwards_all_is_kept_and_only_garbage_is_swept(
+def test_sweep_after_the_kills_removes_only_orphans(
     cluster: Cluster, acknowledged: Acknowledged
 ) -> None:
     """P1, P13, P14: every node removes the orphans of earlier cases and keeps referenced blobs."""
@@ -254,7 +256,7 @@ def test_afterwards_all_is_kept_and_only_garbage_is_swept(
 
     def is_clean() -> bool:
         return all(
-            blobs_on_disk(node) == {record.blob for record in named_blobs(node)}
+            blobs_on_disk(node) == {record.blob for record in referenced_blobs(node)}
             for node in cluster.nodes
         )
 

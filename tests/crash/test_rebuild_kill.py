@@ -18,7 +18,7 @@ from sos.base.failpoints import NAMES
 from sos.catalog.schema.codec import encode_formation
 from sos.cluster.bootstrap.identity import DataDirectory
 from sos.cluster.recovery import quarantine
-from sos.cluster.recovery.quarantine import Note
+from sos.cluster.recovery.quarantine import DamageNote
 from sos.cluster.recovery.rebuild import rejoin_empty
 from sos.host.disk import SystemDisk
 from tests.support.faults.points import armed
@@ -30,13 +30,13 @@ import sys
 from sos.base import failpoints
 from sos.base.clock import SystemClock, SystemIds
 from sos.config.loader import load
-from sos.cluster.recovery.rebuild import load_or_return, take_place
+from sos.cluster.recovery.rebuild import load_or_rebuild, take_place
 from sos.host.disk import SystemDisk
 flags = {"data": sys.argv[1], "name": "n1", "seeds": "n1=127.0.0.1:9300,n2=127.0.0.1:9400"}
 config = load(flags, environment={"SOS_CLUSTER_KEY": "k" * 32})
 failpoints.arm(sys.argv[2], test_mode=True)
 disk, clock = SystemDisk(), SystemClock()
-directory = load_or_return(config, disk=disk, ids=SystemIds(), clock=clock)
+directory = load_or_rebuild(config, disk=disk, ids=SystemIds(), clock=clock)
 if directory.damage is not None:
     take_place(directory, disk=disk, path=sys.argv[1], clock=clock)
 """
@@ -76,7 +76,7 @@ def test_interrupted_rebuild_creates_one_new_incarnation(tmp_path: Path, point: 
     old.write_formed(cluster_id=b"c" * 16, record=b"r")
     for part in ("journal/vote", "catalog/current", "blobs/blob"):
         (path / part).write_bytes(b"old")
-    note = Note(incarnation=old.identity.incarnation, why="catalogs differ")
+    note = DamageNote(incarnation=old.identity.incarnation, why="catalogs differ")
     quarantine.leave_note(disk, str(path), note)
 
     assert _start(path, point) == -signal.SIGKILL
@@ -92,7 +92,7 @@ def test_interrupted_rebuild_creates_one_new_incarnation(tmp_path: Path, point: 
     assert restarted.wiped_parts() == ()
     assert os.listdir(path / "journal") == os.listdir(path / "catalog") == ["incarnation"]
     assert (path / "blobs" / "blob").read_bytes() == b"old"
-    (quarantined,) = quarantine.list_aside(disk, str(path))
+    (quarantined,) = quarantine.list_entries(disk, str(path))
     assert (Path(quarantined.path) / "journal" / "vote").read_bytes() == b"old"
     assert (Path(quarantined.path) / "catalog" / "current").read_bytes() == b"old"
     assert not (path / "damaged").exists()
@@ -126,5 +126,5 @@ def test_interrupted_rejoin_can_be_repeated(tmp_path: Path, point: str) -> None:
     rejoin()
 
     assert (tmp_path / "blobs" / "blob").read_bytes() == b"old"
-    (quarantined,) = quarantine.list_aside(disk, path)
+    (quarantined,) = quarantine.list_entries(disk, path)
     assert quarantined.why.startswith(quarantine.ONLY_COPY)

@@ -27,7 +27,7 @@ from sos.catalog.schema.codec import encode_formation
 from sos.catalog.schema.commands import Command, ReportHolders
 from sos.catalog.schema.model import FormationRecord, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cli.recover import _picture, next_steps
+from sos.cli.recover import describe_plan, next_steps
 from sos.cli.rejoin import rejoin
 from sos.cluster.bootstrap.identity import (
     MARK_NAME,
@@ -38,8 +38,8 @@ from sos.cluster.bootstrap.identity import (
 )
 from sos.cluster.recovery import quarantine
 from sos.cluster.recovery.force_recover import Survey, listed_members, recover
-from sos.cluster.recovery.quarantine import Note
-from sos.cluster.recovery.salvage import Use, journal_of
+from sos.cluster.recovery.quarantine import DamageNote
+from sos.cluster.recovery.salvage import SalvageMode, journal_of
 from sos.cluster.schedulers.snapshot_install import encode_point
 from sos.host.disk import SystemDisk
 from sos.raft.api import EntryKind, LogEntry
@@ -171,7 +171,7 @@ def _note(path: Path) -> None:
     """Leave a note about damage that only other members detected."""
     found = DataDirectory.load(SystemDisk(), str(path), name="n1")
     assert found is not None
-    note = Note(incarnation=found.identity.incarnation, why="catalogs differ")
+    note = DamageNote(incarnation=found.identity.incarnation, why="catalogs differ")
     quarantine.leave_note(SystemDisk(), str(path), note)
 
 
@@ -199,28 +199,28 @@ def _check_starts(path: Path, applied: int) -> None:
 
 
 CASES = [
-    (_damage_catalog, 1, Use.LOG, True, 1, LAST),
-    (_damage_body, 1, Use.LOG, True, 1, LAST),
-    (_damage_body, 3, Use.MENDED, True, APPLIED, LAST),
-    (_note, 1, Use.LOG, False, 1, LAST),
-    (_damage_journal, 1, Use.CATALOG, False, APPLIED, APPLIED),
-    (_damage_vote, 3, Use.VOTE, True, APPLIED, LAST),
-    (lambda path: (path / "journal" / "vote").unlink(), 1, Use.VOTE, True, APPLIED, LAST),
-    (_older_journal, 1, Use.CATALOG, False, LAST + 1, LAST + 1),
+    (_damage_catalog, 1, SalvageMode.LOG, True, 1, LAST),
+    (_damage_body, 1, SalvageMode.LOG, True, 1, LAST),
+    (_damage_body, 3, SalvageMode.MENDED, True, APPLIED, LAST),
+    (_note, 1, SalvageMode.LOG, False, 1, LAST),
+    (_damage_journal, 1, SalvageMode.CATALOG, False, APPLIED, APPLIED),
+    (_damage_vote, 3, SalvageMode.VOTE, True, APPLIED, LAST),
+    (lambda path: (path / "journal" / "vote").unlink(), 1, SalvageMode.VOTE, True, APPLIED, LAST),
+    (_older_journal, 1, SalvageMode.CATALOG, False, LAST + 1, LAST + 1),
     # The catalog is older than the start of the journal.
-    (lambda _: None, APPLIED + 1, Use.CATALOG, False, APPLIED, APPLIED),
-    (_forked_journal, 1, Use.CATALOG, False, APPLIED + 1, APPLIED + 1),
-    (_note, 3, Use.ALL, False, APPLIED, LAST),
-    (_damage_identity, 1, Use.ALL, False, APPLIED, LAST),
+    (lambda _: None, APPLIED + 1, SalvageMode.CATALOG, False, APPLIED, APPLIED),
+    (_forked_journal, 1, SalvageMode.CATALOG, False, APPLIED + 1, APPLIED + 1),
+    (_note, 3, SalvageMode.ALL, False, APPLIED, LAST),
+    (_damage_identity, 1, SalvageMode.ALL, False, APPLIED, LAST),
 ]
 
 
 @pytest.mark.parametrize(("damage", "first", "use", "is_whole", "applied", "last"), CASES)
-def test_what_is_left_is_used(
+def test_recovery_uses_the_intact_parts(
     tmp_path: Path,
     damage: Callable[[Path], None],
     first: int,
-    use: Use,
+    use: SalvageMode,
     is_whole: bool,
     applied: int,
     last: int,
@@ -298,8 +298,8 @@ def test_catalog_repair_reports_what_is_lost(
     survey, plan = recover(SystemDisk(), str(tmp_path), ["n1"], clock=ManualClock(), is_sure=True)
 
     assert survey.salvage is not None
-    assert survey.salvage.use is Use.MENDED
-    assert _picture(survey, replace(plan, may_lose=False))[-1].startswith(expected)
+    assert survey.salvage.use is SalvageMode.MENDED
+    assert describe_plan(survey, replace(plan, may_lose=False))[-1].startswith(expected)
     probe(tmp_path / "catalog")
 
 
@@ -408,7 +408,9 @@ def test_verify_checks_the_blobs_kept_by_rejoin(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "damage", [lambda _: None, _damage_catalog, _damage_journal, _damage_identity]
 )
-def test_whatever_is_left_tells_the_members(tmp_path: Path, damage: Callable[[Path], None]) -> None:
+def test_member_list_is_read_from_a_damaged_directory(
+    tmp_path: Path, damage: Callable[[Path], None]
+) -> None:
     """`sos rejoin` needs the member list, usually from a damaged directory or a copy of one."""
     (tmp_path / "original").mkdir()
     record = _member(tmp_path / "original")
@@ -446,7 +448,7 @@ def test_learner_can_be_recovered_as_a_last_resort(tmp_path: Path) -> None:
     survey, plan = run_only([own])
 
     assert (plan.others, len(plan.lost)) == (f"{survey.node}=10.0.0.1:7000", 3)
-    assert any("MAY BE LOST" in line for line in _picture(survey, plan))
+    assert any("MAY BE LOST" in line for line in describe_plan(survey, plan))
     assert "they would not stop" in next_steps(survey, plan)[-1]
     _check_starts(tmp_path, APPLIED)
     assert run_only([own])[1].is_done
@@ -498,7 +500,7 @@ def test_blobs_missing_on_all_survivors_are_reported(tmp_path: Path) -> None:
     survey, plan = recover(SystemDisk(), str(tmp_path), only, clock=ManualClock(), is_sure=False)
 
     assert not plan.may_lose
-    assert "MAY BE LOST: the bytes of 1 objects" in _picture(survey, plan)[-1]
+    assert "MAY BE LOST: the bytes of 1 objects" in describe_plan(survey, plan)[-1]
 
 
 @pytest.mark.parametrize("is_listed", [True, False], ids=["founder", "learner"])
@@ -525,7 +527,7 @@ def test_missing_blobs_of_unapplied_entries_are_reported(tmp_path: Path, is_list
     only = ["n1=10.0.0.1:7000"]
     survey, plan = recover(SystemDisk(), str(tmp_path), only, clock=ManualClock(), is_sure=False)
 
-    assert any("the bytes of 3 objects" in line for line in _picture(survey, plan))
+    assert any("the bytes of 3 objects" in line for line in describe_plan(survey, plan))
 
 
 @pytest.mark.parametrize("is_as_installed", [False, True])

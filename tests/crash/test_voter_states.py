@@ -82,7 +82,7 @@ _LATER: Final[dict[str, Callable[[Voter], None]]] = {
 
 
 @pytest.mark.parametrize("later", _LATER)
-def test_nobody_is_elected_who_lacks_what_was_acknowledged(later: str) -> None:
+def test_voter_rejects_a_candidate_without_acknowledged_entries(later: str) -> None:
     """P1, P10: the leader may have committed on this acknowledgement (Raft dissertation 3.6.1)."""
     voter = Voter(Bed(1))
     voter.append(_FIRST, _LAST)
@@ -110,7 +110,7 @@ def test_vote_is_granted_once_per_term() -> None:
         assert not again.grants(voter.rival, request)
 
 
-def test_a_vote_that_a_lying_disk_tore_is_not_given_again() -> None:
+def test_torn_vote_file_does_not_allow_a_second_vote() -> None:
     """P9: the node refuses to start if the vote file was renamed but is incomplete."""
     voter, request = Voter(Bed(1)), m.RequestVote(_TERM, 1, 0)
     assert voter.grants(voter.leader, request)

@@ -17,7 +17,7 @@ import uvloop
 from sos.admin.http_server import HttpServer
 from sos.admin.messages import Request, Response
 from sos.cluster.health.metrics import CoreMetrics
-from sos.link.server import Connection
+from sos.link.server import GatewayConnection
 from tests.support.cluster.nodes import free_ports
 
 
@@ -88,7 +88,7 @@ def test_shutdown_with_open_connections_is_clean() -> None:
         (b"\xff\xfe / HTTP/1.1", b"400"),
     ],
 )
-def test_what_is_no_request_gets_a_short_refusal(
+def test_invalid_request_is_refused_quietly(
     head: bytes, status: bytes, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """The server refuses the request, closes the connection and logs nothing."""
@@ -126,7 +126,7 @@ def test_idle_connections_do_not_lock_out_a_probe() -> None:
     assert asyncio.run(scenario()).endswith(b"/probe")
 
 
-def test_pipelined_requests_leave_the_loop_to_others() -> None:
+def test_pipelined_requests_do_not_stall_the_loop() -> None:
     """P18: Raft shares the loop, and a leader that stalls for half a second is deposed."""
 
     async def scenario() -> int:
@@ -261,7 +261,7 @@ def test_concurrent_reads_share_one_fresh_response() -> None:
 class _NoGateways:
     rounds = 0  # how often the gateways were asked for their metrics
 
-    def __iter__(self) -> Iterator[Connection]:
+    def __iter__(self) -> Iterator[GatewayConnection]:
         self.rounds += 1
         return iter(())
 

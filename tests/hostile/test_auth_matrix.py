@@ -20,7 +20,8 @@ from botocore.credentials import Credentials as BotoCredentials
 from sos.catalog.schema.commands import CreateAccessKey, CreateAccount
 from sos.catalog.schema.model import AccessKeyId, AccountId
 from sos.s3.routing.registry import DECLARATIONS
-from sos.s3.routing.target import PREFLIGHT, SELECTORS, UNSUPPORTED, S3Settings
+from sos.s3.routing.target import PREFLIGHT, SELECTORS, UNSUPPORTED
+from sos.s3.settings import S3Settings
 from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, Endpoint, serve
 from tests.support.s3.raw_client import (
     V2_SIGNED,
@@ -199,7 +200,9 @@ BEFORE_AUTHENTICATION = {"MethodNotAllowed", "PreconditionFailed", "InvalidArgum
 
 
 @pytest.mark.parametrize("case", INVALID_CREDENTIALS)
-def test_no_route_opens_to_a_stranger(endpoint: Endpoint, client: RawClient, case: str) -> None:
+def test_every_route_refuses_invalid_credentials(
+    endpoint: Endpoint, client: RawClient, case: str
+) -> None:
     """P20: every route refuses, with the same status whether or not the bucket exists."""
     send, codes = INVALID_CREDENTIALS[case]
     before = _state(endpoint)
@@ -425,7 +428,9 @@ def test_a_changed_request_is_refused(endpoint: Endpoint, client: RawClient, cha
 
 
 @pytest.mark.parametrize("name", ["host", "x-amz-date", "x-amz-meta-who"])
-def test_what_must_be_signed_is(endpoint: Endpoint, client: RawClient, name: str) -> None:
+def test_unsigned_host_or_amz_header_is_refused(
+    endpoint: Endpoint, client: RawClient, name: str
+) -> None:
     """P20: a valid signature is refused if it does not cover the host or an x-amz-* header."""
     before = _state(endpoint)
     stamp = client.signer.stamp()
@@ -510,7 +515,7 @@ TAMPERINGS: dict[str, Callable[[list[bytes]], list[bytes]]] = {
 
 @pytest.mark.parametrize("chunks", [2, 4])
 @pytest.mark.parametrize("tamper", TAMPERINGS)
-def test_spoilt_signed_chunks_store_nothing(endpoint: Endpoint, tamper: str, chunks: int) -> None:
+def test_tampered_signed_chunks_store_nothing(endpoint: Endpoint, tamper: str, chunks: int) -> None:
     """P20: each chunk's signature binds it to its position and to the request."""
     before = _state(endpoint)
     with endpoint.client() as client:
@@ -539,7 +544,7 @@ def test_spoilt_signed_chunks_store_nothing(endpoint: Endpoint, tamper: str, chu
     ],
     ids=["value", "name", "signature", "no signature", "no trailer"],
 )
-def test_spoilt_signed_trailers_store_nothing(
+def test_tampered_signed_trailers_store_nothing(
     endpoint: Endpoint, client: RawClient, tamper: Callable[[bytes], bytes]
 ) -> None:
     """P20: the trailer is signed too."""
@@ -585,7 +590,7 @@ def _target_and_lines(path: str, *, presigned: bool) -> tuple[str, Sequence[str]
 
 
 @pytest.mark.parametrize("presigned", [False, True])
-def test_the_signature_of_one_path_opens_no_other(endpoint: Endpoint, *, presigned: bool) -> None:
+def test_signature_is_valid_for_only_one_path(endpoint: Endpoint, *, presigned: bool) -> None:
     """P20: botocore signs one path, and the signature is valid only for the same object key."""
     for signed in ODD_PATHS:
         query, lines = _target_and_lines(signed, presigned=presigned)

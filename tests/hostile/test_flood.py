@@ -110,7 +110,7 @@ def _listen_queue_length(port: int) -> int:
     return 0
 
 
-def test_a_slow_crowd_hinders_nobody_and_goes(node: TestNode) -> None:
+def test_slow_flood_blocks_no_client_and_times_out(node: TestNode) -> None:
     """P17, P18: reads and the core stay fast, memory is bounded, and slow clients time out."""
 
     def get() -> None:
@@ -208,6 +208,6 @@ def test_many_large_uploads_take_bounded_memory(node: TestNode) -> None:
     assert node.children()["gateway-0"] == gateway
 
 
-def test_the_crowd_left_no_traceback(node: TestNode) -> None:
+def test_floods_log_no_traceback(node: TestNode) -> None:
     """P21: a misbehaving client is not logged as a bug in the node."""
     assert "Traceback" not in Path(node.log_path).read_text()

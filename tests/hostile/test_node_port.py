@@ -179,7 +179,7 @@ def test_garbage_is_closed_and_peers_go_on(garbage: bytes) -> None:
     uvloop.run(scenario())
 
 
-def test_a_pickle_runs_nowhere(tmp_path: Path) -> None:
+def test_a_pickle_is_never_loaded(tmp_path: Path) -> None:
     """P20: nothing from the socket is unpickled, before or after the handshake."""
 
     async def scenario() -> None:
@@ -302,7 +302,7 @@ def test_what_an_older_connection_still_delivers_is_dropped() -> None:
 
 
 @pytest.mark.parametrize("what", ["replay", "length", "mac", "channel", "raft before formed"])
-def test_an_authenticated_node_that_lies_loses_its_connection(what: str) -> None:
+def test_an_invalid_frame_from_a_peer_closes_its_connection(what: str) -> None:
     """P10, P18: replayed, overlong, forged and misplaced frames close only their own connection."""
 
     async def scenario() -> None:

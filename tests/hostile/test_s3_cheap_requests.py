@@ -12,10 +12,10 @@ from sos.base.clock import ManualClock
 from sos.s3.access.policy_conditions import parse_conditions
 from sos.s3.auth.sigv4 import _parse_signed_headers
 from sos.s3.documents import cors
-from sos.s3.documents.multipart_xml import parse_complete
+from sos.s3.documents.multipart import parse_complete
 from sos.s3.errors import MalformedXML, SignatureDoesNotMatch
 from sos.s3.http.connection import Connection
-from sos.s3.http.cooperative import Turns
+from sos.s3.http.cooperative import TimeSlicer
 from sos.s3.http.parser import TransferDecoder, WireError
 from sos.s3.protocol import form
 from sos.s3.protocol.xml import parse_delete, render_error
@@ -173,11 +173,11 @@ def test_long_computation_yields_to_the_event_loop() -> None:
     clock, steps = ManualClock(), list[str]()
 
     async def work(name: str) -> None:
-        turns = Turns(clock)
+        turns = TimeSlicer(clock)
         for _ in range(4):
             steps.append(name)
             clock.advance(0.003)
-            await turns.go_on()
+            await turns.yield_if_due()
 
     async def both() -> None:
         await asyncio.gather(work("a"), work("b"))

@@ -52,7 +52,7 @@ def _disconnect(client: RawClient, *, reset: bool) -> None:
 
 
 @pytest.mark.parametrize("mode", [Mode.UNSIGNED, Mode.CHUNKED])
-def test_who_leaves_a_put_anywhere_changes_nothing(
+def test_disconnect_during_a_put_changes_nothing(
     endpoint: Endpoint, capfd: pytest.CaptureFixture[str], mode: Mode
 ) -> None:
     """P5, P14: a disconnect at any 64 KiB boundary keeps the old object and leaves no file."""

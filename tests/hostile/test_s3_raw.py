@@ -29,7 +29,7 @@ from sos.base.limits import (
     XML_BYTES_MAX,
 )
 from sos.s3.http.parser import WireHead
-from sos.s3.http.request_body import BodyIdle, RequestBody
+from sos.s3.http.request_body import ClientTimeout, RequestBody
 from tests.support.s3.endpoint import Endpoint, serve
 from tests.support.s3.raw_client import Mode, RawClient, RawResponse, unsigned_chunks
 
@@ -356,7 +356,7 @@ def _trickled(
         for second in range(seconds):
             await asyncio.sleep(0)
             if reader.done():
-                assert isinstance(reader.exception(), BodyIdle | None)
+                assert isinstance(reader.exception(), ClientTimeout | None)
                 return second
             source.now += 1
             body.feed(bytes(bytes_a_second))
@@ -373,7 +373,7 @@ def test_trickling_body_times_out() -> None:
     assert _trickled(CLIENT_BYTES_S_MIN * 2, 1000, _read_all) == 1000
 
 
-def test_what_a_slow_client_sent_goes_on() -> None:
+def test_partial_block_of_a_slow_client_is_forwarded() -> None:
     """A peer drops a replica stream after 30 s of silence, so a full block cannot be awaited."""
     assert _trickled(20 * KIB, 100, lambda body: body.gather(MIB)) <= 6
 
@@ -501,7 +501,7 @@ def test_errors_quote_nothing_unescaped(client: RawClient) -> None:
         assert answer.header("set-cookie") is None
 
 
-def test_keys_that_look_like_paths_or_escapes_are_keys_of_their_own(client: RawClient) -> None:
+def test_keys_that_look_like_paths_or_escapes_stay_distinct(client: RawClient) -> None:
     """P7: a target is decoded once and never normalized, or one key would overwrite another."""
     keys = ("o/A", "o/%41", "o/%2541", "o%2FA", "o//A", "o/./A", "o/x/../A", "o/x/%2E%2E/A")
     paths = [f"/{BUCKET}/{key.replace('%', '%25')}" for key in keys]

@@ -25,7 +25,7 @@ from sos.catalog.schema.model import (
     InlineBody,
 )
 from sos.catalog.schema.results import Rejection
-from sos.service.requests import Found, Target
+from sos.service.requests import FoundObject, ObjectRef
 from tests.support.s3.endpoint import ACCESS_KEY, Endpoint, serve
 from tests.support.s3.raw_client import Credentials, RawClient, RawResponse
 from tests.support.samples.catalog import put
@@ -137,7 +137,7 @@ REQUESTS: dict[str, Callable[[RawClient, str], RawResponse]] = {
 
 @pytest.mark.parametrize("clock", ["right", "off"])
 @pytest.mark.parametrize("name", REQUESTS)
-def test_a_grant_is_taken_back_at_each_step(
+def test_revocation_takes_effect_at_every_step_of_a_request(
     endpoint: Endpoint, monkeypatch: pytest.MonkeyPatch, name: str, clock: str
 ) -> None:
     """The request cannot read, copy, overwrite or delete the secret. Clock skew adds one step."""
@@ -175,11 +175,11 @@ def test_peer_fallback_serves_only_owners_of_buckets_without_a_policy(endpoint: 
         create_public_bucket(owner, "with-policy")
 
     def fallback_read(key: str, bucket: str) -> object:
-        target = Target(access_key=AccessKeyId(key), bucket=bucket, key="k")
+        target = ObjectRef(access_key=AccessKeyId(key), bucket=bucket, key="k")
         reader, session = endpoint.services.reader, endpoint.services.sessions.internal()
         return endpoint.start(reader.find_local(session, target, with_body=True)).result(10)
 
-    assert isinstance(fallback_read(ACCESS_KEY, "plain"), Found)
+    assert isinstance(fallback_read(ACCESS_KEY, "plain"), FoundObject)
     for key, bucket in (
         (ACCESS_KEY, "with-policy"),
         (GUEST.access_key, "plain"),

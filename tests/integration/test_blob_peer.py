@@ -36,9 +36,9 @@ from sos.blob import quorum_writer
 from sos.blob.quorum_writer import PIECE_BYTES, to_pieces
 from sos.blob.rate_limit import Throttle, unthrottled
 from sos.blob.rpc import client as peer_client
-from sos.blob.rpc.batch_fetch import BundleReader, BundleServer, WantedBlob
+from sos.blob.rpc.batch_fetch import BatchReader, BatchServer, WantedBlob
 from sos.blob.rpc.client import PeerClient
-from sos.blob.rpc.connection import Connection
+from sos.blob.rpc.connection import BlobConnection
 from sos.blob.rpc.errors import Damaged, NotHere, PeerFull, PeerRefused, PeerUnreachable
 from sos.blob.rpc.exchange import PeerExchange
 from sos.blob.rpc.handshake import PeerAddress, greet
@@ -58,7 +58,7 @@ from tests.support.cluster.blob_nodes import (
     run,
     until,
 )
-from tests.support.faults.names import NAME, slow_names
+from tests.support.faults.names import NAME, stall_dns
 
 
 def flip(path: Path, offset: int) -> None:
@@ -155,7 +155,7 @@ def test_a_long_read_pins_its_blob_at_every_holder(
 
 
 @pytest.mark.parametrize("trouble", ["no descriptors here", "another disk hangs"])
-def test_one_holders_trouble_ends_no_pin(
+def test_failure_at_one_holder_does_not_end_other_pins(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, trouble: str
 ) -> None:
     """Pins are renewed at each holder independently, and again after an error."""
@@ -274,7 +274,7 @@ def test_registered_routes(tmp_path: Path) -> None:
     run(tmp_path, 2, test)
 
 
-def test_connections_of_a_busy_moment_are_closed_again(
+def test_connections_opened_for_a_burst_are_closed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P18: a burst of calls opens many connections, and only those still in use stay open."""
@@ -360,7 +360,7 @@ def test_wrong_key_is_refused_by_the_server_too(tmp_path: Path) -> None:
     async def test(made: list[Node]) -> None:
         host, port = made[0].address.address.split(":")
         loop = asyncio.get_running_loop()
-        _, connection = await loop.create_connection(Connection, host, int(port))
+        _, connection = await loop.create_connection(BlobConnection, host, int(port))
         hello = Hello(
             nonce=b"n" * 16, cluster_id=CLUSTER, sender=NodeId("n9@9"), receiver=made[0].id
         )
@@ -467,7 +467,7 @@ def test_flood_of_empty_frames_is_not_parsed() -> None:
     """Parsing a MiB of empty frames before the handshake would block a gateway for a second."""
 
     async def frames_taken() -> int:
-        connection, flood = Connection(), struct.pack(">BI", Frame.HELLO, 0) * 1000
+        connection, flood = BlobConnection(), struct.pack(">BI", Frame.HELLO, 0) * 1000
         connection.get_buffer(-1)[: len(flood)] = flood
         connection.buffer_updated(len(flood))
         count = 0
@@ -509,7 +509,7 @@ def test_a_slow_name_server_keeps_no_member_out(
 ) -> None:
     """If the first name server is dead, each lookup takes longer than the connect timeout."""
     monkeypatch.setattr(peer_client, "PEER_CONNECT_S_MAX", 0.5)
-    turns = slow_names(monkeypatch)
+    turns = stall_dns(monkeypatch)
 
     async def test(made: list[Node]) -> None:
         one, two = made
@@ -579,7 +579,7 @@ def test_request_out_of_place(tmp_path: Path) -> None:
         await two.put(blob(1), b"bytes")
         host, port = two.address.address.split(":")
         loop = asyncio.get_running_loop()
-        _, connection = await loop.create_connection(Connection, host, int(port))
+        _, connection = await loop.create_connection(BlobConnection, host, int(port))
         await greet(connection, one.identity, two.id, SystemIds())
         assert connection.seal_out is not None
         head = RequestHead(method="DELETE", target=f"/blob/{blob(1).hex()}", has_body=False)
@@ -998,7 +998,7 @@ def test_bad_blocks_on_two_members(tmp_path: Path) -> None:
     run(tmp_path, 3, test)
 
 
-def test_a_blob_comes_back_from_bad_copies_alone(tmp_path: Path) -> None:
+def test_blob_is_rebuilt_from_quarantined_replicas(tmp_path: Path) -> None:
     """P7: a blob survives if each block is intact in some replica, even a quarantined one."""
 
     async def test(made: list[Node]) -> None:
@@ -1220,13 +1220,13 @@ def test_complete_download_is_not_transferred_again(tmp_path: Path, size: int) -
     async def test(made: list[Node]) -> None:
         source, target = made
         stored = await source.put(blob(1), body(size))
-        BundleServer(source.files).serve(source.server)
+        BatchServer(source.files).serve(source.server)
         leftover = target.path / TEMPORARY / "killed"
         leftover.mkdir()
         (leftover / f"0123.{blob(1).hex()}").write_bytes(body(size))
         await target.files.remove_leftovers()
 
-        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        bundles = BatchReader(target.files, target.peers, self_id=target.id)
         assert not await bundles.pull([source.address], [WantedBlob(blob(1), size, stored.crc64)])
         await source.stop_serving()
         copied = await target.puller.pull(
@@ -1254,8 +1254,8 @@ def test_cancelled_batch_keeps_the_received_blobs(tmp_path: Path) -> None:
                 first_is_sent.set()
                 await asyncio.Future()
 
-        BundleServer(source.files, throttle=throttle).serve(source.server)
-        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        BatchServer(source.files, throttle=throttle).serve(source.server)
+        bundles = BatchReader(target.files, target.peers, self_id=target.id)
         wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64) for one in stored]
         pulling = asyncio.create_task(bundles.pull([source.address], wanted))
         await first_is_sent.wait()
@@ -1301,7 +1301,7 @@ def test_unverified_download_is_not_reported_as_corruption(tmp_path: Path, is_ta
             await target.read(written, [])
         begun.write_bytes(data)
 
-        async with target.files.create(blob(1), is_copy=True) as sink:
+        async with target.files.create(blob(1), is_resync=True) as sink:
             if is_taken:
                 await sink.go_on(SIZE, unthrottled)
             with pytest.raises(Unavailable):
@@ -1397,12 +1397,12 @@ def test_pull_a_bundle(tmp_path: Path) -> None:
         wanted.append(WantedBlob(blob(9), 20_000, bytes(8)))
         await target.put(blob(2), body(70_000))  # This blob is already present.
         flip(source.file(blob(3)), 5)
-        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        bundles = BatchReader(target.files, target.peers, self_id=target.id)
         assert bundles.sources([target.address]) == ()
         assert bundles.sources([target.address, source.address]) == (source.address,)
         # The source lacks the route, like an older release.
         assert await bundles.pull([source.address], wanted) == frozenset()
-        BundleServer(source.files).serve(source.server)
+        BatchServer(source.files).serve(source.server)
         other = [WantedBlob(blob(1), 20_000, bytes(8))]
         assert await bundles.pull([source.address], other) == frozenset()
         assert target.stored() == [blob(2).hex()]
@@ -1417,7 +1417,7 @@ def test_pull_a_bundle(tmp_path: Path) -> None:
     run(tmp_path, 2, test)
 
 
-def test_a_route_that_a_release_lacks_costs_the_next_request_nothing(tmp_path: Path) -> None:
+def test_unknown_route_does_not_break_the_next_request(tmp_path: Path) -> None:
     """In a rolling upgrade, the older server would mistake the next request for a rejected body."""
 
     async def as_older_ones_do(exchange: PeerExchange) -> None:
@@ -1456,7 +1456,7 @@ def test_a_body_that_was_not_accepted_is_not_waited_for(tmp_path: Path) -> None:
     run(tmp_path, 2, test)
 
 
-def test_a_holder_tells_what_it_found_bad_or_missing_for_a_bundle(tmp_path: Path) -> None:
+def test_holder_reports_bad_replicas_found_for_a_batch(tmp_path: Path) -> None:
     """The blob may come from another holder next, so this read is the chance to detect the loss."""
 
     async def test(made: list[Node]) -> None:
@@ -1466,8 +1466,8 @@ def test_a_holder_tells_what_it_found_bad_or_missing_for_a_bundle(tmp_path: Path
         flip(source.file(blob(2)), 5)
         source.file(blob(3)).unlink()
         source.file(blob(4)).unlink()  # The object was deleted meanwhile.
-        BundleServer(source.files).serve(source.server)
-        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        BatchServer(source.files).serve(source.server)
+        bundles = BatchReader(target.files, target.peers, self_id=target.id)
         wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64) for one in stored]
 
         assert await bundles.pull([source.address], wanted) == {blob(1)}
@@ -1489,11 +1489,11 @@ def test_blob_is_unrecoverable_only_if_every_member_lacks_it(tmp_path: Path) -> 
         bad = await source.put(blob(3), body(20_000))
         flip(source.file(blob(3)), 5)
         assert await source.files.quarantine(blob(3), size_bytes=20_000, crc64=bad.crc64)
-        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        bundles = BatchReader(target.files, target.peers, self_id=target.id)
         members, asked = [source.address, target.address], [blob(n) for n in (1, 2, 3, 4)]
         assert await bundles.nowhere(members, asked) == frozenset()
 
-        BundleServer(source.files).serve(source.server)
+        BatchServer(source.files).serve(source.server)
 
         assert await bundles.nowhere(members, asked) == {blob(4)}
         assert await bundles.nowhere(members, asked[:3]) == frozenset()
@@ -1514,7 +1514,7 @@ def test_lacking_query_times_out_on_a_stalled_member(
     async def test(made: list[Node]) -> None:
         stalled, target = made
         stalled.server.add_route("POST", "/lacking", stand_still)
-        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        bundles = BatchReader(target.files, target.peers, self_id=target.id)
 
         async with asyncio.timeout(10):
             assert await bundles.nowhere([stalled.address], [blob(1)]) == frozenset()
@@ -1528,8 +1528,8 @@ def test_overlapping_batches_transfer_and_throttle_each_blob_once(tmp_path: Path
     async def test(made: list[Node]) -> None:
         source, target = made
         stored = [await source.put(blob(number), body(20_000)) for number in (1, 2, 3)]
-        BundleServer(source.files).serve(source.server)
-        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        BatchServer(source.files).serve(source.server)
+        bundles = BatchReader(target.files, target.peers, self_id=target.id)
         wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64) for one in stored]
         paced: list[int] = []
 
@@ -1565,7 +1565,7 @@ def test_batch_of_empty_pieces_ends(tmp_path: Path) -> None:
     async def test(made: list[Node]) -> None:
         source, target = made
         source.server.add_route("POST", "/small", for_ever)
-        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        bundles = BatchReader(target.files, target.peers, self_id=target.id)
 
         assert not await bundles.pull([source.address], [WantedBlob(blob(1), 20_000, bytes(8))])
 
@@ -1577,10 +1577,10 @@ def test_dead_holder_gets_no_further_batch_requests(tmp_path: Path) -> None:
 
     async def test(made: list[Node]) -> None:
         dead, living, target = made
-        BundleServer(living.files).serve(living.server)
+        BatchServer(living.files).serve(living.server)
         await dead.stop_serving()
         target.peers.suspect(dead.address, down=True)
-        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        bundles = BatchReader(target.files, target.peers, self_id=target.id)
 
         for number in range(1, 5):
             one = await living.put(BlobId(bytes([number]) * 16), body(20_000))
@@ -1601,8 +1601,8 @@ def test_batch_of_many_pieces(tmp_path: Path) -> None:
         flip(source.file(blob(4)), sizes[3] + 2)  # Corrupt the block table.
         os.truncate(source.file(blob(7)), 9)
         shutil.copyfile(source.file(blob(1)), source.file(blob(11)))
-        BundleServer(source.files).serve(source.server)
-        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        BatchServer(source.files).serve(source.server)
+        bundles = BatchReader(target.files, target.peers, self_id=target.id)
         wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64) for one in stored]
 
         copied = await bundles.pull([source.address], wanted)
@@ -1624,8 +1624,8 @@ def test_blob_with_a_wrong_length_ends_its_batch(tmp_path: Path, size: int) -> N
         stored = [await source.put(blob(number), body(20_000)) for number in (1, 2, 3)]
         wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64) for one in stored]
         wanted[1] = wanted[1]._replace(size_bytes=size)
-        BundleServer(source.files).serve(source.server)
-        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        BatchServer(source.files).serve(source.server)
+        bundles = BatchReader(target.files, target.peers, self_id=target.id)
 
         assert await bundles.pull([source.address], wanted) == {blob(1)}
         assert target.stored() == [blob(1).hex()]
@@ -1644,13 +1644,13 @@ def test_batches_avoid_a_slow_holder(tmp_path: Path) -> None:
             is_asked.set()
             await asyncio.Future()
 
-        BundleServer(slow.files, throttle=never).serve(slow.server)
-        BundleServer(fast.files).serve(fast.server)
+        BatchServer(slow.files, throttle=never).serve(slow.server)
+        BatchServer(fast.files).serve(fast.server)
         wanted = []
         for number in range(1, 4):
             written = await slow.write(blob(number), body(20_000), [slow, fast])
             wanted.append(WantedBlob(blob(number), 20_000, written.crc64))
-        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        bundles = BatchReader(target.files, target.peers, self_id=target.id)
         waiting = asyncio.create_task(bundles.pull([slow.address], wanted[:1]))
         await is_asked.wait()
 
@@ -1718,8 +1718,8 @@ def test_batch_bypasses_the_page_cache(tmp_path: Path, size: int) -> None:
         source, target = made
         stored = await source.put(blob(1), body(size))
         can_bypass = _leaves_cache(source.file(blob(1)))
-        BundleServer(source.files, throttle=source.throttle).serve(source.server)
-        bundles = BundleReader(target.files, target.peers, self_id=target.id)
+        BatchServer(source.files, throttle=source.throttle).serve(source.server)
+        bundles = BatchReader(target.files, target.peers, self_id=target.id)
 
         await bundles.pull([source.address], [WantedBlob(blob(1), size, stored.crc64)])
 

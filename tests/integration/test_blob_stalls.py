@@ -19,8 +19,7 @@ from sos.base.clock import ManualClock
 from sos.base.limits import GIB, MIB
 from sos.blob import block_fetch as fetch
 from sos.blob import slow_peers
-from sos.blob.fanout import Upload
-from sos.blob.memory_budget import UploadRoom
+from sos.blob.fanout import FanOut
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc import server
 from sos.blob.rpc.errors import PeerRefused, PeerUnreachable
@@ -29,6 +28,7 @@ from sos.blob.store.buffers import held_bytes
 from sos.blob.store.files import THREADS
 from sos.blob.store.format import Buffer
 from sos.blob.store.writer import StoredBlob
+from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import BlobId
 from sos.service.parts import PartsStream, Segment, SourceStream
 from sos.service.server_side_copy import one_piece
@@ -81,7 +81,7 @@ def test_stalled_member_does_not_exhaust_upload_memory(tmp_path: Path, uploads: 
     async def test(made: list[Node]) -> None:
         deaf = DeafPeer(made[2])
         await deaf.start()
-        writer = made[0].new_writer(room=UploadRoom(32 * MIB))
+        writer = made[0].new_writer(room=UploadMemory(32 * MIB))
         members, data = [made[0].address, made[1].address, deaf.address], body(16 * MIB)
         try:
             written = await asyncio.gather(
@@ -106,7 +106,7 @@ def test_a_member_that_cost_a_long_write_much_time_is_not_waited_for_again(
     """A long write waits long enough for a stalled disk to finish, but that disk is still slow."""
 
     async def test(made: list[Node]) -> None:
-        clock, wait_for_rest = ManualClock(), Upload.wait_for_rest
+        clock, wait_for_rest = ManualClock(), FanOut.wait_for_rest
         writer = made[0].new_writer(clock=clock)
 
         async def for_a_second() -> AsyncIterator[bytes]:
@@ -116,12 +116,12 @@ def test_a_member_that_cost_a_long_write_much_time_is_not_waited_for_again(
         with ExitStack() as stall:
             stall.enter_context(_stalled(made[2], monkeypatch))
 
-            async def after_the_quorum(upload: Upload, *arguments: Any) -> None:
+            async def after_the_quorum(upload: FanOut, *arguments: Any) -> None:
                 clock.advance(behind_s)
                 stall.close()
                 await wait_for_rest(upload, *arguments)
 
-            monkeypatch.setattr(Upload, "wait_for_rest", after_the_quorum)
+            monkeypatch.setattr(FanOut, "wait_for_rest", after_the_quorum)
             members = [node.address for node in made]
             written = await writer.write(for_a_second(), blob_id=blob(1), members=members, quorum=2)
 
@@ -152,7 +152,7 @@ def test_slightly_slower_member_is_not_dropped() -> None:
     async def test() -> None:
         clock, turns = ManualClock(), asyncio.Semaphore(0)
         watch = slow_peers.SlowPeers(clock, buffer_bytes_max=16 * MIB)
-        upload = Upload(blob_id=blob(1), quorum=1, clock=clock)
+        upload = FanOut(blob_id=blob(1), quorum=1, clock=clock)
         for number, its in enumerate((asyncio.Semaphore(1000), turns)):
             upload.streams.append(
                 ReplicaStream(node_id(number), partial(Paced, its), upload.moved, clock)

@@ -10,11 +10,11 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from sos.admin.client import ask
+from sos.admin.client import send_request
 from sos.base.errors import EXIT_DAMAGE
 from sos.catalog.schema import keys
 from sos.catalog.store.environment import MAP_BYTES
-from sos.config.loader import Address
+from sos.net.address import Address
 from tests.support.cluster.membership import join, run_sos
 from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster, TestNode
 from tests.support.cluster.objects import (
@@ -89,7 +89,10 @@ def test_requested_scrub_detects_a_missing_row(cluster: Cluster) -> None:
     _lose_row(node)
 
     address = Address(host=node.host, port=node.admin_port)
-    assert ask(address, "POST", "/scrub", body={}, root_secret_key=ROOT_SECRET_KEY).status < 300
+    assert (
+        send_request(address, "POST", "/scrub", body={}, root_secret_key=ROOT_SECRET_KEY).status
+        < 300
+    )
 
     _assert_exits_as_corrupt(node)
 

@@ -34,9 +34,9 @@ from tests.support.cluster.objects import (
     get_settled,
     make_bucket,
     member_row,
-    named_blobs,
     pulled_blobs,
     put_ok,
+    referenced_blobs,
     temporary_files,
     until,
     wait_in_sync,
@@ -107,7 +107,7 @@ def _gateway(node: TestNode) -> int | None:
 
 
 # --- catching up from the log ---------------------------------------------------------------------
-def test_a_killed_node_gets_all_that_it_missed(cluster: Cluster) -> None:
+def test_killed_node_catches_up_on_log_and_blobs(cluster: Cluster) -> None:
     """P17: the node replays the log and then pulls every blob.
 
     ``blobs_owed`` is null, never 0, until the inventory comparison has finished.
@@ -119,7 +119,7 @@ def test_a_killed_node_gets_all_that_it_missed(cluster: Cluster) -> None:
     delete_ok(other, "before-2")
     del written["before-2"]
     blob_of(other, "away-9")  # A follower may apply the write just after responding.
-    missing = {record.blob for record in named_blobs(other)} - blobs_on_disk(away)
+    missing = {record.blob for record in referenced_blobs(other)} - blobs_on_disk(away)
     assert len(missing) >= 6
 
     cluster.start_node(away)
@@ -148,11 +148,11 @@ def test_inventory_comparison_finds_unrecorded_missing_replicas(cluster: Cluster
     assert status is not None
     node = NodeId(status["node"])
     assert cluster.stop_node(away) == 0
-    removed = [record.blob for record in named_blobs(other)]
+    removed = [record.blob for record in referenced_blobs(other)]
     for blob in removed:
         blob_file(away, blob).unlink()
     with catalog_view(other) as view:
-        copies = view.member_copies(node)
+        copies = view.member_replicas(node)
     assert copies is not None
     assert copies.blobs_owed == 0  # The catalog is unaware of the deleted files.
     assert len(removed) >= 6
@@ -230,7 +230,7 @@ def test_resync_resumes_after_the_target_crashes(cluster: Cluster, tmp_path: Pat
 
 
 @pytest.mark.parametrize("victim_leads", [True, False], ids=["leader", "source"])
-def test_a_resync_goes_on_after_another_died(
+def test_resync_continues_after_a_source_crashes(
     cluster: Cluster, tmp_path: Path, victim_leads: bool
 ) -> None:
     """The leader, or the other source node, dies in the middle of a resync."""
@@ -344,7 +344,7 @@ def test_node_behind_the_compacted_log_gets_a_snapshot(short_log: Cluster) -> No
     assert _installs(away) == 1, away.log_tail()
 
 
-def test_gateways_serve_while_a_copy_is_installed(short_log: Cluster) -> None:
+def test_gateways_serve_during_snapshot_installation(short_log: Cluster) -> None:
     """A running download continues, new reads are correct or get 503, and no process exits."""
     leader = short_log.leader()
     paused = next(node for node in short_log.nodes if node is not leader)
@@ -402,7 +402,7 @@ def _read_continuously(
 
 
 @pytest.mark.parametrize("point", FETCHING)
-def test_a_death_while_a_copy_is_fetched_or_installed(short_log: Cluster, point: str) -> None:
+def test_crash_during_snapshot_download_or_installation(short_log: Cluster, point: str) -> None:
     """After the crash, catalog and log are either old or new, never partial. The node catches
     up.
     """

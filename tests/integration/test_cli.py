@@ -20,7 +20,8 @@ from rich.console import Console
 
 from sos.base.errors import EXIT_FULL
 from sos.cli import demo as demo_command
-from sos.node.supervisor import NodePhase, Supervision
+from sos.node.processes import NodePhase
+from sos.node.supervisor_loop import SupervisorLoop
 from tests.support.cluster.nodes import (
     REPOSITORY,
     ROOT_ACCESS_KEY,
@@ -238,7 +239,7 @@ def test_killing_a_demo_node_cancels_its_wait_for_disk_space(tmp_path: Path) -> 
     running. Either error would end the demo.
     """
     (node,) = nodes = demo_command._open(1, str(tmp_path), *free_demo_ports())
-    supervision = Supervision(nodes)
+    supervision = SupervisorLoop(nodes)
     control = demo_command.DemoControl(nodes, supervision, Console(quiet=True))
     node.launcher.close()
     node.phase, node.exit_code = NodePhase.DEAD, EXIT_FULL

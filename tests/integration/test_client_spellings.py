@@ -3,7 +3,7 @@
 import pytest
 
 from sos.catalog.schema.commands import CreateAccessKey
-from sos.s3.routing.target import S3Settings
+from sos.s3.settings import S3Settings
 from tests.integration.test_access_races import add_guest
 from tests.integration.test_cross_account import Bucket
 from tests.integration.test_unknown_operations import pairs, presigned

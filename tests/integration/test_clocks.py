@@ -70,7 +70,7 @@ def _elections(cluster: Cluster) -> list[tuple[str, int]]:
     return [(status["leader"], status["term"]) for status in statuses if status]
 
 
-def test_a_jump_of_one_wall_clock_changes_nothing_but_its_window_of_signatures(
+def test_clock_jump_affects_only_signature_validity(
     tmp_path: Path,
 ) -> None:
     """P2: reads and writes through every node stay ordered when one clock jumps.

@@ -14,7 +14,7 @@ from sos.catalog.schema.commands import CreateBucket
 from sos.catalog.schema.model import Stored, WriteCondition
 from sos.catalog.schema.results import Done, Rejection
 from sos.link import CoreLink
-from sos.link.path import LinkAddress
+from sos.link.address import LinkAddress
 from tests.support.cluster.cores import ROOT, CoreNode, Cores, put_command
 
 Test = Callable[[Cores, list[CoreLink]], Awaitable[None]]
@@ -142,7 +142,7 @@ async def _put_with_retries(link: CoreLink, key: str) -> object:
             continue
 
 
-def test_a_killed_leader_leaves_one_result_per_request(tmp_path: Path) -> None:
+def test_requests_apply_once_across_a_leader_crash(tmp_path: Path) -> None:
     """P4: requests in flight when the leader dies are resent with the same id and applied once."""
 
     async def test(cores: Cores, links: list[CoreLink]) -> None:

@@ -206,7 +206,7 @@ def test_copying_tags_requires_both_tagging_permissions(bucket: Bucket) -> None:
     assert (copy("plain"), copy("tagged")) == (200, 403)
 
 
-def test_who_may_add_objects_replaces_none_of_others(bucket: Bucket) -> None:
+def test_write_grant_cannot_replace_objects_of_other_owners(bucket: Bucket) -> None:
     """WRITE on a bucket covers new objects and the writer's own, for every kind of write.
 
     See the S3 User Guide, ACL overview.

@@ -28,7 +28,7 @@ from tests.support.cluster.objects import (
     content,
     get,
     get_settled,
-    is_sound,
+    has_intact_replica,
     make_bucket,
     put_ok,
     request,
@@ -37,7 +37,7 @@ from tests.support.cluster.objects import (
     wait_in_sync,
 )
 from tests.support.faults.capabilities import needs
-from tests.support.faults.corruption import rot_body
+from tests.support.faults.corruption import corrupt_inline_body
 from tests.support.faults.strace import injected
 from tests.support.s3.raw_client import Credentials, RawClient
 
@@ -103,9 +103,7 @@ def _cut(body: bytes, byte_range: str) -> bytes:
 
 
 @pytest.mark.parametrize("name", DAMAGES)
-def test_a_damaged_replica_is_answered_from_another_and_made_again(
-    cluster: Cluster, name: str
-) -> None:
+def test_corrupt_replica_is_read_from_a_peer_and_repaired(cluster: Cluster, name: str) -> None:
     """P7: the same response has the correct bytes, and the replica is quarantined and restored."""
     node, key = cluster.nodes[1], f"damaged-{name.replace(' ', '-')}"
     body = content(key, SIZE)
@@ -116,7 +114,7 @@ def test_a_damaged_replica_is_answered_from_another_and_made_again(
 
     _check_reads(node, key, body)
 
-    cluster.wait(lambda: is_sound(node, key), "the replica is restored")
+    cluster.wait(lambda: has_intact_replica(node, key), "the replica is restored")
     assert times_quarantined(node, path) == (0 if name == "deleted" else 1)
     wait_in_sync(cluster, node)
     _check_reads(node, key, body)
@@ -135,7 +133,7 @@ def test_unreadable_replica_is_read_from_a_peer(cluster: Cluster) -> None:
         _check_reads(node, key, body)
         assert injection.hits()
 
-    cluster.wait(lambda: is_sound(node, key), "the node has an intact replica")
+    cluster.wait(lambda: has_intact_replica(node, key), "the node has an intact replica")
     wait_in_sync(cluster, node)
 
 
@@ -157,7 +155,7 @@ def test_swapped_replicas_are_detected_and_repaired(cluster: Cluster) -> None:
     cluster.wait(
         lambda: (
             all(path.exists() for path in (first, second))
-            and all(is_sound(node, key) for key in bodies)
+            and all(has_intact_replica(node, key) for key in bodies)
         ),
         "both replicas are restored",
     )
@@ -172,10 +170,10 @@ def test_corrupt_single_block_blob_is_repaired(cluster: Cluster) -> None:
 
     assert get(node, "small", byte_range="0-9").body == body[:10]
     assert get(node, "small").body == body
-    cluster.wait(lambda: is_sound(node, "small"), "the replica is restored")
+    cluster.wait(lambda: has_intact_replica(node, "small"), "the replica is restored")
 
 
-def test_a_holder_with_a_bad_copy_serves_no_other_node_wrong_bytes(cluster: Cluster) -> None:
+def test_corrupt_replica_on_a_peer_never_reaches_the_client(cluster: Cluster) -> None:
     """P7: bytes from a peer are verified like local ones, and the read fails over in mid-stream."""
     reader, source = cluster.nodes[1], cluster.nodes[0]  # The reader tries this source first.
     body = content("peer", SIZE)
@@ -187,7 +185,10 @@ def test_a_holder_with_a_bad_copy_serves_no_other_node_wrong_bytes(cluster: Clus
 
     _check_reads(reader, "peer", body)
 
-    cluster.wait(lambda: is_sound(source, "peer") and is_sound(reader, "peer"), "both are restored")
+    cluster.wait(
+        lambda: has_intact_replica(source, "peer") and has_intact_replica(reader, "peer"),
+        "both are restored",
+    )
 
 
 def test_corruption_of_all_replicas_never_returns_wrong_bytes(cluster: Cluster) -> None:
@@ -314,7 +315,7 @@ def test_corrupt_inline_bodies_are_repaired_without_a_restart(
     for node, kept in zip(cluster.nodes, bodies, strict=True):
         (file,) = node.data.glob("catalog/*/data.mdb")
         for key in bodies.keys() - {kept}:
-            rot_body(file, bodies[key])
+            corrupt_inline_body(file, bodies[key])
     node = cluster.nodes[0]
     monkeypatch.setenv("SOS_ROOT_SECRET_KEY", ROOT_SECRET_KEY)
 
@@ -343,7 +344,7 @@ def test_corrupt_inline_bodies_are_repaired_at_startup(cluster: Cluster) -> None
     for node, body in zip(cluster.nodes, bodies.values(), strict=True):
         node.kill()
         (file,) = node.data.glob("catalog/*/data.mdb")
-        rot_body(file, body)
+        corrupt_inline_body(file, body)
 
     first, *others = cluster.nodes
     cluster.start_node(first)
@@ -366,7 +367,7 @@ def test_corrupt_inline_bodies_are_repaired_at_startup(cluster: Cluster) -> None
     check_all(cluster, bodies)
 
 
-def test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops(
+def test_corrupt_rows_are_read_from_a_peer_and_only_that_node_stops(
     cluster: Cluster,
 ) -> None:
     """P7: the response is correct, the node logs an error and stops, and its peers are

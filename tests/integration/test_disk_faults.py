@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from sos.admin.client import ask
+from sos.admin.client import send_request
 from sos.base.errors import EXIT_DISK
-from sos.config.model import Address
+from sos.net.address import Address
 from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster, TestNode
 from tests.support.cluster.objects import (
     KIB,
@@ -141,7 +141,7 @@ def _wait_for_exit(node: TestNode) -> None:
 
 
 @pytest.mark.parametrize("place", ["journal", "vote", "catalog", "blob file", "blob directory"])
-def test_a_failed_sync_ends_the_node_with_its_own_exit_code(cluster: Cluster, place: str) -> None:
+def test_failed_sync_stops_the_node_with_the_disk_exit_code(cluster: Cluster, place: str) -> None:
     """P19: the node acknowledges nothing after the failure, and the other nodes keep serving.
 
     The node checks its data when it restarts.
@@ -169,7 +169,7 @@ def test_a_failed_sync_ends_the_node_with_its_own_exit_code(cluster: Cluster, pl
     check_all(cluster, {"kept": SMALL, "meanwhile": LARGE})
 
 
-def test_after_one_error_a_node_scrubs_and_after_the_next_it_stays_down(tmp_path: Path) -> None:
+def test_node_scrubs_after_one_disk_error_and_stays_down_after_two(tmp_path: Path) -> None:
     """P19: after a second error, the node refuses to start for ten minutes unless overridden."""
     with Cluster(tmp_path, count=1, test_mode=False) as alone:
         (node,) = alone.nodes
@@ -193,7 +193,7 @@ def test_after_one_error_a_node_scrubs_and_after_the_next_it_stays_down(tmp_path
         make_bucket(node)
         put_ok(node, "kept", LARGE)
         admin = Address(host=node.host, port=node.admin_port)
-        ask(admin, "POST", "/scrub", body={}, root_secret_key=ROOT_SECRET_KEY)
+        send_request(admin, "POST", "/scrub", body={}, root_secret_key=ROOT_SECRET_KEY)
         alone.wait(last_pass, "a scrub pass has finished")
 
         fail()
@@ -211,7 +211,7 @@ def test_after_one_error_a_node_scrubs_and_after_the_next_it_stays_down(tmp_path
         check_all(alone, {"kept": LARGE})
 
 
-def test_a_leader_does_not_count_a_copy_that_its_disk_refuses(cluster: Cluster) -> None:
+def test_leader_does_not_count_an_entry_that_it_failed_to_sync(cluster: Cluster) -> None:
     """P12: one follower is paused, so the entry is durable only on the other follower."""
     leader, (away, _) = cluster.leader(), _followers(cluster)
 
@@ -243,7 +243,7 @@ def test_leader_with_a_slow_disk_is_replaced(cluster: Cluster) -> None:
     check_all(cluster, dict.fromkeys(acknowledged[:3] + acknowledged[-3:], SMALL))
 
 
-def test_a_leader_without_cpu_time_costs_no_write(cluster: Cluster) -> None:
+def test_writes_succeed_while_the_leader_is_starved_of_cpu(cluster: Cluster) -> None:
     """Writes succeed while the leader's core runs 10% of the time, with or without an election."""
     leader = cluster.leader()
     other = _followers(cluster)[0]

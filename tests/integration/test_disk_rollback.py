@@ -66,7 +66,7 @@ def _write(cluster: Cluster, count: int = 12) -> None:
         assert get(node, f"new{count - 1}").body == b"new"
 
 
-def test_a_running_member_tells_it(tmp_path: Path) -> None:
+def test_running_peer_detects_a_rollback(tmp_path: Path) -> None:
     """P16: a peer detects the rollback from acknowledged entries that the node has lost.
 
     The boot number is unchanged, as after restoring a snapshot of a running machine.
@@ -92,7 +92,9 @@ def test_a_running_member_tells_it(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("starts", [0, 2])
-def test_who_has_what_a_majority_forgot_ends_and_keeps_it(tmp_path: Path, starts: int) -> None:
+def test_node_with_writes_that_a_majority_lost_exits_and_keeps_them(
+    tmp_path: Path, starts: int
+) -> None:
     """P1: the node with the lost writes exits, and the rolled-back majority keeps serving.
 
     No command erases that node's data as a side effect. ``starts`` is the number of times that the
@@ -132,7 +134,7 @@ def test_who_has_what_a_majority_forgot_ends_and_keeps_it(tmp_path: Path, starts
             assert sum("the only copy" in why for why in reasons) == 1, number
 
 
-def test_disks_that_are_all_put_back_go_on_whoever_waits_outside(tmp_path: Path) -> None:
+def test_joining_node_does_not_block_a_rollback_of_all_members(tmp_path: Path) -> None:
     """A node that waits to join has seen a later state, but cannot stop the restored members."""
     with Cluster(tmp_path / "nodes", environment=_SHORT_WAITS) as cluster:
         _start(cluster)
@@ -153,7 +155,7 @@ def test_disks_that_are_all_put_back_go_on_whoever_waits_outside(tmp_path: Path)
         assert all(node.process is not None and node.process.poll() is None for node in members)
 
 
-def test_one_of_two_that_was_put_back_gets_all_again(tmp_path: Path) -> None:
+def test_rolled_back_member_of_two_catches_up(tmp_path: Path) -> None:
     """P1: the other member has the longer log and leads. Excluding either would lose the quorum."""
     with Cluster(tmp_path / "nodes", count=2, environment=_SHORT_WAITS) as cluster:
         _start(cluster)
@@ -170,7 +172,7 @@ def test_one_of_two_that_was_put_back_gets_all_again(tmp_path: Path) -> None:
             assert get(node, "new11").body == b"new"
 
 
-def test_an_accused_member_goes_once_the_others_can_do_without_it(tmp_path: Path) -> None:
+def test_rolled_back_member_is_replaced_once_the_others_have_a_quorum(tmp_path: Path) -> None:
     """P16: n1 refuses connections from n2, whose disk was rolled back, while n3 leads both.
 
     n2 must rejoin as a new incarnation. Otherwise the cluster would lose its quorum when n3 stops.

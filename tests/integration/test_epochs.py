@@ -127,7 +127,7 @@ def test_wiped_nodes_join_the_recovered_survivor(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("part", ["journal/*.seg", "identity"])
-def test_a_damaged_node_that_was_left_out_has_one_way_back(tmp_path: Path, part: str) -> None:
+def test_damaged_node_excluded_from_a_recovery_must_rejoin(tmp_path: Path, part: str) -> None:
     """P1: the node exits and must rejoin. It cannot form a second cluster or wipe itself.
 
     If its identity file is corrupt, the node reads its recovery epoch from the catalog.
@@ -157,7 +157,7 @@ def test_a_damaged_node_that_was_left_out_has_one_way_back(tmp_path: Path, part:
         assert get(damaged, "k").body == body
 
 
-def test_who_has_forgotten_its_epoch_follows_no_recovered_cluster(tmp_path: Path) -> None:
+def test_node_with_unknown_epoch_does_not_join_a_recovered_cluster(tmp_path: Path) -> None:
     """P1: the node waits for an operator, because it may hold the only copy of some writes.
 
     Without its epoch, the node cannot determine whether the recovery excluded it.
@@ -181,7 +181,7 @@ def test_who_has_forgotten_its_epoch_follows_no_recovered_cluster(tmp_path: Path
         assert not (damaged.data / "quarantine").exists()
 
 
-def test_who_missed_the_newest_member_begins_no_epoch(tmp_path: Path) -> None:
+def test_recovery_cannot_start_on_a_node_that_missed_the_newest_member(tmp_path: Path) -> None:
     """P1: `sos recover` refuses a directory that is older than that of a member unknown to it."""
     with Cluster(tmp_path) as cluster:
         cluster.start()

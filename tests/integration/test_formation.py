@@ -16,11 +16,12 @@ from sos.catalog.schema import codec
 from sos.catalog.schema.model import FormationRecord
 from sos.cluster.bootstrap import formation
 from sos.cluster.bootstrap.formation import form
-from sos.cluster.bootstrap.formation_messages import Prepare, Report, decode
-from sos.cluster.bootstrap.formation_record import Founder
+from sos.cluster.bootstrap.formation_messages import FormationReport, Prepare, decode
+from sos.cluster.bootstrap.formation_record import FormationConfig
 from sos.cluster.bootstrap.identity import DataDirectory, Empty, Formed, Prepared
-from sos.config.loader import Seed, parse_address
+from sos.config.parsers import Seed
 from sos.host.disk import SystemDisk
+from sos.net.address import parse_address
 from sos.raft.transport.boot_numbers import PeerBoots
 from sos.raft.transport.handshake import LocalIdentity
 from sos.raft.transport.node_transport import NodeTransport
@@ -90,7 +91,7 @@ class Member:
             form(
                 transport=self.transport,
                 directory=directory,
-                founder=Founder(
+                founder=FormationConfig(
                     name=self.name,
                     seeds=self.seeds,
                     blob_address=f"127.0.0.1:{self.port + 1}",
@@ -359,15 +360,15 @@ def test_a_node_wiped_while_others_are_prepared_starts_a_higher_round(
 
 def test_a_declined_prepare_is_retried(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A node declines until it learns that an incarnation is gone, so the proposer must retry."""
-    heard = formation.Formation.on_message
-    held: list[tuple[formation.Formation, str, bytes]] = []
+    heard = formation.FormationDriver.on_message
+    held: list[tuple[formation.FormationDriver, str, bytes]] = []
     declined: list[str] = []
     is_late = True
 
-    def late(self: formation.Formation, peer: str, payload: bytes, /) -> None:
+    def late(self: formation.FormationDriver, peer: str, payload: bytes, /) -> None:
         message = decode(payload)
         if is_late and self._founder.name == "n3":
-            if isinstance(message, Report) and peer[:3] == "n2@":
+            if isinstance(message, FormationReport) and peer[:3] == "n2@":
                 held.append((self, peer, payload))
                 return
             if isinstance(message, Prepare):
@@ -382,7 +383,7 @@ def test_a_declined_prepare_is_retried(tmp_path: Path, monkeypatch: pytest.Monke
         await until(lambda: all(m.task is not None and m.task.done() for m in members), "all dead")
         await members[1].wipe()
         await _stop(*members)
-        monkeypatch.setattr(formation.Formation, "on_message", late)
+        monkeypatch.setattr(formation.FormationDriver, "on_message", late)
         for member in members:
             await member.start()
         # n1 asks at the start of the round and again when n2 has promised. After that, only the

@@ -233,7 +233,7 @@ def test_a_disk_without_a_free_inode_is_full(cluster: Cluster) -> None:
     assert _pids(cluster) == before
 
 
-def test_a_full_disk_at_start_is_a_message_and_an_exit_code(cluster: Cluster) -> None:
+def test_full_disk_at_startup_gives_a_message_and_an_exit_code(cluster: Cluster) -> None:
     """The node exits without a traceback or signal, and does not mistake the error for corruption.
 
     Once space is freed, the node starts with all its data.
@@ -294,7 +294,7 @@ def test_node_whose_disk_fills_during_a_write_restarts_when_space_is_freed(
         assert not (node.data / "blobs" / "disk-errors").exists()
 
 
-def test_nobody_is_replaced_by_a_member_without_room(tmp_path: Path) -> None:
+def test_replacement_waits_while_the_new_member_lacks_space(tmp_path: Path) -> None:
     """P12: the old member stays while it has the only replicas of blobs that the new one lacks."""
     large = content("large", 12 * MIB)
     with ExitStack() as stack:

@@ -62,7 +62,7 @@ def _growth_by_overwrites(node: TestNode) -> int:
 
 
 @pytest.mark.parametrize("how", [signal.SIGSTOP, signal.SIGKILL], ids=["stopped", "killed"])
-def test_a_gateway_that_never_ends_its_read_pins_no_pages(cluster: Cluster, how: int) -> None:
+def test_abandoned_read_transaction_pins_no_pages(cluster: Cluster, how: int) -> None:
     """P18: the gateway is replaced, and the catalog reuses pages instead of growing with each
     write.
     """
@@ -113,7 +113,7 @@ def test_a_gateway_that_hangs_is_replaced(cluster: Cluster) -> None:
     assert get_settled(node, "key").body == _INLINE
 
 
-def test_reads_go_on_while_the_catalog_grows(cluster: Cluster) -> None:
+def test_reads_continue_while_the_catalog_grows(cluster: Cluster) -> None:
     """A gateway reads rows from pages far beyond the size that the file had when it was opened."""
     (node,) = cluster.nodes
     pid, before = node.children()["gateway-0"], _catalog_bytes(node)
@@ -129,7 +129,7 @@ def test_reads_go_on_while_the_catalog_grows(cluster: Cluster) -> None:
     assert node.children()["gateway-0"] == pid
 
 
-def test_a_link_that_breaks_at_any_message_swaps_once(cluster: Cluster) -> None:
+def test_conditional_put_applies_once_wherever_the_link_breaks(cluster: Cluster) -> None:
     """P4, P8: a conditional PUT that was evaluated twice would see its own ETag and fail."""
     (node,) = cluster.nodes
     kinds = (Kind.PROPOSE, Kind.RESULTS, Kind.BARRIER, Kind.BARRIER_PASSED)
@@ -151,4 +151,4 @@ def test_a_link_that_breaks_at_any_message_swaps_once(cluster: Cluster) -> None:
             found = get_settled(node, "key")
 
             assert (swapped.status, found.body) == (200, body)
-            assert relay.has_struck, plan
+            assert relay.has_fired, plan

@@ -71,7 +71,7 @@ def test_wiped_first_node_does_not_form_a_second_cluster(tmp_path: Path) -> None
         check_all(cluster, stored)
 
 
-def test_a_node_with_a_cluster_of_its_own_is_told_how_to_join(tmp_path: Path) -> None:
+def test_node_of_another_cluster_gets_advice_on_joining(tmp_path: Path) -> None:
     """A node that was first started alone by mistake keeps serving its own data despite `--join`.
 
     Both its status and `sos member add` explain how to join.
@@ -132,7 +132,7 @@ def test_wildcard_listener_advertises_its_seed_address(tmp_path: Path, count: in
         ]
 
 
-def test_a_member_started_elsewhere_is_warned_of(tmp_path: Path) -> None:
+def test_status_warns_of_a_member_at_an_unregistered_address(tmp_path: Path) -> None:
     """The moved member reaches its peers, so the cluster looks healthy.
 
     The peers cannot connect to the member, however, and two such members could not elect a leader.

@@ -20,9 +20,9 @@ from sos.catalog.schema.commands import CreateBucket
 from sos.catalog.schema.model import AccessKeyId, BlobId
 from sos.catalog.schema.results import Done, Rejection
 from sos.link import CoreLink, NodeState
-from sos.link.path import LinkAddress
+from sos.link.address import LinkAddress
 from sos.link.protocol import Answer, FrameBuffer, Kind, encode_frame, encode_state
-from sos.link.server import Connection, LinkHandler, LinkServer
+from sos.link.server import GatewayConnection, LinkHandler, LinkServer
 
 COMMAND = CreateBucket(access_key=AccessKeyId("a"), bucket="bucket", created_ms=1)
 OK = encode_result(Done())
@@ -363,7 +363,7 @@ def test_each_replica_report_gets_its_own_answer(tmp_path: Path) -> None:
     _run(tmp_path, test)
 
 
-def test_a_link_that_ends_before_its_hello_is_made_again(tmp_path: Path) -> None:
+def test_a_link_that_closes_before_its_hello_reconnects(tmp_path: Path) -> None:
     """P17: on uvloop, the first socket must not close the descriptor that the second one reuses."""
 
     class HangsUpOnce(LinkAddress):
@@ -395,9 +395,9 @@ def test_a_link_that_ends_before_its_hello_is_made_again(tmp_path: Path) -> None
 class Porter:
     """A minimal core for a gateway that only sends its hello."""
 
-    def on_gateway(self, connection: Connection) -> None: ...
+    def on_gateway(self, connection: GatewayConnection) -> None: ...
 
-    def on_gateway_lost(self, connection: Connection) -> None: ...
+    def on_gateway_lost(self, connection: GatewayConnection) -> None: ...
 
 
 def test_a_gateway_reconnects_if_its_pid_cannot_be_read(

@@ -21,7 +21,7 @@ from tests.support.cluster.objects import (
     check_disk,
     content,
     get,
-    is_sound,
+    has_intact_replica,
     make_bucket,
     put_ok,
     times_quarantined,
@@ -68,7 +68,7 @@ def test_replica_is_restored_if_the_gateway_dies_after_quarantine(cluster: Clust
     until(lambda: times_quarantined(node, path) > 0, "the corrupt replica is quarantined", 10)
     os.kill(gateway, signal.SIGKILL)
 
-    cluster.wait(lambda: is_sound(node, key), "the replica is restored")
+    cluster.wait(lambda: has_intact_replica(node, key), "the replica is restored")
     wait_in_sync(cluster, node)
     check_disk(node)
 
@@ -102,7 +102,7 @@ def test_replica_quarantined_without_a_leader_is_restored(cluster: Cluster) -> N
         until(lambda: times_quarantined(node, path) > 0, "the corrupt replica is quarantined", 10)
         until(lambda: "service.holders.unreported" in node.log_tail(200), "a report failed", 20)
 
-    cluster.wait(lambda: is_sound(node, key), "the replica is restored")
+    cluster.wait(lambda: has_intact_replica(node, key), "the replica is restored")
     wait_in_sync(cluster, node)
     check_disk(node)
 

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from sos.admin.client import ask
+from sos.admin.client import send_request
 from sos.base.clock import SystemClock, SystemIds
 from sos.cluster.recovery.force_recover import listed_members
 from sos.cluster.recovery.rebuild import rejoin_empty
-from sos.config.loader import Address
 from sos.host.disk import SystemDisk
+from sos.net.address import Address
 from tests.support.cluster.membership import (
     Load,
     address_of,
@@ -85,9 +85,11 @@ def _check_authentication(node: TestNode) -> None:
         Address(host="127.0.0.1", port=node.admin_port),
         {"action": "remove", "name": "n1"},
     )
-    assert ask(admin, "POST", "/member", body=change).status == 403
-    assert ask(admin, "POST", "/member", body=change, root_secret_key="another").status == 403
-    invalid = ask(admin, "POST", "/member", body={}, root_secret_key=ROOT_SECRET_KEY)
+    assert send_request(admin, "POST", "/member", body=change).status == 403
+    assert (
+        send_request(admin, "POST", "/member", body=change, root_secret_key="another").status == 403
+    )
+    invalid = send_request(admin, "POST", "/member", body={}, root_secret_key=ROOT_SECRET_KEY)
     assert (invalid.status, invalid.body) == (
         400,
         {"error": "action is add, remove, replace or move"},
@@ -113,7 +115,7 @@ def _add_manually(cluster: Cluster, first: TestNode) -> None:
     cluster.wait_ready()
 
 
-def test_a_member_that_restarts_takes_no_blobs_with_it(tmp_path: Path) -> None:
+def test_member_with_the_only_replica_is_not_removed_silently(tmp_path: Path) -> None:
     """An unreachable member with the only replica of a blob is removed only with ``--lost N``."""
     with Cluster(tmp_path) as cluster:
         cluster.start()

@@ -60,7 +60,7 @@ def _is_stopped(pid: int) -> bool:
     return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "T"
 
 
-def test_a_follower_shows_at_once_what_the_leader_acknowledged(cluster: Cluster) -> None:
+def test_follower_reads_the_latest_acknowledged_write(cluster: Cluster) -> None:
     """P8: a follower applies lazily, so its view is stale whenever a read arrives."""
     leader, followers = _roles(cluster)
     for number in range(40):
@@ -68,7 +68,7 @@ def test_a_follower_shows_at_once_what_the_leader_acknowledged(cluster: Cluster)
         assert get_settled(followers[number % 2], "fresh").body == b"%d" % number
 
 
-def test_one_copy_is_no_write(cluster: Cluster) -> None:
+def test_write_needs_a_quorum_of_replicas(cluster: Cluster) -> None:
     """P12: the log has a quorum, but the blob does not."""
     leader, followers = _roles(cluster)
     with ExitStack() as stack:
@@ -77,7 +77,7 @@ def test_one_copy_is_no_write(cluster: Cluster) -> None:
         assert put(leader, "alone", _BLOB, timeout_s=3.0) != 200
 
 
-def test_one_log_is_no_write(cluster: Cluster) -> None:
+def test_write_needs_a_quorum_of_logs(cluster: Cluster) -> None:
     """P1, P12: an inline body needs no blob replicas, but its log entry still needs a quorum."""
     leader, followers = _roles(cluster)
     with ExitStack() as stack:
@@ -86,7 +86,7 @@ def test_one_log_is_no_write(cluster: Cluster) -> None:
         assert put(leader, "alone", b"small", timeout_s=2.0) != 200
 
 
-def test_a_leader_that_has_just_heard_its_majority_asks_again(cluster: Cluster) -> None:
+def test_leader_confirms_its_quorum_for_every_read(cluster: Cluster) -> None:
     """P8, P15: the leader has no lease, because the others may have elected a new leader."""
     leader, followers = _roles(cluster)
     put_ok(leader, "lease", b"old")
@@ -96,7 +96,7 @@ def test_a_leader_that_has_just_heard_its_majority_asks_again(cluster: Cluster) 
         assert get(leader, "lease").status == 503
 
 
-def test_the_sweep_takes_neither_the_named_nor_the_young(tmp_path: Path) -> None:
+def test_sweep_keeps_referenced_and_recent_blobs(tmp_path: Path) -> None:
     """P13: GC removes only unreferenced blobs whose upload began below the watermark.
 
     All three files have the same content.

@@ -15,7 +15,7 @@ from sos.base.clock import SystemClock, SystemIds
 from sos.base.errors import EXIT_DAMAGE, EXIT_SHORT, StartRefused
 from sos.catalog.schema.codec import encode_formation
 from sos.cluster.bootstrap.identity import DataDirectory, read_identity
-from sos.cluster.recovery.quarantine import Note, leave_note
+from sos.cluster.recovery.quarantine import DamageNote, leave_note
 from sos.cluster.recovery.rebuild import rejoin_empty
 from sos.host.disk import SystemDisk
 from sos.raft.log.format import parse_progress
@@ -111,7 +111,7 @@ def _wait_three_voters(cluster: Cluster) -> None:
     ],
     ids=["journal", "catalog", "rolled back"],
 )
-def test_a_damaged_part_is_put_aside_and_healed(
+def test_damaged_part_is_quarantined_and_rebuilt(
     cluster: Cluster, number: int, damage: Callable[[TestNode], None], fragment: str
 ) -> None:
     """P7, P16: the node gets a new incarnation, keeps its blobs and serves all objects again.
@@ -169,7 +169,7 @@ def _has_recovered(node: TestNode) -> bool:
     return status is not None and not any("sos recover" in line for line in status["warnings"])
 
 
-def test_the_last_one_of_three_members_is_never_emptied(tmp_path: Path) -> None:
+def test_last_remaining_member_is_never_emptied(tmp_path: Path) -> None:
     """P1: the current member list, not a past one, decides whether peers can rebuild a node.
 
     The node's remaining data is used once the operator runs `sos recover`.
@@ -204,14 +204,14 @@ def test_the_last_one_of_three_members_is_never_emptied(tmp_path: Path) -> None:
         assert get(first, "k").body == b"only here"
 
 
-def test_a_member_that_is_damaged_again_is_not_taken_for_the_only_one(tmp_path: Path) -> None:
+def test_member_damaged_twice_is_not_treated_as_the_sole_member(tmp_path: Path) -> None:
     """Following the advice for a sole member would split a cluster whose peers are unreachable."""
     cores = Cores(tmp_path, count=1)
     (node,), disk, ids = cores.nodes, SystemDisk(), SystemIds()
     path, now_ms = str(node.data), SystemClock().wall_ms()
     DataDirectory.create(disk, path, name="n1", ids=ids)
     back = DataDirectory.renew(disk, path, name="n1", ids=ids, wall_ms=now_ms, why="the first")
-    leave_note(disk, path, Note(incarnation=back.identity.incarnation, why="the second"))
+    leave_note(disk, path, DamageNote(incarnation=back.identity.incarnation, why="the second"))
     with cores:
         assert node.process is not None
         assert node.process.wait(timeout=20) == EXIT_DAMAGE
@@ -297,7 +297,7 @@ def test_a_damaged_majority_waits_and_loses_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("missed", [1, 20])
-def test_who_has_only_its_catalog_brings_the_others_up_to_date(tmp_path: Path, missed: int) -> None:
+def test_survivor_without_a_log_updates_its_peers_by_snapshot(tmp_path: Path, missed: int) -> None:
     """The log is recreated, and a peer that lacks earlier entries gets a catalog snapshot."""
     with Cluster(tmp_path) as cluster:
         cluster.start()

@@ -74,7 +74,7 @@ def _check_accepts_no_write(node: TestNode) -> None:
     assert 200 not in answers
 
 
-def test_who_was_left_out_never_serves_again(tmp_path: Path) -> None:
+def test_nodes_excluded_from_a_recovery_never_serve_again(tmp_path: Path) -> None:
     """P10: a majority from the old epoch exits on learning of the recovery.
 
     These nodes also refuse to start while the survivor is down. They serve again only after the

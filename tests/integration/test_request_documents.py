@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from sos.s3.routing.target import S3Settings
+from sos.s3.settings import S3Settings
 from tests.support.s3.endpoint import serve
 
 RULE = "<Rule><Status>Enabled</Status>{}<Expiration><Days>7</Days></Expiration></Rule>"

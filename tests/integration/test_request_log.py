@@ -8,7 +8,7 @@ import boto3
 import pytest
 
 from sos.base.telemetry import log
-from sos.s3.routing.target import S3Settings
+from sos.s3.settings import S3Settings
 from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, serve
 from tests.support.s3.raw_client import Credentials, RawClient
 

@@ -5,11 +5,11 @@ import shutil
 
 from click.testing import CliRunner
 
-from sos.admin.client import ask
+from sos.admin.client import send_request
 from sos.cli.commands import sos
 from sos.config import root_keys_file
-from sos.config.loader import Address
 from sos.config.root_keys_file import RootPair
+from sos.net.address import Address
 from tests.integration.test_cli import _sos as run_process
 from tests.integration.test_limited_keys import client, denied
 from tests.support.cluster.nodes import CLUSTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
@@ -31,7 +31,7 @@ def rotate(node, flags="", **variables):
 
 def post(node, path, pair, **body):
     address = Address(host="127.0.0.1", port=node.admin_port)
-    return ask(address, "POST", path, body=body, root_secret_key=pair.secret_key)
+    return send_request(address, "POST", path, body=body, root_secret_key=pair.secret_key)
 
 
 def give(node, pair):

@@ -40,7 +40,7 @@ def eventually(condition: Callable[[], bool], seconds: float = 10.0) -> None:
         pause.wait(0.02)
 
 
-def test_continue_is_sent_only_when_nothing_stands_against_the_body(client: RawClient) -> None:
+def test_continue_is_sent_only_after_the_early_checks_pass(client: RawClient) -> None:
     """100 follows all checks that need no body. A refusal comes at once and closes the connection.
 
     See RFC 9110, 10.1.1.

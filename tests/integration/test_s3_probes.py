@@ -9,7 +9,7 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from sos.s3.routing.target import S3Settings
+from sos.s3.settings import S3Settings
 from tests.support.cluster.nodes import Cluster
 from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, serve
 

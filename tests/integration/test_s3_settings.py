@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from sos.s3.routing.target import S3Settings
+from sos.s3.settings import S3Settings
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
 from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, serve
 from tests.support.s3.raw_client import Credentials, RawClient, RawResponse, Signer

@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from sos.admin.client import ask
+from sos.admin.client import send_request
 from sos.cli.doctor import Finding, Severity, diagnose
-from sos.config.model import Address
+from sos.net.address import Address
 from tests.support.cluster.membership import replace, run_sos
 from tests.support.cluster.nodes import REPOSITORY, ROOT_SECRET_KEY, Cluster, TestNode, is_alive
 from tests.support.cluster.objects import (
@@ -24,7 +24,6 @@ from tests.support.cluster.objects import (
     blob_file,
     blob_of,
     check_all,
-    check_sound,
     content,
     enable_versioning,
     get,
@@ -32,6 +31,7 @@ from tests.support.cluster.objects import (
     metric,
     put_ok,
     request,
+    verify_replica,
     wait_in_sync,
 )
 
@@ -39,7 +39,7 @@ from tests.support.cluster.objects import (
 def _post_with_wrong_key(node: TestNode) -> int:
     """Send POST /scrub signed with a wrong key, and return the status."""
     address = Address(host="127.0.0.1", port=node.admin_port)
-    return ask(address, "POST", "/scrub", body={}, root_secret_key="x" * 20).status
+    return send_request(address, "POST", "/scrub", body={}, root_secret_key="x" * 20).status
 
 
 POINTS = ("scrub.found", "scrub.put_away")
@@ -119,7 +119,7 @@ def test_every_kind_of_damage_is_found_and_repaired(cluster: Cluster) -> None:
     for node in cluster.nodes:
         assert metric(node, "sos_replicas_lost_total") >= rows[node.name]["found"]
         for key in bodies:
-            check_sound(node, blob_of(node, key))
+            verify_replica(node, blob_of(node, key))
     check_all(cluster, bodies)
     code, answer = _scrub(n1)
     assert code == 0
@@ -156,7 +156,7 @@ def test_scrub_reports_an_unreadable_replica(cluster: Cluster) -> None:
     assert not read_findings()
 
 
-def test_damage_on_all_members_is_listed_and_never_bytes(cluster: Cluster) -> None:
+def test_blob_corrupt_on_all_members_is_reported_and_never_served(cluster: Cluster) -> None:
     """Readers get an error, and every node reports the blob until the object is overwritten.
 
     The lost blob does not block a membership change.
@@ -219,7 +219,7 @@ def test_a_gateway_killed_in_the_middle_of_a_repair(cluster: Cluster, point: str
     code, answer = _scrub(cluster.nodes[0], "--now")
     assert (code, answer["problems"]) == (0, [])
     wait_in_sync(cluster, node)
-    check_sound(node, blob_of(node, point))
+    verify_replica(node, blob_of(node, point))
     check_all(cluster, {point: body})
 
 

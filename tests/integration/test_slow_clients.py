@@ -8,7 +8,7 @@ import pytest
 
 from sos.base.limits import KIB, MIB
 from sos.net.tls import tls_context
-from sos.s3.routing.target import S3Settings
+from sos.s3.settings import S3Settings
 from tests.support.s3.endpoint import serve
 from tests.support.s3.tls import make_certificate
 
@@ -34,10 +34,10 @@ def site(request, tmp_path_factory):
 @pytest.fixture
 def client(site, monkeypatch):
     monkeypatch.setattr("sos.s3.http.delivery.BODY_IDLE_S_MAX", IDLE_S)
-    monkeypatch.setattr("sos.s3.http.delivery._STEPS_MAX", 3)
+    monkeypatch.setattr("sos.s3.http.delivery.STEPS_MAX", 3)
     monkeypatch.setattr("sos.s3.http.request_body.BODY_IDLE_S_MAX", 2 * IDLE_S)
     monkeypatch.setattr("sos.s3.http.request_body.CLIENT_SLOW_S_MAX", IDLE_S)
-    monkeypatch.setattr("sos.s3.http.request_body._GATHER_S_MAX", IDLE_S / 4)
+    monkeypatch.setattr("sos.s3.http.request_body.GATHER_S_MAX", IDLE_S / 4)
     endpoint, trust = site
     with endpoint.client() as client:
         client.tls = trust

@@ -36,7 +36,7 @@ from tests.support.cluster.node_ports import (
     start_all,
     until,
 )
-from tests.support.faults.names import NAME, slow_names
+from tests.support.faults.names import NAME, stall_dns
 from tests.support.faults.simdisk import SimDisk
 
 Run = Callable[[Coroutine[None, None, None]], None]
@@ -281,7 +281,7 @@ def test_refusals_are_reported_on_both_sides(changes: dict[str, object], code: R
 
 
 @pytest.mark.parametrize("dials", ["behind", "recovered"])
-def test_both_sides_name_the_one_that_stayed_behind(dials: str) -> None:
+def test_both_sides_name_the_node_that_missed_a_recovery(dials: str) -> None:
     """The advice is to wipe a node, so it must name the same node whichever side dialed."""
 
     async def scenario() -> None:
@@ -737,7 +737,7 @@ def test_an_address_that_came_too_late_serves_the_next_attempt(
     connection.
     """
     monkeypatch.setattr(dialing, "PEER_CONNECT_S_MAX", 0.5)
-    turns = slow_names(monkeypatch)
+    turns = stall_dns(monkeypatch)
 
     async def scenario() -> None:
         one, two = make_node("n1"), make_node("n2")

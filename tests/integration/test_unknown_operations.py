@@ -5,7 +5,7 @@ import urllib.request
 
 import pytest
 
-from sos.s3.routing.target import S3Settings
+from sos.s3.settings import S3Settings
 from tests.support.s3.endpoint import serve
 
 _NUMBERS = itertools.count()

@@ -62,7 +62,7 @@ def _lists(cluster: Cluster) -> list[list[str]]:
     return [found[index] for index in sorted(found)]
 
 
-def test_a_wiped_node_heals_itself(tmp_path: Path) -> None:
+def test_wiped_node_is_rebuilt_automatically(tmp_path: Path) -> None:
     """P8, P12, P16: two log entries replace a wiped member. Its old incarnation is refused.
 
     The second part covers the dangerous case: A and B commit a write, B is wiped, and A goes down.

@@ -54,7 +54,7 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> tuple[BlobFiles, Path]:
 
 @settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(size=SIZES, data=st.data())
-def test_any_range_and_any_damage(
+def test_range_read_never_returns_corrupt_bytes(
     files: tuple[BlobFiles, Path], size: int, data: st.DataObject
 ) -> None:
     """P7: a range read returns the right bytes. After any byte is corrupted, it may also fail."""

@@ -248,7 +248,7 @@ def entries_of(page: KeyPage) -> list[tuple[str, bool]]:
     after="",
     limit=1,
 )
-def test_a_page_is_rule_6_1(
+def test_page_matches_the_reference_listing(
     keys: set[str], prefix: str, delimiter: str, after: str, limit: int
 ) -> None:
     """P6: a page is the first entries after the position, including common prefixes."""

@@ -29,7 +29,7 @@ from sos.catalog.schema.commands import Command, PutBucketSetting
 from sos.catalog.schema.model import BlobId, Body, BucketSetting
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.reader import CatalogReader
-from tests.support.faults.corruption import write_over
+from tests.support.faults.corruption import overwrite_bytes
 from tests.support.faults.pages import free_number, free_root
 from tests.support.samples.catalog import (
     NODES,
@@ -100,7 +100,7 @@ def _answers(catalog: Path, count: int) -> Iterator[bool]:
             yield listed(prefix="", delimiter="/").common_prefixes == folders
 
 
-def test_a_rotten_key_hides_no_object(tmp_path: Path) -> None:
+def test_corrupt_key_hides_no_object(tmp_path: Path) -> None:
     """P7: a corrupt key in a leaf or branch never yields "no such key", and a start detects it."""
     count = 150
     store, log = CatalogStore.create(tmp_path, formation()), Log()
@@ -124,7 +124,7 @@ def test_a_rotten_key_hides_no_object(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("body", [blob_body, inline_body])
-def test_a_rotten_key_hides_no_blob(tmp_path: Path, body: Callable[[int], Body]) -> None:
+def test_corrupt_key_hides_no_blob(tmp_path: Path, body: Callable[[int], Body]) -> None:
     """P13: the GC deletes a blob that has no row, so a corrupt key must not hide the row."""
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(store, log, create_bucket(), *(put(_name(number), body(number)) for number in range(9)))
@@ -203,7 +203,7 @@ def test_corrupt_request_result_expires_harmlessly(
     with store.view() as view:
         # No search ends next to this row.
         _, (_, value), _ = view.scan_rows(keys.REQUEST, keys.REQUEST)
-    write_over(store.file, value, value[:-1] + bytes([value[-1] ^ 1]))
+    overwrite_bytes(store.file, value, value[:-1] + bytes([value[-1] ^ 1]))
 
     with closing(store):
         run(store, log, put("first"))

@@ -171,7 +171,7 @@ def check_against_model(view: View, model: Model) -> None:
     for node in NODES[:3]:
         owed = {row.blob: row.size_bytes for row in view.owed(node, limit=1000)}
         assert owed == model.owed(node)
-        copies = view.member_copies(node)
+        copies = view.member_replicas(node)
         assert copies is not None
         assert (copies.blobs_owed, copies.bytes_owed) == (len(owed), sum(owed.values()))
     forgotten = [(row.index, row.blob) for row in view.forgotten(limit=1000)]

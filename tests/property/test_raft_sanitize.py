@@ -45,7 +45,7 @@ def append_cases(draw: st.DrawFn) -> tuple[Log, int, Append, list[int]]:
 
 
 @given(append_cases())
-def test_a_verdict_keeps_what_matches_and_takes_the_rest(
+def test_append_keeps_matching_entries_and_replaces_the_rest(
     append_case: tuple[Log, int, Append, list[int]],
 ) -> None:
     """P1, P10: log matching holds after every append, and no matching entry is ever dropped."""

@@ -9,7 +9,7 @@ from typing import Any
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from sos.s3.access.policy import Effect, Question, parse_bucket_policy
+from sos.s3.access.policy import Effect, PolicyRequest, parse_bucket_policy
 from sos.s3.access.policy_conditions import Pattern
 
 BUCKET = "buk"
@@ -191,7 +191,7 @@ def test_policy_matches_the_naive_evaluator(
     policy = parse_bucket_policy(json.dumps(document).encode(), BUCKET)
     names = frozenset() if caller is None else frozenset({caller, NUMBERS[caller]})
 
-    effect = policy.evaluate(Question(names, action, f"{BUCKET}/{key}", context))
+    effect = policy.evaluate(PolicyRequest(names, action, f"{BUCKET}/{key}", context))
 
     expected = naive(document, caller, action, f"{BUCKET}/{key}", context)
     assert (None if effect is None else effect.value) == expected

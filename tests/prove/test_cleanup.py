@@ -28,7 +28,7 @@ def _run(url: str, *, bucket: str = "", clean_s_min: float = 60.0) -> Run:
     plan = Plan(
         endpoints=(parse_endpoint(url, ssl.create_default_context()),), bucket=bucket,
         seconds=1.0, rest_s=0.1, credentials=Credentials(access_key="a", secret_key="b"),
-        last_look_s_max=0.5, clean_s_min=clean_s_min,
+        final_read_s_max=0.5, clean_s_min=clean_s_min,
     )  # fmt: skip
     return Run(plan)
 
@@ -63,7 +63,7 @@ def test_cleanup_removes_all_versions() -> None:
     assert report.notes == ()
 
 
-def test_nothing_of_others_goes() -> None:
+def test_cleanup_keeps_unrelated_data() -> None:
     """Some stores ignore ``prefix``, so their listings include data that the run did not write."""
     store = VersionedStore()
     store.buckets["ours"] = {}
@@ -77,7 +77,7 @@ def test_nothing_of_others_goes() -> None:
     assert report.notes == ()
 
 
-def test_a_store_that_is_busy_now_and_then() -> None:
+def test_run_survives_occasional_503() -> None:
     """Every fifth request gets a 503. The run still completes and leaves nothing behind."""
     store, numbers = MemoryStore(), itertools.count(1)
 

@@ -8,12 +8,18 @@ from math import inf
 
 import pytest
 
-from sos.tools.prove.client import Answer, Connection, ConnectionLost, Credentials, Garbled
+from sos.tools.prove.client import (
+    Connection,
+    ConnectionLost,
+    Credentials,
+    HttpResponse,
+    InvalidResponse,
+)
 
 KEYS = Credentials(access_key="a", secret_key="b")
 
 
-async def _ask(pieces: list[bytes], answer_bytes_max: float = inf) -> Answer:
+async def _ask(pieces: list[bytes], answer_bytes_max: float = inf) -> HttpResponse:
     """Return the response from a server that sends ``pieces`` in order and then closes."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -61,13 +67,13 @@ def test_every_body_framing_is_read(answer: bytes) -> None:
 )
 def test_non_http_response_is_invalid(answer: bytes) -> None:
     """The error differs from that of a lost connection."""
-    with pytest.raises(Garbled):
+    with pytest.raises(InvalidResponse):
         asyncio.run(_ask([answer]))
 
 
 def test_oversized_response_is_invalid() -> None:
     """The client stops reading at its size limit, before memory runs out."""
-    with pytest.raises(Garbled):
+    with pytest.raises(InvalidResponse):
         asyncio.run(_ask([b"HTTP/1.1 200 OK\r\n\r\n", *[b"x" * 1000] * 20], 10_000))
 
 
@@ -77,7 +83,7 @@ def test_truncated_response_is_a_lost_connection() -> None:
         asyncio.run(_ask([b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhe"]))
 
     assert caught.value.sent
-    assert not isinstance(caught.value, Garbled)
+    assert not isinstance(caught.value, InvalidResponse)
 
 
 def test_http_1_0_connection_is_not_reused() -> None:

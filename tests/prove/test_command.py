@@ -102,7 +102,7 @@ def test_a_report_that_cannot_be_written_changes_no_verdict() -> None:
     assert "/dev/full cannot be written: No space left on device" in output
 
 
-def test_nobody_reads_what_it_prints(tmp_path: Path) -> None:
+def test_closed_stdout_does_not_change_the_exit_code(tmp_path: Path) -> None:
     """With `| head -1`, the exit code still follows the verdict, because 1 means a violation."""
     document = tmp_path / "report.json"
 
@@ -234,7 +234,7 @@ def test_local_run_injects_faults_and_cleans_up(tmp_path: Path) -> None:
 
 
 @pytest.mark.timeout(300)
-def test_nodes_that_are_cut_off_tell_no_lie(tmp_path: Path) -> None:
+def test_partitioned_nodes_stay_consistent(tmp_path: Path) -> None:
     """P1, P2, P8: checked from the client side only.
 
     ``scripts/mutants.py --layer prove`` injects three bugs that this test must detect.

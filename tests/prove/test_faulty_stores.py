@@ -19,9 +19,9 @@ from sos.tools.prove.html_report import render
 from sos.tools.prove.processes import free_ports
 from sos.tools.prove.properties import Property
 from sos.tools.prove.run import Plan, Report, Run
-from sos.tools.prove.s3 import Fate, Outcome, Store, parse_endpoint, xml_text
+from sos.tools.prove.s3 import Outcome, OutcomeKind, Store, parse_endpoint, xml_text
 from sos.tools.prove.text_report import verdict_on
-from sos.tools.prove.verdict import ANSWERS_MIN, Judge, Verdict
+from sos.tools.prove.verdict import ANSWERS_MIN, HistoryChecker, Verdict
 from tests.support.prove import faulty_stores
 from tests.support.prove.memory_store import Handler, MemoryStore, Request, Response, Server
 from tests.support.s3.tls import make_certificate
@@ -138,7 +138,7 @@ CASES = {
 
 
 async def _ask(
-    url: str, trusted: Path | None = None, is_enough: Callable[[Judge], bool] | None = None
+    url: str, trusted: Path | None = None, is_enough: Callable[[HistoryChecker], bool] | None = None
 ) -> Report:
     """Run for a few seconds or, if ``is_enough`` is given, until it returns true."""
     plan = Plan(
@@ -147,7 +147,7 @@ async def _ask(
         seconds=4.0 if is_enough is None else _SECONDS_MAX,
         is_enough=is_enough or (lambda _: False),
         rest_s=0.1,
-        last_look_s_max=0.5,
+        final_read_s_max=0.5,
     )
     return await Run(plan).run()
 
@@ -159,12 +159,12 @@ def reports() -> dict[str, Report]:
     async def ask(case: Case) -> Report:
         judged = set(Property) - case.unsupported - case.extras
 
-        def has_seen_all(judge: Judge) -> bool:
+        def has_seen_all(judge: HistoryChecker) -> bool:
             is_judged = all(judge.answers[one] >= ANSWERS_MIN for one in judged)
             is_judged &= bool(judge.joined) or Property.MULTIPART not in judged
             return is_judged and (not case.extras or bool(judge.broken() & case.extras))
 
-        def has_seen_rare_status(judge: Judge) -> bool:
+        def has_seen_rare_status(judge: HistoryChecker) -> bool:
             return case.rare_status in statuses and all(
                 judge.answers[one] for one in case.inconclusive
             )
@@ -240,7 +240,7 @@ def test_malformed_listing_is_rejected_quickly() -> None:
 
     page = asyncio.run(_list_once(faulty_stores.lists_garbage(MemoryStore())))
 
-    assert page.fate is Fate.UNKNOWN
+    assert page.fate is OutcomeKind.UNKNOWN
     assert time.process_time() - started < 2
 
 
@@ -276,7 +276,7 @@ def test_503_is_definite_only_if_the_endpoint_promises_it(refuses: bool) -> None
             finally:
                 store.close()
 
-    assert asyncio.run(put()).fate is (Fate.REFUSED if refuses else Fate.UNKNOWN)
+    assert asyncio.run(put()).fate is (OutcomeKind.REFUSED if refuses else OutcomeKind.UNKNOWN)
 
 
 def test_non_http_endpoint_is_inconclusive() -> None:
@@ -320,7 +320,7 @@ def test_unchecked_endpoint_makes_the_run_inconclusive(
             )
             plan = Plan(
                 endpoints=endpoints, credentials=Credentials(access_key="a", secret_key="b"),
-                rest_s=0.1, seconds=_SECONDS_MAX, last_look_s_max=0.5,
+                rest_s=0.1, seconds=_SECONDS_MAX, final_read_s_max=0.5,
                 is_enough=lambda judge: all(judge.answers[one] >= ANSWERS_MIN for one in Property),
             )  # fmt: skip
             return await Run(plan).run(), bad.url

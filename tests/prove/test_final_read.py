@@ -7,30 +7,30 @@ import ssl
 from dataclasses import replace
 
 from sos.tools.prove.client import Credentials
-from sos.tools.prove.explanation import tell
+from sos.tools.prove.explanation import explain_finding
 from sos.tools.prove.history import NONE, Kind, Op
 from sos.tools.prove.properties import Property, contradicts_writes
 from sos.tools.prove.run import Plan, Report, Run
 from sos.tools.prove.s3 import parse_endpoint
-from sos.tools.prove.verdict import Ruling, Verdict
+from sos.tools.prove.verdict import PropertyResult, Verdict
 from tests.support.prove import faulty_stores
 from tests.support.prove.memory_store import Handler, MemoryStore, Server
 
 
-def _judge(handler: Handler, second_look_s: float = 0.1) -> Report:
+def _judge(handler: Handler, reread_pause_s: float = 0.1) -> Report:
     async def judge() -> Report:
         async with Server(handler) as server:
             plan = Plan(
                 endpoints=(parse_endpoint(server.url, ssl.create_default_context()),),
                 credentials=Credentials(access_key="a", secret_key="b"),
-                seconds=1.5, rest_s=0.1, last_look_s_max=0.3, second_look_s=second_look_s,
+                seconds=1.5, rest_s=0.1, final_read_s_max=0.3, reread_pause_s=reread_pause_s,
             )  # fmt: skip
             return await Run(plan).run()
 
     return asyncio.run(judge())
 
 
-def _ruling(report: Report, one: Property) -> Ruling:
+def _ruling(report: Report, one: Property) -> PropertyResult:
     return next(ruling for ruling in report.rulings if ruling.property is one)
 
 
@@ -42,13 +42,13 @@ def test_missing_bucket_counts_as_lost_writes() -> None:
     assert violated == {Property.KEPT}, report.rulings
     finding = _ruling(report, Property.KEPT).finding
     assert finding is not None
-    assert "404 (no such bucket)" in tell(finding).summary
+    assert "404 (no such bucket)" in explain_finding(finding).summary
     assert report.notes == (), "nothing is left to remove"
 
 
 def test_briefly_missing_bucket_is_not_a_violation() -> None:
     """S3 may return NoSuchBucket for a while after a bucket is created."""
-    report = _judge(faulty_stores.loses_its_bucket(MemoryStore(), seconds=1.0), second_look_s=1.5)
+    report = _judge(faulty_stores.loses_its_bucket(MemoryStore(), seconds=1.0), reread_pause_s=1.5)
 
     assert Verdict.VIOLATED not in {one.verdict for one in report.rulings}, report.rulings
 
@@ -68,7 +68,7 @@ def test_final_read_that_contradicts_only_a_condition_is_repeated() -> None:
     """
     put = Op(id=1, kind=Kind.PUT, key="a", value="w1", answer="ok", called=0, returned=1)
     create = replace(put, id=2, kind=Kind.CONDITIONAL_PUT, value="w2", condition=NONE)
-    read = Op(id=3, kind=Kind.GET, key="a", answer="w1", called=2, returned=3, at_rest=True)
+    read = Op(id=3, kind=Kind.GET, key="a", answer="w1", called=2, returned=3, is_final_read=True)
 
     assert not contradicts_writes([put, create, read])
     assert contradicts_writes([put, create, replace(read, answer="w2")])

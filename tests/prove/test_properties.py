@@ -28,7 +28,7 @@ def test_repeated_complete_is_not_a_second_write() -> None:
         _complete(2, 1),
         _op(3, Kind.PUT, 2, value="w3"),
         _complete(4, 3),
-        replace(_op(5, Kind.GET, 10), answer="w3", at_rest=True),
+        replace(_op(5, Kind.GET, 10), answer="w3", is_final_read=True),
     ]
     assert find_culprit(ops) is None
     old = replace(_op(6, Kind.GET, 5), answer=None)

@@ -13,11 +13,11 @@ from functools import partial
 import pytest
 
 from sos.tools.prove.client import Credentials
-from sos.tools.prove.explanation import tell
+from sos.tools.prove.explanation import explain_finding
 from sos.tools.prove.properties import Property
 from sos.tools.prove.run import Plan, Report, Run
 from sos.tools.prove.s3 import parse_endpoint
-from sos.tools.prove.verdict import ANSWERS_MIN, Judge, Verdict
+from sos.tools.prove.verdict import ANSWERS_MIN, HistoryChecker, Verdict
 from tests.support.prove import faulty_stores, inconsistent_stores
 from tests.support.prove.memory_store import Handler, MemoryStore, Server
 
@@ -32,7 +32,7 @@ INCONSISTENT_STORES: dict[Property, Callable[[Handler], Handler]] = {
 }
 
 
-def _plan(url: str, is_enough: Callable[[Judge], bool], rest_s: float = 2.0) -> Plan:
+def _plan(url: str, is_enough: Callable[[HistoryChecker], bool], rest_s: float = 2.0) -> Plan:
     """Return a plan that runs until ``is_enough`` returns true, so that slow machines pass."""
     return Plan(
         endpoints=(parse_endpoint(url, ssl.create_default_context()),),
@@ -40,22 +40,22 @@ def _plan(url: str, is_enough: Callable[[Judge], bool], rest_s: float = 2.0) -> 
         seconds=_SECONDS_MAX,
         is_enough=is_enough,
         rest_s=rest_s,
-        second_look_s=_REREAD_PAUSE_S,
+        reread_pause_s=_REREAD_PAUSE_S,
     )
 
 
 async def _judge(
-    handler: Handler, is_enough: Callable[[Judge], bool], rest_s: float = 2.0
+    handler: Handler, is_enough: Callable[[HistoryChecker], bool], rest_s: float = 2.0
 ) -> Report:
     async with Server(handler) as server:
         return await Run(_plan(server.url, is_enough, rest_s)).run()
 
 
-def _has_seen_all(judge: Judge) -> bool:
+def _has_seen_all(judge: HistoryChecker) -> bool:
     return bool(judge.joined) and all(judge.answers[one] >= ANSWERS_MIN for one in Property)
 
 
-def _has_caught(broken: Property, judge: Judge) -> bool:
+def _has_caught(broken: Property, judge: HistoryChecker) -> bool:
     """Return whether the violation was found several times.
 
     A run reports its simplest finding, and about 1% of histories cannot be reduced to a short one.
@@ -117,7 +117,7 @@ def test_stale_final_read_is_not_a_lost_write() -> None:
 def test_applied_rejected_write_is_not_a_lost_write() -> None:
     """A DELETE gets a 403 and still takes effect. That does not count as a lost write."""
 
-    def is_enough(judge: Judge) -> bool:
+    def is_enough(judge: HistoryChecker) -> bool:
         return judge.unexplained >= 8
 
     report = asyncio.run(
@@ -129,7 +129,7 @@ def test_applied_rejected_write_is_not_a_lost_write() -> None:
     assert any(op.answer == "refused" for op in finding.violation.ops)
 
 
-def test_a_copy_that_was_never_made() -> None:
+def test_dropped_copy_is_a_lost_write() -> None:
     """An acknowledged copy must change its destination, even if its ETag is unpredictable."""
     store = inconsistent_stores.DropsCopies(MemoryStore(has_own_etags=True))
 
@@ -154,7 +154,7 @@ def test_a_copy_that_was_never_made() -> None:
         (inconsistent_stores.ListsUnwrittenKey, Property.LIST, "ghost, which was never written"),
     ],
 )
-def test_an_answer_that_is_wrong_by_itself(
+def test_invalid_response_is_a_violation_by_itself(
     store: Callable[[Handler], Handler], broken: Property, expected: str
 ) -> None:
     """These violations do not depend on the order of operations."""
@@ -162,7 +162,7 @@ def test_an_answer_that_is_wrong_by_itself(
 
     assert _of(report, Verdict.VIOLATED) == {broken}, report.rulings
     finding = next(one.finding for one in report.rulings if one.finding is not None)
-    assert expected in tell(finding).summary
+    assert expected in explain_finding(finding).summary
 
 
 def test_strict_mode_requires_404_for_conditional_delete_of_a_missing_key() -> None:

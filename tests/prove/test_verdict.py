@@ -13,7 +13,7 @@ from sos.tools.prove.history import UNMET, Kind, Op
 from sos.tools.prove.linearizability import Undecided, find_culprit
 from sos.tools.prove.properties import Property
 from sos.tools.prove.recording import Cell
-from sos.tools.prove.verdict import Judge, Verdict
+from sos.tools.prove.verdict import HistoryChecker, Verdict
 from sos.tools.prove.workload import Tally
 
 
@@ -26,7 +26,7 @@ _GET = _op(Kind.GET, "w1")
 _SWAP = _op(Kind.CONDITIONAL_PUT, "ok", value="w2", condition="w1")
 
 
-def _take(judge: Judge, *ops: Op, times: int = 30) -> None:
+def _take(judge: HistoryChecker, *ops: Op, times: int = 30) -> None:
     """Give the checker ``times`` histories in which ``ops`` run sequentially."""
     for _ in range(times):
         cell = Cell("any", "", ("a",), started=0.0)
@@ -36,13 +36,13 @@ def _take(judge: Judge, *ops: Op, times: int = 30) -> None:
         judge.take(cell)
 
 
-def _verdicts(judge: Judge, tally: Tally) -> dict[Property, Verdict]:
+def _verdicts(judge: HistoryChecker, tally: Tally) -> dict[Property, Verdict]:
     return {ruling.property: ruling.verdict for ruling in judge.rule(tally)}
 
 
 def test_frequent_violation_does_not_hide_a_later_one() -> None:
     """The frequent violation also leaves unrelated properties held."""
-    judge = Judge()
+    judge = HistoryChecker()
     _take(judge, _PUT, _GET, _SWAP)
     _take(judge, _PUT, _op(Kind.HEAD, None), times=100)
     _take(judge, _PUT, _SWAP, replace(_SWAP, value="w3"), times=1)
@@ -63,7 +63,7 @@ def test_frequent_violation_does_not_hide_a_later_one() -> None:
 )
 def test_operation_that_never_succeeded_is_inconclusive(one: Property, op: Op) -> None:
     """The operation responds correctly for a missing key, and fails whenever the key exists."""
-    judge = Judge()
+    judge = HistoryChecker()
     _take(judge, op, _PUT, _GET)
     tally = Tally(reasons=Counter({(op.kind, "etag" if op.condition else "", "500"): 30}))
 
@@ -82,7 +82,7 @@ def test_single_order_is_tried_when_the_search_is_too_large(
     monkeypatch.setattr(
         "sos.tools.prove.verdict.find_culprit", partial(find_culprit, expansions_max=20)
     )
-    judge, cell = Judge(), Cell("any", "", ("a",), started=0.0)
+    judge, cell = HistoryChecker(), Cell("any", "", ("a",), started=0.0)
     cell.ops = [replace(_PUT, id=n, returned=9, value=f"w{n}") for n in range(9)]
     for n, answer in ((10, "w4"), (11, last)):
         cell.ops.append(replace(_GET, id=n, called=n, returned=n + 0.5, answer=answer))
@@ -105,9 +105,9 @@ def test_violation_stands_when_its_classification_is_undecided(
         raise Undecided
 
     monkeypatch.setattr("sos.tools.prove.verdict.breaks_only_extras", too_hard)
-    judge = Judge()
-    _take(judge, _PUT, replace(_GET, at_rest=True))
-    _take(judge, _PUT, _op(Kind.GET, None, at_rest=True), times=1)
+    judge = HistoryChecker()
+    _take(judge, _PUT, replace(_GET, is_final_read=True))
+    _take(judge, _PUT, _op(Kind.GET, None, is_final_read=True), times=1)
 
     assert _verdicts(judge, Tally())[Property.KEPT] is Verdict.VIOLATED
 
@@ -115,10 +115,17 @@ def test_violation_stands_when_its_classification_is_undecided(
 @pytest.mark.parametrize("later", ["w1", None])
 def test_404_for_delete_of_an_existing_key_is_a_violation(later: str | None) -> None:
     """A 404 states that the key is absent, whatever a later read returns."""
-    judge = Judge()
+    judge = HistoryChecker()
     _take(judge, _op(Kind.DELETE, "404"), _PUT, _GET)
     assert not judge.broken()
 
-    _take(judge, _PUT, _GET, _op(Kind.DELETE, "404"), _op(Kind.GET, later, at_rest=True), times=1)
+    _take(
+        judge,
+        _PUT,
+        _GET,
+        _op(Kind.DELETE, "404"),
+        _op(Kind.GET, later, is_final_read=True),
+        times=1,
+    )
 
     assert Verdict.VIOLATED in _verdicts(judge, Tally()).values()

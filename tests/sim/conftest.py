@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.crash.calls import PATHS, Run
 from tests.support.node_sim.cluster import Cluster
-from tests.support.node_sim.schedule import listening
+from tests.support.node_sim.schedule import capturing_logs
 
 
 @pytest.fixture
@@ -23,7 +23,7 @@ def cluster_type() -> type[Cluster]:
 def run(cluster_type: type[Cluster]) -> Iterator[Run]:
     """A running three-node cluster. ``run.ask`` sends its requests to ``run.machine``."""
     run = Run(PATHS["put_elsewhere"], cluster_type=cluster_type)
-    with listening(run.cluster), closing(run.cluster):
+    with capturing_logs(run.cluster), closing(run.cluster):
         run.begin()
         run.cluster.keep_up(lambda: 0.2)
         yield run

@@ -11,17 +11,17 @@ import pytest
 from sos.base.errors import NotAllowed
 from sos.catalog.schema.model import ANONYMOUS, AccessKeyId, AccessKeyRecord, BucketSetting, Stored
 from sos.catalog.schema.results import Done
-from sos.node.gateway import UseCases
 from sos.s3.access.authorize import RequestAuthorization, SharedState
 from sos.s3.access.bucket_settings import REMOVED
 from sos.s3.access.rules_cache import RulesCache
 from sos.s3.auth.authenticate import ANONYMOUS_KEY
-from sos.service.requests import Found, PutRequest, Target
+from sos.service.requests import FoundObject, ObjectRef, PutRequest
+from sos.service.services import Services
 from sos.service.session import CatalogSession
 from tests.support.node_sim.clients import BUCKET, Body
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.faults import Injector
-from tests.support.node_sim.schedule import draw_faults, listening
+from tests.support.node_sim.schedule import capturing_logs, draw_faults
 from tests.support.s3.requests import find_operation, make_head
 from tests.support.samples.catalog import PLAIN
 
@@ -47,7 +47,7 @@ FAULTS: Final = frozenset(
         *("pause_gateway", "kill_node", "kill_core", "kill_gateway", "power_cut", "hand_over"),
     }
 )
-Ask = Callable[[UseCases, CatalogSession], Coroutine[Any, Any, Any]]
+Ask = Callable[[Services, CatalogSession], Coroutine[Any, Any, Any]]
 
 
 class FakeClient:
@@ -58,7 +58,7 @@ class FakeClient:
     tls_version = ""
     owner_id = "0a" * 32
 
-    def note_admitted(self) -> None:
+    def note_authenticated(self) -> None:
         pass
 
     @property
@@ -82,7 +82,7 @@ class Workload:
     def as_key(self, key: AccessKeyRecord, method: str, target: str, ask: Ask):
         """Wrap ``ask`` so that it runs in the session of an S3 request signed with ``key``."""
 
-        async def authorized(cases: UseCases) -> object:
+        async def authorized(cases: Services) -> object:
             client = FakeClient()
             shared = SharedState(client, self.cluster.machines["n1"].clock, RulesCache())
             headers = {"content-length": "0"} if method == "PUT" else {}
@@ -103,7 +103,7 @@ class Workload:
             gateway = world.load.choice(self.cluster.serving())
             answers = self.cluster.call(self.as_key(OWNER, method, target, ask), gateway)
             world.wait_for(lambda a=answers, g=gateway: bool(a) or g.loop.is_dead, ANSWER_S)
-            if answers and isinstance(answers[0], Done | Stored | Found):
+            if answers and isinstance(answers[0], Done | Stored | FoundObject):
                 return answers[0]
 
     def configure(self, setting: BucketSetting, document: bytes | None) -> None:
@@ -122,7 +122,7 @@ class Workload:
 
     def read(self) -> bytes | None:
         found = self.until_success("GET", f"/{BUCKET}/k", get(OWNER.access_key))
-        assert isinstance(found, Found)
+        assert isinstance(found, FoundObject)
         return found.data
 
     def run_round(self) -> None:
@@ -153,35 +153,35 @@ class Workload:
             work = put(ANONYMOUS, b"anonymous")
             self.cluster.call(self.as_key(ANONYMOUS_KEY, "PUT", f"/{BUCKET}/k", work))
 
-    async def _read_anonymously(self, cases: UseCases, session: CatalogSession) -> None:
+    async def _read_anonymously(self, cases: Services, session: CatalogSession) -> None:
         try:
             found = await get(ANONYMOUS)(cases, session)
         except NotAllowed:
             self.denied += 1
             return
-        if isinstance(found, Found):
+        if isinstance(found, FoundObject):
             self.seen.append(found.data or b"")
 
 
 def get(key: AccessKeyId) -> Ask:
     return lambda cases, session: cases.reader.find(
-        session, Target(key, BUCKET, "k"), with_body=True
+        session, ObjectRef(key, BUCKET, "k"), with_body=True
     )
 
 
 def put(key: AccessKeyId, data: bytes) -> Ask:
-    request = PutRequest(Target(key, BUCKET, "k"), PLAIN)
+    request = PutRequest(ObjectRef(key, BUCKET, "k"), PLAIN)
     return lambda cases, session: cases.objects.put(
-        session, request, Body(data, 0.0, tells_length=True)
+        session, request, Body(data, 0.0, declares_length=True)
     )
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_access_changes_at_one_moment_for_all_nodes(seed: int) -> None:
+def test_access_changes_take_effect_atomically_on_all_nodes(seed: int) -> None:
     """P2 for permissions: a revoked grant can neither read nor overwrite a later write."""
     cluster = Cluster(seed, gateways=1)
     try:
-        with listening(cluster):
+        with capturing_logs(cluster):
             _run(cluster, seed)
     finally:
         cluster.close()

@@ -26,10 +26,10 @@ from sos.node import startup
 from sos.raft.log.vote import VOTE_NAME
 from sos.service.requests import CreateUploadRequest
 from tests.support.crash.calls import PATHS, Run, _read, _target
-from tests.support.faults.corruption import rot_body, write_over
+from tests.support.faults.corruption import corrupt_inline_body, overwrite_bytes
 from tests.support.faults.simdisk import SimDisk
 from tests.support.node_sim.clients import BUCKET, Body, body_of, etag_of
-from tests.support.node_sim.schedule import listening
+from tests.support.node_sim.schedule import capturing_logs
 
 _BLOB_BYTES: Final = 20_000
 
@@ -242,7 +242,7 @@ def test_scrub_finds_a_lost_blob_that_was_restored(run: Run) -> None:
 
 def test_corrupt_part_is_reported_with_its_unfinished_upload(run: Run) -> None:
     """The part belongs to no object yet, and stays listed until that upload is aborted."""
-    target, body = _target("parts"), Body(body_of(1, _BLOB_BYTES), 0.0, tells_length=True)
+    target, body = _target("parts"), Body(body_of(1, _BLOB_BYTES), 0.0, declares_length=True)
     request = CreateUploadRequest(target, StoredHeaders(), None, composite=False)
     upload = run.ask(lambda cases: cases.uploads.create(cases.sessions.internal(), request)).upload
     found = run.ask(lambda cases: cases.uploads.find(cases.sessions.internal(), target, upload))
@@ -305,7 +305,7 @@ def test_short_writes_everywhere_corrupt_nothing(monkeypatch: pytest.MonkeyPatch
         machine.disk.takes = takes
     monkeypatch.setattr(os, "write", lambda fd, data: write(fd, some(data)))
     monkeypatch.setattr(os, "pwrite", lambda fd, data, offset: pwrite(fd, some(data), offset))
-    with listening(run.cluster), closing(run.cluster):
+    with capturing_logs(run.cluster), closing(run.cluster):
         run.begin()
         run.put("inline", 300)
         run.put("blocks", MIB + 1000)
@@ -390,7 +390,7 @@ def test_snapshot_installs_although_every_source_has_a_corrupt_inline_body() -> 
     """The transfer must not depend on a client read or a scrub to repair those bodies first."""
     run = Run(PATHS["install"])
     counts = run.cluster.world.counts
-    with listening(run.cluster), closing(run.cluster):
+    with capturing_logs(run.cluster), closing(run.cluster):
         run.begin()
         others = [one for one in run.cluster.machines.values() if one is not run.machine]
         for machine in others:
@@ -398,7 +398,7 @@ def test_snapshot_installs_although_every_source_has_a_corrupt_inline_body() -> 
         PATHS["install"].prepare(run)
         for number, machine in enumerate(others, 1):
             assert machine.store is not None
-            rot_body(machine.store.file, body_of(number, 5_000))
+            corrupt_inline_body(machine.store.file, body_of(number, 5_000))
 
         run.cluster.keep_up(lambda: 0.2)
         run.until(run.cluster.is_whole)
@@ -413,7 +413,7 @@ def test_node_with_a_corrupt_inline_body_is_in_sync_only_after_repair(
     run: Run, monkeypatch: pytest.MonkeyPatch, corrupt_bytes: int, *, is_repaired: bool
 ) -> None:
     """Otherwise a rolling restart would go on, and two members could be empty at once."""
-    monkeypatch.setattr("sos.workers.inline_repair._PASSES_MAX", 8)
+    monkeypatch.setattr("sos.workers.inline_repair.PASSES_MAX", 8)
     machine, body = run.machine, body_of(1, 3_000)
     run.put("key", len(body))
     run.until(run.cluster.is_whole)
@@ -421,7 +421,7 @@ def test_node_with_a_corrupt_inline_body_is_in_sync_only_after_repair(
     file, node = machine.store.file, machine.node_id
     machine.kill()
     machine.catalog.close()
-    write_over(file, body, bytes(byte ^ 1 for byte in body[:corrupt_bytes]))
+    overwrite_bytes(file, body, bytes(byte ^ 1 for byte in body[:corrupt_bytes]))
     probe(machine.catalog.directory, will_serve=True)
     machine.may_be_damaged, run.cluster.watch.is_static = True, False
 
@@ -444,20 +444,20 @@ def test_inline_repair_survives_a_failed_stat_of_its_marker(
             raise errors.pop()
         return stat(path, **options)
 
-    check_markers.note_rotten_bodies(catalog)
+    check_markers.note_corrupt_bodies(catalog)
     monkeypatch.setattr(os, "stat", fail_once)
 
     run.machine.kill_gateway(0)
 
     run.until(lambda: not errors)
-    assert run.cluster.world.wait_for(lambda: not check_markers.has_rotten_bodies(catalog), 5.0)
+    assert run.cluster.world.wait_for(lambda: not check_markers.has_corrupt_bodies(catalog), 5.0)
 
 
 def test_gateway_background_task_restarts_after_an_error(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """If the inline repair task ended at its first error, the node would stay out of sync."""
-    catalog, clear = run.machine.catalog.directory, check_markers.clear_rotten_bodies
+    catalog, clear = run.machine.catalog.directory, check_markers.clear_corrupt_bodies
     errors = [MemoryError()]
 
     def fail_once(directory: Path) -> None:
@@ -465,14 +465,14 @@ def test_gateway_background_task_restarts_after_an_error(
             raise errors.pop()
         clear(directory)
 
-    check_markers.note_rotten_bodies(catalog)
-    monkeypatch.setattr(check_markers, "clear_rotten_bodies", fail_once)
+    check_markers.note_corrupt_bodies(catalog)
+    monkeypatch.setattr(check_markers, "clear_corrupt_bodies", fail_once)
     monkeypatch.setattr("tests.support.node_sim.schedule.BUG_EVENTS", frozenset())
 
     run.machine.kill_gateway(0)
 
     run.until(lambda: not errors)
-    assert run.cluster.world.wait_for(lambda: not check_markers.has_rotten_bodies(catalog), 10.0)
+    assert run.cluster.world.wait_for(lambda: not check_markers.has_corrupt_bodies(catalog), 10.0)
 
 
 def _roll_back_catalog(run: Run, writes: int) -> None:

@@ -6,17 +6,17 @@ import pytest
 
 from sos.catalog.schema.model import AccessKeyId, Stored, WriteCondition
 from sos.catalog.schema.results import Rejection
-from sos.service.requests import Found, Invocation, PutRequest, Target
+from sos.service.requests import FoundObject, Invocation, ObjectRef, PutRequest
 from tests.sim.test_access import ANSWER_S, FAULTS
 from tests.support.node_sim.clients import BUCKET, Body
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.faults import Injector
-from tests.support.node_sim.schedule import draw_faults, listening
+from tests.support.node_sim.schedule import capturing_logs, draw_faults
 from tests.support.samples.catalog import PLAIN
 
 FAULTS_S = 10.0
 CALLS_MIN = 20
-COUNTER = Target(AccessKeyId(ACCESS_KEY), BUCKET, "counter")
+COUNTER = ObjectRef(AccessKeyId(ACCESS_KEY), BUCKET, "counter")
 
 
 def value(number):
@@ -61,7 +61,7 @@ class RetryingClient:
                 cases.sessions.internal(), COUNTER, condition, len(data), request.invocation
             )
             return refusal or await cases.objects.put(
-                cases.sessions.internal(), request, Body(data, 0.0, tells_length=True)
+                cases.sessions.internal(), request, Body(data, 0.0, declares_length=True)
             )
 
         return self.call(put)
@@ -76,7 +76,7 @@ def count_up(seed, *, sends_invocation_id):
     """Return the results of all increments, up to and including the first that fails."""
     cluster = Cluster(seed, gateways=1)
     try:
-        with listening(cluster):
+        with capturing_logs(cluster):
             world = cluster.world
             cluster.start()
             assert world.wait_for(cluster.is_serving, ANSWER_S)
@@ -99,7 +99,7 @@ def count_up(seed, *, sends_invocation_id):
                 if not isinstance(results[-1], Stored):
                     break
                 found = client.read()
-                assert isinstance(found, Found)
+                assert isinstance(found, FoundObject)
                 assert found.record.commit_index == results[-1].commit_index
                 world.run_for(0.2)
             cluster.watch.check()

@@ -63,7 +63,7 @@ def test_core_resumed_after_30_s_allows_no_stale_read(run: Run, role: int) -> No
 
 
 @pytest.mark.parametrize("share", [0.0, 0.5, 1.0], ids=["lost", "half", "whole"])
-def test_a_link_that_breaks_at_any_message_swaps_once(
+def test_conditional_put_applies_once_wherever_the_link_breaks(
     run: Run, share: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P4, P8: a swap that was evaluated twice would find its own ETag and be rejected."""

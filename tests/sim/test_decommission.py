@@ -9,16 +9,16 @@ from typing import Any, Final
 
 from sos.catalog.schema.model import AccessKeyId, NodeId, Stored, StoredHeaders
 from sos.cluster.health.member_status import member_views
-from sos.node.gateway import UseCases
 from sos.raft.log.format import HEADER_BYTES
 from sos.raft.messages import encode_members
-from sos.service.requests import PutRequest, Target
+from sos.service.requests import ObjectRef, PutRequest
+from sos.service.services import Services
 from tests.support.node_sim.clients import BUCKET, Body, body_of
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.machine import Machine
-from tests.support.node_sim.schedule import listening
+from tests.support.node_sim.schedule import capturing_logs
 
-_TARGET: Final = Target(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key="only on one")
+_TARGET: Final = ObjectRef(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key="only on one")
 _SIZE: Final = 100_000
 _PATIENCE_S: Final = 60.0
 
@@ -46,7 +46,7 @@ class _Scenario:
     def put(self, key: str, *, size: int = _SIZE) -> Any:
         headers = StoredHeaders(content_type="a/b")
         request = PutRequest(target=_TARGET._replace(key=key), headers=headers)
-        body = Body(body_of(1, size), 0.0, tells_length=True)
+        body = Body(body_of(1, size), 0.0, declares_length=True)
         return self.call(lambda cases: cases.objects.put(cases.sessions.internal(), request, body))
 
     def prepare(self) -> None:
@@ -64,7 +64,7 @@ class _Scenario:
         member = None if leader is None else leader.member
         return None if member is None else member.risks.shown.unreachable_blobs
 
-    def call(self, ask: Callable[[UseCases], Any]) -> Any:
+    def call(self, ask: Callable[[Services], Any]) -> Any:
         answers = self.cluster.call(ask)
         self.wait(lambda: bool(answers))
         return answers[0]
@@ -98,7 +98,7 @@ class _Scenario:
             assert all(path in machine.disk.durable_names for path in _replicas(machine))
 
     def wait(self, condition: Callable[[], bool]) -> None:
-        assert self.cluster.world.wait_for(condition, _PATIENCE_S), self.cluster.standing()
+        assert self.cluster.world.wait_for(condition, _PATIENCE_S), self.cluster.describe_state()
 
 
 def _replicas(machine: Machine) -> list[str]:
@@ -114,7 +114,7 @@ def _scenario(
 ) -> Iterator[_Scenario]:
     cluster = Cluster(seed, nodes=nodes)
     try:
-        with listening(cluster):
+        with capturing_logs(cluster):
             scenario = _Scenario(cluster)
             prepare(scenario)
             yield scenario
@@ -213,7 +213,7 @@ def test_removal_sees_the_findings_of_a_comparison_that_just_ended() -> None:
         def is_compared() -> bool:
             leaving.kill_gateway(0)  # no node can serve the blob for now
             views = {view.node: view for view in member_views(member)}
-            return member.catch_up.is_compared(views[NodeId(remaining.node_id)])
+            return member.resync_scheduler.is_compared(views[NodeId(remaining.node_id)])
 
         scenario.wait(lambda: not is_compared())
         assert scenario.cluster.world.wait_for(is_compared, _PATIENCE_S, step_s=0.001)

@@ -23,50 +23,50 @@ from sos.catalog.schema.results import Digests
 from sos.catalog.store.views import View
 from sos.cli.doctor import diagnose
 from sos.cluster.health.status import formed_status
-from sos.node.gateway import UseCases
 from sos.raft.api import Applied, ProposeOutcome
-from sos.service.requests import CopyRequest, Found, PutRequest, Target
+from sos.service.requests import CopyRequest, FoundObject, ObjectRef, PutRequest
+from sos.service.services import Services
 from tests.support.crash.calls import PATHS, Run
 from tests.support.crash.uploads import upload
 from tests.support.node_sim import schedule
 from tests.support.node_sim.clients import BUCKET, Body, body_of, etag_of
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.machine import Machine
-from tests.support.node_sim.schedule import listening
+from tests.support.node_sim.schedule import capturing_logs
 from tests.support.node_sim.streams import End
 
-_TARGET: Final = Target(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key="key")
+_TARGET: Final = ObjectRef(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key="key")
 _TYPE: Final = "text/found-nowhere-else"
 
 
-async def _put(data: bytes, cases: UseCases) -> Any:
+async def _put(data: bytes, cases: Services) -> Any:
     request = PutRequest(_TARGET, StoredHeaders(content_type=_TYPE))
     return await cases.objects.put(
-        cases.sessions.internal(), request, Body(data, 0.0, tells_length=True)
+        cases.sessions.internal(), request, Body(data, 0.0, declares_length=True)
     )
 
 
-async def _find(cases: UseCases) -> Found:
+async def _find(cases: Services) -> FoundObject:
     found = await cases.reader.find(cases.sessions.internal(), _TARGET, with_body=True)
-    assert isinstance(found, Found)
+    assert isinstance(found, FoundObject)
     return found
 
 
-def _store(run: Run, data: bytes) -> Found:
+def _store(run: Run, data: bytes) -> FoundObject:
     run.ask(partial(_put, data))
     run.until(run.cluster.is_whole)
-    found: Found = run.ask(_find)
+    found: FoundObject = run.ask(_find)
     return found
 
 
-def test_a_range_over_a_rotten_second_block_has_the_right_bytes(run: Run) -> None:
+def test_range_over_a_corrupt_second_block_returns_correct_bytes(run: Run) -> None:
     """P7: the range starts in an intact block and ends in the corrupt one."""
     data = body_of(1, MIB + 1000)
     found = _store(run, data)
     assert found.record.blob is not None
     run.machine.disk.flip_bit(blob_path(run.machine.blobs, found.record.blob), 8 * MIB)
 
-    async def read(cases: UseCases) -> bytes:
+    async def read(cases: Services) -> bytes:
         async with aclosing(
             cases.reader.read(cases.sessions.internal(), found, MIB - 10, MIB + 10)
         ) as chunks:
@@ -75,7 +75,7 @@ def test_a_range_over_a_rotten_second_block_has_the_right_bytes(run: Run) -> Non
     assert run.ask(read) == data[MIB - 10 : MIB + 10]
 
 
-def test_a_rotten_row_that_still_parses_is_not_believed(run: Run) -> None:
+def test_corrupt_row_that_still_parses_is_not_served(run: Run) -> None:
     """P7: another member supplies the row."""
     _store(run, b"small")
     run.machine.may_be_damaged = True
@@ -117,7 +117,7 @@ def test_two_diverged_catalogs_are_reported_until_a_third_decides(
     run.until(lambda: not is_reported(leader))
 
 
-def test_a_rotten_entry_that_still_parses_makes_a_new_member(run: Run) -> None:
+def test_node_with_a_corrupt_but_parsable_entry_is_rebuilt(run: Run) -> None:
     """P10, P16: as a leader the node would replicate that entry to the others."""
     machine, disk = run.machine, run.machine.disk
     _store(run, b"small")
@@ -137,7 +137,7 @@ def test_a_rotten_entry_that_still_parses_makes_a_new_member(run: Run) -> None:
 
 
 @pytest.mark.parametrize("limit", [1, 3])
-def test_folders_are_listed_once_while_leaders_die(run: Run, limit: int) -> None:
+def test_common_prefixes_are_listed_once_across_leader_changes(run: Run, limit: int) -> None:
     """P6: each page is served under a new leader."""
     for key in ("a", "b/1", "b/2", "b0", "c/d/1", "c/e"):
         run.put(key, 100)
@@ -175,7 +175,7 @@ def test_no_part_outlives_its_object(run: Run) -> None:
     assert run.cluster.world.counts["blob_dropped"] == 2 * len(run.cluster.machines)
 
 
-def test_a_copy_that_a_put_overtakes_has_the_new_bytes(run: Run) -> None:
+def test_copy_overtaken_by_a_put_has_the_new_bytes(run: Run) -> None:
     """P2: a copy reads a multipart source before the copy has its position in the log."""
     assert isinstance(upload(run.ask, _TARGET), Stored)
     # The length is the same, so it cannot reveal the change.
@@ -200,7 +200,7 @@ def test_a_copy_that_a_put_overtakes_has_the_new_bytes(run: Run) -> None:
     assert copied[0].etag == etag_of(new)
 
 
-def test_power_goes_right_after_the_log_was_compacted(run: Run) -> None:
+def test_power_loss_right_after_log_compaction(run: Run) -> None:
     """P1, P22: the catalog's last commit may be undone, and the log still covers the gap."""
     machine, world = run.machine, run.cluster.world
     run.cluster.streams.delay_s = (0.0001, 0.0002)
@@ -229,7 +229,7 @@ def test_the_later_put_wins_after_the_clocks_went_back(run: Run) -> None:
     assert _store(run, b"second").record.etag == etag_of(b"second")
 
 
-def test_a_write_whose_answer_is_lost_is_not_called_refused(run: Run) -> None:
+def test_write_with_a_lost_reply_is_unknown_not_refused(run: Run) -> None:
     """P3: the forwarding follower receives nothing once the leader has appended the write."""
     cluster, leader = run.cluster, run.cluster.leader()
     assert leader is not None
@@ -249,7 +249,7 @@ def test_a_write_whose_answer_is_lost_is_not_called_refused(run: Run) -> None:
     assert isinstance(answers[0], OutcomeUnknown)
 
 
-def test_power_goes_right_after_a_copy_of_the_catalog_was_installed(
+def test_power_loss_right_after_a_snapshot_install(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """P1, P22: the log before the snapshot is gone, and every unsynced file loses its bytes."""
@@ -257,7 +257,7 @@ def test_power_goes_right_after_a_copy_of_the_catalog_was_installed(
     monkeypatch.setattr(os, "fsync", lambda descriptor: synced.add(os.fstat(descriptor).st_ino))
     run = Run(PATHS["install"])
     machine, world = run.machine, run.cluster.world
-    with listening(run.cluster), closing(run.cluster):
+    with capturing_logs(run.cluster), closing(run.cluster):
         run.begin()
         PATHS["install"].prepare(run)
         run.cluster.keep_up(lambda: 0.2)
@@ -277,9 +277,7 @@ def test_power_goes_right_after_a_copy_of_the_catalog_was_installed(
         run.check()
 
 
-def test_frames_that_the_network_repeats_end_their_connection(
-    run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_replayed_frames_close_their_connection(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """P10: anything on the network path can repeat frames without knowing the cluster key."""
     streams, core = run.cluster.streams, run.machine.core
     assert core is not None
@@ -301,11 +299,11 @@ def test_frames_that_the_network_repeats_end_their_connection(
     assert _store(run, b"later").record.etag == etag_of(b"later")
 
 
-def test_a_request_that_comes_again_after_a_copy_of_the_catalog_changes_nothing() -> None:
+def test_resent_request_is_deduplicated_after_a_snapshot_install() -> None:
     """P4: the member that installed the snapshot never applied the original request."""
     run = Run(PATHS["install"])
     cluster = run.cluster
-    with listening(cluster), closing(cluster):
+    with capturing_logs(cluster), closing(cluster):
         run.begin()
         run.machine.kill()
         index = run.ask(partial(_put, b"first")).commit_index
@@ -335,7 +333,7 @@ def test_a_request_that_comes_again_after_a_copy_of_the_catalog_changes_nothing(
 def test_minority_of_two_reports_no_leader() -> None:
     """The no-leader alert must fire although the follower still reaches the former leader."""
     cluster = Cluster(1, nodes=5)
-    with listening(cluster), closing(cluster):
+    with capturing_logs(cluster), closing(cluster):
         cluster.start()
         assert cluster.world.wait_for(cluster.is_whole, 30.0)
         leader = cluster.leader()

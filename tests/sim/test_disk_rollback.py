@@ -15,12 +15,12 @@ import pytest
 
 from sos.catalog.schema.model import AccessKeyId
 from sos.cli.doctor import Finding, diagnose
-from sos.config.model import parse_address
-from sos.node.gateway import UseCases
+from sos.net.address import parse_address
+from sos.service.services import Services
 from tests.support.crash.calls import PATHS, Run
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.machine import Machine
-from tests.support.node_sim.schedule import listening
+from tests.support.node_sim.schedule import capturing_logs
 
 _PATIENCE_S = 60.0
 
@@ -40,7 +40,7 @@ def _accuse(accuser: Machine, *others: Machine) -> None:
     assert accuser.core is not None
     for one in others:
         one.may_be_damaged = True  # the node may exit as damaged
-        accuser.core.loop.call_soon(accuser.core._transport.refuse_older, one.node_id)
+        accuser.core.loop.call_soon(accuser.core._transport.refuse_rolled_back, one.node_id)
 
 
 def _are_rebuilt(machines: list[Machine], before: list[str]) -> bool:
@@ -52,7 +52,7 @@ def test_two_rolled_back_members_of_five_are_rebuilt_in_turn(seed: int) -> None:
     """Only one is down at a time, so any third member may fail meanwhile."""
     cluster = Cluster(seed, nodes=5)
     try:
-        with listening(cluster):
+        with capturing_logs(cluster):
             _, (accuser, *old, other) = _begin(cluster)
             old = old[:2]
             before = [one.node_id for one in old]
@@ -65,7 +65,7 @@ def test_two_rolled_back_members_of_five_are_rebuilt_in_turn(seed: int) -> None:
                     break
             assert _are_rebuilt(old, before)
             other.kill()
-            assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.standing()
+            assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.describe_state()
             cluster.watch.check()
     finally:
         cluster.close()
@@ -76,7 +76,7 @@ def test_needed_rolled_back_member_stays_up_while_the_leader_is_down(seed: int) 
     """The accuser, which lacks blobs, stops too. The two members that were serving continue."""
     cluster = Cluster(seed)
     try:
-        with listening(cluster):
+        with capturing_logs(cluster):
             leader, (accuser, old) = _begin(cluster)
             accuser.kill_gateway(0)
             _accuse(accuser, old)
@@ -98,19 +98,19 @@ def test_rolled_back_leader_hands_over_and_is_rebuilt(seed: int) -> None:
     """Otherwise the member that refuses the leader could never rejoin."""
     cluster = Cluster(seed)
     try:
-        with listening(cluster):
+        with capturing_logs(cluster):
             leader, (accuser, _) = _begin(cluster)
             before = [leader.node_id]
             _accuse(accuser, leader)
             cluster.keep_up(lambda: 0.3)
             assert cluster.world.wait_for(lambda: _are_rebuilt([leader], before), _PATIENCE_S)
-            assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.standing()
+            assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.describe_state()
             cluster.watch.check()
     finally:
         cluster.close()
 
 
-def _create(name: str, cases: UseCases) -> Any:
+def _create(name: str, cases: Services) -> Any:
     return cases.buckets.create(cases.sessions.internal(), AccessKeyId(ACCESS_KEY), name)
 
 
@@ -128,7 +128,7 @@ def _append_uncommitted(cluster: Cluster, leader: Machine, count: int) -> None:
 
 @pytest.mark.parametrize(("starts", "tail"), [(0, 0), (2, 0), (0, 40)])
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_who_forgot_a_write_elects_nobody_while_it_hears_of_it(
+def test_rolled_back_node_does_not_vote_while_a_peer_reports_the_rollback(
     seed: int, starts: int, tail: int
 ) -> None:
     """P1, P16: a rolled-back member does not elect a member that never had the write.
@@ -141,7 +141,7 @@ def test_who_forgot_a_write_elects_nobody_while_it_hears_of_it(
     """
     run = Run(PATHS["put"], seed)
     cluster, world = run.cluster, run.cluster.world
-    with listening(cluster), closing(cluster):
+    with capturing_logs(cluster), closing(cluster):
         run.begin()
         run.until(cluster.is_whole)
         behind = cluster.leader()
@@ -180,10 +180,10 @@ def test_who_forgot_a_write_elects_nobody_while_it_hears_of_it(
         run.check()
 
 
-def test_an_accuser_that_moved_is_heard_without_a_break() -> None:
+def test_accuser_at_a_new_address_is_heard_continuously() -> None:
     """The accused node's seed list has the accuser's old address, where no node refuses it."""
     cluster = Cluster(1)
-    with listening(cluster), closing(cluster):
+    with capturing_logs(cluster), closing(cluster):
         _, (accuser, old) = _begin(cluster)
         gone = "10.0.0.99:9300"
         cluster.streams.listen(accuser.name, gone).close()
@@ -209,7 +209,7 @@ def test_removed_accuser_cannot_stop_a_remaining_member(seed: int, runs: bool) -
     """
     run = Run(PATHS["put"], seed)
     cluster = run.cluster
-    with listening(cluster), closing(cluster):
+    with capturing_logs(cluster), closing(cluster):
         run.begin()
         run.until(cluster.is_whole)
         _, accuser, old = run.roles()
@@ -270,7 +270,7 @@ def _doctor(cluster: Cluster, machine: Machine) -> list[Finding]:
 def test_removed_members_restored_from_backups_are_reported_as_a_second_cluster() -> None:
     """Neither side exits, so the doctor must not advise waiting or call the real member removed."""
     cluster = Cluster(1)
-    with listening(cluster), closing(cluster):
+    with capturing_logs(cluster), closing(cluster):
         only, removed = _restore_removed(cluster)
 
         only.start()
@@ -286,7 +286,7 @@ def test_removed_members_restored_from_backups_are_reported_as_a_second_cluster(
 def test_refused_only_member_is_not_declared_stale_for_certain() -> None:
     """Its peers may run from backups. Then it alone has the writes that it acknowledged since."""
     cluster = Cluster(1)
-    with listening(cluster), closing(cluster):
+    with capturing_logs(cluster), closing(cluster):
         only, (first, _) = _restore_removed(cluster)
         cluster.add("n4", "10.0.0.4").start()
         change = {"action": "replace", "name": only.name, "new": "n4", "address": "10.0.0.4:9300"}

@@ -12,23 +12,23 @@ from unittest import mock
 import pytest
 
 from sos.base import features
-from sos.base.errors import NotYet, Unavailable
+from sos.base.errors import FeatureNotEnabled, Unavailable
 from sos.base.limits import PEER_CONFLICT_S_MAX
 from sos.catalog.schema.model import AccessKeyId, Versioning
 from sos.catalog.schema.results import Done
-from sos.config.model import parse_address
-from sos.node.gateway import UseCases
+from sos.net.address import parse_address
 from sos.node.periodic import Reporter
 from sos.raft.epochs import next_epoch
-from sos.raft.members import MemberList
+from sos.raft.member_list import MemberList
 from sos.raft.messages import encode_members
 from sos.raft.transport.handshake import RefusalCode
+from sos.service.services import Services
 from tests.support.crash.calls import PATHS, Run, _read
 from tests.support.node_sim.checks import Watch
 from tests.support.node_sim.clients import BUCKET
 from tests.support.node_sim.cluster import ACCESS_KEY
 from tests.support.node_sim.machine import Machine
-from tests.support.node_sim.schedule import listening
+from tests.support.node_sim.schedule import capturing_logs
 
 
 @contextmanager
@@ -99,7 +99,7 @@ def _with_clone() -> Iterator[tuple[Run, Machine]]:
     start.
     """
     run = Run(PATHS["put_elsewhere"])
-    with listening(run.cluster), closing(run.cluster):
+    with capturing_logs(run.cluster), closing(run.cluster):
         run.begin()
         run.put("key", 100)
         run.machine.kill()
@@ -142,7 +142,7 @@ def test_clone_of_a_running_node_exits_and_the_original_continues() -> None:
 def test_clone_exits_when_clone_and_original_each_reach_one_member() -> None:
     """P9: the clone and the original would each form a majority with their peer."""
     run = Run(PATHS["put_elsewhere"])
-    with listening(run.cluster), closing(run.cluster):
+    with capturing_logs(run.cluster), closing(run.cluster):
         run.begin()
         run.machine.kill()
         with _image_of(run.machine, run, "10.0.0.9") as clone:
@@ -165,7 +165,7 @@ def test_clone_exits_when_clone_and_original_each_reach_one_member() -> None:
 def test_node_of_another_cluster_is_refused() -> None:
     """P8, P10: the node has the cluster key, and the name and address of a stopped member."""
     run, other = Run(PATHS["put_elsewhere"]), Run(PATHS["put_elsewhere"], seed=2)
-    with listening(run.cluster), closing(run.cluster), closing(other.cluster):
+    with capturing_logs(run.cluster), closing(run.cluster), closing(other.cluster):
         for one in (other, run):
             one.begin()
             one.put("key", 100)
@@ -177,7 +177,7 @@ def test_node_of_another_cluster_is_refused() -> None:
             _check_is_refused(run, foreign, RefusalCode.OTHER_CLUSTER)
 
 
-async def _keep_versions(cases: UseCases) -> object:
+async def _keep_versions(cases: Services) -> object:
     """Enable versioning, which needs feature level 2."""
     return await cases.buckets.set_versioning(
         cases.sessions.internal(), AccessKeyId(ACCESS_KEY), BUCKET, Versioning.ENABLED
@@ -195,7 +195,7 @@ def _report_as_old(old: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
     report = Reporter.report
 
     def report_as_old(reporter: Reporter) -> None:
-        level = features.FIRST if reporter.member is old.member else features.LEVEL
+        level = features.LEVEL_BASE if reporter.member is old.member else features.LEVEL
         with mock.patch.object(features, "LEVEL", level):
             report(reporter)
 
@@ -210,16 +210,16 @@ def test_new_features_wait_until_an_old_member_is_upgraded(
     run = Run(PATHS["put_elsewhere"])
     old = run.cluster.machines[node]
     _report_as_old(old, monkeypatch)
-    with listening(run.cluster), closing(run.cluster):
+    with capturing_logs(run.cluster), closing(run.cluster):
         run.begin()
         run.put("key", 20_000)
-        assert isinstance(run.ask(_keep_versions), NotYet)
+        assert isinstance(run.ask(_keep_versions), FeatureNotEnabled)
         old.kill()
         run.cluster.world.run_for(3.0)  # a write to a dead leader has an unknown outcome
-        assert isinstance(run.ask(_keep_versions), NotYet)
+        assert isinstance(run.ask(_keep_versions), FeatureNotEnabled)
         run.put("later", 100)
         assert run.stored.keys() == {"key", "later"}
-        assert _levels(run) == {features.FIRST}
+        assert _levels(run) == {features.LEVEL_BASE}
 
         monkeypatch.undo()
         old.start()
@@ -228,7 +228,7 @@ def test_new_features_wait_until_an_old_member_is_upgraded(
 
         assert isinstance(run.ask(_keep_versions), Done)
         run.until(run.cluster.is_whole)
-        assert min(_levels(run)) >= features.SECOND
+        assert min(_levels(run)) >= features.LEVEL_MULTIPART
         run.check()
 
 
@@ -241,7 +241,7 @@ def mixed(monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
     monkeypatch.setattr("sos.cluster.peer_state.ABSENT_LEVEL_S", _RESTART_S)
     run = Run(PATHS["put_elsewhere"])
     _report_as_old(run.cluster.machines["n2"], monkeypatch)
-    with listening(run.cluster), closing(run.cluster):
+    with capturing_logs(run.cluster), closing(run.cluster):
         run.begin()
         run.cluster.keep_up(lambda: 0.2)
         yield run
@@ -266,12 +266,12 @@ def test_rebuilding_old_member_is_not_locked_out(mixed: Run, goes_down: bool) ->
         cluster.retire(old)
 
     for _ in range(4):
-        assert isinstance(mixed.ask(_keep_versions), NotYet)
+        assert isinstance(mixed.ask(_keep_versions), FeatureNotEnabled)
         cluster.world.run_for(0.5)
 
     cluster.machines[old.name] = old
     mixed.until(lambda: len(cluster.listed()) == 3 and cluster.is_whole())
-    assert _levels(mixed) == {features.FIRST}
+    assert _levels(mixed) == {features.LEVEL_BASE}
 
 
 def test_abandoned_rebuild_does_not_block_feature_upgrades_forever(mixed: Run) -> None:
@@ -298,4 +298,4 @@ def test_old_node_excluded_by_a_recovery_does_not_hold_back_the_level(mixed: Run
     cluster.machines[survivor.name] = survivor
     mixed.until(lambda: survivor.member is not None and not survivor.member.raft.is_recovering)
 
-    assert survivor.member.feature_gate.applied_level() == features.FIFTH
+    assert survivor.member.feature_gate.applied_level() == features.LEVEL_RECOVERY_EPOCH

@@ -109,7 +109,7 @@ def _miss_a_blob(run: Run) -> tuple[Machine, Machine]:
 
 def test_hung_resync_causes_a_warning(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the doctor would advise waiting forever."""
-    monkeypatch.setattr("sos.cluster.schedulers.resync._SILENT_S", 8.0)
+    monkeypatch.setattr("sos.cluster.schedulers.resync.STALLED_S", 8.0)
     away, other = _miss_a_blob(run)
 
     async def hang(*_: Any) -> None:

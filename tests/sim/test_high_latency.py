@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from tests.support.crash.calls import PATHS, Run
-from tests.support.node_sim.schedule import listening
+from tests.support.node_sim.schedule import capturing_logs
 
 _ROUND_TRIP_S: Final = 0.6
 _SYNC_S: Final = 0.4  # less than an election timeout
@@ -37,7 +37,9 @@ def test_two_members_with_slow_disks_elect_a_leader(run: Run) -> None:
 
     cluster.retire(leader)
 
-    assert cluster.world.wait_for(lambda: cluster.leader() is not None, 10.0), cluster.standing()
+    assert cluster.world.wait_for(lambda: cluster.leader() is not None, 10.0), (
+        cluster.describe_state()
+    )
     run.put("after", 300)
     assert "after" in run.stored
 
@@ -46,7 +48,7 @@ def test_four_members_with_slow_disks_elect_a_leader() -> None:
     """Persisting a vote outlasts an election timeout, so candidates must wait longer for votes."""
     run = Run(replace(PATHS["put"], nodes=5))
     cluster = run.cluster
-    with listening(cluster), closing(cluster):
+    with capturing_logs(cluster), closing(cluster):
         run.begin()
         leader = cluster.leader()
         assert leader is not None

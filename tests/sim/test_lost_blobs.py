@@ -22,40 +22,40 @@ from sos.catalog.schema.model import (
     UploadId,
 )
 from sos.catalog.schema.results import PartFault, PartRefused, Result
-from sos.node.gateway import UseCases
 from sos.service.requests import (
     CompleteRequest,
     CopyRequest,
     CreateUploadRequest,
+    ObjectRef,
     PartCopyRequest,
     PutRequest,
-    Target,
 )
+from sos.service.services import Services
 from tests.support.crash.calls import Run
 from tests.support.crash.uploads import upload
 from tests.support.node_sim.clients import BUCKET, Body, body_of, etag_of
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
-from tests.support.node_sim.schedule import listening
+from tests.support.node_sim.schedule import capturing_logs
 
 _KEY: Final = AccessKeyId(ACCESS_KEY)
-_OBJECT: Final = Target(access_key=_KEY, bucket=BUCKET, key="object")
-_UPLOADED: Final = Target(access_key=_KEY, bucket=BUCKET, key="uploaded")
+_OBJECT: Final = ObjectRef(access_key=_KEY, bucket=BUCKET, key="object")
+_UPLOADED: Final = ObjectRef(access_key=_KEY, bucket=BUCKET, key="uploaded")
 _DATA: Final = body_of(1, 100_000)
 _PATIENCE_S: Final = 60.0
 
 
 def _body() -> Body:
-    return Body(_DATA, 0.0, tells_length=True)
+    return Body(_DATA, 0.0, declares_length=True)
 
 
-async def _put(cases: UseCases) -> Result:
+async def _put(cases: Services) -> Result:
     headers = StoredHeaders(content_type="a/b")
     return await cases.objects.put(
         cases.sessions.internal(), PutRequest(target=_OBJECT, headers=headers), _body()
     )
 
 
-async def _begin(cases: UseCases) -> UploadId:
+async def _begin(cases: Services) -> UploadId:
     request = CreateUploadRequest(_UPLOADED, StoredHeaders(), None, composite=False)
     created: Any = await cases.uploads.create(cases.sessions.internal(), request)
     upload = created.upload
@@ -63,21 +63,21 @@ async def _begin(cases: UseCases) -> UploadId:
     return UploadId(upload)
 
 
-async def _send_part(cases: UseCases, upload: UploadId) -> Result:
+async def _send_part(cases: Services, upload: UploadId) -> Result:
     record: Any = await cases.uploads.find(cases.sessions.internal(), _UPLOADED, upload)
     return await cases.uploads.put_part(
         cases.sessions.internal(), _UPLOADED, record, 1, _body(), is_checksum_sent=False
     )
 
 
-async def _complete(cases: UseCases, upload: UploadId) -> Result:
+async def _complete(cases: Services, upload: UploadId) -> Result:
     part = ListedPart(number=1, etag=etag_of(_DATA))
     return await cases.uploads.complete(
         cases.sessions.internal(), _listing(_UPLOADED, upload, part)
     )
 
 
-def _listing(target: Target, upload: UploadId, *parts: ListedPart) -> CompleteRequest:
+def _listing(target: ObjectRef, upload: UploadId, *parts: ListedPart) -> CompleteRequest:
     return CompleteRequest(
         target=target,
         upload=upload,
@@ -89,7 +89,7 @@ def _listing(target: Target, upload: UploadId, *parts: ListedPart) -> CompleteRe
     )
 
 
-async def _copy(cases: UseCases) -> Result:
+async def _copy(cases: Services) -> Result:
     copy = _OBJECT._replace(key="copy")
     return await cases.copies.copy(
         cases.sessions.internal(), CopyRequest(target=copy, source=_OBJECT, headers=None)
@@ -123,13 +123,13 @@ def test_lost_blob_is_neither_copied_nor_completed() -> None:
     """A client discards its source after a 200, so a 200 must not rely on known lost bytes."""
     cluster = Cluster(1)
 
-    def ask(call: Callable[[UseCases], Any]) -> Any:
+    def ask(call: Callable[[Services], Any]) -> Any:
         answers = cluster.call(call)
         assert cluster.world.wait_for(lambda: bool(answers), _PATIENCE_S)
         return answers[0]
 
     try:
-        with listening(cluster):
+        with capturing_logs(cluster):
             cluster.start()
             assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S)
             ask(lambda cases: cases.buckets.create(cases.sessions.internal(), _KEY, BUCKET))
@@ -188,7 +188,7 @@ def test_source_overwritten_during_a_copy_is_not_called_damaged(
     assert isinstance(upload(run.ask, _OBJECT), Stored)
     upload_id = run.ask(_begin)
 
-    async def copy(cases: UseCases) -> Any:
+    async def copy(cases: Services) -> Any:
         plain = cases.reader._find_segments
 
         async def late(*arguments: Any) -> Any:
@@ -217,7 +217,7 @@ def test_lost_part_is_reported_before_the_first_byte(run: Run) -> None:
     """Otherwise the status would be 200, and every retry would stream all preceding parts."""
     first, cluster = body_of(2, 5 * MIB), run.cluster
 
-    async def store(cases: UseCases) -> Any:
+    async def store(cases: Services) -> Any:
         created: Any = await cases.uploads.create(
             cases.sessions.internal(),
             CreateUploadRequest(_OBJECT, StoredHeaders(), None, composite=False),
@@ -225,7 +225,7 @@ def test_lost_part_is_reported_before_the_first_byte(run: Run) -> None:
         record: Any = await cases.uploads.find(cases.sessions.internal(), _OBJECT, created.upload)
         parts = []
         for number, data in enumerate((first, _DATA), 1):
-            body = Body(data, 0.0, tells_length=True)
+            body = Body(data, 0.0, declares_length=True)
             await cases.uploads.put_part(
                 cases.sessions.internal(), _OBJECT, record, number, body, is_checksum_sent=False
             )
@@ -234,7 +234,7 @@ def test_lost_part_is_reported_before_the_first_byte(run: Run) -> None:
             cases.sessions.internal(), _listing(_OBJECT, created.upload, *parts)
         )
 
-    async def open_up_to(stop: int, cases: UseCases) -> None:
+    async def open_up_to(stop: int, cases: Services) -> None:
         found: Any = await cases.reader.find(cases.sessions.internal(), _OBJECT, with_body=True)
         await (await cases.reader.open(cases.sessions.internal(), found, 0, stop)).aclose()
 

@@ -10,18 +10,18 @@ import pytest
 
 from sos.base.limits import MIB
 from sos.catalog.schema.model import AccessKeyId, Stored, StoredHeaders
-from sos.node.gateway import UseCases
-from sos.service.requests import Found, PutRequest, Target
+from sos.service.requests import FoundObject, ObjectRef, PutRequest
+from sos.service.services import Services
 from tests.support.node_sim.clients import BUCKET, Body, body_of
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.machine import Machine
-from tests.support.node_sim.schedule import listening
+from tests.support.node_sim.schedule import capturing_logs
 
-_TARGET = Target(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key="known to two")
+_TARGET = ObjectRef(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key="known to two")
 _PATIENCE_S = 60.0
 
 
-def _ask(cluster: Cluster, ask: Callable[[UseCases], Any]) -> Any:
+def _ask(cluster: Cluster, ask: Callable[[Services], Any]) -> Any:
     answers = cluster.call(ask)
     assert cluster.world.wait_for(lambda: bool(answers), _PATIENCE_S)
     return answers[0]
@@ -43,7 +43,7 @@ def _put(cluster: Cluster, size: int) -> bytes:
     """Store an object of ``size`` bytes, and return its content."""
     request = PutRequest(target=_TARGET, headers=StoredHeaders(content_type="a/b"))
     data = body_of(1, size)
-    body = Body(data, 0.0, tells_length=True)
+    body = Body(data, 0.0, declares_length=True)
     assert isinstance(
         _ask(cluster, lambda cases: cases.objects.put(cases.sessions.internal(), request, body)),
         Stored,
@@ -51,12 +51,12 @@ def _put(cluster: Cluster, size: int) -> bytes:
     return data
 
 
-def test_who_forgot_a_write_elects_nobody_who_never_had_it() -> None:
+def test_wiped_node_cannot_elect_a_stale_leader() -> None:
     """P16: n1 and n2 commit without n3. Then n1 stops and n2 is wiped: n2 and n3 must not serve."""
     cluster = Cluster(54)
     n1, n2, n3 = cluster.machines.values()
     try:
-        with listening(cluster):
+        with capturing_logs(cluster):
             _begin(cluster)
             n3.kill()
             assert cluster.world.wait_for(lambda: cluster.leader() in (n1, n2), _PATIENCE_S)
@@ -70,7 +70,7 @@ def test_who_forgot_a_write_elects_nobody_who_never_had_it() -> None:
 
             assert not forgot, "two nodes that do not know an acknowledged write lead"
             n1.start()
-            assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.standing()
+            assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.describe_state()
             found = _ask(
                 cluster,
                 lambda cases: cases.reader.find(cases.sessions.internal(), _TARGET, with_body=True),
@@ -81,7 +81,7 @@ def test_who_forgot_a_write_elects_nobody_who_never_had_it() -> None:
         cluster.close()
 
 
-def test_an_empty_node_is_at_no_moment_called_damaged() -> None:
+def test_empty_node_is_never_reported_as_damaged() -> None:
     """P16: the node connects before it announces that it is empty.
 
     The difference matters because `sos doctor` counts a damaged node among the survivors.
@@ -96,7 +96,7 @@ def test_an_empty_node_is_at_no_moment_called_damaged() -> None:
         return "empty" in shown
 
     try:
-        with listening(cluster):
+        with capturing_logs(cluster):
             _begin(cluster)
             n3.wipe()
 
@@ -115,7 +115,7 @@ def test_lost_disk_is_rebuilt_from_two_partly_corrupt_replicas(seed: int) -> Non
     cluster = Cluster(seed)
     n1, n2, n3 = cluster.machines.values()
     try:
-        with listening(cluster):
+        with capturing_logs(cluster):
             _begin(cluster)
             data = _put(cluster, size)
             assert cluster.world.wait_for(lambda: all(map(_blobs, (n1, n2, n3))), _PATIENCE_S)
@@ -127,7 +127,7 @@ def test_lost_disk_is_rebuilt_from_two_partly_corrupt_replicas(seed: int) -> Non
             n3.wipe()
             n3.start()
 
-            assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.standing()
+            assert cluster.world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.describe_state()
             assert _ask(cluster, _read) == data
     finally:
         cluster.close()
@@ -141,9 +141,9 @@ def _blobs(machine: Machine) -> list[str]:
     return [f"{name[-2:]}/{name}" for name in names]
 
 
-async def _read(cases: UseCases) -> bytes:
+async def _read(cases: Services) -> bytes:
     found = await cases.reader.find(cases.sessions.internal(), _TARGET, with_body=True)
-    assert isinstance(found, Found)
+    assert isinstance(found, FoundObject)
     async with aclosing(
         cases.reader.read(cases.sessions.internal(), found, 0, found.record.size_bytes)
     ) as chunks:

@@ -46,7 +46,7 @@ def test_a_rotated_key_stays_in_its_account(run: Run) -> None:
     _ask(run, rotate)
 
 
-def test_lists_come_in_pages(run: Run) -> None:
+def test_keys_and_accounts_are_listed_in_pages(run: Run) -> None:
     """Listing thousands of keys at once would delay heartbeats, and the leader would be deposed."""
 
     async def fill(keys: AccessKeys) -> None:

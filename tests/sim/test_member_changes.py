@@ -17,7 +17,7 @@ from sos.catalog.schema.model import Stored, StoredHeaders
 from sos.catalog.schema.results import Result
 from sos.cli.doctor import diagnose
 from sos.cli.status import show
-from sos.cluster.recovery.quarantine import Note, leave_note
+from sos.cluster.recovery.quarantine import DamageNote, leave_note
 from sos.raft.node import RaftNode
 from sos.service.bodies import StagedBlob
 from sos.service.requests import PutRequest
@@ -63,7 +63,7 @@ def _ask_until(run: Run, document: dict[str, str], condition: Callable[[], bool]
         run.cluster.ask_change(document)
         if run.cluster.world.wait_for(condition, 0.5, step_s=0.0002):
             return
-    raise AssertionError(run.cluster.standing())
+    raise AssertionError(run.cluster.describe_state())
 
 
 # --- replace --------------------------------------------------------------------------------------
@@ -392,7 +392,10 @@ def test_blob_quorum_is_checked_against_the_members_at_apply(
     monkeypatch.setattr(StagedBlob, "commit", propose_late)
     missing.disk.fail("pwrite", 1, "enospc", part="/blobs/")
     data = body_of(99, _BLOB_BYTES)
-    request, body = PutRequest(_target("key"), StoredHeaders()), Body(data, 0.0, tells_length=True)
+    request, body = (
+        PutRequest(_target("key"), StoredHeaders()),
+        Body(data, 0.0, declares_length=True),
+    )
     answers = cluster.call(
         lambda cases: cases.objects.put(cases.sessions.internal(), request, body),
         leader.gateways[0],
@@ -427,7 +430,7 @@ def test_blob_quorum_is_checked_against_the_members_at_apply(
 def test_upload_that_outlives_its_members_reports_a_member_change(run: Run) -> None:
     """Two of three members leave during the upload. The error must not blame a lost majority."""
     cluster, (leader, *others) = run.cluster, run.roles()
-    slow = Body(body_of(99, 200_000), 5.0, tells_length=True)
+    slow = Body(body_of(99, 200_000), 5.0, declares_length=True)
     request = PutRequest(_target("key"), StoredHeaders())
     answers = cluster.call(
         lambda cases: cases.objects.put(cases.sessions.internal(), request, slow),
@@ -579,7 +582,7 @@ def test_join_through_a_damaged_member_completes_after_its_rebuild(run: Run) -> 
         machine.kill()
         cluster.retire(machine)
     damaged.may_be_damaged = True
-    note = Note(incarnation=damaged.node_id.partition("@")[2], why="rot")
+    note = DamageNote(incarnation=damaged.node_id.partition("@")[2], why="rot")
     leave_note(damaged.disk, damaged.config.node.data, note)
     damaged.start()
     new = cluster.add("n4", "10.0.0.4")

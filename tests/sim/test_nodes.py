@@ -119,7 +119,7 @@ def test_scripted_faults_cause_the_rare_events(script: int) -> None:
 
 
 @pytest.mark.timeout(240)
-def test_the_sweep_leaves_what_may_be_named_yet() -> None:
+def test_sweep_keeps_blobs_that_may_still_be_committed() -> None:
     """P13: gateways die during uploads, and a sweep runs while those blobs are still recent."""
     faults = [Fault(15.0 + 0.3 * n, "kill_gateway", f"n{n % 3 + 1}") for n in range(27)]
 
@@ -181,7 +181,7 @@ def test_node_simulation_is_deterministic() -> None:
 
 
 @pytest.mark.timeout(240)
-def test_members_that_miss_a_blob_are_noted_in_one_order() -> None:
+def test_missing_replicas_are_recorded_in_a_deterministic_order() -> None:
     """P11: the order is independent of the hash seed, while two of five nodes take no blobs."""
     program = (
         "from tests.support.node_sim.faults import Fault\n"

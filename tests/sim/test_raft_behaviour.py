@@ -19,12 +19,12 @@ from sos.raft.api import (
     Unknown,
 )
 from sos.raft.log.journal import open_journal
-from sos.raft.members import Member
+from sos.raft.member_list import RaftMember
 from sos.raft.messages import (
-    BarrierAnswer,
-    BarrierAsk,
+    ConfirmTerm,
     MessageRefused,
-    ReadAsk,
+    ReadIndexReply,
+    ReadIndexRequest,
     Transfer,
     decode,
     encode,
@@ -132,7 +132,7 @@ def test_every_proposal_gets_an_outcome() -> None:
     bed.settle()
 
 
-def test_barriers_end_too() -> None:
+def test_barriers_fail_at_their_deadline_without_a_majority() -> None:
     """P15: without a majority no barrier passes, and each one fails at its deadline."""
     bed, leader, others = _ready()
     for host in bed.hosts.values():
@@ -256,12 +256,12 @@ def test_read_index_request_in_the_leaders_term_confirms_leadership(
         return False
 
     bed.network.drop = keep
-    ask = encode(BarrierAsk(7, _raft(leader).term - behind))
+    ask = encode(ReadIndexRequest(7, _raft(leader).term - behind))
     leader.frame(others[0].name, ask)
     bed.world.run_for(0.05)
 
-    assert [frame.seq for frame in frames if isinstance(frame, BarrierAnswer)] == [7]
-    assert any(isinstance(frame, ReadAsk) for frame in frames) == asks_others
+    assert [frame.seq for frame in frames if isinstance(frame, ReadIndexReply)] == [7]
+    assert any(isinstance(frame, ConfirmTerm) for frame in frames) == asks_others
 
 
 @pytest.mark.parametrize(("nodes", "silent"), [(3, 0), (3, 1), (4, 1), (5, 2)])
@@ -351,7 +351,7 @@ def test_transfer_request_of_an_old_term_starts_no_election() -> None:
     """P17: a former leader's transfer request that could not be served then is ignored later."""
     bed, leader, others = _ready()
     raft = _raft(others[0])
-    raft._candidacy._now_term = raft.term - 1
+    raft._election._transfer_term = raft.term - 1
 
     bed.world.run_for(2.0)
 
@@ -402,7 +402,7 @@ def test_corruption_in_a_listener_exits_as_damage() -> None:
     assert codes == [EXIT_DAMAGE]
 
 
-def test_an_error_of_the_disk_stops_the_process() -> None:
+def test_disk_error_stops_the_process() -> None:
     """P19: nothing is acknowledged after a failed sync."""
     bed, _, others = _ready()
     codes: list[int] = []
@@ -478,7 +478,7 @@ def test_a_wiped_member_is_admitted_by_two_entries() -> None:
     bed.world.run_for(1.0)
 
     # The learner becomes a voter in two steps.
-    swap = bed.members.without(old.name).with_member(Member(node=new.name, address="x"))
+    swap = bed.members.without(old.name).with_member(RaftMember(node=new.name, address="x"))
     refused = Refused(reason=RefusedReason.MEMBERS_RULE)
     assert _propose(bed, leader, encode_members(swap)) == [refused]
     for members in (bed.members.without(old.name), swap):
@@ -677,7 +677,7 @@ def test_snapshot_of_a_newer_term_persists_that_term_first(crash: str) -> None:
     bed.settle()
 
 
-def test_a_late_copy_leaves_what_was_acknowledged_after_it() -> None:
+def test_late_snapshot_keeps_entries_acknowledged_after_it() -> None:
     """P1: a snapshot that the log has overtaken only raises the commit index."""
     bed, leader, (near, _) = _ready()
     committed = _raft(near).commit_index
@@ -855,7 +855,7 @@ def test_full_member_takes_no_entries_and_catches_up_later() -> None:
     bed.settle()
 
 
-def test_a_majority_without_room_keeps_its_leader() -> None:
+def test_full_majority_keeps_its_leader() -> None:
     """P17: reads continue, and pending writes are committed as soon as there is space."""
     bed, leader, others = _ready()
     for host in others:
@@ -934,8 +934,8 @@ def test_a_full_member_takes_a_terms_first_entry_without_what_follows(is_answer_
     bed, old, (full, successor) = _ready()
     full.is_full = True
     raft, log = _raft(successor), _raft(full)._log
-    raft._feed._settings = replace(
-        raft._feed._settings, part_bytes=1 << 18, unacked_bytes_max=1 << 22
+    raft._replicator._settings = replace(
+        raft._replicator._settings, append_bytes_max=1 << 18, unacked_bytes_max=1 << 22
     )
     bed.write(old)
     bed.world.run_for(0.3)
@@ -990,7 +990,7 @@ def test_full_leader_refuses_proposals_and_can_hand_over() -> None:
     bed.settle()
 
 
-def test_a_voter_whose_vote_is_torn_makes_no_second_leader() -> None:
+def test_torn_vote_file_cannot_cause_a_second_leader() -> None:
     """P9: the vote is in the very first term, where no log entry shows that the node has voted."""
     bed = Bed(1)
     first, voter, second = bed.hosts.values()

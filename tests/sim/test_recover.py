@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from sos.raft.members import MemberList
+from sos.raft.member_list import MemberList
 from sos.raft.messages import encode_members
 from sos.raft.node import RaftNode
 from tests.support.raft_sim.cluster import Bed, BedSettings, Host

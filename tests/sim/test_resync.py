@@ -17,8 +17,8 @@ from sos.blob.store.layout import FAN_OUT, blob_path
 from sos.catalog.schema.model import AccessKeyId, NodeId, WriteCondition
 from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.health.status import formed_status
-from sos.node.gateway import UseCases
-from sos.service.requests import Target
+from sos.service.requests import ObjectRef
+from sos.service.services import Services
 from tests.support.crash.calls import Run
 from tests.support.node_sim.clients import BUCKET
 from tests.support.node_sim.cluster import ACCESS_KEY
@@ -212,7 +212,7 @@ def test_progress_shows_in_the_middle_of_a_large_blob(run: Run) -> None:
 
     def look() -> bool:
         assert leader.member is not None
-        if resync := leader.member.catch_up.resync(NodeId(target.node_id)):
+        if resync := leader.member.resync_scheduler.resync(NodeId(target.node_id)):
             shown.append((resync["blobs_done"], resync["bytes_done"]))
         return cluster.is_whole()
 
@@ -243,14 +243,14 @@ def test_resync_runs_at_its_rate_limit_beside_clients(run: Run) -> None:
     assert cluster.world.wait_for(is_copied, 0.3, step_s=0.02)
 
 
-async def _keep_asking(cases: UseCases) -> None:
+async def _keep_asking(cases: Services) -> None:
     """Run eight clients whose writes change nothing."""
 
     async def ask() -> None:
         for _ in range(1000):
             await cases.objects.delete(
                 cases.sessions.internal(),
-                Target(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key="none"),
+                ObjectRef(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key="none"),
                 WriteCondition(),
             )
             await asyncio.sleep(0.03)

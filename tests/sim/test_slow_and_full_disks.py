@@ -19,8 +19,8 @@ from sos.catalog.store import catalog_store, upload_writer
 from sos.catalog.store.environment import read_pointer
 from sos.cli.doctor import Severity, diagnose
 from sos.cluster.health.member_status import member_views
-from sos.node.gateway import UseCases
 from sos.service.requests import CreateUploadRequest
+from sos.service.services import Services
 from tests.support.crash.calls import Run, _read, _target
 from tests.support.faults.calls import failing
 from tests.support.node_sim.clients import Body, body_of
@@ -45,7 +45,7 @@ def _put_s(run: Run, key: str) -> float:
 def _missing_replicas(run: Run, machine: Machine) -> int:
     assert machine.store is not None
     with machine.store.view() as view:
-        copies = view.member_copies(machine.node_id)
+        copies = view.member_replicas(machine.node_id)
     return 0 if copies is None else copies.blobs_owed
 
 
@@ -78,7 +78,7 @@ def test_member_that_is_late_with_every_replica_is_in_sync(run: Run) -> None:
     while world.now < end:
         _put_s(run, f"steady-{world.now}")
         (view,) = (one for one in member_views(leader.member) if one.node == late.node_id)
-        seen.append((view.blobs_owed > 0, leader.member.catch_up.is_in_sync(view)))
+        seen.append((view.blobs_owed > 0, leader.member.resync_scheduler.is_in_sync(view)))
 
     owes, in_sync = zip(*seen[10:], strict=True)
     assert sum(owes) >= 0.98 * len(owes), "the member was not late"
@@ -428,8 +428,8 @@ def test_parts_of_a_large_upload_are_released_without_client_writes(
     upload = run.ask(lambda cases: cases.uploads.create(cases.sessions.internal(), request)).upload
     found = run.ask(lambda cases: cases.uploads.find(cases.sessions.internal(), target, upload))
 
-    def put_part(number: int, cases: UseCases) -> Any:
-        body = Body(body_of(number, _BLOB_BYTES), 0.0, tells_length=True)
+    def put_part(number: int, cases: Services) -> Any:
+        body = Body(body_of(number, _BLOB_BYTES), 0.0, declares_length=True)
         return cases.uploads.put_part(
             cases.sessions.internal(), target, found, number, body, is_checksum_sent=False
         )
@@ -529,7 +529,7 @@ def test_member_with_hung_blob_io_is_reported_on_every_node(run: Run) -> None:
     def hang() -> None:
         gateway.loop.clock.spent_s += BLOB_DURABLE_S_MAX + 3.0
 
-    async def begin(_: UseCases) -> None:
+    async def begin(_: Services) -> None:
         assert gateway.parts is not None
         gateway.parts.files._threads.submit(hang)
 

@@ -19,7 +19,7 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.environment import generation_directory
 from sos.cli.doctor import diagnose
-from sos.node.gateway import UseCases
+from sos.service.services import Services
 from sos.workers.snapshot_transfer import SnapshotServer
 from tests.support.crash.calls import Run, _read, _target
 from tests.support.node_sim.clients import etag_of
@@ -41,7 +41,7 @@ def _leave_behind(run: Run) -> None:
     run.asked = None
 
 
-async def _read_slowly(key: str, go_on: asyncio.Event, begun: list[int], cases: UseCases) -> str:
+async def _read_slowly(key: str, go_on: asyncio.Event, begun: list[int], cases: Services) -> str:
     """GET ``key``, pausing after the first chunk until ``go_on``. Return the ETag of the bytes."""
     found = await cases.reader.find(cases.sessions.internal(), _target(key), with_body=True)
     assert not isinstance(found, Rejection)
@@ -114,7 +114,7 @@ def test_reads_are_correct_or_refused_during_a_snapshot_install(run: Run) -> Non
     assert run.machine.gateways[0] is gateway
 
 
-def test_a_source_that_lost_power_before_it_answered_is_asked_again(run: Run) -> None:
+def test_snapshot_is_requested_again_after_its_source_lost_power(run: Run) -> None:
     """P17: an idle connection does not reveal the power loss.
 
     If the source becomes leader again, the receiver must not wait for its ten-minute timeout.

@@ -7,19 +7,19 @@ from typing import Any
 import pytest
 
 from sos.catalog.schema.model import AccessKeyId, StoredHeaders
-from sos.service.requests import PutRequest, Target
+from sos.service.requests import ObjectRef, PutRequest
 from tests.support.node_sim.clients import BUCKET, Body, body_of
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.machine import Machine
-from tests.support.node_sim.schedule import listening
+from tests.support.node_sim.schedule import capturing_logs
 
 _PATIENCE_S = 60.0
 
 
 def _put(cluster: Cluster, number: int, at: Machine | None = None) -> list[Any]:
-    key = Target(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key=f"k{number}")
+    key = ObjectRef(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key=f"k{number}")
     request = PutRequest(target=key, headers=StoredHeaders(content_type="a/b"))
-    body = Body(body_of(1, 100), 0.0, tells_length=True)
+    body = Body(body_of(1, 100), 0.0, declares_length=True)
     gateway = None if at is None else next(iter(at.gateways.values()))
     return cluster.call(
         lambda cases: cases.objects.put(cases.sessions.internal(), request, body), gateway
@@ -40,7 +40,7 @@ def test_leader_with_delayed_messages_is_not_taken_for_rolled_back(seed: int) ->
     cluster = Cluster(seed)
     world = cluster.world
     try:
-        with listening(cluster):
+        with capturing_logs(cluster):
             cluster.start()
             assert world.wait_for(cluster.is_whole, _PATIENCE_S)
             made = cluster.call(
@@ -71,7 +71,7 @@ def test_leader_with_delayed_messages_is_not_taken_for_rolled_back(seed: int) ->
                 world.run_for(0.02)
             cluster.streams.heal_pairs({lossy})  # the delayed messages arrive now
 
-            assert world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.standing()
+            assert world.wait_for(cluster.is_whole, _PATIENCE_S), cluster.describe_state()
             cluster.watch.check()
     finally:
         cluster.close()

@@ -16,7 +16,7 @@ class Progress:
     def __init__(self) -> None:
         self._started_s = self._printed_s = time.monotonic()
 
-    def tell(self, so_far: Callable[[], str]) -> None:
+    def report(self, so_far: Callable[[], str]) -> None:
         """Print ``so_far()`` if the last line is at least a minute old. Frequent calls are
         cheap.
         """

@@ -53,7 +53,7 @@ class WantedBlob(NamedTuple):
     crc64: bytes
 
 
-class BundleServer:
+class BatchServer:
     """Serves batches of small local replicas.
 
     ``POST /small`` takes concatenated blob ids. For each blob that is present, the response has its
@@ -123,7 +123,7 @@ def _joined(parts: Sequence[Buffer]) -> memoryview:
     return joined
 
 
-class BundleReader:
+class BatchReader:
     """Pulls batches of small replicas to the local disk."""
 
     def __init__(self, files: BlobFiles, peers: PeerClient, *, self_id: NodeId) -> None:

@@ -7,7 +7,7 @@ from typing import Final
 
 from sos.base.checksum import combine_crc64nvme
 from sos.base.limits import PEER_CONNECT_S_MAX
-from sos.blob.rpc.connection import Connection, data_of, deadline
+from sos.blob.rpc.connection import BlobConnection, data_of, deadline
 from sos.blob.rpc.errors import Damaged
 from sos.blob.rpc.messages import Frame, WireError, decode_end
 
@@ -17,7 +17,7 @@ _WHY_BYTES_MAX: Final = 40  # An ABORT frame carries only the name of an error.
 class IncomingBody:
     """Reads the frames of one body, up to its authenticated END frame."""
 
-    def __init__(self, connection: Connection, *, expected: bool, voidable: bool) -> None:
+    def __init__(self, connection: BlobConnection, *, expected: bool, voidable: bool) -> None:
         """``expected`` says whether the head announced a body.
 
         ``voidable`` is true for a response, whose sender may abort it on finding its replica

@@ -17,7 +17,7 @@ from sos.base.limits import (
     PEER_PING_S,
 )
 from sos.blob.rpc.body import IncomingBody
-from sos.blob.rpc.connection import Buffer, Connection, deadline
+from sos.blob.rpc.connection import BlobConnection, Buffer, deadline
 from sos.blob.rpc.errors import Damaged, NotHere, PeerFull, PeerRefused, PeerUnreachable
 from sos.blob.rpc.handshake import PeerAddress, PeerIdentity, greet
 from sos.blob.rpc.messages import (
@@ -45,7 +45,7 @@ IDLE_S_MAX: Final = 60.0  # Connections opened for a burst are closed after this
 class PeerAnswer:
     """A peer's response: the head, and a streamed body."""
 
-    def __init__(self, connection: Connection, head: AnswerHead) -> None:
+    def __init__(self, connection: BlobConnection, head: AnswerHead) -> None:
         self._body = IncomingBody(connection, expected=head.has_body, voidable=True)
         self.head = head
 
@@ -64,7 +64,7 @@ class PeerAnswer:
 class PutStream:
     """An upload of one replica to a peer."""
 
-    def __init__(self, connection: Connection, blob_id: BlobId) -> None:
+    def __init__(self, connection: BlobConnection, blob_id: BlobId) -> None:
         self._connection = connection
         self._blob_id = blob_id
         self._size_bytes = 0
@@ -121,7 +121,7 @@ class PeerClient:
         self._belongs = belongs
         self._ids = ids or SystemIds()
         # Idle connections with the time of their release. The most recent one is reused first.
-        self._idle: dict[NodeId, list[tuple[float, Connection]]] = {}
+        self._idle: dict[NodeId, list[tuple[float, BlobConnection]]] = {}
         self._probes: dict[NodeId, asyncio.Task[None]] = {}
         self._down: set[NodeId] = set()
         self._probed: dict[NodeId, PeerAddress] = {}
@@ -221,17 +221,17 @@ class PeerClient:
         start: int,
         stop: int,
         *,
-        is_copy: bool = False,
+        is_resync: bool = False,
         any_of: bytes | None = None,
     ) -> AsyncIterator[PeerAnswer]:
         """Request the whole blocks of ``blob_id`` that cover ``[start, stop)``.
 
-        ``is_copy`` marks a resync read, which the peer rate-limits. ``any_of`` is the checksum of
+        ``is_resync`` marks a resync read, which the peer rate-limits. ``any_of`` is the checksum of
         the whole blob, and allows the peer to serve intact blocks from a quarantined replica.
 
         Raises: NotHere, Damaged, PeerUnreachable, PeerRefused.
         """
-        target = f"/blob/{blob_id.hex()}?start={start}&stop={stop}{'&copy=1' if is_copy else ''}"
+        target = f"/blob/{blob_id.hex()}?start={start}&stop={stop}{'&copy=1' if is_resync else ''}"
         if any_of is not None:
             target += f"&any={any_of.hex()}"
         async with self.call(peer, "GET", target) as answer:
@@ -288,7 +288,7 @@ class PeerClient:
     @asynccontextmanager
     async def _lease(
         self, peer: PeerAddress, head: RequestHead, answer_s_max: float
-    ) -> AsyncIterator[tuple[Connection, AnswerHead]]:
+    ) -> AsyncIterator[tuple[BlobConnection, AnswerHead]]:
         """Send ``head``, and yield the connection with the first response.
 
         The connection returns to the pool if the exchange ends cleanly.
@@ -316,7 +316,7 @@ class PeerClient:
 
     async def _begin(
         self, peer: PeerAddress, head: RequestHead, answer_s_max: float
-    ) -> tuple[Connection, AnswerHead]:
+    ) -> tuple[BlobConnection, AnswerHead]:
         """Send ``head`` on a pooled connection, or on a new one if the pooled one is dead.
 
         All requests are idempotent, so resending is safe.
@@ -337,7 +337,7 @@ class PeerClient:
             self.suspect(peer, down=True)
             raise
 
-    async def _connect(self, peer: PeerAddress) -> Connection:
+    async def _connect(self, peer: PeerAddress) -> BlobConnection:
         try:
             async with deadline(PEER_CONNECT_S_MAX):
                 connection = await self._dial(peer.address)
@@ -354,7 +354,7 @@ class PeerClient:
             raise
         return connection
 
-    async def _dial(self, address: str) -> Connection:
+    async def _dial(self, address: str) -> BlobConnection:
         """Connect to the first of the host's addresses that accepts. Raises: OSError."""
         if address not in self._resolvers:
             host, _, port = address.rpartition(":")
@@ -365,11 +365,11 @@ class PeerClient:
         for _, other in others:
             with suppress(OSError):
                 async with asyncio.timeout(PEER_CONNECT_S_MAX / 2 / len(others)):
-                    return (await loop.create_connection(Connection, *other))[1]
+                    return (await loop.create_connection(BlobConnection, *other))[1]
             resolver.put_last(other)
-        return (await loop.create_connection(Connection, *last))[1]
+        return (await loop.create_connection(BlobConnection, *last))[1]
 
-    def _pooled(self, node: NodeId) -> Connection | None:
+    def _pooled(self, node: NodeId) -> BlobConnection | None:
         idle = self._idle.get(node, [])
         while idle:
             _, connection = idle.pop()
@@ -378,7 +378,7 @@ class PeerClient:
             connection.abort()
         return None
 
-    def _keep(self, node: NodeId, connection: Connection) -> None:
+    def _keep(self, node: NodeId, connection: BlobConnection) -> None:
         idle, now = self._idle.setdefault(node, []), asyncio.get_running_loop().time()
         if connection.is_usable and len(idle) < IDLE_CONNECTIONS_MAX:
             idle.append((now, connection))
@@ -408,7 +408,7 @@ class PeerClient:
             self._forget_connections(node)
 
 
-async def _ask(connection: Connection, head: RequestHead, answer_s_max: float) -> AnswerHead:
+async def _ask(connection: BlobConnection, head: RequestHead, answer_s_max: float) -> AnswerHead:
     """Send ``head`` and return the first response. Errors and cancellation close the connection."""
     connection.write_sealed(Frame.REQUEST, encode_request(head))
     try:
@@ -419,7 +419,7 @@ async def _ask(connection: Connection, head: RequestHead, answer_s_max: float) -
         raise
 
 
-async def _read_answer(connection: Connection) -> AnswerHead:
+async def _read_answer(connection: BlobConnection) -> AnswerHead:
     _, content = await connection.read_sealed(Frame.ANSWER)
     return decode_answer(content)
 

@@ -62,7 +62,7 @@ _SOCKET_OPTIONS: Final = (
 )
 
 
-class Connection(asyncio.BufferedProtocol):
+class BlobConnection(asyncio.BufferedProtocol):
     """Sends and receives frames. At most one task may read, and one may write, at a time.
 
     The handshake sets ``seal_out`` and ``seal_in``. Using sealed frames before that is a bug.

@@ -9,7 +9,7 @@ from sos.base.checksum import combine_crc64nvme
 from sos.base.errors import Corruption, Unavailable
 from sos.base.limits import DRAIN_BYTES_MAX
 from sos.blob.rpc.body import IncomingBody
-from sos.blob.rpc.connection import Buffer, Connection
+from sos.blob.rpc.connection import BlobConnection, Buffer
 from sos.blob.rpc.messages import AnswerHead, Frame, RequestHead, Status, encode_answer, encode_end
 from sos.catalog.schema.model import NodeId
 
@@ -17,7 +17,7 @@ from sos.catalog.schema.model import NodeId
 class PeerExchange:
     """One request from a peer. The route handler reads the body, if any, and responds once."""
 
-    def __init__(self, connection: Connection, head: RequestHead, sender: NodeId) -> None:
+    def __init__(self, connection: BlobConnection, head: RequestHead, sender: NodeId) -> None:
         parts = urlsplit(head.target)
         self.method = head.method
         self.path = parts.path

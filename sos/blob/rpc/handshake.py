@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from sos.base.clock import IdSource
-from sos.blob.rpc.connection import Connection
+from sos.blob.rpc.connection import BlobConnection
 from sos.blob.rpc.errors import PeerRefused, PeerUnreachable
 from sos.blob.rpc.messages import (
     NONCE_BYTES,
@@ -49,7 +49,7 @@ class PeerAddress:
 
 
 async def greet(
-    connection: Connection, identity: PeerIdentity, receiver: NodeId, ids: IdSource
+    connection: BlobConnection, identity: PeerIdentity, receiver: NodeId, ids: IdSource
 ) -> None:
     """Run the client's side. Raises: PeerRefused (with the reason), PeerUnreachable, WireError."""
     hello = encode_hello(
@@ -77,7 +77,7 @@ async def greet(
 
 
 async def receive(
-    connection: Connection, identity: PeerIdentity, admit: Admit, ids: IdSource
+    connection: BlobConnection, identity: PeerIdentity, admit: Admit, ids: IdSource
 ) -> NodeId:
     """Run the server's side, and return the client's node id.
 
@@ -115,7 +115,7 @@ async def receive(
     return hello.sender
 
 
-async def _expect(connection: Connection, wanted: Frame) -> bytes:
+async def _expect(connection: BlobConnection, wanted: Frame) -> bytes:
     kind, payload = await connection.read_frame()
     if kind is Frame.REFUSED:
         reason = bytes(payload[: 4 * _REASON_CHARS_MAX]).decode("utf-8", "replace")
@@ -125,6 +125,6 @@ async def _expect(connection: Connection, wanted: Frame) -> bytes:
     return bytes(payload)
 
 
-def _refuse(connection: Connection, reason: str) -> PeerRefused:
+def _refuse(connection: BlobConnection, reason: str) -> PeerRefused:
     connection.write_frame(Frame.REFUSED, reason.encode())
     return PeerRefused(reason)

@@ -28,7 +28,7 @@ assert PIN_AFTER_S < UNLINK_DELAY_S
 assert RENEW_S * 2 < PIN_S
 
 
-class Pinning:
+class PinKeeper:
     """The pins of one stream, held from ``PIN_AFTER_S`` after its start until ``stop``.
 
     Each holder has its own renewal task that ignores errors, so that a hung holder does not delay

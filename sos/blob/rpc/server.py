@@ -30,9 +30,9 @@ from sos.base.checksum import crc64nvme
 from sos.base.clock import Clock, IdSource, SystemClock, SystemIds
 from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
 from sos.base.limits import BLOCK_BYTES, GIB, LISTEN_BACKLOG, PEER_DEAD_S
-from sos.base.telemetry import Seldom, log
+from sos.base.telemetry import RateLimitedLog, log
 from sos.blob.rate_limit import Throttle, unthrottled
-from sos.blob.rpc.connection import Buffer, Connection, deadline
+from sos.blob.rpc.connection import BlobConnection, Buffer, deadline
 from sos.blob.rpc.errors import PeerRefused, PeerUnreachable
 from sos.blob.rpc.exchange import PeerExchange
 from sos.blob.rpc.handshake import Admit, PeerAddress, PeerIdentity, receive
@@ -42,7 +42,7 @@ from sos.blob.store.corrupt_replicas import CorruptReplicaHandler
 from sos.blob.store.files import BlobFile, BlobFiles
 from sos.blob.store.format import BLOB_ID_BYTES
 from sos.catalog.schema.model import BlobId, NodeId
-from sos.net.connection_limits import giving_way, places
+from sos.net.connection_limits import choose_evictions, connection_limit
 
 __all__ = ["Handler", "PeerAddress", "PeerExchange", "PeerIdentity", "PeerServer"]
 
@@ -95,10 +95,10 @@ class PeerServer:
         self._corrupt_replicas = CorruptReplicaHandler(files, on_lost)
         self._admit = admit
         self._ids = ids or SystemIds()
-        self._seldom = Seldom(clock or SystemClock())
+        self._seldom = RateLimitedLog(clock or SystemClock())
         self._server: asyncio.Server | None = None
         self._tasks: set[asyncio.Task[None]] = set()
-        self._unauthenticated: dict[Connection, None] = {}  # Oldest first.
+        self._unauthenticated: dict[BlobConnection, None] = {}  # Oldest first.
         self._routes: list[tuple[str, str, Handler]] = []
         self.add_route("PUT", "/blob/", self._put)
         self.add_route("GET", "/blob/", self._get)
@@ -148,14 +148,14 @@ class PeerServer:
         if tasks:
             await asyncio.wait(tasks)
 
-    def _connected(self) -> Connection:
-        connection = Connection(takes_uploads=True)
+    def _connected(self) -> BlobConnection:
+        connection = BlobConnection(takes_uploads=True)
         task = asyncio.ensure_future(self._serve(connection))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return connection
 
-    async def _serve(self, connection: Connection) -> None:
+    async def _serve(self, connection: BlobConnection) -> None:
         reason_is_sent = False
         try:
             sender = await self._handshake(connection)
@@ -177,11 +177,11 @@ class PeerServer:
             else:
                 connection.abort()
 
-    async def _handshake(self, connection: Connection) -> NodeId | None:
+    async def _handshake(self, connection: BlobConnection) -> NodeId | None:
         if len(self._tasks) - len(self._unauthenticated) > CONNECTIONS_MAX:
             return None
-        most = places(UNAUTHENTICATED_MAX, share=_UNAUTHENTICATED_SHARE) - 1
-        for evicted in giving_way(self._unauthenticated, attrgetter("remote"), most=most):
+        most = connection_limit(UNAUTHENTICATED_MAX, share=_UNAUTHENTICATED_SHARE) - 1
+        for evicted in choose_evictions(self._unauthenticated, attrgetter("remote"), most=most):
             del self._unauthenticated[evicted]
             evicted.abort()
         self._unauthenticated[connection] = None
@@ -191,7 +191,7 @@ class PeerServer:
         finally:
             self._unauthenticated.pop(connection, None)
 
-    async def _exchange(self, connection: Connection, sender: NodeId) -> None:
+    async def _exchange(self, connection: BlobConnection, sender: NodeId) -> None:
         async with deadline(IDLE_S_MAX):
             _, content = await connection.read_sealed(Frame.REQUEST)
         head = decode_request(content)
@@ -258,9 +258,9 @@ class PeerServer:
 
     async def _send_blob(self, exchange: PeerExchange, blob_id: BlobId) -> None:
         start = _number(exchange.query.get("start"), 0)
-        is_copy = "copy" in exchange.query
+        is_resync = "copy" in exchange.query
         async with await self._open(
-            blob_id, start, exchange.query.get("any"), is_copy=is_copy
+            blob_id, start, exchange.query.get("any"), is_resync=is_resync
         ) as file:
             stop = _number(exchange.query.get("stop"), file.size_bytes)
             if not 0 <= start <= stop <= file.size_bytes:
@@ -273,7 +273,7 @@ class PeerServer:
                 async with aclosing(file.read_blocks(first, last)) as blocks:
                     index = first
                     async for block in blocks:
-                        if is_copy:
+                        if is_resync:
                             await self._throttle(len(block))
                         yield block, file.block_crc(index)
                         index += 1
@@ -283,10 +283,10 @@ class PeerServer:
                 await exchange.answer_body(body, size_bytes=file.size_bytes, crc64=crc64)
 
     async def _open(
-        self, blob_id: BlobId, start: int, any_of: str | None, *, is_copy: bool
+        self, blob_id: BlobId, start: int, any_of: str | None, *, is_resync: bool
     ) -> BlobFile:
         if any_of is None:
-            return await self._files.open(blob_id, is_direct=is_copy)
+            return await self._files.open(blob_id, is_direct=is_resync)
         try:
             crc64 = bytes.fromhex(any_of)
         except ValueError as error:

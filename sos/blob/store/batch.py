@@ -19,7 +19,7 @@ from sos.blob.store.partial import download_name
 from sos.blob.store.reader import read_pooled
 from sos.blob.store.writer import Spool, write_error
 from sos.catalog.schema.model import BlobId
-from sos.host.disk import Disk, File
+from sos.host.disk_interface import Disk, File
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import ParamSpec, TypeVar
 
 from sos.base.errors import FatalStop, shortage_of
-from sos.host.thread_pool import Pool
+from sos.host.thread_pool import ThreadPool
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -18,7 +18,7 @@ class DiskThreads:
     """A pool of disk threads. ``on_fatal`` is called in the thread that hit the error."""
 
     def __init__(self, *, count: int, name: str, on_fatal: Callable[[FatalStop], None]) -> None:
-        self._pool = Pool(max_workers=count, thread_name_prefix=name)
+        self._pool = ThreadPool(max_workers=count, thread_name_prefix=name)
         self._on_fatal = on_fatal
         self._unfinished: dict[object, float] = {}  # Submission times, oldest first.
 

@@ -34,9 +34,10 @@ from sos.blob.store.quarantine import Quarantine, QuarantinedFile
 from sos.blob.store.reader import BlobFile, OpenedFile
 from sos.blob.store.writer import BlobSink, Spool, StoredBlob, write_error
 from sos.catalog.schema.model import BlobId
-from sos.host.disk import Disk, Lock, SystemDisk, is_no_space
-from sos.host.disk_sizes import free_bytes
-from sos.host.shared_memory import Siblings
+from sos.host.disk import SystemDisk, free_bytes
+from sos.host.disk_interface import Disk, Lock
+from sos.host.gateway_locks import GatewayLocks
+from sos.host.io_errors import is_no_space
 
 __all__ = ["BlobFile", "BlobFiles", "BlobSink", "StoredBlob", "prepare_directories"]
 
@@ -61,13 +62,13 @@ class BlobFiles:
         ids: IdSource | None = None,
         threads: int = THREADS,
         reserve_bytes: int = BLOB_RESERVE_BYTES,
-        siblings: Siblings | None = None,
+        siblings: GatewayLocks | None = None,
     ) -> None:
         """``on_fatal`` may be called from any thread.
 
         Raises: OSError if ``prepare_directories`` has not been run.
         """
-        self._siblings = siblings or Siblings()
+        self._siblings = siblings or GatewayLocks()
         self._directory = directory
         self._disk = disk or SystemDisk()
         self._ids = ids or SystemIds()
@@ -127,12 +128,12 @@ class BlobFiles:
         return self._threads.is_behind(seconds)
 
     # --- write, read ------------------------------------------------------------------------------
-    def create(self, blob_id: BlobId, *, is_copy: bool = False) -> BlobSink:
-        """Return a sink for a new blob, or with ``is_copy`` for a resync replica.
+    def create(self, blob_id: BlobId, *, is_resync: bool = False) -> BlobSink:
+        """Return a sink for a new blob, or with ``is_resync`` for a resync replica.
 
         The disk is not touched until the first data is flushed.
         """
-        return BlobSink(self._spool, blob_id, is_copy=is_copy)
+        return BlobSink(self._spool, blob_id, is_resync=is_resync)
 
     async def open(
         self,
@@ -277,7 +278,7 @@ class BlobFiles:
         After a leader change, two pulls may request the same blob. The second one resumes the first
         one's download.
         """
-        return self._siblings.alone(blob_ids)
+        return self._siblings.lock(blob_ids)
 
     # --- quarantine, drop, pins -------------------------------------------------------------------
     async def quarantine(

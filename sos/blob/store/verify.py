@@ -20,7 +20,8 @@ from sos.blob.store.format import file_bytes
 from sos.blob.store.layout import blob_path
 from sos.blob.store.reader import OpenedFile, Unreadable
 from sos.catalog.schema.model import BlobId
-from sos.host.disk import Disk, SystemDisk
+from sos.host.disk import SystemDisk
+from sos.host.disk_interface import Disk
 
 SLICE_BYTES: Final = 4 * MIB  # The most that is read without a pause: 40 ms on a slow disk.
 # The most small replicas per thread job. Each job has an overhead of 0.1 ms.
@@ -36,7 +37,7 @@ class Expected:
     crc64: bytes
 
 
-class State(Enum):
+class ReplicaState(Enum):
     """The outcome of verifying a replica."""
 
     SOUND = "sound"
@@ -50,7 +51,7 @@ class Checked:
     """The result for one replica. ``why`` is empty if the replica is valid."""
 
     expected: Expected
-    state: State
+    state: ReplicaState
     why: str = ""
 
 
@@ -92,14 +93,14 @@ def check_replica(disk: Disk, directory: str, expected: Expected) -> Checked:
             pass
     except (FileNotFoundError, Corruption, Unreadable) as error:
         return not_sound(expected, error)
-    return Checked(expected=expected, state=State.SOUND)
+    return Checked(expected=expected, state=ReplicaState.SOUND)
 
 
 def not_sound(expected: Expected, error: FileNotFoundError | Corruption | Unreadable) -> Checked:
     """Convert an error from ``check_slices`` to a result."""
     if isinstance(error, FileNotFoundError):
-        return Checked(expected=expected, state=State.MISSING, why="the file is missing")
-    state = State.DAMAGED if isinstance(error, Corruption) else State.UNREADABLE
+        return Checked(expected=expected, state=ReplicaState.MISSING, why="the file is missing")
+    state = ReplicaState.DAMAGED if isinstance(error, Corruption) else ReplicaState.UNREADABLE
     return Checked(expected=expected, state=state, why=str(error))
 
 

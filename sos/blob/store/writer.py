@@ -22,13 +22,13 @@ from sos.blob.store.format import BlockChecksums, Buffer, block_count, block_siz
 from sos.blob.store.layout import blob_directory, blob_path
 from sos.blob.store.partial import CorruptPartialDownload, PartialDownloads, download_name
 from sos.catalog.schema.model import BlobId
-from sos.host.disk import Disk, File
+from sos.host.disk_interface import Disk, File
 
 FLUSH_BYTES: Final = 1 * MIB  # A smaller body is written, synced and renamed in one thread job.
 QUEUED_BYTES_MAX: Final = 4 * MIB  # Above this, ``write`` waits for the disk.
 # Once all bodies together buffer this much, each flushes immediately. Otherwise many bodies could
 # each hold less than FLUSH_BYTES and wait for memory forever, which on the smallest machine would
-# happen at 16 MiB (``sos.blob.memory_budget``).
+# happen at 16 MiB (``sos.blob.upload_memory``).
 _SCARCE_BYTES: Final = 8 * MIB
 # A resync replica syncs each block, because the next fsync of a client's write would otherwise have
 # to flush it from the disk's cache. When the disk falls behind, this many bytes are written without
@@ -88,8 +88,8 @@ class Spool:
 class BlobSink:
     """Writes one blob. Leaving the ``async with`` block before ``commit`` discards the data.
 
-    If a resync replica (``is_copy``) is cancelled or loses its source, its data is kept for
-    ``go_on``.
+    If a resync replica (``is_resync``) is cancelled or loses its source, its data is kept for
+    ``resume``.
 
     Only one task may use a sink at a time. Pieces are held by reference until they are written, so
     a buffer must not change after ``write``.
@@ -97,10 +97,10 @@ class BlobSink:
 
     unsent_bytes: Final = 0  # A local sink buffers nothing for a peer.
 
-    def __init__(self, spool: Spool, blob_id: BlobId, *, is_copy: bool = False) -> None:
+    def __init__(self, spool: Spool, blob_id: BlobId, *, is_resync: bool = False) -> None:
         self._spool = spool
         self._blob_id = blob_id
-        self._is_copy = is_copy
+        self._is_copy = is_resync
         self._checksums = BlockChecksums()
         self._queued: list[Buffer] = []
         self._queued_bytes = 0
@@ -137,7 +137,7 @@ class BlobSink:
             ended_early = isinstance(error, asyncio.CancelledError | Unavailable)
             await self.abort(keeps=self._is_copy and ended_early)
 
-    async def go_on(self, size_bytes: int, throttle: Throttle) -> int:
+    async def resume(self, size_bytes: int, throttle: Throttle) -> int:
         """Resume a partial download of a blob of ``size_bytes``, and return the bytes kept.
 
         The result is the full size or a whole number of blocks. The kept data is reread but not
@@ -199,7 +199,7 @@ class BlobSink:
         self._job = None
 
     async def abort(self, *, keeps: bool = False) -> None:
-        """Discard the incomplete file, or with ``keeps`` save it for ``go_on``.
+        """Discard the incomplete file, or with ``keeps`` save it for ``resume``.
 
         A file that was already renamed is complete and stays, because an inventory comparison may
         have counted it. If it is unreferenced, garbage collection removes it.

@@ -16,7 +16,7 @@ from sos.base.packing import PackingError
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.keys import PIECE
 from sos.catalog.schema.model import BlobId, NodeId, UploadId
-from sos.catalog.schema.records import SUM_MODULUS, State, record_hash
+from sos.catalog.schema.records import SUM_MODULUS, CatalogState, record_hash
 from sos.catalog.schema.tables import TABLES_BY_PREFIX
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.row_reader import RowReader
@@ -64,7 +64,7 @@ class _Totals:
 def audit(transaction: Transaction, report: ReportProblem, on_rows: Callable[[int], None]) -> bool:
     """Report each problem to ``report``, and return whether there was none. Raises: LmdbError."""
     totals = _Totals()
-    state: State | None = None
+    state: CatalogState | None = None
     is_intact = True
     cursor = transaction.cursor()
     rows = cursor.iternext(keys=True, values=True) if cursor.set_range(b"\x00") else iter(())
@@ -223,7 +223,7 @@ def _blob_hash(blob: bytes) -> int:
     return ((high * _MIX ^ low) * _MIX) & _WORD
 
 
-def _compare(totals: _Totals, state: State) -> list[str]:
+def _compare(totals: _Totals, state: CatalogState) -> list[str]:
     """Return the differences between the computed totals and the stored counters."""
     pairs = {
         "sum over the records": (totals.record_sum % SUM_MODULUS, state.record_sum),

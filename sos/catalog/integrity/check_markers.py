@@ -32,16 +32,16 @@ def clear(catalog: Path) -> None:
     _remove(catalog / MARK_NAME)
 
 
-def note_rotten_bodies(catalog: Path) -> None:
+def note_corrupt_bodies(catalog: Path) -> None:
     """Record that the startup check tolerated corrupt inline bodies."""
     _leave(catalog / _CORRUPT_BODIES_NAME)
 
 
-def has_rotten_bodies(catalog: Path) -> bool:
+def has_corrupt_bodies(catalog: Path) -> bool:
     return (catalog / _CORRUPT_BODIES_NAME).exists()
 
 
-def clear_rotten_bodies(catalog: Path) -> None:
+def clear_corrupt_bodies(catalog: Path) -> None:
     """Record that all corrupt inline bodies are repaired."""
     _remove(catalog / _CORRUPT_BODIES_NAME)
 

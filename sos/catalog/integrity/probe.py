@@ -20,7 +20,7 @@ import sys
 from contextlib import closing
 from pathlib import Path
 
-from sos.base.errors import EXIT_DAMAGE, EXIT_SHORT, BadRow, Corruption, MadeByNewer, Shortage
+from sos.base.errors import EXIT_DAMAGE, EXIT_SHORT, Corruption, CorruptRow, NewerFormat, Shortage
 from sos.catalog.integrity import check_markers
 from sos.catalog.integrity.free_pages import check_pages
 from sos.catalog.schema import keys
@@ -52,7 +52,7 @@ def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, .
     With ``will_serve``, the node is starting and can repair corrupt inline bodies from other
     members, so those only leave a marker.
 
-    Raises: Corruption, FileNotFoundError, MadeByNewer, Shortage.
+    Raises: Corruption, FileNotFoundError, NewerFormat, Shortage.
     """
     path = generation_directory(Path(directory), read_pointer(Path(directory)))
     if not (path / DATA_FILE).exists():
@@ -85,10 +85,10 @@ def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, .
 def _check_all(view: View, path: Path, *, spares: bool = False) -> None:
     """Check everything. ``spares`` tolerates corrupt inline bodies. Raises: Corruption, OSError."""
 
-    def spare(bad: BadRow) -> bool:
+    def spare(bad: CorruptRow) -> bool:
         if not (spares and is_inline_body(bad.row_key, bad.value)):
             return False
-        check_markers.note_rotten_bodies(path.parent)
+        check_markers.note_corrupt_bodies(path.parent)
         return True
 
     check_sum(view, path, spare)
@@ -131,7 +131,7 @@ def main() -> int:
                     "DIR | --copy FILE | --running DIR\n"
                 )
                 return EXIT_DAMAGE
-    except MadeByNewer as error:
+    except NewerFormat as error:
         sys.stderr.write(f"{error}\n")
         return error.exit_code
     except Shortage as error:

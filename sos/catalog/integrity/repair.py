@@ -5,7 +5,7 @@ body becomes a blob without holders. Its objects then remain, fail reads with an
 and are listed by the scrub.
 
 ``python -m sos.catalog.integrity.repair DIR [FILE...]`` writes the next generation without
-switching to it, and prints a ``Mended`` as JSON. As with ``probe``, LMDB can kill the process with
+switching to it, and prints a ``CatalogRepairResult`` as JSON. As with ``probe``, LMDB can kill the process with
 a signal.
 """
 
@@ -22,11 +22,11 @@ from typing import Final
 
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption
 from sos.catalog.integrity.audit import audit, is_pointer
-from sos.catalog.rules.view import AddBlob, AddInline, AddOwed, SetInlineCount
+from sos.catalog.rules.view import AddBlob, AddInline, AddMissingReplica, SetInlineCount
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.model import BlobId, BlobRecord, ObjectRecord, PartRecord
 from sos.catalog.schema.records import CHECKSUM_BYTES, SUM_MODULUS, bad_row, is_sealed, record_hash
-from sos.catalog.schema.results import Mended
+from sos.catalog.schema.results import CatalogRepairResult
 from sos.catalog.store.blob_writer import BlobWriter
 from sos.catalog.store.catalog_store import check_format
 from sos.catalog.store.environment import (
@@ -38,11 +38,11 @@ from sos.catalog.store.environment import (
     check_length,
     generation_directory,
     make_generation,
-    meaning_of,
     open_copy,
     open_writer,
     read_pointer,
     sync_path,
+    translate_error,
     used_bytes,
 )
 from sos.catalog.store.seek import rows_of
@@ -57,7 +57,7 @@ _NO_CRC: Final = bytes(8)
 _Reference = tuple[bytes, ObjectRecord | PartRecord]
 
 
-def mend(directory: Path, others: Sequence[View]) -> Mended:
+def repair_catalog(directory: Path, others: Sequence[View]) -> CatalogRepairResult:
     """Write the repaired generation. Raises: Corruption, LmdbError, OSError."""
     generation = read_pointer(directory)
     file = generation_directory(directory, generation) / DATA_FILE
@@ -83,7 +83,7 @@ def mend(directory: Path, others: Sequence[View]) -> Mended:
         transaction.commit()
         new.sync(True)
     sync_path(path)
-    return Mended(state.index, state.term, count, adds_up)
+    return CatalogRepairResult(state.index, state.term, count, adds_up)
 
 
 def _copy_intact(source: Transaction, target: Environment) -> tuple[int, int]:
@@ -152,7 +152,7 @@ class _BodyRepair:
         )
         self._blobs.perform(AddBlob(lost))
         for member in self._rows.members():
-            self._blobs.perform(AddOwed(member.node, blob, size_bytes))
+            self._blobs.perform(AddMissingReplica(member.node, blob, size_bytes))
 
     def _rows_without_body(self) -> Iterator[_Reference]:
         """Yield the rows that reference a missing inline body."""
@@ -194,10 +194,12 @@ def main() -> int:
         directory, *files = map(Path, sys.argv[1:])
         with ExitStack() as stack:
             opened = [stack.enter_context(closing(open_copy(file))) for file in files]
-            result = mend(directory, [stack.enter_context(View(begin(one), 0)) for one in opened])
+            result = repair_catalog(
+                directory, [stack.enter_context(View(begin(one), 0)) for one in opened]
+            )
     except (Corruption, LmdbError, OSError) as error:
         sys.stdout.write(f"{error}\n")
-        meaning = meaning_of(error) if isinstance(error, LmdbError) else error
+        meaning = translate_error(error) if isinstance(error, LmdbError) else error
         return EXIT_DAMAGE if isinstance(meaning, Corruption | FileNotFoundError) else EXIT_DISK
     sys.stdout.write(json.dumps(result))
     return 0

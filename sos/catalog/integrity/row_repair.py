@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from sos.base.errors import BadRow, Corruption
+from sos.base.errors import Corruption, CorruptRow
 from sos.catalog.schema import keys
 from sos.catalog.schema.records import CHECKSUM_BYTES, bad_row, is_sealed
 from sos.catalog.store.environment import Transaction
@@ -18,9 +18,11 @@ from sos.catalog.store.environment import Transaction
 _CORRUPT_BYTES_MAX: Final = 512
 
 
-def bad_small_body(error: Corruption) -> BadRow | None:
+def inline_body_error(error: Corruption) -> CorruptRow | None:
     """Return ``error`` if it concerns the row of an inline body, or else None."""
-    return error if isinstance(error, BadRow) and error.row_key.startswith(keys.INLINE) else None
+    return (
+        error if isinstance(error, CorruptRow) and error.row_key.startswith(keys.INLINE) else None
+    )
 
 
 def is_original(row_key: bytes, *, rotten: bytes, offered: bytes) -> bool:

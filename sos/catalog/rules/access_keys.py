@@ -72,13 +72,13 @@ def ownership_refusal(
     command: PutObject | CopyObject | DeleteObject | DeleteObjects | CompleteUpload,
     current: ObjectRecord | None,
     *,
-    spares_others: bool,
+    own_objects_only: bool,
 ) -> Rejection | None:
-    """Reject a write that ``spares_others`` if another account owns the current version.
+    """Reject a write that ``own_objects_only`` if another account owns the current version.
 
     See S3 User Guide, ACL overview, on the WRITE permission for a bucket.
     """
-    if not spares_others or current is None or current.is_marker:
+    if not own_objects_only or current is None or current.is_marker:
         return None
     account = account_of(view, command.access_key) or ROOT_ACCOUNT
     owner = current.owner or bucket.owner or ROOT_ACCOUNT

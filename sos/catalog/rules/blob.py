@@ -10,12 +10,12 @@ from sos.catalog.rules.view import (
     AddBlob,
     AddHolder,
     AddInline,
-    AddOwed,
+    AddMissingReplica,
     CatalogView,
     Decision,
     ForgetBlob,
     RemoveInline,
-    RemoveOwed,
+    RemoveMissingReplica,
     ReplaceBlob,
     SetInlineCount,
     SetReportSequence,
@@ -39,7 +39,7 @@ def write_quorum(members: tuple[Member, ...]) -> int:
     return min(len(members) // 2 + 1, staying)
 
 
-def decide_naming(view: CatalogView, body: BlobBody) -> Rejection | list[Write]:
+def decide_new_blob(view: CatalogView, body: BlobBody) -> Rejection | list[Write]:
     """Return the writes that register a new blob, or a rejection.
 
     See docs/internals/blob-lifecycle.md.
@@ -63,7 +63,7 @@ def decide_naming(view: CatalogView, body: BlobBody) -> Rejection | list[Write]:
         holders=tuple(sorted(held)),
     )
     writes: list[Write] = [AddBlob(record)]
-    writes.extend(AddOwed(node, body.blob, body.size_bytes) for node in missing)
+    writes.extend(AddMissingReplica(node, body.blob, body.size_bytes) for node in missing)
     return writes
 
 
@@ -75,7 +75,7 @@ def decide_body(view: CatalogView, body: Body | None) -> Rejection | list[Write]
         if view.is_taken(body.blob):
             return Rejection.BLOB_ALREADY_NAMED
         return [AddInline(body.blob, body.data)]
-    return decide_naming(view, body)
+    return decide_new_blob(view, body)
 
 
 def size_of(body: Body | None) -> int:
@@ -128,7 +128,7 @@ class References:
         else:
             writes.append(ForgetBlob(record))
             writes.extend(
-                RemoveOwed(member.node, blob)
+                RemoveMissingReplica(member.node, blob)
                 for member in self._view.members()
                 if member.node not in record.holders
             )
@@ -164,7 +164,7 @@ def decide_report_holders(
                 others = tuple(holder for holder in record.holders if holder != node)
                 writes.append(ReplaceBlob(replace(record, holders=others)))
             if is_member and (was_held or command.owes_lost):
-                writes.append(AddOwed(node, blob, record.size_bytes))
+                writes.append(AddMissingReplica(node, blob, record.size_bytes))
     return Decision(Done(), writes)
 
 

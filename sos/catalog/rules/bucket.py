@@ -70,12 +70,12 @@ def authorized_bucket(view: CatalogView, command: AuthorizedCommand) -> BucketRe
         return Rejection.INVALID_ACCESS_KEY
     if bucket is None:
         return Rejection.NO_SUCH_BUCKET
-    if not is_admitted(bucket, account, command.access_epoch):
+    if not is_still_authorized(bucket, account, command.access_epoch):
         return Rejection.ACCESS_CHANGED
     return bucket
 
 
-def is_admitted(bucket: BucketRecord, account: AccountId, access_epoch: int) -> bool:
+def is_still_authorized(bucket: BucketRecord, account: AccountId, access_epoch: int) -> bool:
     """Return whether an authorization made at ``access_epoch`` is still valid."""
     return access_epoch == bucket.access_epoch and (access_epoch > 0 or account == bucket.owner)
 

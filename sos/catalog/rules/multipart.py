@@ -227,7 +227,7 @@ def decide_complete_upload(
     change = BucketChange(view, bucket, position)
     current = change.current(command.key)
     refusal = ownership_refusal(
-        view, bucket, command, current, spares_others=command.spares_others
+        view, bucket, command, current, own_objects_only=command.own_objects_only
     ) or write_refusal(command.condition, current)
     if refusal is not None:
         return Decision(refusal)

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from sos.base.limits import OBJECT_BYTES_MAX
 from sos.catalog.rules.access_keys import account_of, owner_of_object, ownership_refusal
 from sos.catalog.rules.blob import decide_body, size_of
-from sos.catalog.rules.bucket import authorized_bucket, is_admitted
+from sos.catalog.rules.bucket import authorized_bucket, is_still_authorized
 from sos.catalog.rules.conditions import source_allows, write_refusal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange, has_lock, lock_refusal, stored
@@ -56,7 +56,7 @@ def decide_put_object(view: CatalogView, command: PutObject, position: Position)
     change = BucketChange(view, bucket, position)
     current = change.current(command.key)
     refusal = (
-        ownership_refusal(view, bucket, command, current, spares_others=command.spares_others)
+        ownership_refusal(view, bucket, command, current, own_objects_only=command.own_objects_only)
         or write_refusal(command.condition, current)
         or lock_refusal(bucket, command.lock, command.modified_ms)
     )
@@ -98,7 +98,7 @@ def decide_copy_object(view: CatalogView, command: CopyObject, position: Positio
     change = BucketChange(view, bucket, position)
     current = change.current(command.key)
     refusal = (
-        ownership_refusal(view, bucket, command, current, spares_others=command.spares_others)
+        ownership_refusal(view, bucket, command, current, own_objects_only=command.own_objects_only)
         or write_refusal(command.condition, current)
         or lock_refusal(bucket, command.lock, command.modified_ms)
     )
@@ -166,7 +166,7 @@ def _copy_source(
     if bucket is None:
         return Rejection.NO_SUCH_SOURCE_BUCKET
     account = account_of(view, command.access_key)
-    if account is None or not is_admitted(bucket, account, command.source_access_epoch):
+    if account is None or not is_still_authorized(bucket, account, command.source_access_epoch):
         return Rejection.ACCESS_CHANGED
     version = command.source_version
     if version is None:
@@ -283,7 +283,7 @@ def decide_delete_object(view: CatalogView, command: DeleteObject, position: Pos
     change = BucketChange(view, bucket, position)
     current = change.current(command.key)
     refusal = ownership_refusal(
-        view, bucket, command, current, spares_others=command.spares_others
+        view, bucket, command, current, own_objects_only=command.own_objects_only
     ) or write_refusal(command.condition, current)
     if refusal is not None:
         return Decision(refusal)
@@ -351,7 +351,7 @@ def decide_delete_objects(
     for entry in command.entries:
         current = change.current(entry.key)
         refusal = ownership_refusal(
-            view, bucket, command, current, spares_others=entry.spares_others
+            view, bucket, command, current, own_objects_only=entry.own_objects_only
         ) or _delete_refusal(entry, current)
         refusal = refusal or _locked(view, bucket, command, entry.key, entry.version)
         outcomes.append(

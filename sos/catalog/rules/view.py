@@ -265,7 +265,7 @@ class ForgetBlob:
 
 
 @value(kw_only=False)
-class AddOwed:
+class AddMissingReplica:
     """Record that ``node`` lacks a replica, unless that is already recorded."""
 
     node: NodeId
@@ -274,7 +274,7 @@ class AddOwed:
 
 
 @value(kw_only=False)
-class RemoveOwed:
+class RemoveMissingReplica:
     """Remove ``blob`` from the missing replicas of ``node``, if it is listed."""
 
     node: NodeId
@@ -334,8 +334,8 @@ Write = (
     | ReplaceBlob
     | AddHolder
     | ForgetBlob
-    | AddOwed
-    | RemoveOwed
+    | AddMissingReplica
+    | RemoveMissingReplica
     | SetReportSequence
     | SetSweepFloor
     | PutAccessKey

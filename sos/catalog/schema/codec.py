@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from sos.base.features import FIRST, UNKNOWN
+from sos.base.features import LEVEL_BASE, LEVEL_UNKNOWN
 from sos.base.packing import PackingError, check_request_rows, pack, unpack
 from sos.catalog.schema.commands import (
     BYPASS_TAG,
@@ -114,11 +114,11 @@ def command_level(data: bytes) -> int:
     try:
         fields = unpack(data)
     except PackingError:
-        return FIRST
+        return LEVEL_BASE
     match fields:
         case [int(tag), int(version), *_]:
-            return COMMAND_REGISTRY.levels.get((tag, version), UNKNOWN)
-    return FIRST
+            return COMMAND_REGISTRY.levels.get((tag, version), LEVEL_UNKNOWN)
+    return LEVEL_BASE
 
 
 # --- results --------------------------------------------------------------------------------------

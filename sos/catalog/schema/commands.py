@@ -9,7 +9,7 @@ These fields mean the same in every command:
 
 - ``access_epoch`` is the bucket's access epoch when the request was authorized. Apply rejects the
   command if the epoch has changed since.
-- ``spares_others`` restricts the write to objects that the requesting account owns.
+- ``own_objects_only`` restricts the write to objects that the requesting account owns.
 - ``bypasses`` overrides a GOVERNANCE retention.
 - ``version`` selects an object version. None selects the current one.
 """
@@ -19,7 +19,15 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Annotated, Any, Final, NamedTuple
 
-from sos.base.features import FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD
+from sos.base.features import (
+    LEVEL_ACCESS_CONTROL,
+    LEVEL_BASE,
+    LEVEL_DEFERRED_CLEANUP,
+    LEVEL_IDEMPOTENT_WRITES,
+    LEVEL_MULTIPART,
+    LEVEL_PAGED_INLINE,
+    LEVEL_RECOVERY_EPOCH,
+)
 from sos.base.values import value
 from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
@@ -82,8 +90,8 @@ IDEMPOTENT_TAG: Final = 37
 # --- buckets --------------------------------------------------------------------------------------
 @command(
     1,
-    Version(1, FIRST),
-    Version(2, THIRD),
+    Version(1, LEVEL_BASE),
+    Version(2, LEVEL_ACCESS_CONTROL),
     layout="access_key bucket created_ms v2: settings ...",
 )
 @value()
@@ -98,9 +106,9 @@ class CreateBucket:
 
 @command(
     2,
-    Version(1, FIRST),
-    Version(2, THIRD),
-    Version(3, SIXTH, implies=("abandons_uploads", True)),
+    Version(1, LEVEL_BASE),
+    Version(2, LEVEL_ACCESS_CONTROL),
+    Version(3, LEVEL_DEFERRED_CLEANUP, implies=("abandons_uploads", True)),
     layout="access_key bucket v2: access_epoch ...",
 )
 @value()
@@ -122,7 +130,7 @@ def _check_versioning(fields: dict[str, Any]) -> None:
         raise refuse("versioning state")
 
 
-@command(11, Version(1, SECOND), finish=_check_versioning)
+@command(11, Version(1, LEVEL_MULTIPART), finish=_check_versioning)
 @value()
 class SetVersioning:
     """Enable or suspend versioning. A bucket cannot return to the unversioned state."""
@@ -136,8 +144,12 @@ class SetVersioning:
 # Version 2 has the same fields. It keeps a setting from nodes that would not enforce the setting.
 @command(
     30,
-    Version(1, SECOND),
-    Version(2, THIRD, when=lambda c: c.setting not in (BucketSetting.TAGGING, BucketSetting.CORS)),
+    Version(1, LEVEL_MULTIPART),
+    Version(
+        2,
+        LEVEL_ACCESS_CONTROL,
+        when=lambda c: c.setting not in (BucketSetting.TAGGING, BucketSetting.CORS),
+    ),
 )
 @value()
 class PutBucketSetting:
@@ -163,11 +175,11 @@ def _finish_put(fields: dict[str, Any]) -> None:
 
 @command(
     3,
-    Version(1, FIRST),
-    Version(2, SECOND, when=_has_newer_checksum),
-    Version(3, THIRD),
+    Version(1, LEVEL_BASE),
+    Version(2, LEVEL_MULTIPART, when=_has_newer_checksum),
+    Version(3, LEVEL_ACCESS_CONTROL),
     layout="""access_key bucket key body etag md5 modified_ms algorithm digest headers condition
-        v2: [tags acl access_epoch v3: spares_others ...] ...""",
+        v2: [tags acl access_epoch v3: own_objects_only ...] ...""",
     computed={
         "etag": Computed(text, lambda _, c: etag_field(c.etag, c.md5)),
         "algorithm": Computed(
@@ -196,7 +208,7 @@ class PutObject:
     acl: str = ""
     access_epoch: int = 0
     lock: ObjectLock | None = None
-    spares_others: bool = False
+    own_objects_only: bool = False
 
 
 @value()
@@ -225,14 +237,14 @@ _CopyHeaders = Annotated[
 
 @command(
     4,
-    Version(1, FIRST),
-    Version(2, SECOND, when=_has_newer_checksum),
-    Version(3, THIRD),
-    Version(4, THIRD),
+    Version(1, LEVEL_BASE),
+    Version(2, LEVEL_MULTIPART, when=_has_newer_checksum),
+    Version(3, LEVEL_ACCESS_CONTROL),
+    Version(4, LEVEL_ACCESS_CONTROL),
     layout="""access_key source_bucket source_key bucket key modified_ms headers checksum
         expect_commit_index changes_something source_condition condition
         v2: [source_version tags acl new access_epoch
-             v3: source_access_epoch v4: spares_others v4: seen_source] ...""",
+             v3: source_access_epoch v4: own_objects_only v4: seen_source] ...""",
     indirect="lock storage_class",
 )
 @value()
@@ -267,18 +279,18 @@ class CopyObject:
     access_epoch: int = 0
     source_access_epoch: int = 0
     lock: ObjectLock | None = None
-    spares_others: bool = False
+    own_objects_only: bool = False
     seen_source: SeenSource | None = None
     storage_class: str = STANDARD_CLASS  # The class in ``headers`` is ignored.
 
 
 @command(
     5,
-    Version(1, FIRST),
-    Version(2, SECOND),
-    Version(3, THIRD),
+    Version(1, LEVEL_BASE),
+    Version(2, LEVEL_MULTIPART),
+    Version(3, LEVEL_ACCESS_CONTROL),
     layout="""access_key bucket key condition
-        v2: [modified_ms version access_epoch v3: spares_others ...] ...""",
+        v2: [modified_ms version access_epoch v3: own_objects_only ...] ...""",
     indirect="bypasses",
 )
 @value()
@@ -293,7 +305,7 @@ class DeleteObject:
     version: VersionNumber | None = None
     access_epoch: int = 0
     bypasses: bool = False
-    spares_others: bool = False
+    own_objects_only: bool = False
 
 
 @value()
@@ -308,17 +320,21 @@ class DeleteEntry:
     etag: str | None = None
     version_id: str | None = None
     version: VersionNumber | None = None
-    spares_others: bool = False
+    own_objects_only: bool = False
 
 
-_DELETE_ENTRY: Final = Layout(DeleteEntry, "key etag version_id v2: version v3: spares_others ...")
+_DELETE_ENTRY: Final = Layout(DeleteEntry, "key etag version_id v2: version v3: own_objects_only ...")
 
 
 @command(
     DELETE_OBJECTS_TAG,
-    Version(1, FIRST),
-    Version(2, SECOND, when=lambda c: any(entry.version is not None for entry in c.entries)),
-    Version(3, THIRD, when=lambda c: any(entry.spares_others for entry in c.entries)),
+    Version(1, LEVEL_BASE),
+    Version(
+        2, LEVEL_MULTIPART, when=lambda c: any(entry.version is not None for entry in c.entries)
+    ),
+    Version(
+        3, LEVEL_ACCESS_CONTROL, when=lambda c: any(entry.own_objects_only for entry in c.entries)
+    ),
     layout="access_key bucket entries v2: [modified_ms access_epoch] ...",
     computed={
         "entries": Computed(
@@ -342,7 +358,7 @@ class DeleteObjects:
     bypasses: bool = False
 
 
-@command(31, Version(1, SECOND))
+@command(31, Version(1, LEVEL_MULTIPART))
 @value()
 class PutObjectTags:
     """Replace the tags of a version without creating a new version."""
@@ -355,7 +371,7 @@ class PutObjectTags:
     access_epoch: int = 0
 
 
-@command(41, Version(1, THIRD))
+@command(41, Version(1, LEVEL_ACCESS_CONTROL))
 @value()
 class PutObjectAcl:
     """Replace the canned ACL of a version. The ``seen_*`` values authorized the request."""
@@ -372,7 +388,7 @@ class PutObjectAcl:
 
 @command(
     35,
-    Version(1, THIRD),
+    Version(1, LEVEL_ACCESS_CONTROL),
     layout="access_key bucket key now_ms lock bypasses version access_epoch",
     computed={
         "lock": Computed(
@@ -413,7 +429,7 @@ class DueUpload(NamedTuple):
     rule: int
 
 
-@command(32, Version(1, THIRD))
+@command(32, Version(1, LEVEL_ACCESS_CONTROL))
 @value()
 class Expire:
     """The candidates that a lifecycle scan found due at ``now_ms``. Apply checks each one again."""
@@ -427,7 +443,7 @@ class Expire:
 # --- multipart uploads ----------------------------------------------------------------------------
 @command(
     20,
-    Version(1, SECOND),
+    Version(1, LEVEL_MULTIPART),
     layout="""access_key bucket key random initiated_ms headers algorithm composite tags acl
         access_epoch""",
     finish=lambda fields: check_checksum_type(fields["algorithm"], composite=fields["composite"]),
@@ -451,7 +467,7 @@ class CreateUpload:
     lock: ObjectLock | None = None
 
 
-@command(21, Version(1, SECOND))
+@command(21, Version(1, LEVEL_MULTIPART))
 @value()
 class UploadPart:
     """Store part ``number`` of an upload, replacing any earlier part with that number."""
@@ -489,10 +505,10 @@ def listed_fields(parts: tuple[ListedPart, ...]) -> object:
 
 @command(
     22,
-    Version(1, SECOND),
-    Version(2, THIRD),
+    Version(1, LEVEL_MULTIPART),
+    Version(2, LEVEL_ACCESS_CONTROL),
     layout="""access_key bucket key upload parts modified_ms condition checksum composite size_bytes
-        access_epoch v2: spares_others ...""",
+        access_epoch v2: own_objects_only ...""",
 )
 @value()
 class CompleteUpload:
@@ -509,10 +525,10 @@ class CompleteUpload:
     composite: bool | None = None
     size_bytes: int | None = None
     access_epoch: int = 0
-    spares_others: bool = False
+    own_objects_only: bool = False
 
 
-@command(23, Version(1, SECOND))
+@command(23, Version(1, LEVEL_MULTIPART))
 @value()
 class AbortUpload:
     """End a multipart upload and release its parts."""
@@ -528,8 +544,8 @@ class AbortUpload:
 # --- blobs and the cluster ------------------------------------------------------------------------
 @command(
     REPORT_HOLDERS_TAG,
-    Version(1, FIRST),
-    Version(2, SECOND, implies=("owes_lost", True)),
+    Version(1, LEVEL_BASE),
+    Version(2, LEVEL_MULTIPART, implies=("owes_lost", True)),
     layout="node sequence gained lost",
 )
 @value()
@@ -548,7 +564,7 @@ class ReportHolders:
     owes_lost: bool = False
 
 
-@command(8, Version(1, FIRST))
+@command(8, Version(1, LEVEL_BASE))
 @value()
 class RaiseSweepFloor:
     """Raise the GC watermark.
@@ -562,9 +578,9 @@ class RaiseSweepFloor:
 
 @command(
     12,
-    Version(1, FOURTH, implies=("level", FOURTH)),
-    Version(2, FIFTH, implies=("level", FIFTH)),
-    Version(3, SEVENTH, implies=("level", SEVENTH)),
+    Version(1, LEVEL_PAGED_INLINE, implies=("level", LEVEL_PAGED_INLINE)),
+    Version(2, LEVEL_RECOVERY_EPOCH, implies=("level", LEVEL_RECOVERY_EPOCH)),
+    Version(3, LEVEL_IDEMPOTENT_WRITES, implies=("level", LEVEL_IDEMPOTENT_WRITES)),
     layout="",
 )
 @value()
@@ -574,7 +590,7 @@ class RaiseLevel:
     Levels that have no version here are activated by the first command that needs them.
     """
 
-    level: int = FOURTH
+    level: int = LEVEL_PAGED_INLINE
 
 
 # --- access keys and accounts ---------------------------------------------------------------------
@@ -592,10 +608,10 @@ def _check_surplus(fields: dict[str, Any]) -> None:
 
 @command(
     9,
-    Version(1, FIRST),
-    Version(2, SECOND),
-    Version(3, THIRD),
-    Version(4, SEVENTH, implies=("objects_only", True)),
+    Version(1, LEVEL_BASE),
+    Version(2, LEVEL_MULTIPART),
+    Version(3, LEVEL_ACCESS_CONTROL),
+    Version(4, LEVEL_IDEMPOTENT_WRITES, implies=("objects_only", True)),
     layout="""access_key secret_key created_ms
         v2: [name read_only buckets prefixes v3: account *surplus] ...""",
     finish=_check_surplus,
@@ -615,7 +631,7 @@ class CreateAccessKey:
     objects_only: bool = False
 
 
-@command(10, Version(1, FIRST))
+@command(10, Version(1, LEVEL_BASE))
 @value()
 class RevokeAccessKey:
     """Disable an access key permanently."""
@@ -623,7 +639,7 @@ class RevokeAccessKey:
     access_key: AccessKeyId
 
 
-@command(42, Version(1, SEVENTH))
+@command(42, Version(1, LEVEL_IDEMPOTENT_WRITES))
 @value()
 class RotateRootKey:
     """Make a new pair the root key and revoke ``replaces``, which must be the current root key."""
@@ -634,7 +650,7 @@ class RotateRootKey:
     replaces: AccessKeyId
 
 
-@command(40, Version(1, THIRD))
+@command(40, Version(1, LEVEL_ACCESS_CONTROL))
 @value()
 class CreateAccount:
     """Create an account, which can own buckets and access keys."""
@@ -654,7 +670,7 @@ def _join_lock(inner: PutObject | CopyObject | CreateUpload, lock: object) -> Co
 
 COMMAND_REGISTRY.declare_wrapper(
     33,
-    Version(1, THIRD, when=lambda c: c.lock is not None),
+    Version(1, LEVEL_ACCESS_CONTROL, when=lambda c: c.lock is not None),
     (PutObject, CopyObject, CreateUpload),
     split=lambda c: (replace(c, lock=None), lock_fields(c.lock)),
     join=_join_lock,
@@ -669,7 +685,7 @@ def _join_bypass(inner: DeleteObject | DeleteObjects) -> Command:
 
 COMMAND_REGISTRY.declare_wrapper(
     BYPASS_TAG,
-    Version(1, THIRD, when=lambda c: c.bypasses),
+    Version(1, LEVEL_ACCESS_CONTROL, when=lambda c: c.bypasses),
     (DeleteObject, DeleteObjects),
     split=lambda c: (replace(c, bypasses=False),),
     join=_join_bypass,
@@ -688,7 +704,7 @@ def _with_storage_class(write: PutObject | CopyObject | CreateUpload, label: obj
 
 COMMAND_REGISTRY.declare_wrapper(
     36,
-    Version(1, SEVENTH, when=lambda c: _storage_class(c) != STANDARD_CLASS),
+    Version(1, LEVEL_IDEMPOTENT_WRITES, when=lambda c: _storage_class(c) != STANDARD_CLASS),
     (PutObject, CopyObject, CreateUpload),
     split=lambda c: (_with_storage_class(c, STANDARD_CLASS), _storage_class(c)),
     join=_with_storage_class,
@@ -705,7 +721,7 @@ def _conditional_write(data: bytes) -> ConditionalWrite:
     return write
 
 
-@command(IDEMPOTENT_TAG, Version(1, SEVENTH))
+@command(IDEMPOTENT_TAG, Version(1, LEVEL_IDEMPOTENT_WRITES))
 @value()
 class Idempotent:
     """A write that takes effect at most once among all commands with the same ``fingerprint``."""

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, Final
 
 from sos.base.checksum import crc64nvme
-from sos.base.errors import BadRow, Corruption
+from sos.base.errors import Corruption, CorruptRow
 from sos.base.features import check_version
 from sos.base.packing import PackingError, pack, unpack, unpack_each
 from sos.catalog.schema.fields import (
@@ -46,7 +46,7 @@ from sos.catalog.schema.model import (
     Removal,
     Versioning,
 )
-from sos.catalog.schema.results import ListedObject, MemberCopies
+from sos.catalog.schema.results import ListedObject, MemberReplicas
 
 CHECKSUM_BYTES: Final = 8
 _JOINED_BYTES_MAX: Final = 1024  # Below this size, one copy is cheaper than a second CRC call.
@@ -80,9 +80,9 @@ def is_sealed(row_key: bytes, value: bytes) -> bool:
     return seal(row_key, value[CHECKSUM_BYTES:]) == value
 
 
-def bad_row(row_key: bytes, value: bytes) -> BadRow:
+def bad_row(row_key: bytes, value: bytes) -> CorruptRow:
     """Return the exception for a value with an invalid checksum."""
-    return BadRow(f"{describe(row_key)}: checksum does not match", row_key, value)
+    return CorruptRow(f"{describe(row_key)}: checksum does not match", row_key, value)
 
 
 def record_hash(value: bytes) -> int:
@@ -95,7 +95,7 @@ def unseal_fields(row_key: bytes, value: bytes, tag: int, *counts: int) -> list[
     """Verify a record and return ``[tag, version, fields...]``.
 
     ``counts`` gives the number of fields in version 1, 2 and so on. Raises: Corruption,
-    MadeByNewer.
+    NewerFormat.
     """
     body = value[CHECKSUM_BYTES:]
     if checksum(row_key, body).to_bytes(CHECKSUM_BYTES, "big") != value[:CHECKSUM_BYTES]:
@@ -118,7 +118,7 @@ def unseal_fields(row_key: bytes, value: bytes, tag: int, *counts: int) -> list[
 
 
 def _unknown_record_error(row_key: bytes, fields: object, tag: int, known: int) -> Corruption:
-    """Return the error for an unknown record with a valid checksum. Raises: MadeByNewer."""
+    """Return the error for an unknown record with a valid checksum. Raises: NewerFormat."""
     match fields:
         case [number, version, *_] if number == tag:
             check_version(describe(row_key), version, known)
@@ -424,7 +424,7 @@ def decode_tombstone(row_key: bytes, value: bytes) -> int:
     return index
 
 
-def encode_member(record: MemberCopies) -> bytes:
+def encode_member(record: MemberReplicas) -> bytes:
     return pack(
         (
             40,
@@ -437,11 +437,11 @@ def encode_member(record: MemberCopies) -> bytes:
     )
 
 
-def decode_member(node: NodeId, row_key: bytes, value: bytes) -> MemberCopies:
+def decode_member(node: NodeId, row_key: bytes, value: bytes) -> MemberReplicas:
     _, _, since_index, report_sequence, blobs_owed, bytes_owed = unseal_fields(
         row_key, value, 40, 4
     )
-    return MemberCopies(
+    return MemberReplicas(
         node=node,
         since_index=since_index,
         report_sequence=report_sequence,
@@ -499,7 +499,7 @@ def decode_setting(row_key: bytes, value: bytes) -> bytes:
 
 # --- meta -----------------------------------------------------------------------------------------
 @dataclass(slots=True, kw_only=True)
-class State:
+class CatalogState:
     """The row that every batch rewrites: the applied index, the digests and the totals.
 
     It is mutable because a batch updates its own copy dozens of times per entry.
@@ -518,7 +518,7 @@ class State:
     forgotten_count: int
 
 
-def encode_state(state: State) -> bytes:
+def encode_state(state: CatalogState) -> bytes:
     return pack(
         (
             48,
@@ -538,10 +538,10 @@ def encode_state(state: State) -> bytes:
     )
 
 
-def decode_state(row_key: bytes, value: bytes) -> State:
+def decode_state(row_key: bytes, value: bytes) -> CatalogState:
     _, _, index, term, chain, record_sum, floor, *counts = unseal_fields(row_key, value, 48, 11)
     bucket_count, object_count, size_bytes, blob_count, blob_bytes, forgotten_count = counts
-    return State(
+    return CatalogState(
         index=index,
         term=term,
         chain=chain,

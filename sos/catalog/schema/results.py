@@ -215,7 +215,7 @@ class UploadPage:
 
 
 @value()
-class OwedBlob:
+class MissingReplica:
     """A blob whose replica is missing on a member."""
 
     blob: BlobId
@@ -231,7 +231,7 @@ class ForgottenBlob:
 
 
 @value()
-class MemberCopies:
+class MemberReplicas:
     """The catalog's counters for one member's replicas.
 
     The list of missing replicas covers blobs committed since ``since_index``, when the node became
@@ -287,7 +287,7 @@ class Digests:
 
 
 @value()
-class CopyPoint:
+class SnapshotInfo:
     """The log position and size of a catalog snapshot."""
 
     index: int
@@ -295,7 +295,7 @@ class CopyPoint:
     size_bytes: int
 
 
-class Mended(NamedTuple):
+class CatalogRepairResult(NamedTuple):
     """The result of rewriting a damaged catalog (``sos.catalog.integrity.repair``).
 
     ``last_index`` and ``last_term`` are its log position. ``adds_up`` means that the record sum

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final, Protocol
 
 from sos.base.failpoints import hit
-from sos.base.features import FIFTH, UNKNOWN, check_level
+from sos.base.features import LEVEL_RECOVERY_EPOCH, LEVEL_UNKNOWN, check_level
 from sos.base.packing import PackingError
 from sos.catalog.rules import decide
 from sos.catalog.rules.view import PutAccessKey
@@ -30,7 +30,7 @@ from sos.catalog.schema.codec import (
 )
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.model import AccessKeyRecord, FormationRecord, Member, Removal, RequestId
-from sos.catalog.schema.records import State
+from sos.catalog.schema.records import CatalogState
 from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.store.blob_writer import BlobWriter
 from sos.catalog.store.environment import Transaction
@@ -66,7 +66,9 @@ class Entry(Protocol):
 class Batch:
     """Applies entries, in order, in one write transaction."""
 
-    def __init__(self, transaction: Transaction, state: State, *, dedupe_entries: int) -> None:
+    def __init__(
+        self, transaction: Transaction, state: CatalogState, *, dedupe_entries: int
+    ) -> None:
         self.state = state
         self._rows = RowWriter(transaction, state)
         self._blobs = BlobWriter(self._rows)
@@ -106,7 +108,7 @@ class Batch:
                 results = self._apply_operations(index, decode_entry_rows(payload))
             else:
                 if payload[0] != MEMBERS:
-                    check_level(f"log entry {index}", UNKNOWN)
+                    check_level(f"log entry {index}", LEVEL_UNKNOWN)
                 epoch, members = decode_member_list(payload)
                 self._set_members(index, members, epoch=epoch)
         # In a large catalog, every row dirties its own page. A 4 KiB body takes two pages.
@@ -147,7 +149,7 @@ class Batch:
             command = decode_command(data)
         except PackingError:
             return Rejection.UNKNOWN_COMMAND
-        epoch = self._recovered_epoch() if self._rows.feature_level >= FIFTH else 0
+        epoch = self._recovered_epoch() if self._rows.feature_level >= LEVEL_RECOVERY_EPOCH else 0
         decision = decide(self._rows, command, Position(index=index, ordinal=ordinal, epoch=epoch))
         handlers = self._handlers
         for write in decision.writes:
@@ -163,7 +165,7 @@ class Batch:
     def _raise_level(self, level: int, index: int) -> None:
         """Record the level of a command that is above the catalog's level.
 
-        Raises MadeByNewer if this build cannot apply that level. Rejecting the command instead
+        Raises NewerFormat if this build cannot apply that level. Rejecting the command instead
         would make this replica diverge from the nodes that apply it.
         """
         check_level(f"log entry {index}", level)
@@ -220,14 +222,14 @@ class Batch:
         member.
 
         Only a full inventory comparison finds the older blobs that a new member lacks
-        (``MemberCopies.since_index``).
+        (``MemberReplicas.since_index``).
         """
         before = {member.node for member in self._rows.members()}
         now = {member.node for member in members}
         for member in members:
             if member.node not in before:
                 self._blobs.finish_dropping(member.node)
-                copies = self._rows.member_copies(member.node)
+                copies = self._rows.member_replicas(member.node)
                 sequence = 0 if copies is None else copies.report_sequence
                 self._rows.set_copies(member.node, (index, sequence, 0, 0))
         removed = [member for member in self._rows.members() if member.node not in now]

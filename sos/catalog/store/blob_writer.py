@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from typing import Final
 
-from sos.base.features import FOURTH
+from sos.base.features import LEVEL_PAGED_INLINE
 from sos.catalog.rules import view as writes
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.model import (
@@ -42,8 +42,8 @@ class BlobWriter:
             writes.ReplaceBlob: self._replace_blob,
             writes.AddHolder: self._add_holder,
             writes.ForgetBlob: self._forget_blob,
-            writes.AddOwed: self._add_owed,
-            writes.RemoveOwed: self._remove_owed,
+            writes.AddMissingReplica: self._add_owed,
+            writes.RemoveMissingReplica: self._remove_owed,
             writes.SetReportSequence: self._set_report_sequence,
             writes.SetSweepFloor: self._set_sweep_floor,
         }
@@ -54,7 +54,11 @@ class BlobWriter:
 
     def _add_inline(self, write: writes.AddInline) -> None:
         data = write.data
-        cut = records.inline_cut(len(data)) if self._rows.feature_level >= FOURTH else len(data)
+        cut = (
+            records.inline_cut(len(data))
+            if self._rows.feature_level >= LEVEL_PAGED_INLINE
+            else len(data)
+        )
         self._rows.add(
             keys.inline_key(write.blob, data[cut:]), records.encode_inline(1, data[:cut])
         )
@@ -148,14 +152,14 @@ class BlobWriter:
         self._rows.trail.append(_FLOOR.pack(write.floor_index))
         self._purge_tombstones(_PURGED_WITH_FLOOR)
 
-    def _add_owed(self, write: writes.AddOwed) -> None:
+    def _add_owed(self, write: writes.AddMissingReplica) -> None:
         row_key = keys.owed_key(write.node, write.blob)
         if self._rows.stored(row_key) is not None:
             return
         self._rows.add(row_key, records.encode_owed(write.size_bytes))
         self._count_owed(write.node, 1, write.size_bytes)
 
-    def _remove_owed(self, write: writes.RemoveOwed) -> None:
+    def _remove_owed(self, write: writes.RemoveMissingReplica) -> None:
         row_key = keys.owed_key(write.node, write.blob)
         value = self._rows.take(row_key)
         if value is not None:
@@ -164,7 +168,7 @@ class BlobWriter:
                 self._count_owed(write.node, -1, -size_bytes)
 
     def _count_owed(self, node: NodeId, blobs: int, size_bytes: int) -> None:
-        copies = self._rows.member_copies(node)
+        copies = self._rows.member_replicas(node)
         assert copies is not None, "only members have missing replicas"
         self._rows.set_copies(
             node,
@@ -215,7 +219,7 @@ class BlobWriter:
             self._rows.take(keys.DROPPING_KEY)
 
     def _set_report_sequence(self, write: writes.SetReportSequence) -> None:
-        copies = self._rows.member_copies(write.node)
+        copies = self._rows.member_replicas(write.node)
         if copies is None:  # A learner reports replicas before it becomes a voter.
             self._rows.set_copies(write.node, (self._rows.state.index, write.sequence, 0, 0))
             return

@@ -14,8 +14,8 @@ from sos.base.errors import (
     EXIT_DAMAGE,
     EXIT_DISK,
     EXIT_SHORT,
-    BadRow,
     Corruption,
+    CorruptRow,
     FatalStop,
     Unavailable,
     is_shortage,
@@ -27,8 +27,8 @@ from sos.base.packing import PackingError
 from sos.catalog.integrity.row_repair import restore
 from sos.catalog.schema import records
 from sos.catalog.schema.model import FormationRecord
-from sos.catalog.schema.records import State
-from sos.catalog.schema.results import CopyPoint, MemberList
+from sos.catalog.schema.records import CatalogState
+from sos.catalog.schema.results import MemberList, SnapshotInfo
 from sos.catalog.store.apply import CHAIN_BYTES, FORMAT_VERSION, Batch, Entry
 from sos.catalog.store.environment import (
     COMPACTED_FILE,
@@ -47,17 +47,17 @@ from sos.catalog.store.environment import (
     has_pointer,
     live_bytes,
     make_generation,
-    meaning_of,
     open_writer,
     read_pointer,
     reading_processes,
     remove_generations,
     sync_path,
+    translate_error,
     used_bytes,
     write_pointer,
 )
 from sos.catalog.store.views import View, open_view
-from sos.host.disk import telling_full
+from sos.host.io_errors import raising_disk_full
 
 SCANNED_BYTES_MAX: Final = GIB  # About a million small objects, which take six seconds to scan.
 _FIRST_GENERATION: Final = 1
@@ -93,7 +93,7 @@ class CatalogStore:
         self._environment = open_writer(generation_directory(directory, generation))
         self._growth = GrowthRoom(self._environment, self.file)
         with self.view() as view:
-            self._state: State = view.state()
+            self._state: CatalogState = view.state()
             check_format(view)
         # A crashed process may have left its last meta page only in the page cache. The journal
         # must not be compacted up to an index that a power loss could still undo.
@@ -277,7 +277,7 @@ class CatalogStore:
         try:
             yield
         except (LmdbError, OSError) as error:
-            if isinstance(error, LmdbError) and isinstance(meaning_of(error), Corruption):
+            if isinstance(error, LmdbError) and isinstance(translate_error(error), Corruption):
                 raise FatalStop(f"catalog: {error}", exit_code=EXIT_DAMAGE) from error
             raise _write_failed(error) from error
         except Corruption as error:
@@ -378,7 +378,7 @@ class CatalogStore:
         """The path for a compacted replacement of this catalog. Startup removes any leftover."""
         return self._directory / COMPACTED_FILE
 
-    def copy_snapshot(self, file: str | Path) -> CopyPoint:
+    def copy_snapshot(self, file: str | Path) -> SnapshotInfo:
         """Write a consistent, compacted snapshot to a new durable file.
 
         This is slow, so run it in a thread while ``apply`` continues. Raises: FileExistsError,
@@ -389,7 +389,7 @@ class CatalogStore:
             copy_environment(self._environment, path)
         return check_snapshot(path)
 
-    def install_snapshot(self, file: str | Path, boundary: bytes = b"") -> CopyPoint:
+    def install_snapshot(self, file: str | Path, boundary: bytes = b"") -> SnapshotInfo:
         """Move a verified snapshot on the same file system into place as a new generation.
 
         ``boundary`` is stored with it. The journal needs that value if the node crashes before the
@@ -404,7 +404,7 @@ class CatalogStore:
         old, generation = self._environment, self._generation + 1
         try:
             path = make_generation(self._directory, generation)
-            with telling_full(path):
+            with raising_disk_full(path):
                 os.rename(file, path / DATA_FILE)
             sync_path(path / DATA_FILE)
             if boundary:
@@ -445,12 +445,12 @@ def _write_failed(error: LmdbError | OSError) -> FatalStop:
     return FatalStop(f"catalog: {error}", exit_code=EXIT_SHORT if is_short else EXIT_DISK)
 
 
-def check_snapshot(file: str | Path) -> CopyPoint:
+def check_snapshot(file: str | Path) -> SnapshotInfo:
     """Check a snapshot's structure and return its log position. Raises: Corruption, Shortage."""
     return _examine(Path(file), scan=False)
 
 
-def verify_snapshot(file: str | Path) -> CopyPoint:
+def verify_snapshot(file: str | Path) -> SnapshotInfo:
     """Like ``check_snapshot``, but also verify every record and the record sum.
 
     This is slow, and damaged pages can crash LMDB, so do not run it in the core's process. Raises:
@@ -465,24 +465,26 @@ def snapshot_members(file: str | Path) -> MemberList:
         return view.member_list()
 
 
-def _examine(path: Path, *, scan: bool) -> CopyPoint:
+def _examine(path: Path, *, scan: bool) -> SnapshotInfo:
     with checked_copy(path) as environment, View(begin(environment), 0) as view:
         check_format(view)
         if scan:
             check_sum(view, path)
-        return CopyPoint(
+        return SnapshotInfo(
             index=view.applied_index, term=view.applied_term, size_bytes=path.stat().st_size
         )
 
 
-def check_sum(view: View, path: Path, spare: Callable[[BadRow], bool] = lambda _: False) -> None:
+def check_sum(
+    view: View, path: Path, spare: Callable[[CorruptRow], bool] = lambda _: False
+) -> None:
     """Verify every record and their sum. See ``scan_digest`` for ``spare``. Raises: Corruption."""
     if view.scan_digest(spare) != view.digests().record_sum:
         raise Corruption(f"{path}: records are missing or stale")
 
 
 def check_format(view: View) -> None:
-    """Check that this build can read the catalog. Raises: MadeByNewer, Corruption."""
+    """Check that this build can read the catalog. Raises: NewerFormat, Corruption."""
     version = view.format_version()
     check_version("the catalog", version, FORMAT_VERSION)
     if version != FORMAT_VERSION:
@@ -502,14 +504,14 @@ def read_boundary(generation: Path) -> bytes | None:
 
 
 def _write_boundary(path: Path, boundary: bytes) -> None:
-    with telling_full(path):
+    with raising_disk_full(path):
         path.write_bytes(records.seal(_BOUNDARY_KEY, boundary))
     os.chmod(path, 0o600)
     sync_path(path)
 
 
-def _empty_state() -> State:
-    return State(
+def _empty_state() -> CatalogState:
+    return CatalogState(
         index=0,
         term=0,
         chain=bytes(CHAIN_BYTES),

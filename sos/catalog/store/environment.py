@@ -33,7 +33,8 @@ from sos.base.errors import (
 from sos.base.limits import COPY_SYNC_BYTES, MIB
 from sos.catalog.integrity.free_pages import highest_page, lacks_only_free_pages
 from sos.catalog.store.address_space import can_map, describe_exhaustion
-from sos.host.disk import is_no_space, name_exists, preallocate, telling_full, write_all
+from sos.host.disk import name_exists, preallocate, write_all
+from sos.host.io_errors import is_no_space, raising_disk_full
 
 Environment = lmdb.Environment
 LmdbError = lmdb.Error
@@ -54,7 +55,7 @@ _DAMAGE: Final = (
 )
 
 
-def meaning_of(error: LmdbError) -> SosError | None:
+def translate_error(error: LmdbError) -> SosError | None:
     """Translate a reader's LMDB error, or return None if only a bug in SOS can cause it.
 
     Such errors must not count as corruption. Otherwise a client could stop the node with an
@@ -152,7 +153,7 @@ def open_writer(directory: Path, *, expected_bytes: int = 0) -> Environment:
     ``expected_bytes`` is how much the caller will write without growing the map. Raises: LmdbError,
     Corruption, DiskFull, OSError.
     """
-    with telling_full(directory):
+    with raising_disk_full(directory):
         _prepare_lock_file(directory)
     stored_bytes = _file_bytes(directory / DATA_FILE)
     try:
@@ -462,15 +463,15 @@ def read_pointer(directory: Path) -> int:
 def write_pointer(directory: Path, generation: int) -> None:
     """Durably make ``generation`` the current one."""
     temporary = directory / f"{POINTER}.tmp"
-    with telling_full(temporary):
+    with raising_disk_full(temporary):
         descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     try:
-        with telling_full(temporary):
+        with raising_disk_full(temporary):
             write_all(os.pwrite, descriptor, b"%d\n" % generation, 0)
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
-    with telling_full(directory):
+    with raising_disk_full(directory):
         os.rename(temporary, directory / POINTER)
     sync_path(directory)
 
@@ -480,7 +481,7 @@ def make_generation(directory: Path, generation: int) -> Path:
     path = generation_directory(directory, generation)
     if path.exists():
         shutil.rmtree(path)
-    with telling_full(path):
+    with raising_disk_full(path):
         path.mkdir(mode=0o700)
     return path
 

@@ -20,9 +20,9 @@ from sos.catalog.store.environment import (
     generation_directory,
     live_bytes,
     map_bytes,
-    meaning_of,
     open_reader,
     read_pointer,
+    translate_error,
 )
 from sos.catalog.store.views import View, open_view
 
@@ -158,7 +158,7 @@ class CatalogReader:
                 is_outgrown = isinstance(error, MapResizedError)
                 if is_outgrown or read_pointer(self._directory) != generation:
                     continue
-                meaning = meaning_of(error)
+                meaning = translate_error(error)
                 if meaning is None:
                     raise
                 raise meaning from error

@@ -7,7 +7,7 @@ from functools import partial
 from typing import TypeVar
 
 from sos.base.errors import Corruption
-from sos.base.features import FIRST
+from sos.base.features import LEVEL_BASE
 from sos.base.limits import PARTS_MAX
 from sos.base.packing import PackingError
 from sos.catalog.schema import keys, records, upload_records
@@ -34,11 +34,7 @@ from sos.catalog.schema.model import (
     VersionNumber,
 )
 from sos.catalog.schema.records import unseal
-from sos.catalog.schema.results import (
-    MemberCopies,
-    MemberList,
-    SavedResult,
-)
+from sos.catalog.schema.results import MemberList, MemberReplicas, SavedResult
 from sos.catalog.schema.tables import ACCOUNTS, MANIFESTS, PARTS, Key, Record, Table
 from sos.catalog.store.environment import (
     Transaction,
@@ -281,7 +277,7 @@ class RowReader:
 
     def level(self) -> int:
         """Return the highest feature level that was ever applied (``sos.base.features``)."""
-        return self.read_row(keys.LEVEL_KEY, records.decode_level) or FIRST
+        return self.read_row(keys.LEVEL_KEY, records.decode_level) or LEVEL_BASE
 
     def members(self) -> tuple[Member, ...]:
         """Return the current voters."""
@@ -291,13 +287,13 @@ class RowReader:
         """Return the most recently removed incarnations, newest last."""
         return self.read_row(keys.REMOVED_KEY, records.decode_removals) or ()
 
-    def member_copies(self, node: NodeId) -> MemberCopies | None:
+    def member_replicas(self, node: NodeId) -> MemberReplicas | None:
         """Return a node's replica counters, or None for a non-member that never reported."""
         return self.read_row(keys.member_key(node), partial(records.decode_member, node))
 
     def report_sequence(self, node: NodeId) -> int:
         """Return the sequence number of the node's last accepted report, or 0."""
-        copies = self.member_copies(node)
+        copies = self.member_replicas(node)
         return 0 if copies is None else copies.report_sequence
 
     def invocation(self, fingerprint: bytes) -> SavedResult | None:

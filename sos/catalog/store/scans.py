@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Set
 from itertools import islice
 from typing import Final
 
-from sos.base.errors import BadRow
+from sos.base.errors import CorruptRow
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.model import (
     BlobId,
@@ -113,7 +113,9 @@ def check_rows(reader: RowReader, after: bytes, limit: int) -> tuple[bytes | Non
     return None, size_bytes
 
 
-def rotten_bodies(reader: RowReader, after: bytes, limit: int) -> tuple[bytes | None, list[BadRow]]:
+def corrupt_bodies(
+    reader: RowReader, after: bytes, limit: int
+) -> tuple[bytes | None, list[CorruptRow]]:
     """Verify ``limit`` inline bodies. Return the key to resume from and the corrupt rows."""
     cursor = reader.transaction.cursor()
     if not cursor.set_range(max(after + b"\x00", keys.INLINE)):
@@ -124,7 +126,7 @@ def rotten_bodies(reader: RowReader, after: bytes, limit: int) -> tuple[bytes | 
     return (page[-1][0] if page else None), corrupt
 
 
-def scan_digest(reader: RowReader, spare: Callable[[BadRow], bool] = lambda _: False) -> int:
+def scan_digest(reader: RowReader, spare: Callable[[CorruptRow], bool] = lambda _: False) -> int:
     """Verify every row and return the recomputed record sum. Raises: Corruption.
 
     A corrupt row is tolerated if ``spare`` returns True for it.
@@ -133,7 +135,7 @@ def scan_digest(reader: RowReader, spare: Callable[[BadRow], bool] = lambda _: F
     for row_key, value in reader.scan_rows(b"", b"\x00"):
         try:
             check_row(reader.transaction, row_key, value)
-        except BadRow as bad:
+        except CorruptRow as bad:
             if reader.stored(row_key) is None or not spare(bad):
                 raise
         if row_key != keys.STATE_KEY:

@@ -12,7 +12,7 @@ from itertools import groupby, islice
 from operator import itemgetter
 from typing import Final
 
-from sos.base.features import SIXTH
+from sos.base.features import LEVEL_DEFERRED_CLEANUP
 from sos.base.limits import FINISHED_UPLOAD_MS, PARTS_RELEASED_MAX, UPLOADS_DROPPED_MAX
 from sos.catalog.rules import view as writes
 from sos.catalog.rules.blob import References
@@ -34,7 +34,8 @@ class UploadWriter:
         self._release_left = 0
         self._is_releasing = self._rows.first_key(keys.RELEASING) is not None
         self._has_abandoned = (
-            self._rows.feature_level >= SIXTH and self._rows.first_key(keys.ABANDONED) is not None
+            self._rows.feature_level >= LEVEL_DEFERRED_CLEANUP
+            and self._rows.first_key(keys.ABANDONED) is not None
         )
 
     def handlers(self) -> Handlers:

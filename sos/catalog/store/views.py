@@ -22,13 +22,13 @@ from sos.catalog.schema.model import (
     NodeId,
     UploadId,
 )
-from sos.catalog.schema.records import State, unseal
+from sos.catalog.schema.records import CatalogState, unseal
 from sos.catalog.schema.results import (
     Counters,
     Digests,
     ForgottenBlob,
     KeyPage,
-    OwedBlob,
+    MissingReplica,
     UploadPage,
     VersionPage,
     VersionPosition,
@@ -40,7 +40,7 @@ from sos.catalog.store.environment import (
     LmdbError,
     Transaction,
     begin,
-    meaning_of,
+    translate_error,
 )
 from sos.catalog.store.list_objects import list_keys
 from sos.catalog.store.list_uploads import list_uploads
@@ -56,7 +56,7 @@ class View(RowReader):
     def __init__(self, transaction: Transaction, generation: int) -> None:
         super().__init__(transaction)
         self.generation = generation
-        self._state: State = self.require_row(keys.STATE_KEY, _read_state)
+        self._state: CatalogState = self.require_row(keys.STATE_KEY, _read_state)
 
     def __enter__(self) -> View:
         return self
@@ -69,7 +69,7 @@ class View(RowReader):
     ) -> None:
         """End the transaction, and convert an LMDB error to Corruption or Unavailable."""
         self.close()
-        if isinstance(error, LmdbError) and (meaning := meaning_of(error)) is not None:
+        if isinstance(error, LmdbError) and (meaning := translate_error(error)) is not None:
             raise meaning from error
 
     def close(self) -> None:
@@ -86,7 +86,7 @@ class View(RowReader):
         """The term of the entry at ``applied_index``."""
         return self._state.term
 
-    def state(self) -> State:
+    def state(self) -> CatalogState:
         """Return a copy of the state row, which a new batch starts from."""
         return replace(self._state)
 
@@ -224,15 +224,15 @@ class View(RowReader):
         """Return whether ``blob`` is among the missing replicas of ``node``."""
         return self.read_row(keys.owed_key(node, blob), records.decode_owed) is not None
 
-    def owed(self, node: NodeId, after: bytes = b"", limit: int = 1000) -> list[OwedBlob]:
+    def owed(self, node: NodeId, after: bytes = b"", limit: int = 1000) -> list[MissingReplica]:
         """Return the missing replicas of ``node`` with ids above ``after``, in order."""
-        page: list[OwedBlob] = []
+        page: list[MissingReplica] = []
         table = keys.owed_prefix(node)
         for row_key, value in self.scan_rows(table, table + _past(after)):
             if len(page) >= limit:
                 break
             size_bytes = records.decode_owed(row_key, value)
-            page.append(OwedBlob(blob=BlobId(row_key[-_ID_BYTES:]), size_bytes=size_bytes))
+            page.append(MissingReplica(blob=BlobId(row_key[-_ID_BYTES:]), size_bytes=size_bytes))
         return page
 
     def forgotten(
@@ -290,7 +290,7 @@ class View(RowReader):
     last_key_of = scans.last_key_of
     check_ends = scans.check_ends
     check_rows = scans.check_rows
-    rotten_bodies = scans.rotten_bodies
+    corrupt_bodies = scans.corrupt_bodies
     scan_digest = scans.scan_digest
 
 
@@ -303,15 +303,15 @@ def open_view(environment: Environment, generation: int) -> View:
     except BaseException as error:
         if transaction is not None:
             transaction.abort()
-        if isinstance(error, LmdbError) and (meaning := meaning_of(error)) is not None:
+        if isinstance(error, LmdbError) and (meaning := translate_error(error)) is not None:
             raise meaning from error
         raise
 
 
-_last_state: tuple[bytes, State] | None = None
+_last_state: tuple[bytes, CatalogState] | None = None
 
 
-def _read_state(row_key: bytes, value: bytes) -> State:
+def _read_state(row_key: bytes, value: bytes) -> CatalogState:
     """Decode the state row, with a cache of the last value. Callers must not modify the result."""
     global _last_state
     last = _last_state

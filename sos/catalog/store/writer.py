@@ -29,12 +29,12 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.records import (
     CHECKSUM_BYTES,
     SUM_MODULUS,
-    State,
+    CatalogState,
     checksum,
     record_hash,
     seal,
 )
-from sos.catalog.schema.results import MemberCopies
+from sos.catalog.schema.results import MemberReplicas
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.row_reader import RowReader
 from sos.catalog.store.seek import check_absent
@@ -49,7 +49,7 @@ Handlers = dict[type, Callable[[Any], None]]
 class RowWriter(RowReader):
     """A ``RowReader`` that also writes, and reads its own writes. It owns and updates ``state``."""
 
-    def __init__(self, transaction: Transaction, state: State) -> None:
+    def __init__(self, transaction: Transaction, state: CatalogState) -> None:
         super().__init__(transaction)
         self.state = state
         self._put = transaction.put
@@ -61,7 +61,7 @@ class RowWriter(RowReader):
         self._changed_buckets: dict[str, None] = {}
         self._access_keys: dict[AccessKeyId, AccessKeyRecord | None] = {}
         self._settings: dict[tuple[int, BucketSetting], bytes | None] = {}
-        self._copies: dict[NodeId, MemberCopies | None] = {}
+        self._copies: dict[NodeId, MemberReplicas | None] = {}
         self._changed_copies: dict[NodeId, None] = {}
         self._voters: tuple[Member, ...] | None = None
 
@@ -91,9 +91,9 @@ class RowWriter(RowReader):
             self._voters = super().members()
         return self._voters
 
-    def member_copies(self, node: NodeId) -> MemberCopies | None:
+    def member_replicas(self, node: NodeId) -> MemberReplicas | None:
         if node not in self._copies:
-            self._copies[node] = super().member_copies(node)
+            self._copies[node] = super().member_replicas(node)
         return self._copies[node]
 
     def sweep_floor(self) -> int:
@@ -264,7 +264,7 @@ class RowWriter(RowReader):
         since_index, sequence, blobs, size_bytes = fields
         assert blobs >= 0, "a member has a negative number of missing blobs"
         assert size_bytes >= 0, "a member has a negative number of missing bytes"
-        self._copies[node] = MemberCopies(
+        self._copies[node] = MemberReplicas(
             node=node,
             since_index=since_index,
             report_sequence=sequence,

@@ -18,9 +18,15 @@ from sos.base.limits import PEER_CONFLICT_S_MAX
 from sos.base.packing import PackingError
 from sos.base.telemetry import log
 from sos.catalog.schema.model import FormationRecord
-from sos.cluster.bootstrap.formation_messages import FormedNotice, Prepare, Report, decode, encode
+from sos.cluster.bootstrap.formation_messages import (
+    FormationReport,
+    FormedNotice,
+    Prepare,
+    decode,
+    encode,
+)
 from sos.cluster.bootstrap.formation_record import (
-    Founder,
+    FormationConfig,
     agrees,
     check_seeds,
     config_mismatch,
@@ -39,7 +45,7 @@ from sos.cluster.bootstrap.formation_rules import (
     name_of,
     round_to_propose,
 )
-from sos.cluster.bootstrap.identity import DataDirectory, Empty, Prepared, damaged_words
+from sos.cluster.bootstrap.identity import DataDirectory, Empty, Prepared, damaged_message
 from sos.raft.messages import MessageRefused
 from sos.raft.transport.handshake import Claim, LocalIdentity, RefusalCode
 from sos.raft.transport.interface import LinkStatus
@@ -73,7 +79,7 @@ async def form(
     *,
     transport: NodeTransport,
     directory: DataDirectory,
-    founder: Founder,
+    founder: FormationConfig,
     codec: RecordCodec,
     clock: Clock,
     ids: IdSource,
@@ -95,7 +101,7 @@ async def form(
             "--seeds creates a new cluster and --join joins an existing one: this directory is "
             "empty, so give one of them"
         )
-    formation = Formation(
+    formation = FormationDriver(
         transport=transport,
         directory=directory,
         founder=founder,
@@ -110,7 +116,7 @@ async def form(
     return await formation.run(on_waiting)
 
 
-class Formation:
+class FormationDriver:
     """One node's side of formation. It remains the transport's ``FormationHandler`` afterwards."""
 
     def __init__(
@@ -118,7 +124,7 @@ class Formation:
         *,
         transport: NodeTransport,
         directory: DataDirectory,
-        founder: Founder,
+        founder: FormationConfig,
         codec: RecordCodec,
         clock: Clock,
         ids: IdSource,
@@ -129,7 +135,9 @@ class Formation:
         self._codec = codec
         self._clock = clock
         self._ids = ids
-        self._reports: dict[str, Report] = {}  # The last report of each connected peer, by name.
+        self._reports: dict[
+            str, FormationReport
+        ] = {}  # The last report of each connected peer, by name.
         # The notices of connected peers that belong to a cluster.
         self._notices: dict[str, FormedNotice] = {}
         self._conflict_since: float | None = None
@@ -181,7 +189,7 @@ class Formation:
         message = decode(payload)
         try:
             match message:
-                case Report():
+                case FormationReport():
                     if message.state.node != peer:
                         raise MessageRefused("the report is about another node")
                     self._reports[name_of(peer)] = message
@@ -359,9 +367,9 @@ class Formation:
     def _others(self) -> list[str]:
         return [name for name in self._founder.names if name != self._founder.name]
 
-    def _report(self) -> Report:
+    def _report(self) -> FormationReport:
         founder = self._founder
-        return Report(
+        return FormationReport(
             state=self._state(),
             seeds=founder.seed_texts,
             blob_address=founder.blob_address,
@@ -393,7 +401,7 @@ class Formation:
             lost = [
                 peer for peer, notice in self._notices.items() if self._is_epoch_unknown(notice)
             ]
-            return (damaged_words(self._directory.damage), *map(_unknown_epoch_message, lost))
+            return (damaged_message(self._directory.damage), *map(_unknown_epoch_message, lost))
         if self._was_member():
             return (
                 "this node came back as an empty member of its cluster: it is waiting for a "

@@ -8,7 +8,7 @@ from typing import Any, Final
 from sos.base.packing import PackingError, pack, unpack
 from sos.cluster.bootstrap.formation_rules import FormationState, Phase, Promise
 from sos.raft.api import NodeId
-from sos.raft.members import NODE_ID
+from sos.raft.member_list import NODE_ID
 from sos.raft.messages import MEMBERS_MAX, MessageRefused
 
 _REPORT: Final = 1
@@ -21,7 +21,7 @@ _EPOCH_MAX: Final = 2**63
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Report:
+class FormationReport:
     """A node's formation state and configuration, sent on connecting and after every change.
 
     ``seeds`` lists NAME=HOST:PORT in order. ``root_keys`` is a digest of the configured root keys,
@@ -53,13 +53,13 @@ class FormedNotice:
     epoch: int
 
 
-FormationMessage = Report | Prepare | FormedNotice
+FormationMessage = FormationReport | Prepare | FormedNotice
 
 
 def encode(message: FormationMessage) -> bytes:
     """Encode a formation message."""
     match message:
-        case Report():
+        case FormationReport():
             state, promise = message.state, message.state.promise
             return pack(
                 [
@@ -97,11 +97,11 @@ def decode(payload: bytes) -> FormationMessage:
     raise MessageRefused("not a message of the formation")
 
 
-def _report(fields: list[Any]) -> Report:
+def _report(fields: list[Any]) -> FormationReport:
     node, phase, promise, seeds, blob_address, s3_address, root_keys = fields
     if root_keys is not None and not (isinstance(root_keys, bytes) and len(root_keys) == 32):
         raise ValueError("digest of root keys")
-    return Report(
+    return FormationReport(
         state=_state(_node(node), Phase(phase), promise),
         seeds=tuple(_text(seed) for seed in _list(seeds)),
         blob_address=_text(blob_address),

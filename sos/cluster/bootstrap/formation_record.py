@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from sos.base.clock import IdSource
 from sos.base.errors import StartRefused
 from sos.catalog.schema.model import AccessKeyId, FormationRecord, Member, NodeId
-from sos.cluster.bootstrap.formation_messages import Report
+from sos.cluster.bootstrap.formation_messages import FormationReport
 from sos.cluster.bootstrap.formation_rules import Phase
-from sos.config.model import Seed
+from sos.config.parsers import Seed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Founder:
+class FormationConfig:
     """The configuration with which a node forms or joins a cluster.
 
     The root keys are None unless they are configured. ``join`` lists addresses of an existing
@@ -65,7 +65,7 @@ def member_nodes(record: FormationRecord) -> tuple[str, ...]:
     return tuple(member.node for member in record.members)
 
 
-def check_seeds(founder: Founder) -> None:
+def check_seeds(founder: FormationConfig) -> None:
     """Reject an invalid seed list. This repeats the configuration's check for all other callers."""
     if founder.only_joins:
         return
@@ -77,7 +77,11 @@ def check_seeds(founder: Founder) -> None:
 
 
 def make_record(
-    founder: Founder, reports: Mapping[str, Report], *, ids: IdSource, created_ms: int
+    founder: FormationConfig,
+    reports: Mapping[str, FormationReport],
+    *,
+    ids: IdSource,
+    created_ms: int,
 ) -> FormationRecord:
     """Build the record to propose. ``reports`` covers every seed, including this node."""
     random = ids.random_bytes
@@ -109,7 +113,7 @@ def make_record(
     )
 
 
-def agrees(founder: Founder, record: FormationRecord) -> bool:
+def agrees(founder: FormationConfig, record: FormationRecord) -> bool:
     """Whether a proposed record matches this node's seed list and root keys."""
     listed = tuple(f"{member.name}={member.address}" for member in record.members)
     keys = _root_keys_digest(record.root_access_key, record.root_secret_key)
@@ -132,7 +136,7 @@ def is_root_pair_of(record: FormationRecord, access_key: str, secret_key: str) -
     return is_first or access_key == rotated_access_key(record, secret_key)
 
 
-def config_mismatch(founder: Founder, record: FormationRecord) -> str | None:
+def config_mismatch(founder: FormationConfig, record: FormationRecord) -> str | None:
     """Return the reason why this node's configuration prevents it from joining, or None."""
     access_key, secret_key = founder.root_access_key, founder.root_secret_key
     if access_key and secret_key and not is_root_pair_of(record, access_key, secret_key):
@@ -148,7 +152,9 @@ def config_mismatch(founder: Founder, record: FormationRecord) -> str | None:
     return None
 
 
-def find_obstacle(founder: Founder, name: str, report: Report | None, trouble: str) -> str | None:
+def find_obstacle(
+    founder: FormationConfig, name: str, report: FormationReport | None, trouble: str
+) -> str | None:
     """Return the reason why a cluster cannot be formed with ``name`` now, or None.
 
     ``report`` is None while that node is not connected, and ``trouble`` then says why.

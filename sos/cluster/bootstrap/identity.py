@@ -15,17 +15,9 @@ from operator import ne
 from typing import Final
 
 from sos.base import failpoints
+from sos.base.advice import KEEP_ADVICE, REJOIN_ADVICE
 from sos.base.clock import IdSource
-from sos.base.errors import (
-    EXIT_DAMAGE,
-    EXIT_DISK,
-    EXIT_REMOVED,
-    KEEP_ADVICE,
-    REJOIN_ADVICE,
-    DiskFull,
-    FatalStop,
-    StartRefused,
-)
+from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, DiskFull, FatalStop, StartRefused
 from sos.cluster.bootstrap.identity_file import (
     Empty,
     Formation,
@@ -38,8 +30,9 @@ from sos.cluster.bootstrap.identity_file import (
 )
 from sos.cluster.recovery import quarantine
 from sos.host.atomic_file import read_file, remove_content, write_file
-from sos.host.disk import Disk, Lock, misplaced, start_refusal
-from sos.raft.transport.boot_numbers import forget_starts
+from sos.host.disk_interface import Disk, Lock
+from sos.host.io_errors import misplaced_path_refusal, start_refusal
+from sos.raft.transport.boot_numbers import reset_boot_numbers
 
 __all__ = [
     "IDENTITY_NAME",
@@ -55,9 +48,9 @@ __all__ = [
     "Prepared",
     "PreviousIncarnation",
     "any_mark",
-    "damaged_words",
-    "knows_more_words",
-    "left_behind_words",
+    "damaged_message",
+    "knows_more_message",
+    "left_behind_message",
     "lock_directory",
     "lock_stopped",
     "read_identity",
@@ -114,9 +107,9 @@ class DataDirectory:
                 f"use --name {identity.name}, or another --data"
             )
         if identity.left_behind:
-            raise StartRefused(left_behind_words(path), exit_code=EXIT_REMOVED)
+            raise StartRefused(left_behind_message(path), exit_code=EXIT_REMOVED)
         if identity.knows_more:
-            raise StartRefused(knows_more_words(path), exit_code=EXIT_REMOVED)
+            raise StartRefused(knows_more_message(path), exit_code=EXIT_REMOVED)
         directory = cls(disk, path, identity)
         if isinstance(identity.formation, Empty) and directory.wiped_parts():
             # An earlier start was interrupted before the node promised anything.
@@ -209,7 +202,7 @@ class DataDirectory:
         """Whether the directory durably belongs to a cluster. A pending successor does not."""
         return self.damage is None and isinstance(self._identity.formation, Formed)
 
-    def take_after(self, old: Identity) -> None:
+    def inherit_cluster(self, old: Identity) -> None:
         """Bind a pending successor to the cluster and epoch of ``old``, the identity it replaces.
 
         It must not join a later epoch, because a cluster that recovered without ``old`` may lack
@@ -236,7 +229,7 @@ class DataDirectory:
         self._write(replace(latest, epoch=0, formation=Empty(returned=returned)))
         failpoints.hit("wipe.after_identity")
         self._complete_parts()
-        forget_starts(self._disk, self._path)
+        reset_boot_numbers(self._disk, self._path)
         if isinstance(latest.formation, Formed):
             self._write(latest)
 
@@ -267,7 +260,7 @@ class DataDirectory:
         names = self._disk.listing(part) if self._disk.exists(part) else []
         return any(not one.startswith(MARK_NAME) for one in names)
 
-    def rotten_marks(self) -> list[str]:
+    def corrupt_marks(self) -> list[str]:
         """Return the paths of corrupt marks: malformed, or one digit away from this incarnation."""
         own, found = self._mark(), []
         for name in self.wiped_parts():
@@ -354,7 +347,7 @@ class DataDirectory:
                 raise _io_error(self._path, error) from error
         self._write(replace(self._identity, formation=formed, epoch=epoch))
 
-    def begin_part_anew(self, part: str, *, wall_ms: int, why: str) -> None:
+    def reset_part(self, part: str, *, wall_ms: int, why: str) -> None:
         """Quarantine ``journal`` or ``catalog`` and create it empty, keeping the incarnation.
 
         Raises: StartRefused (no space), FatalStop.
@@ -362,7 +355,7 @@ class DataDirectory:
         name = quarantine.quarantine_name(wall_ms, self._identity.incarnation)
         try:
             if self._disk.exists(self.part(part)):
-                quarantine.put_aside(self._disk, self._path, name=name, part=part, why=why)
+                quarantine.move_to_quarantine(self._disk, self._path, name=name, part=part, why=why)
             self._empty_part(part)
             write_file(self._disk, self.part(part), MARK_NAME, self._mark())
         except OSError as error:
@@ -418,7 +411,7 @@ class DataDirectory:
         is_corrupt = _is_corrupt(mark, old) or _is_corrupt(mark, self._mark())
         if name == "blobs" and (mark == old or is_corrupt):
             return True
-        quarantine.put_aside(
+        quarantine.move_to_quarantine(
             self._disk, self._path, name=returned.quarantine, part=name, why=returned.why
         )
         return False
@@ -444,7 +437,7 @@ class DataDirectory:
         disk.fsync_directory(part)
 
 
-def left_behind_words(path: str) -> str:
+def left_behind_message(path: str) -> str:
     """Return the exit message of a node that a `sos recover` left out."""
     return (
         f"{path} stayed behind a `sos recover`, and its cluster goes on without it: if that "
@@ -453,12 +446,12 @@ def left_behind_words(path: str) -> str:
     )
 
 
-def knows_more_words(path: str) -> str:
+def knows_more_message(path: str) -> str:
     """Return the exit message of a node that has entries which a majority lost."""
     return f"{path} has acknowledged writes that a majority forgot: {KEEP_ADVICE}"
 
 
-def damaged_words(why: str) -> str:
+def damaged_message(why: str) -> str:
     """Return the status message of a node that waits with a corrupt directory."""
     return (
         f"its data directory is damaged ({why}) and is left unchanged: this node takes no part "
@@ -475,7 +468,7 @@ def lock_directory(disk: Disk, path: str) -> Lock:
         unusable = StartRefused(f"data directory {path} cannot be used: {error.strerror}")
         # The lock file is a directory. NotADirectoryError would instead mean a wrong ``path``.
         if isinstance(error, IsADirectoryError):
-            unusable = misplaced(error) or unusable
+            unusable = misplaced_path_refusal(error) or unusable
         raise start_refusal(path, error) or unusable from error
 
 

@@ -9,7 +9,7 @@ from sos.base.features import check_version
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.host.atomic_file import decode_document, encode_document
-from sos.host.disk import FileIdentity
+from sos.host.disk_interface import FileIdentity
 
 _VERSION: Final = 1
 # Written with ``recovered`` or ``returned``, which an older release must not ignore.
@@ -137,7 +137,7 @@ def parse_identity(data: bytes) -> tuple[Identity, FileIdentity] | None:
     """Return the identity and the inode that it was written to, or None if the bytes are corrupt.
 
     The file's version covers the whole directory, including the files that have no version of their
-    own. Raises: MadeByNewer.
+    own. Raises: NewerFormat.
     """
     document = decode_document(data)
     if document is None:

@@ -8,12 +8,12 @@ is intact.
 
 from __future__ import annotations
 
-from sos.config.loader import Config, NodeConfig
-from sos.config.model import is_loopback
-from sos.raft.members import MemberList
+from sos.config.model import Config, NodeConfig
+from sos.net.address import is_loopback
+from sos.raft.member_list import MemberList
 
 
-def listens_s(config: Config) -> float:
+def listen_duration_s(config: Config) -> float:
     """Return how long an empty node listens for former peers. Without a cluster key it had none."""
     return config.test.alone_s if config.secrets.cluster_key else 0.0
 

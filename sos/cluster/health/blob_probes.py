@@ -14,8 +14,8 @@ from typing import Any, Final
 from sos.base.clock import Clock
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.under_replication import StartJob
-from sos.cluster.membership.join_candidates import Newcomer
-from sos.raft.members import Member
+from sos.cluster.membership.join_candidates import JoinCandidate
+from sos.raft.member_list import RaftMember
 
 _PROBE_PERIOD_S: Final = 10.0  # The delay after a successful probe of a member.
 # Fewer consecutive failures are not reported, because the peer's gateway may just be restarting.
@@ -31,16 +31,16 @@ class _Probe:
     due_at: float = 0.0
 
 
-class Reach:
+class BlobProbes:
     """Schedules the probes, which gateway 0 sends. Called twice a second."""
 
     def __init__(self, start_job: StartJob, clock: Clock) -> None:
         self._start_job = start_job
         self._clock = clock
-        self._learner_probes: dict[Newcomer, _Probe] = {}
-        self._member_probes: dict[Member, _Probe] = {}
+        self._learner_probes: dict[JoinCandidate, _Probe] = {}
+        self._member_probes: dict[RaftMember, _Probe] = {}
 
-    def update(self, learners: Mapping[NodeId, Newcomer]) -> None:
+    def update(self, learners: Mapping[NodeId, JoinCandidate]) -> None:
         """Probe each learner until it has answered once, and forget nodes that are no longer
         learners.
         """
@@ -51,7 +51,7 @@ class Reach:
             if probe.error is not None and not probe.is_running:
                 self._send_probe("try_out", learner, probe)
 
-    def probe_members(self, members: Iterable[Member]) -> None:
+    def probe_members(self, members: Iterable[RaftMember]) -> None:
         """Probe these running members at once and then periodically, and forget all others."""
         now = self._clock.monotonic()
         self._member_probes = {one: self._member_probes.get(one) or _Probe() for one in members}
@@ -59,7 +59,7 @@ class Reach:
             if now >= probe.due_at and not probe.is_running:
                 self._send_probe("ping", member, probe)
 
-    def _send_probe(self, job: str, target: Newcomer | Member, probe: _Probe) -> None:
+    def _send_probe(self, job: str, target: JoinCandidate | RaftMember, probe: _Probe) -> None:
         def ended(is_done: bool, values: dict[str, Any]) -> None:
             probe.is_running = False
             if is_done:

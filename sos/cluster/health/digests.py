@@ -10,9 +10,9 @@ from sos.base.errors import EXIT_DAMAGE, FatalStop
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.cluster.messages import NodeReport
-from sos.cluster.peer_state import Peers
+from sos.cluster.peer_state import PeerState
 from sos.cluster.recovery.quarantine import ONLY_COPY
-from sos.raft.members import MemberList
+from sos.raft.member_list import MemberList
 
 _REPORTED_DIGESTS: Final = 4
 
@@ -20,7 +20,7 @@ _REPORTED_DIGESTS: Final = 4
 class DigestMonitor:
     """Holds this node's recent catalog digests and compares them with its peers' reports."""
 
-    def __init__(self, node: NodeId, peers: Peers) -> None:
+    def __init__(self, node: NodeId, peers: PeerState) -> None:
         self._node = node
         self._peers = peers
         self._own: dict[int, bytes] = {}

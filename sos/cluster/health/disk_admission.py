@@ -6,17 +6,22 @@ from collections.abc import Set
 
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cluster.health.disk_space import DiskWatch
-from sos.cluster.peer_state import Peers
+from sos.cluster.health.disk_space import DiskSpaceMonitor
+from sos.cluster.peer_state import PeerState
 from sos.cluster.schedulers.compaction import Compaction
-from sos.raft.members import MemberList
+from sos.raft.member_list import MemberList
 
 
 class DiskAdmission:
     """Admission control for blobs, catalog rows and log entries when disks run out of space."""
 
     def __init__(
-        self, *, disk: DiskWatch, store: CatalogStore, peers: Peers, compaction: Compaction
+        self,
+        *,
+        disk: DiskSpaceMonitor,
+        store: CatalogStore,
+        peers: PeerState,
+        compaction: Compaction,
     ) -> None:
         self._disk = disk
         self._store = store

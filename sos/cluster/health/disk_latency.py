@@ -8,7 +8,8 @@ from statistics import median
 from typing import Final, Protocol
 
 from sos.base.clock import Clock
-from sos.host.disk import Disk, SystemDisk, SystemFile
+from sos.host.disk import SystemDisk, SystemFile
+from sos.host.disk_interface import Disk
 
 _SAMPLES_MAX: Final = 8  # The median ignores a single slow sync, but not four out of eight.
 _WINDOW_S: Final = 10.0  # Older samples say nothing about the disk's present state.

@@ -10,14 +10,15 @@ from contextlib import contextmanager
 from typing import Final
 
 from sos.base.errors import is_shortage
-from sos.host.disk_sizes import DiskSizes, free_bytes
+from sos.config.disk_sizes import DiskSizes
+from sos.host.disk import free_bytes
 
 # Hysteresis: the disk stays low until it is clearly above the reserve.
 _RELEASE_FACTOR: Final = 1.25
 _TIGHT_FACTOR: Final = 2.0
 
 
-class DiskWatch:
+class DiskSpaceMonitor:
     """Tracks the free space of the data directory's file system against its reserve."""
 
     def __init__(self, path: str, *, sizes: DiskSizes) -> None:

@@ -15,17 +15,17 @@ from sos.cluster.health.status_types import (
     WaitingNode,
 )
 from sos.cluster.local_member import LocalMember
-from sos.cluster.membership.decommission import owes_only_lost
-from sos.cluster.membership.join_candidates import Newcomer
+from sos.cluster.membership.decommission import misses_only_lost
+from sos.cluster.membership.join_candidates import JoinCandidate
 from sos.cluster.schedulers.resync import MemberView
-from sos.raft.members import Member
+from sos.raft.member_list import RaftMember
 
 # A member within this many entries of the commit index only trails the current writes. That is
 # close enough to start a resync, but not to count as in sync.
 _CAUGHT_UP_ENTRIES: Final = 2000
 
 
-def reporting_members(member: LocalMember) -> list[Member]:
+def reporting_members(member: LocalMember) -> list[RaftMember]:
     """Return the members that have a fresh report, including this node."""
     return [row for row in member.raft.members.members if member.peers.report(NodeId(row.node))]
 
@@ -44,7 +44,7 @@ def member_views(member: LocalMember) -> list[MemberView]:
         tracked = {row.node for row in view.members()}
         for node in (*listed, *learners):
             report = member.peers.report(node)
-            counts = view.member_copies(node)
+            counts = view.member_replicas(node)
             applied = -1 if report is None else report.applied_index
             missing = 0 if counts is None else counts.blobs_owed
             oldest = view.owed(node, limit=1) if missing else []
@@ -59,7 +59,7 @@ def member_views(member: LocalMember) -> list[MemberView]:
                     blobs_owed=missing,
                     bytes_owed=0 if counts is None else counts.bytes_owed,
                     owed_from_index=first_index_of(oldest[0].blob) if oldest else 0,
-                    owes_only_lost=owes_only_lost(
+                    misses_only_lost=misses_only_lost(
                         view,
                         node,
                         missing,
@@ -87,16 +87,18 @@ def leader_table(member: LocalMember, views: list[MemberView]) -> LeaderTable:
 
 def member_rows(member: LocalMember, views: list[MemberView]) -> list[MemberStatus]:
     """Return one status row for each of ``views``."""
-    by_node: dict[NodeId, Newcomer | Member] = {**member.driver.learners}
+    by_node: dict[NodeId, JoinCandidate | RaftMember] = {**member.driver.learners}
     by_node |= {NodeId(listed.node): listed for listed in member.raft.members.members}
     return [_member_row(member, view, by_node[view.node]) for view in views]
 
 
-def _member_row(member: LocalMember, view: MemberView, listed: Newcomer | Member) -> MemberStatus:
+def _member_row(
+    member: LocalMember, view: MemberView, listed: JoinCandidate | RaftMember
+) -> MemberStatus:
     report = member.peers.report(view.node)
     disk = member.peers.disk(view.node)
     snapshot = member.peers.catalog_copy(view.node)
-    is_compared = member.catch_up.is_compared(view)
+    is_compared = member.resync_scheduler.is_compared(view)
     return MemberStatus(
         name=listed.name,
         node=view.node,
@@ -105,12 +107,12 @@ def _member_row(member: LocalMember, view: MemberView, listed: Newcomer | Member
         reachable=view.is_connected,
         untried=member.partitions.untried.get(view.node),
         voter=view.is_listed,
-        leaving=isinstance(listed, Member) and listed.leaving,
+        leaving=isinstance(listed, RaftMember) and listed.leaving,
         applied_index=None if report is None else report.applied_index,
-        in_sync=member.catch_up.is_in_sync(view),
+        in_sync=member.resync_scheduler.is_in_sync(view),
         blobs_owed=view.blobs_owed if is_compared else None,
         bytes_owed=view.bytes_owed if is_compared else None,
-        eta_s=member.catch_up.eta_s(view.node) if snapshot is None else snapshot.eta_s,
+        eta_s=member.resync_scheduler.eta_s(view.node) if snapshot is None else snapshot.eta_s,
         catalog_copy=None if snapshot is None else SnapshotDownload(*snapshot),
         resync=_resync_progress(member, view.node),
         disk_low=view.is_disk_low,
@@ -125,7 +127,7 @@ def _member_row(member: LocalMember, view: MemberView, listed: Newcomer | Member
 
 
 def _resync_progress(member: LocalMember, node: NodeId) -> ResyncProgress | None:
-    values = member.catch_up.resync(node)
+    values = member.resync_scheduler.resync(node)
     if values is None:
         return None
     # The values come from another node's gateway, whose release may not report all of them.
@@ -145,6 +147,6 @@ def waiting_nodes(member: LocalMember) -> list[WaitingNode]:
             version=candidate.version,
             level=candidate.level,
         )
-        for node, candidate in member.contacts.strangers().items()
+        for node, candidate in member.contacts.candidates().items()
         if node not in member.driver.learners
     ]

@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from sos import __version__
-from sos.base.telemetry import Metrics, render
+from sos.base.metrics import Metrics, render
 from sos.cluster.health.status import all_warnings, leader_rows, under_replication
 from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.local_member import LocalMember
-from sos.link.server import Connection
+from sos.link.server import GatewayConnection
 
 _GATEWAY_S_MAX: Final = 1.0  # A slower gateway is left out of the scrape.
 _SCRAPE_INTERVAL_S_MIN: Final = 0.1  # A scrape blocks Raft's event loop for up to 15 ms.
@@ -35,7 +35,7 @@ class CoreMetrics:
         # The last rendered page, and the number of its scrape.
         self._page, self._page_scrape = b"", 0
         self._next_s = 0.0
-        self._waiting: dict[tuple[int, Connection], asyncio.Future[list[Any]]] = {}
+        self._waiting: dict[tuple[int, GatewayConnection], asyncio.Future[list[Any]]] = {}
 
     def observe(self, member: LocalMember, warnings: Callable[[], list[str]]) -> None:
         """Register the member's metrics. ``warnings`` returns the warnings of the process."""
@@ -177,7 +177,7 @@ class CoreMetrics:
             lambda: _file_bytes(member.data / "journal"),
         )
 
-    async def scrape(self, gateways: Iterable[Connection]) -> bytes:
+    async def scrape(self, gateways: Iterable[GatewayConnection]) -> bytes:
         """Return the node's metrics in the Prometheus text format, as of some moment after this
         call.
 
@@ -193,11 +193,11 @@ class CoreMetrics:
                 self._next_s = loop.time() + _SCRAPE_INTERVAL_S_MIN
             return self._page
 
-    async def _scrape(self, gateways: Iterable[Connection]) -> bytes:
+    async def _scrape(self, gateways: Iterable[GatewayConnection]) -> bytes:
         self._count += 1
         scrape = self._count
         loop = asyncio.get_running_loop()
-        asked: dict[Connection, asyncio.Future[list[Any]]] = {}
+        asked: dict[GatewayConnection, asyncio.Future[list[Any]]] = {}
         for gateway in gateways:
             asked[gateway] = self._waiting[scrape, gateway] = loop.create_future()
             gateway.request_metrics(scrape)
@@ -210,13 +210,13 @@ class CoreMetrics:
                 processes[f"gateway-{gateway.gateway}"] = answer.result()
         return render(processes)
 
-    def answer(self, gateway: Connection, scrape: int, samples: list[Any]) -> None:
+    def answer(self, gateway: GatewayConnection, scrape: int, samples: list[Any]) -> None:
         """Accept a gateway's samples for a scrape."""
         waiting = self._waiting.pop((scrape, gateway), None)
         if waiting is not None and not waiting.done():
             waiting.set_result(samples)
 
-    def forget(self, gateway: Connection) -> None:
+    def forget(self, gateway: GatewayConnection) -> None:
         """Count a lost gateway, and stop waiting for its samples."""
         self._lost_gateways.add()
         for key in [key for key in self._waiting if key[1] is gateway]:

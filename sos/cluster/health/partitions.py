@@ -12,7 +12,7 @@ from typing import Final
 from sos.base.clock import Clock
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
-from sos.raft.members import Member
+from sos.raft.member_list import RaftMember
 
 # A shorter partition is not reported, because a restarted member connects to the leader slightly
 # before the others, and reports can be seconds old.
@@ -20,7 +20,7 @@ _PARTITION_S_MIN: Final = 10.0
 
 
 @value()
-class Unreached:
+class ConnectivityReport:
     """One member's connectivity report.
 
     ``cores`` lists the members to which it has no connection.
@@ -37,7 +37,7 @@ class Unreached:
     tried: tuple[NodeId, ...] | None = None
 
 
-class Cuts:
+class PartitionDetector:
     """Turns the members' connectivity reports into warnings. Runs on the leader."""
 
     def __init__(self, clock: Clock) -> None:
@@ -53,7 +53,9 @@ class Cuts:
         """Discard all state when this node gains or loses leadership."""
         self._partitioned_since, self.warnings, self.untried = {}, [], {}
 
-    def update(self, running: Sequence[Member], reports: Mapping[NodeId, Unreached]) -> None:
+    def update(
+        self, running: Sequence[RaftMember], reports: Mapping[NodeId, ConnectivityReport]
+    ) -> None:
         """Recompute the warnings.
 
         ``running`` lists the members that report to the leader, including the leader. ``reports``
@@ -93,7 +95,7 @@ class Cuts:
                 self.warnings.append(_closed_port(target, errors))
 
 
-def _closed_port(target: Member, errors: Mapping[str, str]) -> str:
+def _closed_port(target: RaftMember, errors: Mapping[str, str]) -> str:
     """Describe a failing blob port. ``errors`` is keyed by the name of the member that probed
     it.
     """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from sos.base.errors import NO_WRITES_WORDS
+from sos.base.advice import STALLED_LEADER_TEXT
 from sos.base.limits import BLOB_DURABLE_S_MAX, COMMIT_S_MAX
 from sos.catalog.schema.model import NodeId
 from sos.cluster.local_member import LocalMember
@@ -19,7 +19,7 @@ def leader_warnings(leader: LocalMember) -> list[str]:
     return [
         *leader.driver.warnings,
         *leader.partitions.warnings,
-        *leader.catch_up.warnings(),
+        *leader.resync_scheduler.warnings(),
         *_write_stall_warnings(leader),
         *_hung_disk_warnings(leader),
     ]
@@ -29,7 +29,9 @@ def _write_stall_warnings(leader: LocalMember) -> list[str]:
     stalled_s = leader.proposer.stalled_s
     if stalled_s < _WRITE_STALL_S:
         return []
-    return [f"the leader {leader.node.partition('@')[0]} {NO_WRITES_WORDS} for {stalled_s:.0f} s"]
+    return [
+        f"the leader {leader.node.partition('@')[0]} {STALLED_LEADER_TEXT} for {stalled_s:.0f} s"
+    ]
 
 
 def _hung_disk_warnings(leader: LocalMember) -> list[str]:

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from sos import __version__
-from sos.base.errors import OTHER_COPIES_ADVICE
+from sos.base.advice import OTHER_REPLICAS_ADVICE
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.member_status import member_rows, member_views, waiting_nodes
 from sos.cluster.health.stalls import leader_warnings
@@ -22,7 +22,7 @@ from sos.cluster.health.status_types import (
     WaitingNode,
     to_document,
 )
-from sos.cluster.health.under_replication import Risk
+from sos.cluster.health.under_replication import UnderReplication
 from sos.cluster.local_member import LocalMember
 from sos.host.disk import name_exists
 
@@ -107,14 +107,14 @@ def leader_rows(member: LocalMember) -> list[MemberStatus] | None:
     return _table(member).members
 
 
-def under_replication(member: LocalMember) -> Risk:
+def under_replication(member: LocalMember) -> UnderReplication:
     """Return the leader's counts of under-replicated blobs. Without a leader they are unknown."""
     if member.leader == member.node:
         return member.risks.shown
     match _table(member).risk:
         case [at_risk, unreachable]:
-            return Risk(at_risk, unreachable)
-    return Risk(None, None)
+            return UnderReplication(at_risk, unreachable)
+    return UnderReplication(None, None)
 
 
 def all_warnings(member: LocalMember, process_warnings: list[str]) -> list[str]:
@@ -196,7 +196,7 @@ def _damaged_blob_warnings(damaged_blobs: int | None) -> list[str]:
         return []
     return [
         f"{damaged_blobs} blobs are damaged or missing on all members, and their objects cannot "
-        f"be read: `sos scrub` lists them; {OTHER_COPIES_ADVICE}; otherwise write those objects "
+        f"be read: `sos scrub` lists them; {OTHER_REPLICAS_ADVICE}; otherwise write those objects "
         "again from your copy"
     ]
 

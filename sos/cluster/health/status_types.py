@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from sos.link.snapshot_progress import CatalogCopy
+from sos.link.snapshot_progress import SnapshotProgress
 
 
 class ResyncProgress(Struct, frozen=True, kw_only=True):
@@ -27,7 +27,7 @@ class ResyncProgress(Struct, frozen=True, kw_only=True):
 
 
 class SnapshotDownload(Struct, frozen=True):
-    """The JSON form of a ``CatalogCopy``: the progress of a catalog snapshot download."""
+    """The JSON form of a ``SnapshotProgress``: the progress of a catalog snapshot download."""
 
     source: str = ""
     bytes_done: int = 0
@@ -37,7 +37,7 @@ class SnapshotDownload(Struct, frozen=True):
 
     def describe(self) -> str:
         """Return the progress as a phrase, with the remaining time if it is known."""
-        progress = CatalogCopy(*msgspec.structs.astuple(self))
+        progress = SnapshotProgress(*msgspec.structs.astuple(self))
         eta_s = progress.eta_s
         return str(progress) if eta_s is None else f"{progress}, about {eta_s:.0f} s left"
 

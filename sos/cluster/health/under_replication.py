@@ -20,7 +20,7 @@ _STALE_S: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Copies:
+class ReplicaSummary:
     """A connected member. ``blobs_owed`` is None until its inventory has been compared in full."""
 
     node: NodeId
@@ -28,7 +28,7 @@ class Copies:
     is_leaving: bool = False
 
 
-class Risk(NamedTuple):
+class UnderReplication(NamedTuple):
     """The blobs with fewer reachable replicas than a write quorum, and with none. None is
     unknown.
     """
@@ -37,7 +37,7 @@ class Risk(NamedTuple):
     unreachable_blobs: int | None
 
 
-class Beyond(NamedTuple):
+class UnreachableBlobs(NamedTuple):
     """The blobs without a reachable replica.
 
     ``lost`` counts those that no member holds, and ``held`` those on each disconnected member.
@@ -50,7 +50,7 @@ class Beyond(NamedTuple):
 StartJob = Callable[[str, dict[str, Any], Callable[[bool, dict[str, Any]], None]], int | None]
 
 
-def lacking(owed: Sequence[int | None], needed: int, blobs: int) -> int | None:
+def count_under_replicated(owed: Sequence[int | None], needed: int, blobs: int) -> int | None:
     """Return how many of ``blobs`` have fewer than ``needed`` replicas, or None if that is
     ambiguous.
 
@@ -64,7 +64,7 @@ def lacking(owed: Sequence[int | None], needed: int, blobs: int) -> int | None:
     return behind[0] if len(owed) == needed and len(behind) == 1 else None
 
 
-class Risks:
+class UnderReplicationMonitor:
     """Keeps the counts current. Called twice a second on the leader."""
 
     def __init__(self, *, clock: Clock, start_job: StartJob) -> None:
@@ -73,18 +73,18 @@ class Risks:
         self._is_counting = False
         self._recount_at = self._needed_at = 0.0
         # The arguments and the results of the last count.
-        self._counted: tuple[object, Risk, Beyond | None] | None = None
-        self.shown = Risk(None, None)
-        self.beyond: Beyond | None = None  # None while unknown.
+        self._counted: tuple[object, UnderReplication, UnreachableBlobs | None] | None = None
+        self.shown = UnderReplication(None, None)
+        self.beyond: UnreachableBlobs | None = None  # None while unknown.
 
     def reset(self) -> None:
         """Discard all results when this node gains or loses leadership."""
         self._counted = None
-        self.shown = Risk(None, None)
+        self.shown = UnderReplication(None, None)
         self.beyond = None
 
     def update(
-        self, copies: Sequence[Copies], *, away: Sequence[NodeId], quorum: int, blobs: int
+        self, copies: Sequence[ReplicaSummary], *, away: Sequence[NodeId], quorum: int, blobs: int
     ) -> None:
         """Update the counts for the connected members in ``copies``.
 
@@ -92,13 +92,13 @@ class Risks:
         total number of blobs.
         """
         staying = [one for one in copies if not one.is_leaving]
-        known = Risk(
-            lacking([one.blobs_owed for one in staying], quorum, blobs),
-            lacking([one.blobs_owed for one in copies], 1, blobs),
+        known = UnderReplication(
+            count_under_replicated([one.blobs_owed for one in staying], quorum, blobs),
+            count_under_replicated([one.blobs_owed for one in copies], 1, blobs),
         )
         beyond = None
         if known.unreachable_blobs is not None and not (known.unreachable_blobs and away):
-            beyond = Beyond(known.unreachable_blobs, dict.fromkeys(away, 0))
+            beyond = UnreachableBlobs(known.unreachable_blobs, dict.fromkeys(away, 0))
         if None in known or beyond is None:
             is_compared = all(one.blobs_owed is not None for one in copies)
             self._count(
@@ -112,7 +112,9 @@ class Risks:
             )
             if self._counted is not None:
                 _, counted, counted_beyond = self._counted
-                known = Risk(*(b if a is None else a for a, b in zip(known, counted, strict=True)))
+                known = UnderReplication(
+                    *(b if a is None else a for a, b in zip(known, counted, strict=True))
+                )
                 beyond = beyond or counted_beyond
         self.shown, self.beyond = known, beyond
 
@@ -133,9 +135,9 @@ class Risks:
                 # A member that has not been compared may lack replicas that the catalog lists for
                 # it, so a count of zero proves nothing.
                 is_sure = bool(arguments["is_compared"])
-                risk = Risk(*(n if n or is_sure else None for n in found))
+                risk = UnderReplication(*(n if n or is_sure else None for n in found))
                 is_known = risk.unreachable_blobs is not None
-                beyond = Beyond(values["lost"], values["held"]) if is_known else None
+                beyond = UnreachableBlobs(values["lost"], values["held"]) if is_known else None
                 self._counted = (arguments, risk, beyond)
 
         self._is_counting = self._start_job("count_copies", arguments, ended) is not None

@@ -8,12 +8,12 @@ from __future__ import annotations
 from dataclasses import replace
 
 from sos.catalog.schema.model import NodeId
-from sos.cluster.membership.promotion import ProposeList, Situation, Step
-from sos.config.model import is_loopback, parse_address
-from sos.raft.members import Member
+from sos.cluster.membership.promotion import LeaderView, ProposeList, Step
+from sos.net.address import is_loopback, parse_address
+from sos.raft.member_list import RaftMember
 
 
-def moved(member: Member, address: str) -> Member:
+def moved(member: RaftMember, address: str) -> RaftMember:
     """Return ``member`` with a new node address.
 
     The blob and S3 addresses are derived from the new address. They are a guess, which holds until
@@ -40,7 +40,7 @@ def moved(member: Member, address: str) -> Member:
     return replace(member, address=address, blob_address=blob, s3_address=follow(member.s3_address))
 
 
-def is_out_of_reach(member: Member, address: str, situation: Situation) -> bool:
+def is_out_of_reach(member: RaftMember, address: str, situation: LeaderView) -> bool:
     """Return whether a move to ``address`` would hide ``member`` on a loopback address.
 
     The move is taken as intended if the member announces that it already runs at ``address``.
@@ -55,7 +55,7 @@ def is_out_of_reach(member: Member, address: str, situation: Situation) -> bool:
     )
 
 
-def follow(situation: Situation) -> Step | None:
+def follow(situation: LeaderView) -> Step | None:
     """Propose a corrected list if a member announces other blob or S3 addresses than it lists."""
     for member in situation.members.members:
         announced = situation.relocated.get(NodeId(member.node))
@@ -79,7 +79,7 @@ def follow(situation: Situation) -> Step | None:
     return None
 
 
-def move_advice(member: Member, address: str) -> str:
+def move_advice(member: RaftMember, address: str) -> str:
     """Return advice on how to move ``member`` to ``address``. A leaving member cannot be moved."""
     move = f"`sos member move {member.name} {address}`"
     if not member.leaving:
@@ -90,7 +90,7 @@ def move_advice(member: Member, address: str) -> str:
     )
 
 
-def misplaced(situation: Situation) -> list[str]:
+def misplaced(situation: LeaderView) -> list[str]:
     """Return a warning for each member that runs at another address than the listed one.
 
     Such a member is still connected because it dials its peers, but they cannot dial it.
@@ -104,7 +104,7 @@ def misplaced(situation: Situation) -> list[str]:
     ]
 
 
-def _mismatch_advice(member: Member, address: str) -> str:
+def _mismatch_advice(member: RaftMember, address: str) -> str:
     """Return advice on how to resolve an address mismatch.
 
     A node that was started without its --seeds listens on loopback, so a move there is never

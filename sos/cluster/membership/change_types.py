@@ -8,7 +8,8 @@ from enum import Enum
 from typing import Final
 
 from sos.base.limits import EPHEMERAL_PORTS
-from sos.config.model import ANY_HOSTS, NAME_PATTERN, parse_address
+from sos.config.parsers import NAME_PATTERN
+from sos.net.address import ANY_HOSTS, parse_address
 
 _TEXT_CHARS_MAX: Final = 300
 
@@ -61,7 +62,7 @@ class Change:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ChangeAnswer:
+class ChangeResponse:
     """The response to a membership change request.
 
     - ``reason``: a sentence that explains a final state.

@@ -12,7 +12,7 @@ from sos.base.clock import Clock
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.views import View
-from sos.raft.members import MemberList
+from sos.raft.member_list import MemberList
 
 _PAGE: Final = 256
 _PAGES_MAX: Final = 32  # Limits a scan to about 0.1 s, because it blocks the core's event loop.
@@ -27,7 +27,7 @@ class Quorum(NamedTuple):
     size: int
 
 
-class TooFew:
+class ShortfallCache:
     """Briefly caches the result that too few members hold every blob.
 
     Without the cache, the leader would spend all its time scanning when thousands of blobs are
@@ -51,7 +51,7 @@ class TooFew:
         return self._complete
 
 
-def owes_only_lost(
+def misses_only_lost(
     view: View, node: NodeId, owed: int, *, others: frozenset[NodeId], lost: int | None
 ) -> bool:
     """Return whether none of ``others`` holds any of the ``owed`` blobs that ``node`` is missing.

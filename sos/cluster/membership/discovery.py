@@ -14,21 +14,21 @@ from typing import Final
 from sos import __version__
 from sos.base import features
 from sos.base.clock import Clock
-from sos.base.errors import EXIT_DAMAGE, EXIT_REMOVED, FatalStop, MajorityForgot, Removed
+from sos.base.errors import EXIT_DAMAGE, EXIT_REMOVED, FatalStop, MajorityLostWrites, NodeRemoved
 from sos.base.limits import LEADER_SILENT_S_MAX
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster import messages
 from sos.cluster.health.status_types import LeaderTable
-from sos.cluster.membership.join_candidates import Newcomer, Newcomers
+from sos.cluster.membership.join_candidates import JoinCandidate, JoinCandidates
 from sos.cluster.membership.own_address import OwnAddress
 from sos.cluster.membership.promotion import Absent
-from sos.cluster.peer_state import Peers
-from sos.cluster.recovery.rollback_detection import OldDisk, Standing
-from sos.config.loader import Config
+from sos.cluster.peer_state import PeerState
+from sos.cluster.recovery.rollback_detection import ClusterObservation, RollbackDetector
+from sos.config.model import Config
 from sos.link.protocol import MemberState
-from sos.raft.members import Member
+from sos.raft.member_list import RaftMember
 from sos.raft.node import RaftNode
 from sos.raft.transport.handshake import RefusalCode
 from sos.raft.transport.interface import LinkStatus
@@ -65,7 +65,7 @@ _OTHER_ADDRESS_S: Final = 3.0  # How long each of a peer's two addresses is trie
 _FIRST_MESSAGE_S: Final = 0.5
 
 
-class Contacts:
+class PeerDiscovery:
     """A formed node's view of its peers."""
 
     def __init__(
@@ -77,11 +77,11 @@ class Contacts:
         store: CatalogStore,
         transport: NodeTransport,
         clock: Clock,
-        peers: Peers,
+        peers: PeerState,
     ) -> None:
-        self.newcomers = Newcomers(clock=clock)
+        self.newcomers = JoinCandidates(clock=clock)
         # The addresses that members, including this node, announce. They may differ from the list.
-        self.relocated = Newcomers(clock=clock)
+        self.relocated = JoinCandidates(clock=clock)
         # The node that is being added. It is dialed so that a failure can be explained.
         self.expected: dict[str, str] = {}
         self.removed: frozenset[NodeId] = frozenset()
@@ -95,12 +95,12 @@ class Contacts:
         self._transport = transport
         self._clock = clock
         # The list that a member sent while this node is not a member.
-        self._received_members: tuple[Member, ...] = ()
+        self._received_members: tuple[RaftMember, ...] = ()
         self._unreachable_since: dict[NodeId, float] = {}
         # Since when this node has refused a majority as rolled back.
         self._refuses_since = clock.monotonic()
         self._peers = peers
-        self.old_disk = OldDisk(config.node.name, clock)
+        self.old_disk = RollbackDetector(config.node.name, clock)
         self._dialed: dict[str, str] = {}
         # The last failure at each member's listed address.
         self._listed_failures: dict[str, LinkStatus] = {}
@@ -109,7 +109,7 @@ class Contacts:
     def is_listed(self) -> bool:
         return self._node in self._raft.members.nodes
 
-    def look(self) -> None:
+    def update(self) -> None:
         """Update the transport from the effective member list and the catalog.
 
         Raises: FatalStop, if this node was removed, was rolled back, or is running twice.
@@ -118,7 +118,7 @@ class Contacts:
         with self._store.view() as view:
             self.removed = frozenset(one.node for one in view.removals()) - set(nodes)
         if self._is_removed():
-            raise Removed(
+            raise NodeRemoved(
                 f"this node ({self._node}) was removed from the cluster; to add it again: `sos "
                 "rejoin "
                 f"{self._config.node.data}`, which keeps its blobs; start it; `sos member add`"
@@ -158,7 +158,7 @@ class Contacts:
         """
         members = self._raft.members
         if not self.old_disk.has_all and self._accusers() & {one.name for one in members.members}:
-            return False  # The next call of ``look`` stops this node.
+            return False  # The next call of ``update`` stops this node.
         return not self._peers.have_applied_more(members.nodes, index=index, term=term)
 
     def _accusers(self, code: RefusalCode = RefusalCode.OLD_BOOT) -> set[str]:
@@ -169,7 +169,7 @@ class Contacts:
             if link.refusal is code and link.refused_by_peer
         }
 
-    def _standing(self, names: Set[str]) -> Standing:
+    def _standing(self, names: Set[str]) -> ClusterObservation:
         """Collect the input for rollback detection.
 
         Only the members in ``names`` count, because another node may remember an outdated cluster.
@@ -180,7 +180,7 @@ class Contacts:
         sound = {name for name, disk in disks.items() if disk is None or not disk.is_old}
         leader = None if raft.leader is None else NodeId(raft.leader)
         table = (peers.table(leader) if leader in connected else None) or LeaderTable()
-        return Standing(
+        return ClusterObservation(
             accusers=frozenset(accusers & names),
             follows_majority=self._follows_majority(),
             applied_index=raft.applied_index,
@@ -198,25 +198,25 @@ class Contacts:
         has_leader = self._raft.leader in (self._node, *connected)
         return is_heard and has_leader and self.are_enough(connected)
 
-    def refuse_older(self, peer: NodeId) -> None:
+    def refuse_rolled_back(self, peer: NodeId) -> None:
         """Refuse ``peer``, whose disk was rolled back, until it returns as an empty member."""
         log.error("core.peer.forgot", peer=peer)
-        self._transport.refuse_older(peer)
+        self._transport.refuse_rolled_back(peer)
 
     def _check_later_members(self, names: Set[str]) -> None:
         """Stop if this node was rolled back to before the peers that refuse it became members.
 
         Its outdated member list would otherwise create a second cluster. Raises: FatalStop.
         """
-        outlived_by, self._transport.outlived_by = self._transport.outlived_by, {}
-        if not (outlived_by and self.is_listed):
+        superseded_by, self._transport.superseded_by = self._transport.superseded_by, {}
+        if not (superseded_by and self.is_listed):
             return
         with self._store.view() as view:
             # The effective list drops a member before the catalog records the removal.
             earlier = self.removed | {one.node for one in view.members()}
         later = [
             name
-            for node, code in outlived_by.items()
+            for node, code in superseded_by.items()
             if node not in earlier
             and (name := node.partition("@")[0]) not in names
             and (code is RefusalCode.OLD_BOOT or len(names) == 1)
@@ -239,7 +239,7 @@ class Contacts:
     def _check_rolled_back_majority(self, names: Set[str]) -> None:
         """Stop if a majority keeps running although this node refuses it as rolled back.
 
-        That majority serves requests without this node. Raises: MajorityForgot.
+        That majority serves requests without this node. Raises: MajorityLostWrites.
         """
         refused = {
             link.name
@@ -251,7 +251,7 @@ class Contacts:
             self._refuses_since = now
         elif now - self._refuses_since > _OLDER_MAJORITY_S:
             listed = ", ".join(sorted(refused & names))
-            raise MajorityForgot(
+            raise MajorityLostWrites(
                 f"{listed} run on disks that were put back to an older state, and are a majority"
             )
 
@@ -260,7 +260,7 @@ class Contacts:
 
         Two processes that share one vote could form two majorities. Raises: FatalStop.
         """
-        if accusers := self._transport.twin_seen_by & names:
+        if accusers := self._transport.duplicate_seen_by & names:
             raise FatalStop(
                 f"{min(accusers)} is connected to another process that is {self._node}, too: a "
                 "disk was copied. Start only one of "
@@ -343,7 +343,7 @@ class Contacts:
         addresses.pop(self._config.node.name, None)
         return addresses
 
-    def _known_members(self) -> tuple[Member, ...]:
+    def _known_members(self) -> tuple[RaftMember, ...]:
         """Return the effective list's members, or those of a newer list that a member sent."""
         return (
             self._raft.members.members
@@ -362,7 +362,7 @@ class Contacts:
         is_member = listed is not None and listed.node == self._node
         if listed is not None:
             self._own.compare(listed.address, is_member=is_member, is_alone=len(members) == 1)
-        own = Newcomer(
+        own = JoinCandidate(
             node=self._node,
             address=self._own.node,
             blob_address=self._own.blob,
@@ -381,7 +381,7 @@ class Contacts:
         for peer in self._transport.connected():
             self._raft.send_app(peer, payload)
 
-    def take_join(self, newcomer: Newcomer) -> None:
+    def take_join(self, newcomer: JoinCandidate) -> None:
         """Record a peer's announcement, and send a join candidate the current member list."""
         if newcomer.node in self._raft.members.nodes:
             self.relocated.take(newcomer)
@@ -395,13 +395,13 @@ class Contacts:
             payload = messages.encode_members(self._raft.members.members)
             self._raft.send_app(newcomer.node, payload)
 
-    def take_members(self, members: tuple[Member, ...]) -> None:
+    def take_members(self, members: tuple[RaftMember, ...]) -> None:
         """Record the member list that a member sent."""
         if not self.is_listed and members != self._received_members:
             log.info("core.members.told", members=[member.node for member in members])
             self._received_members = members
 
-    def strangers(self) -> dict[NodeId, Newcomer]:
+    def candidates(self) -> dict[NodeId, JoinCandidate]:
         """Return the join candidates that are connected, and neither listed nor removed."""
         known = self.newcomers.known()
         listed = self._raft.members.nodes
@@ -469,7 +469,7 @@ class Contacts:
         peers = self._transport.connected() - self.newcomers.known().keys() - self.removed
         return sorted({peer.partition("@")[0] for peer in peers} - names)
 
-    def others(self, learners: Mapping[NodeId, Newcomer]) -> tuple[MemberState, ...]:
+    def others(self, learners: Mapping[NodeId, JoinCandidate]) -> tuple[MemberState, ...]:
         """Return the unlisted nodes whose blob ports the gateways may need.
 
         These are the learners, and the members of a newer list.
@@ -497,5 +497,5 @@ class Contacts:
         )
 
 
-def _addresses_of(node: Newcomer | Member) -> tuple[str, str, str]:
+def _addresses_of(node: JoinCandidate | RaftMember) -> tuple[str, str, str]:
     return node.address, node.blob_address, node.s3_address

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sos.base.clock import Clock
-from sos.base.features import FIRST
+from sos.base.features import LEVEL_BASE
 from sos.catalog.schema.model import NodeId
 
 _FRESH_S: Final = 3.0
@@ -19,7 +19,7 @@ _KNOWN_MAX: Final = 64  # Bounds memory use. Candidates are authenticated, but o
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Newcomer:
+class JoinCandidate:
     """A join candidate's announcement. ``asks`` means that it requests automatic promotion."""
 
     node: NodeId
@@ -28,14 +28,14 @@ class Newcomer:
     s3_address: str
     asks: bool
     version: str
-    level: int = FIRST  # The feature level that its build supports.
+    level: int = LEVEL_BASE  # The feature level that its build supports.
 
     @property
     def name(self) -> str:
         return self.node.partition("@")[0]
 
 
-class Newcomers:
+class JoinCandidates:
     """The latest announcement of each connected candidate.
 
     Every member keeps this table, so that a new leader already knows the candidates.
@@ -43,9 +43,9 @@ class Newcomers:
 
     def __init__(self, *, clock: Clock) -> None:
         self._clock = clock
-        self._announcements: dict[NodeId, tuple[float, Newcomer]] = {}
+        self._announcements: dict[NodeId, tuple[float, JoinCandidate]] = {}
 
-    def take(self, newcomer: Newcomer) -> None:
+    def take(self, newcomer: JoinCandidate) -> None:
         """Record an announcement."""
         if newcomer.node in self._announcements or len(self._announcements) < _KNOWN_MAX:
             self._announcements[newcomer.node] = (self._clock.monotonic(), newcomer)
@@ -54,7 +54,7 @@ class Newcomers:
         """Drop a candidate that has disconnected."""
         self._announcements.pop(node, None)
 
-    def known(self) -> dict[NodeId, Newcomer]:
+    def known(self) -> dict[NodeId, JoinCandidate]:
         """Return the connected candidates that announced themselves within 3 s, sorted by id."""
         now = self._clock.monotonic()
         for node in [node for node, (at, _) in self._announcements.items() if now - at > _FRESH_S]:

@@ -10,7 +10,8 @@ member is moved, and it may name one machine both by host name and by IP address
 
 from __future__ import annotations
 
-from sos.config.model import ANY_HOSTS, NodeConfig, parse_address, reached_at
+from sos.config.model import NodeConfig
+from sos.net.address import ANY_HOSTS, parse_address, reachable_address
 
 
 class OwnAddress:
@@ -46,4 +47,4 @@ class OwnAddress:
     @property
     def blob(self) -> str:
         """The advertised address of the blob port."""
-        return str(reached_at(self._listen, parse_address(self.node).host))
+        return str(reachable_address(self._listen, parse_address(self.node).host))

@@ -13,15 +13,15 @@ from typing import Final
 from sos.base.clock import Clock
 from sos.catalog.schema.model import NodeId
 from sos.cluster.membership.addresses import follow
-from sos.cluster.membership.change_types import Action, Change, ChangeAnswer, ChangeState
-from sos.cluster.membership.promotion import ProposeList, Situation, Step, Wait
-from sos.cluster.membership.rules import judge, leaving_of, member_of
+from sos.cluster.membership.change_types import Action, Change, ChangeResponse, ChangeState
+from sos.cluster.membership.promotion import LeaderView, ProposeList, Step, Wait
+from sos.cluster.membership.rules import evaluate_change, leaving_of, member_of
 
 _EXPIRY_S: Final = 15.0  # Longer than an election plus a few lost requests.
 _CLIENT_GONE_S: Final = 2.0  # A waiting client repeats its request twice a second.
 
 
-class Changes:
+class PendingChange:
     """The membership change in progress. The state is discarded when leadership changes."""
 
     def __init__(self, *, clock: Clock) -> None:
@@ -30,13 +30,13 @@ class Changes:
         self._ended: Change | None = None  # Completed, but not yet reported to its client.
         self._requested_at = 0.0
 
-    def ask(self, change: Change, situation: Situation) -> ChangeAnswer:
+    def ask(self, change: Change, situation: LeaderView) -> ChangeResponse:
         """Accept or refuse ``change``, or report its progress."""
         now = self._clock.monotonic()
         busy = self._blocking_change(change, situation, now)
         if busy is not None:
-            return ChangeAnswer(state=ChangeState.REFUSED, reason=busy)
-        answer = judge(change, situation).answer
+            return ChangeResponse(state=ChangeState.REFUSED, reason=busy)
+        answer = evaluate_change(change, situation).answer
         if answer.state is ChangeState.WORKING:
             self._change, self._ended, self._requested_at = change, None, now
         elif change == self._change:
@@ -47,14 +47,14 @@ class Changes:
             return replace(answer, state=ChangeState.ALREADY)
         return answer
 
-    def next_step(self, situation: Situation) -> Step | None:
+    def next_step(self, situation: LeaderView) -> Step | None:
         """Return the leader's next step, or None if there is nothing to do.
 
         An address correction takes priority over waiting, because the change may be waiting for
         blobs from a member whose listed ports are wrong.
         """
         change = self._desired(situation)
-        verdict = None if change is None else judge(change, situation)
+        verdict = None if change is None else evaluate_change(change, situation)
         if self._change and verdict and verdict.answer.state is ChangeState.DONE:
             # Stop tracking the change now. Its client may have exited, and another node may soon
             # reuse the name.
@@ -68,7 +68,7 @@ class Changes:
             step = None
         return (follow(situation) or step) if step is None or isinstance(step, Wait) else step
 
-    def learners(self, situation: Situation) -> frozenset[NodeId]:
+    def learners(self, situation: LeaderView) -> frozenset[NodeId]:
         """Return the candidate that is being added, which receives the log before it votes."""
         expected = self.expected(situation)
         return frozenset(
@@ -77,7 +77,7 @@ class Changes:
             if expected.get(newcomer.name) == newcomer.address and newcomer.level >= situation.level
         )
 
-    def expected(self, situation: Situation) -> dict[str, str]:
+    def expected(self, situation: LeaderView) -> dict[str, str]:
         """Return the node that is being added, as a mapping from its name to its address."""
         change = self._desired(situation)
         if change is None or change.action not in (Action.ADD, Action.REPLACE):
@@ -86,7 +86,7 @@ class Changes:
         return {} if member_of(situation, name) is not None else {name: change.address}
 
     @property
-    def leaver(self) -> str | None:
+    def member_to_remove(self) -> str | None:
         """The name of the member whose removal is requested, if any."""
         change = self._change
         return change.name if change and change.action in (Action.REMOVE, Action.REPLACE) else None
@@ -103,7 +103,7 @@ class Changes:
         """Discard the change when leadership ends. The client repeats it at the next leader."""
         self._change = self._ended = None
 
-    def _desired(self, situation: Situation) -> Change | None:
+    def _desired(self, situation: LeaderView) -> Change | None:
         if self._change is not None and self._clock.monotonic() - self._requested_at > _EXPIRY_S:
             self._change = None
         if self._change is not None:
@@ -111,13 +111,13 @@ class Changes:
         leaving = leaving_of(situation)
         return None if leaving is None else Change(action=Action.REMOVE, name=leaving.name)
 
-    def _blocking_change(self, change: Change, situation: Situation, now: float) -> str | None:
+    def _blocking_change(self, change: Change, situation: LeaderView, now: float) -> str | None:
         """Describe the other change that blocks ``change``, or return None if it may proceed."""
         current = self._desired(situation)
         leaving = leaving_of(situation)
         if current is None or current == change:
             return None
-        answer = judge(current, situation).answer
+        answer = evaluate_change(current, situation).answer
         state = answer.state
         is_marked = leaving is not None and current.name == leaving.name
         if state is ChangeState.DONE or (state is ChangeState.REFUSED and not is_marked):
@@ -147,7 +147,7 @@ class Changes:
         return f"a change is under way: {current}{expires}"
 
 
-def _starts_removal(step: Step | None, situation: Situation) -> bool:
+def _starts_removal(step: Step | None, situation: LeaderView) -> bool:
     """Return whether ``step`` starts a removal by marking a member as leaving."""
     if not isinstance(step, ProposeList) or leaving_of(situation) is not None:
         return False

@@ -16,13 +16,13 @@ from collections.abc import Iterator, Mapping
 from dataclasses import field
 from typing import Final
 
-from sos.base.features import FIRST
+from sos.base.features import LEVEL_BASE
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId, Removal
-from sos.cluster.membership.join_candidates import Newcomer
-from sos.config.model import ANY_HOSTS, is_loopback, parse_address
-from sos.link.snapshot_progress import CatalogCopy
-from sos.raft.members import Member, MemberList
+from sos.cluster.membership.join_candidates import JoinCandidate
+from sos.link.snapshot_progress import SnapshotProgress
+from sos.net.address import ANY_HOSTS, is_loopback, parse_address
+from sos.raft.member_list import MemberList, RaftMember
 
 _NEAR_ENTRIES: Final = 1000
 # A learner is promoted when it is at most this many entries behind. The log is ordered, so it
@@ -41,7 +41,7 @@ class Absent:
 
 
 @value()
-class Look:
+class RemovalCheckState:
     """The state of the removal check (``removal_check``). The default means that it has passed.
 
     - ``is_due``: the check must be started.
@@ -58,7 +58,7 @@ class Look:
 
 
 @value()
-class Situation:
+class LeaderView:
     """The leader's view of the cluster, which is the input to every membership decision.
 
     ``connected`` includes the leader itself.
@@ -74,7 +74,7 @@ class Situation:
     # How long a member must be unreachable before a wiped node may replace it.
     away_s_min: float = 10.0
     # Join candidates, which are neither listed nor removed.
-    newcomers: Mapping[NodeId, Newcomer] = field(default_factory=dict)
+    newcomers: Mapping[NodeId, JoinCandidate] = field(default_factory=dict)
     learners: frozenset[NodeId] = frozenset()  # The candidates that currently receive the log.
     # Learners whose blob port has not responded to a probe, with the reason.
     unreached: Mapping[NodeId, str] = field(default_factory=dict)
@@ -101,18 +101,18 @@ class Situation:
     # The last error of each resync that keeps failing.
     failing: Mapping[NodeId, str] = field(default_factory=dict)
     # The progress of each snapshot transfer, by receiving node.
-    snapshot_transfers: Mapping[NodeId, CatalogCopy] = field(default_factory=dict)
+    snapshot_transfers: Mapping[NodeId, SnapshotProgress] = field(default_factory=dict)
     removals: tuple[Removal, ...] = ()  # Oldest first.
     # The addresses that members announce for themselves.
-    relocated: Mapping[NodeId, Newcomer] = field(default_factory=dict)
+    relocated: Mapping[NodeId, JoinCandidate] = field(default_factory=dict)
     # Nodes that the leader dials without success, by name.
     absent: Mapping[str, Absent] = field(default_factory=dict)
-    level: int = FIRST  # The feature level that a candidate must support.
+    level: int = LEVEL_BASE  # The feature level that a candidate must support.
     disk_low: frozenset[NodeId] = frozenset()  # Nodes that accept no blobs.
     disk_full: frozenset[NodeId] = frozenset()  # Nodes that accept no log entries either.
     # The wall clock of each member that has reported it.
     clocks_ms: Mapping[NodeId, int] = field(default_factory=dict)
-    look: Look = field(default_factory=Look)
+    look: RemovalCheckState = field(default_factory=RemovalCheckState)
 
     def can_commit(self, members: MemberList) -> bool:
         """Return whether a majority of ``members`` is connected and accepts log entries."""
@@ -150,7 +150,7 @@ class ProposeList:
 
 
 @value()
-class HandOver:
+class TransferLeadership:
     """Step: transfer leadership, because the leader itself is being removed."""
 
     why: str
@@ -171,10 +171,10 @@ class Wait:
     members_to_check: frozenset[NodeId] = frozenset()
 
 
-Step = ProposeList | HandOver | Wait
+Step = ProposeList | TransferLeadership | Wait
 
 
-def learners(situation: Situation) -> frozenset[NodeId]:
+def learners(situation: LeaderView) -> frozenset[NodeId]:
     """Return the candidates that should receive the log.
 
     A candidate qualifies if it has a member's name, or if it may join without an operator.
@@ -190,7 +190,7 @@ def learners(situation: Situation) -> frozenset[NodeId]:
     )
 
 
-def next_step(situation: Situation) -> Step | None:
+def next_step(situation: LeaderView) -> Step | None:
     """Return the first possible action for any candidate.
 
     If every candidate must wait, return the most urgent wait. Return None if there are no
@@ -209,15 +209,15 @@ def first_of(step: Step | None, wanted: Step | None) -> Step | None:
 
     An action for a candidate takes priority, but a wait does not.
     """
-    return step if wanted is None or isinstance(step, ProposeList | HandOver) else wanted
+    return step if wanted is None or isinstance(step, ProposeList | TransferLeadership) else wanted
 
 
-def warnings(situation: Situation) -> list[str]:
+def warnings(situation: LeaderView) -> list[str]:
     """Return the reason why each waiting candidate waits."""
     return [step.reason for step in _steps(situation) if isinstance(step, Wait)]
 
 
-def _steps(situation: Situation) -> Iterator[Step]:
+def _steps(situation: LeaderView) -> Iterator[Step]:
     """Yield the next step for each candidate, except one that has a leaving member's name."""
     for newcomer in situation.newcomers.values():
         listed = _named(situation.members, newcomer.name)
@@ -233,7 +233,7 @@ def _steps(situation: Situation) -> Iterator[Step]:
             )
 
 
-def may_join(newcomer: Newcomer, situation: Situation) -> bool:
+def may_join(newcomer: JoinCandidate, situation: LeaderView) -> bool:
     """Return whether the candidate may join without an operator.
 
     It may if it requests automatic promotion, or if its name was removed only because of a wipe.
@@ -245,13 +245,13 @@ def may_join(newcomer: Newcomer, situation: Situation) -> bool:
     return was_wiped(newcomer.name, situation)
 
 
-def was_wiped(name: str, situation: Situation) -> bool:
+def was_wiped(name: str, situation: LeaderView) -> bool:
     """Return whether ``name`` was last removed because of a wipe, and not by an operator."""
     last = next((one for one in reversed(situation.removals) if _name(one.node) == name), None)
     return last is not None and not last.leaving
 
 
-def remove_old_incarnation(old: Member, newcomer: Newcomer, situation: Situation) -> Step:
+def remove_old_incarnation(old: RaftMember, newcomer: JoinCandidate, situation: LeaderView) -> Step:
     """Decide the first entry for a wiped member, which removes its old incarnation.
 
     The old incarnation must go because its votes and acknowledgements are lost. The candidate must
@@ -295,7 +295,7 @@ def remove_old_incarnation(old: Member, newcomer: Newcomer, situation: Situation
     return ProposeList(members=rest, why=f"{node} lost its data and came back as {newcomer.node}")
 
 
-def promote(newcomer: Newcomer, situation: Situation) -> Step:
+def promote(newcomer: JoinCandidate, situation: LeaderView) -> Step:
     """Decide the entry that promotes a learner. For a wiped member, this is the second entry."""
     name, node = newcomer.name, newcomer.node
     members = situation.members
@@ -329,11 +329,11 @@ def promote(newcomer: Newcomer, situation: Situation) -> Step:
         but = f", but the disk of {name} is full" if is_full else ""
         return Wait(
             reason=f"{name} gets the catalog before it votes: {copy or entries}{but}",
-            needs_person=is_full or (copy is not None and copy.lacks_room),
+            needs_person=is_full or (copy is not None and copy.lacks_space),
             is_near=node in situation.learners and behind <= _NEAR_ENTRIES,
         )
     proposed = members.with_member(
-        Member(
+        RaftMember(
             node=node,
             address=newcomer.address,
             blob_address=newcomer.blob_address,
@@ -358,7 +358,7 @@ def promote(newcomer: Newcomer, situation: Situation) -> Step:
     return ProposeList(members=proposed, why=f"{node} has the log")
 
 
-def _mixes_loopback(newcomer: Newcomer, members: MemberList) -> str | None:
+def _mixes_loopback(newcomer: JoinCandidate, members: MemberList) -> str | None:
     """Return why the candidate is refused if it would mix loopback and routable addresses.
 
     That the leader can reach the candidate does not prove that the other members can, or that the
@@ -385,7 +385,7 @@ def _mixes_loopback(newcomer: Newcomer, members: MemberList) -> str | None:
     )
 
 
-def _unreached(newcomer: Newcomer, why: str) -> Wait:
+def _unreached(newcomer: JoinCandidate, why: str) -> Wait:
     """Wait until the learner's blob port responds.
 
     Every member counts towards the size of the write quorum, even one that cannot receive blobs.
@@ -398,7 +398,7 @@ def _unreached(newcomer: Newcomer, why: str) -> Wait:
     )
 
 
-def _too_old(newcomer: Newcomer) -> Wait:
+def _too_old(newcomer: JoinCandidate) -> Wait:
     return Wait(
         reason=(
             f"{newcomer.name} runs sos {newcomer.version}, which cannot apply what this cluster "
@@ -413,7 +413,7 @@ def _wait_for_previous_change(name: str) -> Wait:
     return Wait(reason=f"{name} is admitted after the change that is under way", is_near=True)
 
 
-def _named(members: MemberList, name: str) -> Member | None:
+def _named(members: MemberList, name: str) -> RaftMember | None:
     return next((member for member in members.members if member.name == name), None)
 
 

@@ -12,23 +12,23 @@ from typing import Final, Protocol
 
 from sos.base.clock import Clock
 from sos.base.failpoints import hit
-from sos.base.features import FIRST
+from sos.base.features import LEVEL_BASE
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId, Removal
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cluster.health.blob_probes import Reach
-from sos.cluster.health.under_replication import Risks
+from sos.cluster.health.blob_probes import BlobProbes
+from sos.cluster.health.under_replication import UnderReplicationMonitor
 from sos.cluster.membership import promotion
 from sos.cluster.membership.addresses import follow, misplaced
-from sos.cluster.membership.decommission import Quorum, TooFew, holds_all_before
-from sos.cluster.membership.discovery import Contacts
-from sos.cluster.membership.join_candidates import Newcomer
-from sos.cluster.membership.promotion import HandOver, ProposeList, Situation, Step, Wait
-from sos.cluster.membership.removal_check import LastLook
-from sos.cluster.peer_state import Peers
-from sos.cluster.schedulers.resync import CatchUp, MemberView
+from sos.cluster.membership.decommission import Quorum, ShortfallCache, holds_all_before
+from sos.cluster.membership.discovery import PeerDiscovery
+from sos.cluster.membership.join_candidates import JoinCandidate
+from sos.cluster.membership.promotion import LeaderView, ProposeList, Step, TransferLeadership, Wait
+from sos.cluster.membership.removal_check import RemovalCheck
+from sos.cluster.peer_state import PeerState
+from sos.cluster.schedulers.resync import MemberView, ResyncScheduler
 from sos.raft.api import Applied, ProposeOutcome
-from sos.raft.members import MemberList
+from sos.raft.member_list import MemberList
 from sos.raft.messages import encode_members
 from sos.raft.node import RaftNode
 
@@ -39,21 +39,21 @@ _TRANSFER_INTERVAL_S: Final = 3.0
 _MISSING_LOOKUPS_MAX: Final = 2048
 
 
-class ChangesWanted(Protocol):
+class RequestedChange(Protocol):
     """The change that an operator has requested. ``pending_change`` implements this."""
 
-    def next_step(self, situation: Situation) -> Step | None: ...
+    def next_step(self, situation: LeaderView) -> Step | None: ...
 
-    def learners(self, situation: Situation) -> frozenset[NodeId]:
+    def learners(self, situation: LeaderView) -> frozenset[NodeId]:
         """Return the candidates that must receive the log for this change."""
         ...
 
-    def expected(self, situation: Situation) -> dict[str, str]:
+    def expected(self, situation: LeaderView) -> dict[str, str]:
         """Return the node that is still to be added, as a mapping from name to address."""
         ...
 
     @property
-    def leaver(self) -> str | None: ...
+    def member_to_remove(self) -> str | None: ...
 
     @property
     def is_waited_for(self) -> bool: ...
@@ -61,7 +61,7 @@ class ChangesWanted(Protocol):
     def reset(self) -> None: ...
 
 
-class MemberDriver:
+class MembershipReconciler:
     """Executes membership steps on the leader. Call ``reset`` when leadership changes."""
 
     def __init__(
@@ -71,16 +71,16 @@ class MemberDriver:
         clock: Clock,
         raft: RaftNode,
         store: CatalogStore,
-        contacts: Contacts,
-        peers: Peers,
-        catch_up: CatchUp,
-        changes: ChangesWanted,
+        contacts: PeerDiscovery,
+        peers: PeerState,
+        resync_scheduler: ResyncScheduler,
+        changes: RequestedChange,
         views: Callable[[], list[MemberView]],
-        risks: Risks,
-        reach: Reach,
-        last_look: LastLook,
+        risks: UnderReplicationMonitor,
+        reach: BlobProbes,
+        removal_check: RemovalCheck,
         away_s_min: float,
-        level: Callable[[], int] = lambda: FIRST,
+        level: Callable[[], int] = lambda: LEVEL_BASE,
     ) -> None:
         """Create the reconciler.
 
@@ -92,22 +92,22 @@ class MemberDriver:
         self._store = store
         self._contacts = contacts
         self._peers = peers
-        self._resync = catch_up
+        self._resync = resync_scheduler
         self._changes = changes
         self._views = views
         self._risks = risks
         self._reach = reach
-        self._removal_check = last_look
+        self._removal_check = removal_check
         self._is_proposing = False
         self._away_s_min = away_s_min
         self._level = level
         self._is_near = False
         self._logged_reason = ""
         self._clock = clock
-        self._shortfall = TooFew(clock)
+        self._shortfall = ShortfallCache(clock)
         self._next_transfer_at_s = 0.0
         self._transfer_attempts = 0
-        self.learners: dict[NodeId, Newcomer] = {}
+        self.learners: dict[NodeId, JoinCandidate] = {}
         self.warnings: list[str] = []
 
     def reset(self) -> None:
@@ -122,7 +122,7 @@ class MemberDriver:
         self._changes.reset()
         self._removal_check.reset()
 
-    def situation(self, views: Sequence[MemberView] | None = None) -> Situation:
+    def situation(self, views: Sequence[MemberView] | None = None) -> LeaderView:
         """Collect the leader's current view of the cluster."""
         raft = self._raft
         views = self._views() if views is None else views
@@ -133,7 +133,7 @@ class MemberDriver:
         etas = {view.node: self._resync.eta_s(view.node) for view in views}
         copies = {view.node: self._peers.catalog_copy(view.node) for view in views}
         beyond = self._risks.beyond
-        return Situation(
+        return LeaderView(
             leader=self._node,
             members=raft.members,
             may_change=raft.may_change_members and not self._is_proposing,
@@ -143,7 +143,7 @@ class MemberDriver:
             away_s_min=self._away_s_min,
             newcomers={
                 node: newcomer
-                for node, newcomer in self._contacts.strangers().items()
+                for node, newcomer in self._contacts.candidates().items()
                 # A node's last announcement may be more recent than its removal.
                 if node not in out
             },
@@ -160,7 +160,7 @@ class MemberDriver:
             blobs_owed={
                 view.node: view.blobs_owed for view in views if self._resync.is_compared(view)
             },
-            blobs_lost={view.node: view.blobs_owed for view in views if view.owes_only_lost},
+            blobs_lost={view.node: view.blobs_owed for view in views if view.misses_only_lost},
             unreachable_blobs=self._risks.shown.unreachable_blobs,
             sole_holder_blobs={} if beyond is None else beyond.held,
             since_index={
@@ -176,7 +176,7 @@ class MemberDriver:
             disk_low=frozenset(view.node for view in views if view.is_disk_low),
             disk_full=frozenset(node for node, one in disks.items() if one and one.is_full),
             clocks_ms=self._peers.clocks_ms(raft.members),
-            look=self._removal_check.state(self._changes.leaver, raft.members),
+            look=self._removal_check.state(self._changes.member_to_remove, raft.members),
         )
 
     def _complete_members(
@@ -212,7 +212,7 @@ class MemberDriver:
                     view.node,
                     index,
                     others=sources,
-                    if_many=view.owes_only_lost,
+                    if_many=view.misses_only_lost,
                     quorum=quorum
                     if view.is_disk_low and view.blobs_owed <= _MISSING_LOOKUPS_MAX
                     else None,
@@ -242,7 +242,7 @@ class MemberDriver:
         if not self.learners or any(raft.match_index(node) >= close for node in self.learners):
             self._advance(self.situation())
 
-    def _advance(self, situation: Situation) -> None:
+    def _advance(self, situation: LeaderView) -> None:
         step, wanted = promotion.next_step(situation), self._changes.next_step(situation)
         is_near = any(isinstance(one, Wait) and one.is_near for one in (step, wanted))
         step = promotion.first_of(step, wanted)
@@ -257,14 +257,14 @@ class MemberDriver:
         self._is_near = is_near
         if isinstance(step, ProposeList):
             self._propose(step, situation)
-        elif isinstance(step, HandOver):
+        elif isinstance(step, TransferLeadership):
             self._transfer_leadership(step, situation)
         elif isinstance(step, Wait):
             self._log_wait(step.reason)
             if step.members_to_check:
                 self._removal_check.begin(step.members_to_check)
 
-    def _transfer_leadership(self, step: HandOver, situation: Situation) -> None:
+    def _transfer_leadership(self, step: TransferLeadership, situation: LeaderView) -> None:
         """Transfer leadership, trying the other members in turn.
 
         The attempts are spaced out because each one blocks writes, and the target may be unable to
@@ -290,7 +290,7 @@ class MemberDriver:
             self._logged_reason = shape
             log.info("core.members.waits", why=text)
 
-    def _replicate_to(self, situation: Situation, wanted: frozenset[NodeId]) -> None:
+    def _replicate_to(self, situation: LeaderView, wanted: frozenset[NodeId]) -> None:
         """Set the learners. There are none until the leader has committed an entry in its term."""
         if not self._raft.has_committed_own_term:
             wanted = frozenset()
@@ -303,7 +303,7 @@ class MemberDriver:
             self._reach.update(learners)
         self.learners = learners
 
-    def _propose(self, step: ProposeList, situation: Situation) -> None:
+    def _propose(self, step: ProposeList, situation: LeaderView) -> None:
         if not situation.may_change:
             return
         self._is_proposing = True

@@ -11,19 +11,19 @@ from typing import Final
 
 from sos.base.limits import MIB
 from sos.catalog.schema.model import NodeId
-from sos.cluster.membership.promotion import Look
-from sos.cluster.schedulers.resync import CatchUp
-from sos.cluster.schedulers.scrub import Scrubs
-from sos.raft.members import MemberList
+from sos.cluster.membership.promotion import RemovalCheckState
+from sos.cluster.schedulers.resync import ResyncScheduler
+from sos.cluster.schedulers.scrub import ScrubScheduler
+from sos.raft.member_list import MemberList
 
 _ATTEMPTS_MAX: Final = 2  # One retry, because a gateway may crash during the scrub.
 
 
-class LastLook:
+class RemovalCheck:
     """Runs the removal check on the leader, once for each removal."""
 
-    def __init__(self, catch_up: CatchUp, scrubs: Scrubs) -> None:
-        self._resync = catch_up
+    def __init__(self, resync_scheduler: ResyncScheduler, scrubs: ScrubScheduler) -> None:
+        self._resync = resync_scheduler
         self._scrubs = scrubs
         self._subject: tuple[str | None, Set[str]] | None = None
         self._is_alone = False
@@ -45,7 +45,7 @@ class LastLook:
         if self._is_alone:
             self._scrubs.start_here()
 
-    def state(self, asked: str | None, members: MemberList) -> Look:
+    def state(self, asked: str | None, members: MemberList) -> RemovalCheckState:
         """Return the state of the check for the member named ``asked``, or else the leaving member.
 
         A check for another member or another member list is discarded. The result does not cover
@@ -56,13 +56,19 @@ class LastLook:
             self.reset()
             self._subject = about
         if not self._is_alone:
-            return Look(is_due=not self._attempts)
+            return RemovalCheckState(is_due=not self._attempts)
         scrub = self._scrubs.own()
         if not scrub["is_done"] and scrub.get("reads") == "nothing":
-            return Look(read_mib=scrub["last_bytes"] // MIB, unrepaired=scrub["unrepaired"])
+            return RemovalCheckState(
+                read_mib=scrub["last_bytes"] // MIB, unrepaired=scrub["unrepaired"]
+            )
         if not scrub["is_done"]:
-            return Look(read_mib=scrub.get("bytes_done", 0) // MIB, eta_s=scrub.get("eta_s"))
+            return RemovalCheckState(
+                read_mib=scrub.get("bytes_done", 0) // MIB, eta_s=scrub.get("eta_s")
+            )
         if scrub["error"] is not None:
-            return Look(is_due=self._attempts < _ATTEMPTS_MAX, trouble=scrub["error"])
+            return RemovalCheckState(is_due=self._attempts < _ATTEMPTS_MAX, trouble=scrub["error"])
         count = scrub.get("last_unreadable")
-        return Look(trouble=f"{count} are `scrub.replica.unreadable` in its log" if count else None)
+        return RemovalCheckState(
+            trouble=f"{count} are `scrub.replica.unreadable` in its log" if count else None
+        )

@@ -12,28 +12,28 @@ from sos.cluster.membership.change_types import (
     Action,
     BadChange,
     Change,
-    ChangeAnswer,
+    ChangeResponse,
     ChangeState,
     parse_change,
 )
-from sos.cluster.membership.pending_change import Changes
-from sos.cluster.membership.promotion import Situation
-from sos.cluster.messages import AppKind, AppRefused, known_fields
-from sos.config.model import parse_address
+from sos.cluster.membership.pending_change import PendingChange
+from sos.cluster.membership.promotion import LeaderView
+from sos.cluster.messages import AppKind, InvalidMessage, known_fields
+from sos.net.address import parse_address
 from sos.net.resolver import Resolved, Resolver
-from sos.raft.members import MemberList
-from sos.raft.transport.identity_probe import UNTOLD
+from sos.raft.member_list import MemberList
+from sos.raft.transport.identity_probe import UNKNOWN_NODE
 
 _RESPONSE_S_MAX: Final = 5.0  # The read barrier may have to wait for an election.
 _LOOK_UP_S_MAX: Final = 3.0
 _WAITING_MAX: Final = 256
 _TEXT_CHARS_MAX: Final = 1000
-_NO_LEADER: Final = ChangeAnswer(
+_NO_LEADER: Final = ChangeResponse(
     state=ChangeState.UNKNOWN,
     reason="no leader that a majority follows answers: start the members that `sos status` shows "
     "as not reachable, and free disk space on those that are full",
 )
-_REVOKED: Final = ChangeAnswer(
+_REVOKED: Final = ChangeResponse(
     state=ChangeState.REFUSED,
     reason="the root key that signed this request is revoked: use the current one, or make a new "
     "one with `sos key rotate-root`",
@@ -53,7 +53,7 @@ class Raft(Protocol):
 
 
 Barrier = Callable[[Callable[[int | None], None]], None]
-Answered = Callable[[ChangeAnswer], None]
+Answered = Callable[[ChangeResponse], None]
 
 
 class ChangeRequests:
@@ -62,14 +62,14 @@ class ChangeRequests:
     def __init__(
         self,
         raft: Raft,
-        changes: Changes,
+        changes: PendingChange,
         *,
         barrier: Barrier,
-        situation: Callable[[], Situation],
+        situation: Callable[[], LeaderView],
         removed: Callable[[], NodeId | None],
         told_leader: Callable[[], NodeId | None] = lambda: None,
         running: Callable[[], MemberList],
-        who_answers: Callable[[Resolved], Awaitable[str | None]],
+        probe_identity: Callable[[Resolved], Awaitable[str | None]],
         is_valid_root: Callable[[str], bool] = lambda _: True,
     ) -> None:
         """Create the handler.
@@ -78,7 +78,7 @@ class ChangeRequests:
         - ``told_leader``: the peer that claims to lead. A non-member needs this, because it
           receives no log.
         - ``running``: the members that are connected to this node.
-        - ``who_answers``: see ``NodeTransport.who_answers``.
+        - ``probe_identity``: see ``NodeTransport.probe_identity``.
         """
         self._raft = raft
         self._changes = changes
@@ -87,7 +87,7 @@ class ChangeRequests:
         self._removed = removed
         self._told_leader = told_leader
         self._running = running
-        self._who_answers = who_answers
+        self._who_answers = probe_identity
         self._waiting: dict[int, Answered] = {}
         self._count = 0
         # The leader checks this, because the node that received the request may not know of a
@@ -118,16 +118,16 @@ class ChangeRequests:
         for answered in list(self._waiting.values()):
             answered(_NO_LEADER)
 
-    def _own_removal(self, change: Change) -> ChangeAnswer | None:
+    def _own_removal(self, change: Change) -> ChangeResponse | None:
         """Return DONE if ``change`` removes this node and the removal has happened."""
         removed = self._removed()
         if removed is None or change.name != removed.partition("@")[0]:
             return None
         if change.action not in (Action.REMOVE, Action.REPLACE):
             return None
-        return ChangeAnswer(state=ChangeState.DONE, reason=f"{change.name} is no member")
+        return ChangeResponse(state=ChangeState.DONE, reason=f"{change.name} is no member")
 
-    async def _check_move_target(self, change: Change) -> ChangeAnswer | None:
+    async def _check_move_target(self, change: Change) -> ChangeResponse | None:
         """Return a refusal if ``change`` moves a member to an unusable address.
 
         An addition needs no such check, because the leader dials the new node.
@@ -150,7 +150,7 @@ class ChangeRequests:
             reason = str(error)
         else:
             reason = await self._probe_move_target(change, found)
-        return None if reason is None else ChangeAnswer(state=ChangeState.REFUSED, reason=reason)
+        return None if reason is None else ChangeResponse(state=ChangeState.REFUSED, reason=reason)
 
     async def _probe_move_target(self, change: Change, found: Resolved) -> str | None:
         """Return why a running member cannot be moved to ``found``, or None.
@@ -162,7 +162,7 @@ class ChangeRequests:
         if member is None or member.address == change.address:
             return None
         node = await self._who_answers(found)
-        if node in (member.node, UNTOLD):
+        if node in (member.node, UNKNOWN_NODE):
             return None
         who = "nothing" if node is None else node or "something that is no node of this cluster"
         return (
@@ -171,12 +171,12 @@ class ChangeRequests:
             f"{change.name} again with --listen {change.address}"
         )
 
-    async def _ask_leader(self, change: Change, access_key: str) -> ChangeAnswer:
+    async def _ask_leader(self, change: Change, access_key: str) -> ChangeResponse:
         if len(self._waiting) >= _WAITING_MAX:
             return _NO_LEADER
-        done: asyncio.Future[ChangeAnswer] = asyncio.get_running_loop().create_future()
+        done: asyncio.Future[ChangeResponse] = asyncio.get_running_loop().create_future()
 
-        def answered(answer: ChangeAnswer) -> None:
+        def answered(answer: ChangeResponse) -> None:
             if not done.done():
                 done.set_result(answer)
 
@@ -215,7 +215,7 @@ class ChangeRequests:
 
     # --- Messages from peers ----------------------------------------------------------------------
     def take(self, peer: NodeId, kind: AppKind, fields: Sequence[Any]) -> None:
-        """Handle a forwarded request, or the leader's response to one. Raises: AppRefused."""
+        """Handle a forwarded request, or the leader's response to one. Raises: InvalidMessage."""
         if kind is AppKind.MEMBER_REQUEST:
             number, change, access_key = _decode_request(fields)
             if self._raft.is_leader:
@@ -244,38 +244,38 @@ def _encode_request(number: int, change: Change, access_key: str) -> bytes:
 
 
 def _decode_request(fields: Sequence[Any]) -> tuple[int, Change, str]:
-    """Decode a request into its number, change and access key. Raises: AppRefused."""
+    """Decode a request into its number, change and access key. Raises: InvalidMessage."""
     known = known_fields(fields, (int, str, str, str, str), "a member change")
     number, action, name, address, new = known
     added = fields[len(known) :]
     lost = added[0] if added else 0
     access_key = added[1] if len(added) > 1 else ""
     if not isinstance(access_key, str):
-        raise AppRefused("invalid member change: the access key is not a string")
+        raise InvalidMessage("invalid member change: the access key is not a string")
     document = {"action": action, "name": name, "address": address, "new": new, "lost": lost}
     try:
         return number, parse_change(document), access_key
     except BadChange as error:
-        raise AppRefused(str(error)) from error
+        raise InvalidMessage(str(error)) from error
 
 
-def _encode_response(number: int, answer: ChangeAnswer) -> bytes:
+def _encode_response(number: int, answer: ChangeResponse) -> bytes:
     eta_ms = -1 if answer.eta_s is None else round(answer.eta_s * 1000)
     fields = [number, answer.state.value, answer.reason, answer.step, dict(answer.progress), eta_ms]
     return pack([int(AppKind.MEMBER_ANSWER), *fields, answer.needs_person])
 
 
-def _decode_response(fields: Sequence[Any]) -> tuple[int, ChangeAnswer]:
-    """Decode a response and its request number. Raises: AppRefused."""
+def _decode_response(fields: Sequence[Any]) -> tuple[int, ChangeResponse]:
+    """Decode a response and its request number. Raises: InvalidMessage."""
     kinds = (int, str, str, str, dict, int)
     known = known_fields(fields, kinds, "an answer to a member change")
     number, state, reason, step, progress, eta_ms = known
     added = fields[len(known) :]  # Older releases send no further fields.
     if not all(type(key) is str and type(count) is int for key, count in progress.items()):
-        raise AppRefused("invalid member change response: progress must map names to integers")
+        raise InvalidMessage("invalid member change response: progress must map names to integers")
     if state not in {one.value for one in ChangeState} or len(reason + step) > _TEXT_CHARS_MAX:
-        raise AppRefused("invalid member change response: unknown state or oversized text")
-    return number, ChangeAnswer(
+        raise InvalidMessage("invalid member change response: unknown state or oversized text")
+    return number, ChangeResponse(
         state=ChangeState(state),
         reason=reason,
         step=step,

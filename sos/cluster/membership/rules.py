@@ -14,22 +14,22 @@ from typing import Final
 from sos.catalog.schema.model import NodeId
 from sos.cluster.clocks import unchecked_clocks
 from sos.cluster.membership.addresses import is_out_of_reach, move_advice, moved
-from sos.cluster.membership.change_types import Action, Change, ChangeAnswer, ChangeState
-from sos.cluster.membership.join_candidates import Newcomer
+from sos.cluster.membership.change_types import Action, Change, ChangeResponse, ChangeState
+from sos.cluster.membership.join_candidates import JoinCandidate
 from sos.cluster.membership.promotion import (
-    HandOver,
+    LeaderView,
     ProposeList,
-    Situation,
     Step,
+    TransferLeadership,
     Wait,
     promote,
     remove_old_incarnation,
     was_wiped,
 )
-from sos.raft.members import Member, MemberList
+from sos.raft.member_list import MemberList, RaftMember
 
 _NEAR_ENTRIES: Final = 1000
-_GONE_S: Final = 60.0  # A member that is unreachable for this long is not merely restarting.
+MEMBER_GONE_S: Final = 60.0  # A member that is unreachable for this long is not merely restarting.
 _IF_STUCK: Final = "; if `sos doctor` shows that it cannot be admitted, fix that, or stop it"
 _BEING_APPLIED: Final = "the last change of members is being applied"
 _REJOINS: Final = "lost its disk, and started again it comes back by itself"
@@ -39,20 +39,20 @@ _REJOINS: Final = "lost its disk, and started again it comes back by itself"
 class Verdict:
     """The response to a change and the leader's next step, which is None if there is none."""
 
-    answer: ChangeAnswer
+    answer: ChangeResponse
     step: Step | None = None
 
 
-def judge(change: Change, situation: Situation) -> Verdict:
+def evaluate_change(change: Change, situation: LeaderView) -> Verdict:
     """Return the state of ``change`` and its next step."""
     verdict = _judge(change, situation)
-    if isinstance(verdict.step, ProposeList | HandOver) and not situation.may_change:
+    if isinstance(verdict.step, ProposeList | TransferLeadership) and not situation.may_change:
         wait = Wait(reason=f"{change} continues once the last change is stored")
         return replace(verdict, step=wait)
     return verdict
 
 
-def _judge(change: Change, situation: Situation) -> Verdict:
+def _judge(change: Change, situation: LeaderView) -> Verdict:
     if change.action is Action.ADD:
         return _judge_add(change.name, change.address, situation)
     if change.action is Action.REMOVE:
@@ -62,7 +62,7 @@ def _judge(change: Change, situation: Situation) -> Verdict:
     return _judge_replace(change, situation)
 
 
-def _judge_add(name: str, address: str, situation: Situation) -> Verdict:
+def _judge_add(name: str, address: str, situation: LeaderView) -> Verdict:
     owner = _owner_of(address, situation, other_than=name)
     if owner is not None:
         return _refused(
@@ -87,7 +87,7 @@ def _judge_add(name: str, address: str, situation: Situation) -> Verdict:
     return _working(step.reason, step, eta_s=eta_s)
 
 
-def _judge_absent(name: str, address: str, situation: Situation) -> Verdict:
+def _judge_absent(name: str, address: str, situation: LeaderView) -> Verdict:
     """Evaluate the addition of a node that is not connected. The leader dials it to learn why."""
     where = f"{name} at {address}"
     absent = situation.absent.get(name)
@@ -98,7 +98,7 @@ def _judge_absent(name: str, address: str, situation: Situation) -> Verdict:
     return _stuck(f"waiting for {where} to connect: {absent.why}")
 
 
-def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict:
+def _judge_listed(member: RaftMember, address: str, situation: LeaderView) -> Verdict:
     """Evaluate the addition of a node that is already in the member list."""
     name, node = member.name, NodeId(member.node)
     if member.address != address:
@@ -132,12 +132,12 @@ def _judge_listed(member: Member, address: str, situation: Situation) -> Verdict
     if holders and owed == situation.unreachable_blobs:
         text = f"{name} is a member; it lacks {owed} blobs until {_names(holders)} can be reached"
         silent_s = min(situation.unreachable_s.get(one, 0.0) for one in holders)
-        return _done(text) if silent_s >= _GONE_S and situation.may_change else _working(text)
+        return _done(text) if silent_s >= MEMBER_GONE_S and situation.may_change else _working(text)
     progress = {"blobs owed": owed} if owed else {}
     return _working(text, progress=progress, eta_s=situation.eta_s.get(node))
 
 
-def _stopped_writes(new: Member, situation: Situation) -> str:
+def _stopped_writes(new: RaftMember, situation: LeaderView) -> str:
     """Return a message suffix if adding ``new`` raised the write quorum beyond reach."""
     members = situation.members
     if situation.has_write_quorum(members) or not situation.has_write_quorum(
@@ -150,7 +150,7 @@ def _stopped_writes(new: Member, situation: Situation) -> str:
     )
 
 
-def _why_unreachable(member: Member, situation: Situation) -> str:
+def _why_unreachable(member: RaftMember, situation: LeaderView) -> str:
     """Explain why ``member`` is not connected. An empty node may be running under its name."""
     newcomer = _newcomer_of(situation, member.name)
     if newcomer is None:
@@ -159,7 +159,7 @@ def _why_unreachable(member: Member, situation: Situation) -> str:
     return step.reason if isinstance(step, Wait) else step.why
 
 
-def _judge_remove(change: Change, situation: Situation) -> Verdict:
+def _judge_remove(change: Change, situation: LeaderView) -> Verdict:
     name = change.name
     member = member_of(situation, name)
     if member is None:
@@ -206,7 +206,7 @@ def _judge_remove(change: Change, situation: Situation) -> Verdict:
     return _finish_removal(member, rest, change.lost, situation)
 
 
-def _mark(member: Member, rest: MemberList, lost: int, situation: Situation) -> Verdict:
+def _mark(member: RaftMember, rest: MemberList, lost: int, situation: LeaderView) -> Verdict:
     """Decide whether ``member`` can be marked as leaving.
 
     A leaving member receives no new blobs, but still counts towards the size of the write quorum.
@@ -234,7 +234,7 @@ def _mark(member: Member, rest: MemberList, lost: int, situation: Situation) -> 
     return _working(f"{name} is to be marked as leaving", step)
 
 
-def _check_verdict(member: Member, rest: MemberList, situation: Situation) -> Verdict | None:
+def _check_verdict(member: RaftMember, rest: MemberList, situation: LeaderView) -> Verdict | None:
     """Return a verdict while the removal check blocks the removal, or None once it has passed.
 
     ``member`` may hold replicas that the others have lost without noticing.
@@ -265,14 +265,14 @@ def _check_verdict(member: Member, rest: MemberList, situation: Situation) -> Ve
     return None
 
 
-def _may_miss_blobs(node: NodeId, situation: Situation) -> bool:
+def _may_miss_blobs(node: NodeId, situation: LeaderView) -> bool:
     """Return whether ``node`` may be missing a blob that a reachable member holds."""
     owed = situation.blobs_owed.get(node)
     has_all = owed is not None and owed <= (situation.unreachable_blobs or 0)
     return node not in situation.in_sync and not has_all
 
 
-def _sole_holder_verdict(member: Member, lost: int, situation: Situation) -> Verdict | None:
+def _sole_holder_verdict(member: RaftMember, lost: int, situation: LeaderView) -> Verdict | None:
     """Return a verdict if an unreachable ``member`` must stay because it alone holds some blobs.
 
     Return None if it may be removed. Before those blobs are counted, only a member that became
@@ -302,12 +302,12 @@ def _sole_holder_verdict(member: Member, lost: int, situation: Situation) -> Ver
         f"the disk of {name} is "
         f"lost for good, repeat this with `--lost {count}`"
     )
-    if away_s < (_GONE_S if member.leaving else situation.away_s_min):
+    if away_s < (MEMBER_GONE_S if member.leaving else situation.away_s_min):
         return _working(text, Wait(reason=text))
     return replace(_refused(text), step=Wait(reason=text))
 
 
-def _may_hold_more(member: Member, rest: MemberList, situation: Situation) -> bool:
+def _may_hold_more(member: RaftMember, rest: MemberList, situation: LeaderView) -> bool:
     """Return whether ``member`` needs an inventory comparison before it is marked as leaving.
 
     A leaving member is no longer compared, so a replica that the catalog does not record would be
@@ -321,7 +321,7 @@ def _may_hold_more(member: Member, rest: MemberList, situation: Situation) -> bo
     return is_here and not is_compared and (any(owed) or is_unknown)
 
 
-def _transfer_leadership(leader: Member, rest: MemberList, situation: Situation) -> Verdict:
+def _transfer_leadership(leader: RaftMember, rest: MemberList, situation: LeaderView) -> Verdict:
     """Transfer leadership once another member has nearly caught up with the log.
 
     Writes are blocked during the transfer, so it must be short.
@@ -330,7 +330,7 @@ def _transfer_leadership(leader: Member, rest: MemberList, situation: Situation)
     if any(situation.match_index.get(NodeId(node), -1) >= near for node in rest.nodes):
         return _working(
             f"{leader.name} is the leader and transfers leadership first",
-            HandOver(why=f"{leader.name} is removed"),
+            TransferLeadership(why=f"{leader.name} is removed"),
         )
     text = (
         f"{leader.name} is the leader and transfers leadership once another member has caught up "
@@ -339,7 +339,9 @@ def _transfer_leadership(leader: Member, rest: MemberList, situation: Situation)
     return _working(text, Wait(reason=text))
 
 
-def _finish_removal(member: Member, rest: MemberList, lost: int, situation: Situation) -> Verdict:
+def _finish_removal(
+    member: RaftMember, rest: MemberList, lost: int, situation: LeaderView
+) -> Verdict:
     """Remove a leaving member once every older blob has a write quorum among the others.
 
     That holds when a majority of ``rest`` is in ``situation.whole``. Blobs written after the mark
@@ -374,7 +376,7 @@ def _finish_removal(member: Member, rest: MemberList, lost: int, situation: Situ
     )
 
 
-def _judge_move(change: Change, situation: Situation) -> Verdict:
+def _judge_move(change: Change, situation: LeaderView) -> Verdict:
     name, address = change.name, change.address
     owner = _owner_of(address, situation, other_than=name)
     if owner is not None:
@@ -411,7 +413,7 @@ def _judge_move(change: Change, situation: Situation) -> Verdict:
     )
 
 
-def _move_unlisted(name: str, address: str, situation: Situation) -> Verdict:
+def _move_unlisted(name: str, address: str, situation: LeaderView) -> Verdict:
     """Evaluate the move of a name that is not in the member list.
 
     A wiped member is briefly unlisted. It is then added at the address that it announces.
@@ -431,7 +433,7 @@ def _move_unlisted(name: str, address: str, situation: Situation) -> Verdict:
     )
 
 
-def _unlisted(name: str, situation: Situation) -> Verdict:
+def _unlisted(name: str, situation: LeaderView) -> Verdict:
     """Refuse an unlisted name, but only after the last list is applied.
 
     Until then, the catalog does not show whether the name belongs to a wiped member.
@@ -441,7 +443,7 @@ def _unlisted(name: str, situation: Situation) -> Verdict:
     return _refused(_unknown(name, situation))
 
 
-def _judge_replace(change: Change, situation: Situation) -> Verdict:
+def _judge_replace(change: Change, situation: LeaderView) -> Verdict:
     """Evaluate a replacement, which adds the new member and then removes the old one.
 
     An old member that is gone for good is removed as soon as the new one votes. Otherwise a cluster
@@ -501,7 +503,7 @@ def _judge_replace(change: Change, situation: Situation) -> Verdict:
     return removal
 
 
-def _joined_to_replace(old: Member, new: Member, situation: Situation) -> bool:
+def _joined_to_replace(old: RaftMember, new: RaftMember, situation: LeaderView) -> bool:
     """Return whether ``new`` may have joined to replace ``old``, that is, whether it joined later.
 
     A rebuilt ``old`` has a recent join index only because of the rebuild. In that case the newest
@@ -518,13 +520,13 @@ def _joined_to_replace(old: Member, new: Member, situation: Situation) -> bool:
     return old.leaving or new_since is None or new_since > old_since
 
 
-def _is_gone(member: Member, lost: int, situation: Situation) -> bool:
+def _is_gone(member: RaftMember, lost: int, situation: LeaderView) -> bool:
     """Return whether ``member`` is long unreachable, or an operator has declared its disk lost."""
     away_s = situation.unreachable_s.get(NodeId(member.node), 0.0)
-    return away_s >= _GONE_S or (lost > 0 and member.node not in situation.connected)
+    return away_s >= MEMBER_GONE_S or (lost > 0 and member.node not in situation.connected)
 
 
-def _judge_removal(change: Change, situation: Situation) -> Verdict:
+def _judge_removal(change: Change, situation: LeaderView) -> Verdict:
     """Evaluate a removal, including that of a wiped member.
 
     A wiped member is briefly unlisted and rejoins automatically. It is removed after it has
@@ -542,19 +544,19 @@ def _judge_removal(change: Change, situation: Situation) -> Verdict:
 
 
 # --- Lookups and messages -------------------------------------------------------------------------
-def member_of(situation: Situation, name: str) -> Member | None:
+def member_of(situation: LeaderView, name: str) -> RaftMember | None:
     return next((member for member in situation.members.members if member.name == name), None)
 
 
-def _newcomer_of(situation: Situation, name: str) -> Newcomer | None:
+def _newcomer_of(situation: LeaderView, name: str) -> JoinCandidate | None:
     return next((one for one in situation.newcomers.values() if one.name == name), None)
 
 
-def _was_removed(name: str, situation: Situation) -> bool:
+def _was_removed(name: str, situation: LeaderView) -> bool:
     return any(removal.node.partition("@")[0] == name for removal in situation.removals)
 
 
-def _owner_of(address: str, situation: Situation, *, other_than: str) -> str | None:
+def _owner_of(address: str, situation: LeaderView, *, other_than: str) -> str | None:
     owners = (
         m.name
         for m in situation.members.members
@@ -563,7 +565,7 @@ def _owner_of(address: str, situation: Situation, *, other_than: str) -> str | N
     return next((name for name in owners if name != other_than), None)
 
 
-def _no_majority(rest: MemberList, situation: Situation) -> str | None:
+def _no_majority(rest: MemberList, situation: LeaderView) -> str | None:
     """Return why ``rest`` could not commit or would lose the write quorum, or None if it works."""
     if situation.can_commit(rest) and not situation.stops_writes(rest):
         return None
@@ -573,13 +575,13 @@ def _no_majority(rest: MemberList, situation: Situation) -> str | None:
     )
 
 
-def _obstacle_suffix(members: MemberList, situation: Situation) -> str:
+def _obstacle_suffix(members: MemberList, situation: LeaderView) -> str:
     """Return a message suffix that names those of ``members`` that cannot accept replicas."""
     describe_obstacles = situation.describe_obstacles(members)
     return f", but {describe_obstacles}" if describe_obstacles else ""
 
 
-def _two_left(situation: Situation) -> str:
+def _two_left(situation: LeaderView) -> str:
     if len(situation.members.members) != 2:
         return ""
     return ". Two members are left: if either fails, nothing is read or written any more"
@@ -593,7 +595,7 @@ def _names(nodes: list[NodeId]) -> str:
     return ", ".join(node.partition("@")[0] for node in nodes)
 
 
-def _lost(node: NodeId, situation: Situation) -> str:
+def _lost(node: NodeId, situation: LeaderView) -> str:
     """Return a message suffix about the blobs that ``node`` lacks and no member can supply."""
     count = situation.blobs_lost.get(node)
     if not count:
@@ -601,7 +603,7 @@ def _lost(node: NodeId, situation: Situation) -> str:
     return f"; it lacks {count} blobs that no member has a good copy of: `sos scrub` lists them"
 
 
-def _unknown(name: str, situation: Situation) -> str:
+def _unknown(name: str, situation: LeaderView) -> str:
     """Return the reason for refusing a name that is not in the member list."""
     newcomer = _newcomer_of(situation, name)
     if newcomer is not None:
@@ -623,7 +625,7 @@ def _working(
     eta_s: float | None = None,
 ) -> Verdict:
     return Verdict(
-        answer=ChangeAnswer(
+        answer=ChangeResponse(
             state=ChangeState.WORKING, step=step_text, progress=progress or {}, eta_s=eta_s
         ),
         step=step,
@@ -631,17 +633,17 @@ def _working(
 
 
 def _stuck(step_text: str, step: Wait | None = None) -> Verdict:
-    answer = ChangeAnswer(state=ChangeState.WORKING, step=step_text, needs_person=True)
+    answer = ChangeResponse(state=ChangeState.WORKING, step=step_text, needs_person=True)
     return Verdict(answer=answer, step=step)
 
 
 def _done(reason: str) -> Verdict:
-    return Verdict(answer=ChangeAnswer(state=ChangeState.DONE, reason=reason))
+    return Verdict(answer=ChangeResponse(state=ChangeState.DONE, reason=reason))
 
 
 def _refused(reason: str) -> Verdict:
-    return Verdict(answer=ChangeAnswer(state=ChangeState.REFUSED, reason=reason))
+    return Verdict(answer=ChangeResponse(state=ChangeState.REFUSED, reason=reason))
 
 
-def leaving_of(situation: Situation) -> Member | None:
+def leaving_of(situation: LeaderView) -> RaftMember | None:
     return next((member for member in situation.members.members if member.leaving), None)

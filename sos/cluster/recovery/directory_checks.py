@@ -10,14 +10,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NoReturn
 
+from sos.base.advice import REJOIN_ADVICE
 from sos.base.errors import (
     EXIT_DAMAGE,
     EXIT_DISK,
     EXIT_SHORT,
     EXIT_USAGE,
-    REJOIN_ADVICE,
     Corruption,
-    MadeByNewer,
+    NewerFormat,
     StartRefused,
     Unavailable,
     is_shortage,
@@ -29,8 +29,9 @@ from sos.catalog.store.environment import LmdbError, has_pointer
 from sos.cluster.bootstrap.identity import (
     DataDirectory,
 )
-from sos.host.disk import Lock, misplaced
-from sos.host.process.parent_death import die_with_parent
+from sos.host.disk_interface import Lock
+from sos.host.io_errors import misplaced_path_refusal
+from sos.host.process.child import die_with_parent
 from sos.raft.log.journal import FileJournal
 
 _PROBE_S_MAX: Final = 60.0
@@ -121,7 +122,7 @@ def _probe_and_exit(path: str, writing: int, parent: int, *, will_serve: bool) -
         die_with_parent(parent)
         os.write(writing, " ".join(probe(path, will_serve=will_serve)).encode())
         code = 0
-    except MadeByNewer as error:
+    except NewerFormat as error:
         code = error.exit_code
         os.write(writing, str(error).encode()[:_PROBE_BYTES])
     # This includes a lack of address space or reader slots.
@@ -132,7 +133,7 @@ def _probe_and_exit(path: str, writing: int, parent: int, *, will_serve: bool) -
         if isinstance(error, OSError) and not isinstance(error, FileNotFoundError):
             # A full or failing disk does not imply that its data is corrupt.
             code = EXIT_SHORT if is_shortage(error) else EXIT_DISK
-        if (refused := misplaced(error)) is not None:
+        if (refused := misplaced_path_refusal(error)) is not None:
             code = refused.exit_code
         os.write(writing, " ".join(str(refused or error).split()).encode()[:_PROBE_BYTES])
     finally:

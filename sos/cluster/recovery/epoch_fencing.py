@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from sos.base.errors import EXIT_REMOVED, FatalStop, StartRefused
 from sos.base.telemetry import log
-from sos.cluster.bootstrap.identity import DataDirectory, left_behind_words
+from sos.cluster.bootstrap.identity import DataDirectory, left_behind_message
 from sos.cluster.local_member import LocalMember
 from sos.cluster.recovery.directory_checks import is_journal_unused
 from sos.raft.epochs import count_of
@@ -29,7 +29,7 @@ def stop_left_behind(
         directory.write_left_behind(epoch)
     except (StartRefused, FatalStop) as error:  # The next start will learn of the epoch again.
         log.error("core.left_behind.unsaved", why=str(error))
-    stop(FatalStop(left_behind_words(data), exit_code=EXIT_REMOVED))
+    stop(FatalStop(left_behind_message(data), exit_code=EXIT_REMOVED))
 
 
 class EpochFence:

@@ -15,7 +15,7 @@ from sos.catalog.schema.model import BlobBody, BlobId, Body, NodeId
 from sos.catalog.store.views import View
 
 
-def count_left_out(view: View, unapplied: Iterable[bytes], kept: Set[str]) -> int:
+def count_excluded_blobs(view: View, unapplied: Iterable[bytes], kept: Set[str]) -> int:
     """Return the number of blobs that have holders, but none among ``kept``.
 
     ``unapplied`` holds the payloads of the log entries after ``view``. Blobs that those entries
@@ -42,7 +42,7 @@ def _has_all(view: View, node: NodeId) -> bool:
 
     The list of missing replicas is known to be complete only for a founding member.
     """
-    copies = view.member_copies(node)
+    copies = view.member_replicas(node)
     return copies is not None and copies.since_index <= 1 and not copies.blobs_owed
 
 

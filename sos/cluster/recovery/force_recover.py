@@ -19,8 +19,9 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from sos.base.advice import without_advice
 from sos.base.clock import Clock
-from sos.base.errors import EXIT_DAMAGE, Corruption, FatalStop, StartRefused, without_advice
+from sos.base.errors import EXIT_DAMAGE, Corruption, FatalStop, StartRefused
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
@@ -28,7 +29,7 @@ from sos.catalog.store.environment import LmdbError
 from sos.cluster.bootstrap.identity import (
     DataDirectory,
     Formed,
-    left_behind_words,
+    left_behind_message,
     lock_stopped,
     read_identity,
 )
@@ -40,20 +41,28 @@ from sos.cluster.recovery.directory_checks import (
     has_catalog,
     probe_catalog,
 )
-from sos.cluster.recovery.excluded_blobs import count_left_out
+from sos.cluster.recovery.excluded_blobs import count_excluded_blobs
 from sos.cluster.recovery.only_member import OnlyMember
-from sos.cluster.recovery.quarantine import Note
-from sos.cluster.recovery.salvage import Salvage, Use, examine, journal_of, remake_identity, repair
+from sos.cluster.recovery.quarantine import DamageNote
+from sos.cluster.recovery.salvage import (
+    Salvage,
+    SalvageMode,
+    examine,
+    journal_of,
+    remake_identity,
+    repair,
+)
 from sos.cluster.schedulers.snapshot_install import is_as_installed
-from sos.config.model import parse_address
-from sos.host.disk import Disk, give_all_to_owner
+from sos.host.disk import give_all_to_owner
+from sos.host.disk_interface import Disk
+from sos.net.address import parse_address
 from sos.raft.engine import COMMAND
 from sos.raft.epochs import count_of, epoch_of, is_of, next_epoch
 from sos.raft.log.journal import FileJournal
-from sos.raft.members import NODE_ID, ListHistory, Member, MemberList
+from sos.raft.member_list import NODE_ID, ListHistory, MemberList, RaftMember
 from sos.raft.messages import MEMBERS_BYTE, decode_members, encode_members
-from sos.raft.snapshot import misfit_words, will_attach
-from sos.raft.transport.boot_numbers import PeerBoots, forget_starts
+from sos.raft.snapshot import detached_message, will_attach
+from sos.raft.transport.boot_numbers import PeerBoots, reset_boot_numbers
 
 _SCAN_ENTRIES: Final = 4096
 _SCAN_BYTES: Final = 4 * 1024 * 1024
@@ -85,7 +94,7 @@ class Survey:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class RecoveryPlan:
     """What a recovery will do.
 
     - ``is_done``: this directory is already in the new epoch.
@@ -99,7 +108,7 @@ class Plan:
 
     survivors: MemberList
     lost: tuple[NodeId, ...]
-    idle: tuple[Member, ...]
+    idle: tuple[RaftMember, ...]
     is_done: bool
     may_lose: bool
     follows: bool = False
@@ -125,7 +134,7 @@ def recover(
     begun: int = 0,
     never_admitted: Collection[str] = (),
     bodies_from: Sequence[str] = (),
-) -> tuple[Survey, Plan]:
+) -> tuple[Survey, RecoveryPlan]:
     """Plan a recovery with the survivors in ``only``, and execute it if ``is_sure``.
 
     - ``only``: names, or entries of the form name@incarnation=HOST:PORT.
@@ -153,11 +162,11 @@ def recover(
             )
         # The epoch was started without this node.
         if count_of(epoch) == count_of(heard) and epoch != heard:
-            raise StartRefused(left_behind_words(path))
+            raise StartRefused(left_behind_message(path))
         if made.lost and not is_sure:
             count = None
-            use = Use.ALL if survey.salvage is None else survey.salvage.use
-            if use not in (Use.LOG, Use.MENDED):
+            use = SalvageMode.ALL if survey.salvage is None else survey.salvage.use
+            if use not in (SalvageMode.LOG, SalvageMode.MENDED):
                 # The probe does not read every row of a large catalog, and a corrupt row must not
                 # block the last resort.
                 with suppress(Corruption, LmdbError):
@@ -173,20 +182,25 @@ def recover(
 
 
 def _execute(
-    disk: Disk, path: str, directory: DataDirectory, survey: Survey, made: Plan, clock: Clock
+    disk: Disk,
+    path: str,
+    directory: DataDirectory,
+    survey: Survey,
+    made: RecoveryPlan,
+    clock: Clock,
 ) -> None:
     """Execute the plan. The damage note keeps a node from starting on a half-repaired directory."""
     salvage, survivors = survey.salvage, made.survivors
     # An existing note must also expire with this epoch, or a repeated command would start another.
     is_noted = quarantine.read_note(disk, path) is not None
-    if salvage is not None and (is_noted or salvage.use is not Use.ALL):
-        note = Note(
+    if salvage is not None and (is_noted or salvage.use is not SalvageMode.ALL):
+        note = DamageNote(
             incarnation=directory.identity.incarnation,
             why=salvage.damage,
             until_epoch=survivors.epoch,
         )
         quarantine.leave_note(disk, path, note)
-        if salvage.use is not Use.ALL:
+        if salvage.use is not SalvageMode.ALL:
             repair(disk, directory, salvage, clock)
     # Fix the owner of LMDB's files, including those of an interrupted command that left nothing to
     # repair.
@@ -194,7 +208,7 @@ def _execute(
     if made.is_apart:
         quarantine.mark_only_copies(disk, path)
     # This is safe because the first election needs every survivor, so the longest log wins.
-    forget_starts(disk, path)
+    reset_boot_numbers(disk, path)
     # Set the marker now. Until the next start, `sos rejoin` could otherwise empty the only
     # survivor.
     OnlyMember(disk, path).mark(is_only=survivors.nodes == {survey.node})
@@ -204,7 +218,7 @@ def _execute(
     quarantine.remove_note(disk, path)
 
 
-def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> Plan:
+def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> RecoveryPlan:
     """Determine the survivors and what may be lost. Pure.
 
     See ``recover`` for ``begun``. Raises: StartRefused.
@@ -245,7 +259,7 @@ def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> Plan:
     else:
         epoch = epoch_of(begun, kept) if follows else next_epoch(survey.epoch, kept)
     others = (member for member in members.members if member.node != survey.node)
-    return Plan(
+    return RecoveryPlan(
         survivors=replace(survivors, epoch=epoch),
         lost=lost,
         idle=tuple(member for member in others if member.node in lost or not follows),
@@ -258,7 +272,7 @@ def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> Plan:
     )
 
 
-def _resolve_survivor(text: str, members: MemberList, *, may_be_new: bool) -> Member:
+def _resolve_survivor(text: str, members: MemberList, *, may_be_new: bool) -> RaftMember:
     """Resolve one entry of ``--only`` to a member. Raises: StartRefused.
 
     ``may_be_new`` also accepts a member that only another survivor knows.
@@ -270,12 +284,12 @@ def _resolve_survivor(text: str, members: MemberList, *, may_be_new: bool) -> Me
         return replace(listed, leaving=False)
     if may_be_new and address and NODE_ID.fullmatch(node):
         # The other addresses arrive with the log of a survivor that knows this member.
-        return Member(node=node, address=address)
+        return RaftMember(node=node, address=address)
     names = ", ".join(member.node for member in members.members)
     raise StartRefused(f"--only: {text!r} is not a member: {names}")
 
 
-def _learner_alone(node: NodeId, only: Collection[str]) -> Member:
+def _learner_alone(node: NodeId, only: Collection[str]) -> RaftMember:
     """Return a learner as the sole survivor. Raises: StartRefused.
 
     ``only`` must give its address, because its directory does not record one.
@@ -284,7 +298,7 @@ def _learner_alone(node: NodeId, only: Collection[str]) -> Member:
     who, _, address = next(iter(only), "").partition("=")
     if len(set(only)) == 1 and who in (name, node):
         with suppress(ValueError):
-            return Member(node=node, address=str(parse_address(address)))
+            return RaftMember(node=node, address=str(parse_address(address)))
     raise StartRefused(
         f"{node} was not admitted yet: if the directory of any member is left, recover there "
         f"without {name}, which joins "
@@ -346,7 +360,7 @@ def _check_fit(disk: Disk, directory: DataDirectory) -> None:
         is_copy = is_as_installed(store.boundary, applied)
     with closing(journal_of(disk, directory)) as journal:
         if not will_attach(journal, applied, is_as_installed=is_copy):
-            raise StartRefused(misfit_words(journal, applied), exit_code=EXIT_DAMAGE)
+            raise StartRefused(detached_message(journal, applied), exit_code=EXIT_DAMAGE)
 
 
 def recall(opened: OpenDirectory, disk: Disk, path: str, clock: Clock) -> OpenDirectory:
@@ -364,7 +378,7 @@ def recall(opened: OpenDirectory, disk: Disk, path: str, clock: Clock) -> OpenDi
             raise StartRefused(
                 f"{path} belongs to node {old.name!r}, not to {directory.identity.name!r}"
             )
-        directory.take_after(old)
+        directory.inherit_cluster(old)
     return replace(opened, listed=listed_members(disk, path, clock))
 
 
@@ -388,13 +402,13 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
     usable.
     """
     identity = directory.identity
-    use = Use.ALL if salvage is None else salvage.use
-    if use is Use.LOG:
+    use = SalvageMode.ALL if salvage is None else salvage.use
+    if use is SalvageMode.LOG:
         assert isinstance(identity.formation, Formed)
         applied, listed = 1, to_raft_list(decode_formation(identity.formation.record).members)
         removed = frozenset[str]()
     else:
-        applied, listed, removed = _catalog_state(directory, is_read=use is Use.MENDED)
+        applied, listed, removed = _catalog_state(directory, is_read=use is SalvageMode.MENDED)
     lists = ListHistory(
         base_index=applied,
         base=listed,
@@ -402,8 +416,8 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
     )
     last_index = applied
     known = removed | listed.nodes
-    if use is not Use.CATALOG:
-        with closing(journal_of(disk, directory, may_lack_vote=use is Use.VOTE)) as journal:
+    if use is not SalvageMode.CATALOG:
+        with closing(journal_of(disk, directory, may_lack_vote=use is SalvageMode.VOTE)) as journal:
             _scan(journal, lists, applied + 1)
             # The journal may lag behind an installed snapshot.
             last_index = max(journal.last_index, applied)
@@ -420,7 +434,7 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
     return Survey(
         node=identity.node,
         epoch=identity.epoch,
-        members=lists.in_force,
+        members=lists.effective,
         counted=lists.recorded,
         last_index=last_index,
         applied_index=applied,
@@ -430,7 +444,7 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
             sorted(node for node in seen - known if node.partition("@")[0] not in names)
         ),
         knows_more=identity.knows_more,
-        is_learner=last_index > 1 and identity.node not in known | lists.in_force.nodes,
+        is_learner=last_index > 1 and identity.node not in known | lists.effective.nodes,
     )
 
 
@@ -449,14 +463,14 @@ def _catalog_state(
         return store.applied()[0], to_raft_list(listed.members, epoch=listed.epoch), removed
 
 
-def _blobs_left_out(disk: Disk, directory: DataDirectory, use: Use, kept: Set[str]) -> int:
+def _blobs_left_out(disk: Disk, directory: DataDirectory, use: SalvageMode, kept: Set[str]) -> int:
     """Count the excluded blobs in the catalog and in the entries that the next start will apply."""
     with closing(_open_catalog(directory)) as store, store.view() as view:
-        if use is Use.CATALOG:
-            return count_left_out(view, (), kept)
-        with closing(journal_of(disk, directory, may_lack_vote=use is Use.VOTE)) as journal:
+        if use is SalvageMode.CATALOG:
+            return count_excluded_blobs(view, (), kept)
+        with closing(journal_of(disk, directory, may_lack_vote=use is SalvageMode.VOTE)) as journal:
             unapplied = (payload for _, payload in _payloads(journal, view.applied_index + 1))
-            return count_left_out(view, unapplied, kept)
+            return count_excluded_blobs(view, unapplied, kept)
 
 
 def _open_catalog(directory: DataDirectory) -> CatalogStore:

@@ -15,7 +15,7 @@ from typing import Final
 from sos.base.errors import EXIT_DISK, DiskFull, FatalStop
 from sos.base.telemetry import log
 from sos.host.atomic_file import write_file
-from sos.host.disk import Disk
+from sos.host.disk_interface import Disk
 
 MARK_NAME: Final = "only-member"
 _TEXT: Final = (

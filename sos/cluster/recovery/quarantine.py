@@ -33,7 +33,7 @@ from sos.host.atomic_file import (
     remove_content,
     write_file,
 )
-from sos.host.disk import Disk
+from sos.host.disk_interface import Disk
 
 QUARANTINE_NAME: Final = "quarantine"
 WHY_NAME: Final = "why"
@@ -49,7 +49,7 @@ _TIME_FORMAT: Final = "%Y%m%dT%H%M%SZ"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Note:
+class DamageNote:
     """A record that ``incarnation`` is damaged. A note about another incarnation is obsolete.
 
     ``until_epoch`` is set by `sos recover`: the damage is repaired once the identity has reached
@@ -67,7 +67,7 @@ class Note:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PutAside:
+class QuarantineEntry:
     """One quarantined directory. ``is_only_copy`` means that no other catalog has its writes."""
 
     path: str
@@ -76,7 +76,7 @@ class PutAside:
 
 
 # --- The damage note ------------------------------------------------------------------------------
-def leave_note(disk: Disk, path: str, note: Note) -> None:
+def leave_note(disk: Disk, path: str, note: DamageNote) -> None:
     """Write the note durably. Raises: OSError, FatalStop."""
     document = {"version": _VERSION, "incarnation": note.incarnation, "why": note.why}
     if note.until_epoch:
@@ -84,14 +84,14 @@ def leave_note(disk: Disk, path: str, note: Note) -> None:
     write_file(disk, path, DAMAGE_NOTE_NAME, encode_document(document))
 
 
-def read_note(disk: Disk, path: str) -> Note | None:
-    """Return the note, or None if it is absent or corrupt. Raises: OSError, MadeByNewer."""
+def read_note(disk: Disk, path: str) -> DamageNote | None:
+    """Return the note, or None if it is absent or corrupt. Raises: OSError, NewerFormat."""
     data = read_file(disk, os.path.join(path, DAMAGE_NOTE_NAME))
     document = None if data is None else decode_document(data)
     if document is None:
         return None
     check_version(f"{path}/{DAMAGE_NOTE_NAME}", document["version"], _VERSION)
-    return Note(
+    return DamageNote(
         incarnation=str(document["incarnation"]),
         why=str(document["why"]),
         until_epoch=int(document.get("until_epoch", 0)),
@@ -106,7 +106,7 @@ def remove_note(disk: Disk, path: str) -> None:
 
 
 # --- The quarantine -------------------------------------------------------------------------------
-def put_aside(disk: Disk, path: str, *, name: str, part: str, why: str) -> None:
+def move_to_quarantine(disk: Disk, path: str, *, name: str, part: str, why: str) -> None:
     """Move ``path/part`` into the quarantine directory ``name``, unless it is already there.
 
     Raises: OSError, FatalStop.
@@ -133,7 +133,7 @@ def put_aside(disk: Disk, path: str, *, name: str, part: str, why: str) -> None:
     disk.fsync_directory(path)
 
 
-def list_aside(disk: Disk, path: str) -> tuple[PutAside, ...]:
+def list_entries(disk: Disk, path: str) -> tuple[QuarantineEntry, ...]:
     """Return the quarantined directories, sorted by name. Raises: OSError."""
     quarantine = os.path.join(path, QUARANTINE_NAME)
     try:  # ``exists`` is not used here, because it also returns False for a corrupt inode.
@@ -149,13 +149,13 @@ def list_aside(disk: Disk, path: str) -> tuple[PutAside, ...]:
         why = written.decode(errors="replace").strip()
         is_marked = disk.exists(os.path.join(directory, _ONLY_COPY_NAME))
         is_only_copy = is_marked or why.startswith(ONLY_COPY)
-        found.append(PutAside(path=directory, why=why, is_only_copy=is_only_copy))
+        found.append(QuarantineEntry(path=directory, why=why, is_only_copy=is_only_copy))
     return tuple(found)
 
 
 def has_only_copy(disk: Disk, path: str) -> bool:
     """Return whether a quarantined catalog has writes that no other has. Raises: OSError."""
-    return any(aside.is_only_copy for aside in list_aside(disk, path))
+    return any(aside.is_only_copy for aside in list_entries(disk, path))
 
 
 def mark_only_copies(disk: Disk, path: str) -> None:
@@ -165,7 +165,7 @@ def mark_only_copies(disk: Disk, path: str) -> None:
     """
     # With a dangling link, garbage collection does not run anyway.
     with suppress(FileNotFoundError):
-        for aside in list_aside(disk, path):
+        for aside in list_entries(disk, path):
             if disk.is_directory(aside.path):
                 write_file(disk, aside.path, _ONLY_COPY_NAME, b"")
 
@@ -176,7 +176,7 @@ def quarantine_name(wall_ms: int, incarnation: str) -> str:
     return f"{moment}-{incarnation or 'unknown'}"
 
 
-def made_ms(aside: PutAside) -> int | None:
+def made_ms(aside: QuarantineEntry) -> int | None:
     """Return the creation time in the directory's name, or None if an operator renamed it."""
     moment = os.path.basename(aside.path).partition("-")[0]
     try:
@@ -186,7 +186,7 @@ def made_ms(aside: PutAside) -> int | None:
     return int(made.timestamp() * 1000)
 
 
-def made_by(aside: PutAside) -> str:
+def made_by(aside: QuarantineEntry) -> str:
     """Return the incarnation in the directory's name."""
     return os.path.basename(aside.path).partition("-")[2]
 
@@ -196,7 +196,7 @@ def drop_oldest(disk: Disk, path: str) -> None:
 
     Call this only when the node is a member again, which means that it was rebuilt.
     """
-    asides = [one for one in list_aside(disk, path) if _is_deletable(disk, one)]
+    asides = [one for one in list_entries(disk, path) if _is_deletable(disk, one)]
     later = Counter(name for one in asides for name in _earlier(disk, one))
     for aside in asides:
         if later[os.path.basename(aside.path)] >= KEPT:
@@ -204,7 +204,7 @@ def drop_oldest(disk: Disk, path: str) -> None:
             disk.rmdir(aside.path)
 
 
-def _is_deletable(disk: Disk, aside: PutAside) -> bool:
+def _is_deletable(disk: Disk, aside: QuarantineEntry) -> bool:
     """Return whether the directory may be deleted automatically.
 
     A directory is kept if it is an only copy, if an operator renamed it, or if it contains blobs,
@@ -215,6 +215,6 @@ def _is_deletable(disk: Disk, aside: PutAside) -> bool:
     return "blobs" not in disk.listing(aside.path)
 
 
-def _earlier(disk: Disk, aside: PutAside) -> list[str]:
+def _earlier(disk: Disk, aside: QuarantineEntry) -> list[str]:
     """Return the directories that existed before ``aside``. Older releases did not record them."""
     return os.fsdecode(read_file(disk, os.path.join(aside.path, _EARLIER_NAME)) or b"").splitlines()

@@ -18,15 +18,9 @@ from collections.abc import Callable, Set
 from typing import Final
 
 from sos.base import failpoints
+from sos.base.advice import without_advice
 from sos.base.clock import Clock, IdSource
-from sos.base.errors import (
-    EXIT_DAMAGE,
-    FatalStop,
-    Shortage,
-    StartRefused,
-    is_shortage,
-    without_advice,
-)
+from sos.base.errors import EXIT_DAMAGE, FatalStop, Shortage, StartRefused, is_shortage
 from sos.base.telemetry import log
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.model import NodeId
@@ -38,15 +32,15 @@ from sos.cluster.bootstrap.identity import (
     Identity,
     any_mark,
     check_name,
-    knows_more_words,
+    knows_more_message,
     lock_stopped,
     read_identity,
 )
 from sos.cluster.recovery import quarantine
 from sos.cluster.recovery.only_member import OnlyMember
-from sos.cluster.recovery.quarantine import Note
-from sos.config.loader import Config
-from sos.host.disk import Disk
+from sos.cluster.recovery.quarantine import DamageNote
+from sos.config.model import Config
+from sos.host.disk_interface import Disk
 from sos.raft.transport.boot_numbers import PeerBoots
 
 _GC_SUSPENDED_NOTE: Final = "; while it is there, files in blobs/ that nothing names are kept, too"
@@ -59,7 +53,7 @@ _REJOIN_REASONS: Final = (
 )
 
 
-def load_or_return(
+def load_or_rebuild(
     config: Config, *, disk: Disk, ids: IdSource, clock: Clock
 ) -> DataDirectory | None:
     """Load the data directory, or return None if it has no identity yet.
@@ -90,7 +84,7 @@ def load_or_return(
     if directory is None:
         return successor  # ``force_recover.recall`` may restore more of the identity.
     if isinstance(directory.identity.formation, Formed):
-        successor.take_after(directory.identity)
+        successor.inherit_cluster(directory.identity)
     else:  # An unformed node holds nothing that others rely on, so it need not wait.
         take_place(successor, disk=disk, path=path, clock=clock)
     return successor
@@ -127,10 +121,10 @@ def _refuse_repeated_rebuild(
             )
 
 
-def _list_quarantine(disk: Disk, path: str) -> tuple[quarantine.PutAside, ...]:
+def _list_quarantine(disk: Disk, path: str) -> tuple[quarantine.QuarantineEntry, ...]:
     """List the quarantined directories. Raises: StartRefused, if the quarantine is unusable."""
     try:
-        return quarantine.list_aside(disk, path)
+        return quarantine.list_entries(disk, path)
     except FileNotFoundError as error:
         raise StartRefused(
             f"{path}/{quarantine.QUARANTINE_NAME} is a link that leads nowhere, but this node's "
@@ -169,7 +163,7 @@ def note_damage(
     if not others:
         return False
     try:
-        note = Note(incarnation=identity.incarnation, why=without_advice(why))
+        note = DamageNote(incarnation=identity.incarnation, why=without_advice(why))
         quarantine.leave_note(disk, config.node.data, note)
     except (OSError, FatalStop) as error:
         log.error("core.note_failed", why=str(error))
@@ -251,7 +245,7 @@ def rejoin_empty(
             )
         knows_more = identity is not None and identity.knows_more
         if knows_more and not is_forced:
-            raise StartRefused(f"{knows_more_words(path)}. `--force` if nobody needs them")
+            raise StartRefused(f"{knows_more_message(path)}. `--force` if nobody needs them")
         if not is_forced and _holds_promises(identity) and not is_served(name):
             raise StartRefused(
                 f"no other member of {name}'s cluster serves requests now: it could not be "
@@ -366,7 +360,7 @@ def warnings(disk: Disk, path: str, *, is_member: bool) -> list[str]:
     """
     until = "nobody wants to look at it any more" if is_member else "this node is a member again"
     try:
-        asides = quarantine.list_aside(disk, path)
+        asides = quarantine.list_entries(disk, path)
     except OSError:
         return []  # Someone is deleting the quarantine right now.
     return [

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Sequence
 
 from sos.cluster import messages
-from sos.cluster.messages import AppKind, AppRefused, CommitProgress, MemberProgress
+from sos.cluster.messages import AppKind, CommitProgress, InvalidMessage, MemberProgress
 from sos.raft.api import NodeId
 from sos.raft.messages import App, decode
 
@@ -44,7 +44,7 @@ class RebuildQuorum:
             if kind is not AppKind.TABLE:
                 return
             progress = messages.decode_commit_progress(fields)
-        except AppRefused:
+        except InvalidMessage:
             return
         self._evaluate(peer, progress)
 

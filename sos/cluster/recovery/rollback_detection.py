@@ -23,7 +23,7 @@ _LEADERLESS_S: Final = 5.0  # An election takes a second or two.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Standing:
+class ClusterObservation:
     """A node's current view of the cluster.
 
     - ``acknowledged_index``: the highest acknowledged index according to the leader, which may be
@@ -60,7 +60,7 @@ class _Duration:
         return now - self._since
 
 
-class OldDisk:
+class RollbackDetector:
     """The rollback state of this node since its process started."""
 
     def __init__(self, name: str, clock: Clock) -> None:
@@ -71,7 +71,7 @@ class OldDisk:
         self._leaderless = _Duration(clock)
         self.accusers: frozenset[str] = frozenset()
 
-    def must_rebuild(self, standing: Standing) -> bool:
+    def must_rebuild(self, standing: ClusterObservation) -> bool:
         """Return whether the node must stop now and be rebuilt.
 
         Call this periodically, even while the node is not accused.

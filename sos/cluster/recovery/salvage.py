@@ -20,12 +20,13 @@ from pathlib import Path
 from shlex import quote
 from typing import Final
 
+from sos.base.advice import without_advice
 from sos.base.clock import Clock
-from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, StartRefused, without_advice
+from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, StartRefused
 from sos.base.values import value
 from sos.catalog.integrity.check_markers import CRASH_CODES
 from sos.catalog.schema.codec import decode_formation, encode_formation
-from sos.catalog.schema.results import Mended
+from sos.catalog.schema.results import CatalogRepairResult
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import (
     DATA_FILE,
@@ -45,7 +46,7 @@ from sos.cluster.bootstrap.identity import (
 )
 from sos.cluster.recovery import quarantine
 from sos.cluster.recovery.directory_checks import has_catalog, probe_catalog
-from sos.host.disk import Disk
+from sos.host.disk_interface import Disk
 from sos.host.process.child import child_command
 from sos.raft.engine import NO_OP
 from sos.raft.log.journal import FileJournal, open_journal
@@ -58,7 +59,7 @@ _DAMAGED_NAME: Final = "catalog.mdb"
 _BOOT_MAX: Final = (1 << 31) - (1 << 24)
 
 
-class Use(Enum):
+class SalvageMode(Enum):
     """How a damaged directory is salvaged. The values are shown to the operator."""
 
     ALL = "journal and catalog pass their checks"
@@ -76,12 +77,12 @@ class Salvage:
     - ``applied``: the index and term of the last entry in the catalog that the node continues with.
     - ``is_whole``: only the catalog or only the vote is damaged. With any other damage, entries
       that this node acknowledged may be lost.
-    - ``bodies_lost``, ``adds_up``: the outcome of a catalog repair (see ``Mended``).
+    - ``bodies_lost``, ``adds_up``: the outcome of a catalog repair (see ``CatalogRepairResult``).
     - ``bodies_from``: the catalog files that were given for that repair.
     """
 
     damage: str
-    use: Use
+    use: SalvageMode
     applied: tuple[int, int]
     is_whole: bool = False
     bodies_lost: int = 0
@@ -143,13 +144,15 @@ def examine(
         try:
             is_attached = applied is not None and holds(journal, *applied)
             if applied is not None and is_attached and not is_noted:
-                return Salvage(damage=damage, use=Use.ALL, applied=applied)
+                return Salvage(damage=damage, use=SalvageMode.ALL, applied=applied)
             is_complete = journal.first_index <= 1 <= journal.last_index
             if is_complete and (applied is None or _is_up_to_date(journal, *applied)):
                 is_whole = applied is None
-                return Salvage(damage=damage, use=Use.LOG, applied=(1, 0), is_whole=is_whole)
+                return Salvage(
+                    damage=damage, use=SalvageMode.LOG, applied=(1, 0), is_whole=is_whole
+                )
             if applied is not None and is_attached:
-                return Salvage(damage=damage, use=Use.ALL, applied=applied)
+                return Salvage(damage=damage, use=SalvageMode.ALL, applied=applied)
             if applied is None and is_alone and "catalog" not in wiped:
                 mended = _try_catalog_repair(directory, damage, bodies_from, problems)
                 if mended is not None and holds(journal, *mended.applied):
@@ -163,9 +166,9 @@ def examine(
         and "journal" not in wiped
         and _lacks_only_vote(disk, directory, applied)
     ):
-        return Salvage(damage=damage, use=Use.VOTE, applied=applied, is_whole=True)
+        return Salvage(damage=damage, use=SalvageMode.VOTE, applied=applied, is_whole=True)
     if applied is not None:
-        return Salvage(damage=damage, use=Use.CATALOG, applied=applied)
+        return Salvage(damage=damage, use=SalvageMode.CATALOG, applied=applied)
     last = "restore the directory from a backup" if is_alone else "try it with this node alone"
     advice = _catalog_advice(directory) or (
         "nothing is left to go on with but copies of blobs, which `sos rejoin` keeps: leave this "
@@ -188,7 +191,7 @@ def _check_marks(directory: DataDirectory, *, is_alone: bool) -> None:
 
     Only an operator can know the owner of a part whose marker is corrupt.
     """
-    if marks := directory.rotten_marks():
+    if marks := directory.corrupt_marks():
         why = f"{marks[0]} is damaged. {_mark_advice(directory, marks[0])}; else remove that file"
         raise StartRefused(f"{why}; then repeat this", exit_code=EXIT_DAMAGE)
     if is_alone:
@@ -250,13 +253,13 @@ def repair(disk: Disk, directory: DataDirectory, salvage: Salvage, clock: Clock)
     This is safe to repeat after a crash. Raises: StartRefused, FatalStop.
     """
     wall_ms = clock.wall_ms()
-    if salvage.use is Use.LOG:
+    if salvage.use is SalvageMode.LOG:
         formation = directory.identity.formation
         assert isinstance(formation, Formed)
-        directory.begin_part_anew("catalog", wall_ms=wall_ms, why=salvage.damage)
+        directory.reset_part("catalog", wall_ms=wall_ms, why=salvage.damage)
         CatalogStore.create(directory.part("catalog"), decode_formation(formation.record)).close()
-    elif salvage.use is Use.CATALOG:
-        directory.begin_part_anew("journal", wall_ms=wall_ms, why=salvage.damage)
+    elif salvage.use is SalvageMode.CATALOG:
+        directory.reset_part("journal", wall_ms=wall_ms, why=salvage.damage)
         journal = journal_of(disk, directory)
         index, term = salvage.applied
         # These placeholder entries give snapshots of the catalog a boundary. They are never
@@ -264,10 +267,10 @@ def repair(disk: Disk, directory: DataDirectory, salvage: Salvage, clock: Clock)
         journal.reset_to([(NO_OP, index - 1, 0), (NO_OP, index, term)][-index:])
         journal.setCurrentTerm(term, None)
         journal.close()
-    elif salvage.use is Use.VOTE:
+    elif salvage.use is SalvageMode.VOTE:
         with closing(journal_of(disk, directory, may_lack_vote=True)) as journal:
             journal.setCurrentTerm(journal.getCurrentTerm() + 1, None)
-    elif salvage.use is Use.MENDED:
+    elif salvage.use is SalvageMode.MENDED:
         _install_repaired_catalog(disk, directory, salvage, wall_ms)
 
 
@@ -299,7 +302,7 @@ def _try_catalog_repair(
         remove_generations(path, lambda other: other == generation + 1)
     return Salvage(
         damage=damage,
-        use=Use.MENDED,
+        use=SalvageMode.MENDED,
         applied=(mended.last_index, mended.last_term),
         is_whole=True,
         bodies_lost=mended.bodies_lost,
@@ -324,7 +327,7 @@ def _install_repaired_catalog(
                 generation_directory(path, generation) / DATA_FILE, path.with_name(_DAMAGED_NAME)
             )
         name = quarantine.quarantine_name(wall_ms, directory.identity.incarnation)
-        quarantine.put_aside(
+        quarantine.move_to_quarantine(
             disk, directory.path, name=name, part=_DAMAGED_NAME, why=salvage.damage
         )
         path.with_name(_DAMAGED_NAME).unlink(missing_ok=True)
@@ -333,7 +336,7 @@ def _install_repaired_catalog(
         raise StartRefused(f"{path} cannot be mended: {error}", exit_code=EXIT_DISK) from error
 
 
-def _run_catalog_repair(path: Path, bodies_from: Sequence[str]) -> Mended:
+def _run_catalog_repair(path: Path, bodies_from: Sequence[str]) -> CatalogRepairResult:
     """Run ``sos.catalog.integrity.repair``. Raises: StartRefused."""
     command = child_command("sos.catalog.integrity.repair", str(path), *bodies_from)
     child = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)  # noqa: S603
@@ -342,7 +345,7 @@ def _run_catalog_repair(path: Path, bodies_from: Sequence[str]) -> Mended:
         why = child.stdout.strip() or f"reading it ended with {code}"
         exit_code = EXIT_DAMAGE if code == EXIT_DAMAGE or code in CRASH_CODES else EXIT_DISK
         raise StartRefused(f"it cannot be mended: {why}", exit_code=exit_code)
-    return Mended(*json.loads(child.stdout))
+    return CatalogRepairResult(*json.loads(child.stdout))
 
 
 def _applied(directory: DataDirectory, problems: list[str]) -> tuple[int, int] | None:

@@ -18,9 +18,9 @@ from sos.base.failpoints import hit
 from sos.base.telemetry import log
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import LmdbError
-from sos.cluster.health.disk_space import DiskWatch
+from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.schedulers.snapshot_install import encode_point, installed_at
-from sos.host.disk import is_disk_fault
+from sos.host.io_errors import is_disk_fault
 
 _RETRY_S: Final = 60.0  # Each attempt delays deletes and reads.
 
@@ -32,7 +32,12 @@ class Compaction:
     """
 
     def __init__(
-        self, *, store: CatalogStore, disk: DiskWatch, clock: Clock, on_swapped: Callable[[], None]
+        self,
+        *,
+        store: CatalogStore,
+        disk: DiskSpaceMonitor,
+        clock: Clock,
+        on_swapped: Callable[[], None],
     ) -> None:
         self._store = store
         self._disk = disk

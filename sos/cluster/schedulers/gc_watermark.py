@@ -10,7 +10,7 @@ from collections import deque
 from sos.base.clock import Clock
 
 
-class FloorSamples:
+class WatermarkSamples:
     """This node's samples of (monotonic time, applied index). A new leader uses its own samples.
 
     Wall clocks and file times are not trusted. A node that has just started has no old samples, so

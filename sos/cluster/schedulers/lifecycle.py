@@ -17,7 +17,7 @@ from sos.cluster.schedulers.resync import CancelJob, StartJob
 _RETRY_S: Final = 30.0
 
 
-class Expiry:
+class LifecycleScheduler:
     """Starts lifecycle scans. The leader calls ``update`` twice a second."""
 
     def __init__(

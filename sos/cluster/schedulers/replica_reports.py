@@ -8,7 +8,7 @@ from dataclasses import replace
 from itertools import islice
 from typing import Final
 
-from sos.base.errors import NotYet, OutcomeUnknown, Unavailable
+from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
 from sos.catalog.schema.commands import Command, ReportHolders
 from sos.catalog.schema.model import BlobId, NodeId
@@ -24,7 +24,7 @@ _COUNTER_BITS: Final = 32
 Answered = Callable[[bool], None]
 
 
-class HolderReports:
+class ReplicaReportQueue:
     """Sends replica reports one at a time and in order.
 
     Order matters because apply ignores a report whose sequence number is not higher than the last.
@@ -39,14 +39,14 @@ class HolderReports:
         node: NodeId,
         boot: int,
         are_counted: Callable[[Sequence[BlobId]], bool],
-        on_doubt: Callable[[], None],
+        on_overflow: Callable[[], None],
         last_sequence: Callable[[], int],
     ) -> None:
         """Create the queue.
 
         - ``are_counted``: whether the catalog lists every given blob as held or missing on this
           node.
-        - ``on_doubt``: called when the queue overflows, after which only a full inventory
+        - ``on_overflow``: called when the queue overflows, after which only a full inventory
           comparison can correct the catalog.
         - ``last_sequence``: the sequence number of this node's latest report in the catalog.
         """
@@ -54,7 +54,7 @@ class HolderReports:
         self._node = node
         self._sequence = boot << _COUNTER_BITS
         self._are_counted = are_counted
-        self._on_doubt = on_doubt
+        self._on_doubt = on_overflow
         self._last_sequence = last_sequence
         # Whether this node now holds each blob. The latest report wins.
         self._pending: dict[BlobId, bool] = {}
@@ -113,7 +113,7 @@ class HolderReports:
             command = self._command(batch)
             try:
                 result = await self._propose(command)
-            except NotYet as error:
+            except FeatureNotEnabled as error:
                 # The feature level does not allow ``owes_lost`` yet, so report the rest. A
                 # comparison that depends on it fails and reports again. Queuing the batch again
                 # would make every later report fail too.

@@ -52,7 +52,7 @@ _JOBS_MAX: Final = 2
 _LONG_JOB_S: Final = 30.0
 # A job that reports nothing for this long is stalled. The slowest usable link transfers one block a
 # minute.
-_SILENT_S: Final = 300.0
+STALLED_S: Final = 300.0
 # Failures are reported only after this many in a row, over ``_FAILING_S``, so that a node restart
 # causes no warning.
 _FAILURES_MIN: Final = 6
@@ -76,7 +76,7 @@ class MemberView:
     bytes_owed: int
     owed_from_index: int = 0  # No upload of a missing blob began before this log index was applied.
     # No missing blob has a good replica anywhere, so there is nothing to wait for.
-    owes_only_lost: bool = False
+    misses_only_lost: bool = False
     is_disk_low: bool = False
     # The log index at which the member was added, or None until that entry is applied.
     since_index: int | None = None
@@ -140,7 +140,7 @@ class _ResyncState:
         Under steady writes, a slightly slow member always misses some replica, but none for long.
         """
         self.commit_samples.append((now, commit_index))
-        if member.blobs_owed == 0 or member.owes_only_lost:
+        if member.blobs_owed == 0 or member.misses_only_lost:
             self.missing_since = None
             self._record_lost(member, now)
         elif self.missing_since is None:
@@ -198,7 +198,7 @@ StartJob = Callable[[str, dict[str, Any], Callable[[bool, dict[str, Any]], None]
 CancelJob = Callable[[int], None]
 
 
-class CatchUp:
+class ResyncScheduler:
     """Starts resync jobs. The leader calls ``update`` twice a second, and ``reset`` at the end."""
 
     def __init__(self, *, clock: Clock, start_job: StartJob, cancel_job: CancelJob) -> None:
@@ -242,7 +242,7 @@ class CatchUp:
                 state.job_generation = member.doubt
                 self._cancel_job(state.job_id)
             state.record_missing(member, now, commit_index)
-            state.is_explained = member.is_disk_low or member.owes_only_lost or is_one_away
+            state.is_explained = member.is_disk_low or member.misses_only_lost or is_one_away
             if not member.blobs_owed and not _needs_comparison(state, now):
                 state.failures = 0  # No further job will run that could reset the count.
             if self._is_due(member, state, now):
@@ -273,7 +273,7 @@ class CatchUp:
             state.missing_since is not None and now - state.missing_since >= _LATE_REPLICA_S
         )
         # A good replica may be rebuilt from several corrupt ones.
-        needs_copy |= member.owes_only_lost and now - state.ended >= state.lost_pause_s
+        needs_copy |= member.misses_only_lost and now - state.ended >= state.lost_pause_s
         low_disk_pause_s = _RETRY_S_MAX if member.blobs_owed <= _FEW_BLOBS else _LOW_RETRY_S
         is_paused = member.is_disk_low and now - state.ended < low_disk_pause_s
         return running < _JOBS_MAX and (
@@ -322,7 +322,7 @@ class CatchUp:
         if state.job_id is None:
             state.retry_at = now + _RETRY_S
         else:
-            if member.owes_only_lost:
+            if member.misses_only_lost:
                 state.lost_pause_s = max(_LOST_RETRY_TIMES * state.lost_pause_s, _LOST_RETRY_S)
             log.info("core.resync.started", member=member.node, full=is_full)
 
@@ -338,7 +338,7 @@ class CatchUp:
         now, lines = self._clock.monotonic(), []
         for node, state in self._states.items():
             name = node.partition("@")[0]
-            if state.job_id is not None and now - state.reported_at >= _SILENT_S:
+            if state.job_id is not None and now - state.reported_at >= STALLED_S:
                 lines.append(
                     f"the resync of {name} has not moved for {now - state.reported_at:.0f} s: "
                     "unless another line names a cause, "
@@ -376,7 +376,7 @@ class CatchUp:
         """
         if not self.is_compared(member) or not member.is_up_to_date:
             return False
-        missing_since = None if member.owes_only_lost else self._states[member.node].missing_since
+        missing_since = None if member.misses_only_lost else self._states[member.node].missing_since
         return (
             missing_since is None or self._clock.monotonic() - missing_since <= _IN_SYNC_MISSING_S
         )

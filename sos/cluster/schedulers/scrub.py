@@ -32,7 +32,7 @@ class _PeerState:
     state: dict[str, Any]
 
 
-class Scrubs:
+class ScrubScheduler:
     """The scrub scheduler of one core, which calls ``update`` twice a second."""
 
     def __init__(

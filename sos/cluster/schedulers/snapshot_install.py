@@ -26,7 +26,7 @@ from sos.cluster.member_list import to_raft_list
 from sos.cluster.messages import encode_hold_log, encode_point_question
 from sos.cluster.schedulers.log_holds import RENEW_S
 from sos.cluster.schedulers.transfer_rate import RecentRate
-from sos.link.snapshot_progress import OWN_DISK_WORDS, CatalogCopy
+from sos.link.snapshot_progress import OWN_DISK_WORDS, SnapshotProgress
 from sos.raft.node import RaftNode
 from sos.raft.snapshot import InstallDecision, SnapshotPoint
 
@@ -129,7 +129,7 @@ class SnapshotFetch:
     def is_running(self) -> bool:
         return self._task is not None
 
-    def progress(self) -> CatalogCopy | None:
+    def progress(self) -> SnapshotProgress | None:
         """Return the progress of the needed snapshot, also between two attempts."""
         if self._running is not None:
             _, source = self._running
@@ -139,7 +139,7 @@ class SnapshotFetch:
         else:
             return None
         why = "" if self._failure is None else self._failure.why
-        return CatalogCopy(source.partition("@")[0], *counts, why)
+        return SnapshotProgress(source.partition("@")[0], *counts, why)
 
     def take_progress(self, job_id: int, values: dict[str, Any]) -> None:
         """Record the progress of a running job."""

@@ -67,7 +67,7 @@ class RecordHead(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Vote:
+class StoredVote:
     """The highest term that this node has seen, and its vote in that term."""
 
     term: int
@@ -75,7 +75,7 @@ class Vote:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Progress:
+class ProgressHint:
     """A periodic hint of how much of the log was already durable and committed."""
 
     commit_index: int
@@ -103,7 +103,7 @@ def encode_header(header: SegmentHeader) -> bytes:
 
 
 def parse_header(data: bytes) -> SegmentHeader | None:
-    """Parse a segment header, or return None if it is invalid. Raises: MadeByNewer."""
+    """Parse a segment header, or return None if it is invalid. Raises: NewerFormat."""
     head = _checked_sector(data, _SEGMENT_MAGIC)
     if head is None:
         return None
@@ -163,7 +163,7 @@ def find_records(data: bytes, seed: int) -> Iterator[RecordHead]:
         at = data.find(RECORD_MAGIC, at + 1)
 
 
-def encode_vote(vote: Vote, incarnation: str) -> bytes:
+def encode_vote(vote: StoredVote, incarnation: str) -> bytes:
     name = b"" if vote.voted_for is None else vote.voted_for.encode()
     name_bytes = -1 if vote.voted_for is None else len(name)
     body = (
@@ -172,10 +172,10 @@ def encode_vote(vote: Vote, incarnation: str) -> bytes:
     return body + _CRC.pack(crc32(body))
 
 
-def parse_vote(data: bytes, incarnation: str) -> Vote | None:
+def parse_vote(data: bytes, incarnation: str) -> StoredVote | None:
     """Parse a vote, or return None if it is invalid or of another incarnation.
 
-    Raises: MadeByNewer.
+    Raises: NewerFormat.
     """
     if len(data) < _VOTE.size + _CRC.size:
         return None
@@ -191,10 +191,10 @@ def parse_vote(data: bytes, incarnation: str) -> Vote | None:
     name = body[_VOTE.size :]
     if len(name) != max(name_bytes, 0):
         return None
-    return Vote(term=term, voted_for=None if name_bytes < 0 else name.decode())
+    return StoredVote(term=term, voted_for=None if name_bytes < 0 else name.decode())
 
 
-def encode_progress(progress: Progress, incarnation: str) -> bytes:
+def encode_progress(progress: ProgressHint, incarnation: str) -> bytes:
     """Encode the hint as one sector. After a crash it is new, old, or invalid and ignored."""
     body = _PROGRESS.pack(
         _PROGRESS_MAGIC,
@@ -207,15 +207,17 @@ def encode_progress(progress: Progress, incarnation: str) -> bytes:
     return _padded(body)
 
 
-def parse_progress(data: bytes, incarnation: str) -> Progress | None:
-    """Parse the hint, or return None if it is invalid. Raises: MadeByNewer."""
+def parse_progress(data: bytes, incarnation: str) -> ProgressHint | None:
+    """Parse the hint, or return None if it is invalid. Raises: NewerFormat."""
     body = _checked_sector(data, _PROGRESS_MAGIC)
     if body is None:
         return None
     _, _, owner, commit_index, segment_id, durable_offset = _PROGRESS.unpack_from(body)
     if owner != incarnation.encode():
         return None
-    return Progress(commit_index=commit_index, segment_id=segment_id, durable_offset=durable_offset)
+    return ProgressHint(
+        commit_index=commit_index, segment_id=segment_id, durable_offset=durable_offset
+    )
 
 
 def _padded(body: bytes) -> bytes:

@@ -19,13 +19,13 @@ from sos.base.limits import (
     JOURNAL_SEGMENT_BYTES,
     MIB,
 )
-from sos.host.disk import Disk, File
+from sos.host.disk_interface import Disk, File
 from sos.raft.log.format import (
     RECORD_PAYLOAD_BYTES_MAX,
     SECTOR_BYTES,
     Entry,
-    Progress,
-    Vote,
+    ProgressHint,
+    StoredVote,
     encode_progress,
     parse_progress,
 )
@@ -49,7 +49,7 @@ class FileJournal:
         incarnation: str,
         store: SegmentStore,
         vote: VoteFile,
-        progress: Progress | None,
+        progress: ProgressHint | None,
         progress_file: File,
         recovered: Recovered,
         kept_bytes_min: int,
@@ -203,7 +203,7 @@ class FileJournal:
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
         """Save the term and vote durably. Raises: FatalStop."""
-        vote = Vote(term=term, voted_for=votedForNodeId)
+        vote = StoredVote(term=term, voted_for=votedForNodeId)
         if vote == self._vote.vote:
             return
         assert term >= self._vote.vote.term, "the term never goes back"
@@ -234,7 +234,7 @@ class FileJournal:
             or self._commit_index >= store.stop
         ):
             return
-        progress = Progress(
+        progress = ProgressHint(
             commit_index=self._commit_index,
             segment_id=segment.segment_id,
             durable_offset=segment.used_bytes,
@@ -383,7 +383,7 @@ def open_journal(
             for segment in log.chain.segments:
                 on_failure.callback(segment.file.close)
             if vote is None and may_lack_vote:
-                last = Vote(term=max(log.positions.terms[-1:], default=0), voted_for=None)
+                last = StoredVote(term=max(log.positions.terms[-1:], default=0), voted_for=None)
                 vote = VoteFile(disk, directory, incarnation=incarnation, vote=last)
             if vote is None and not log.chain.segments:
                 vote = VoteFile.create(disk, directory, incarnation=incarnation)
@@ -414,7 +414,9 @@ def open_journal(
     )
 
 
-def _open_progress(disk: Disk, directory: str, incarnation: str) -> tuple[Progress | None, File]:
+def _open_progress(
+    disk: Disk, directory: str, incarnation: str
+) -> tuple[ProgressHint | None, File]:
     path = os.path.join(directory, PROGRESS_NAME)
     if not disk.exists(path):
         return None, disk.create(path)
@@ -423,7 +425,7 @@ def _open_progress(disk: Disk, directory: str, incarnation: str) -> tuple[Progre
 
 
 def _checked(
-    directory: str, vote: VoteFile | None, log: LoadedLog, progress: Progress | None
+    directory: str, vote: VoteFile | None, log: LoadedLog, progress: ProgressHint | None
 ) -> VoteFile:
     """Check that the vote, log and progress hint agree. A mismatch means that data was lost."""
     segments, terms = log.chain.segments, log.positions.terms

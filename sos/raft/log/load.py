@@ -13,12 +13,13 @@ from array import array
 from dataclasses import dataclass, field
 from typing import Final
 
-from sos.base.errors import EXIT_DISK, REJOIN_ADVICE, FatalStop, JournalDamaged
-from sos.host.disk import Disk, File
+from sos.base.advice import REJOIN_ADVICE
+from sos.base.errors import EXIT_DISK, FatalStop, JournalDamaged
+from sos.host.disk_interface import Disk, File
 from sos.raft.log.format import (
     HEADER_BYTES,
     RECORD_BYTES,
-    Progress,
+    ProgressHint,
     SegmentHeader,
     claimed_record_bytes,
     find_records,
@@ -145,7 +146,7 @@ def stopped(directory: str, what: str, error: OSError) -> FatalStop:
 
 
 def load_log(
-    disk: Disk, directory: str, *, incarnation: str, progress: Progress | None
+    disk: Disk, directory: str, *, incarnation: str, progress: ProgressHint | None
 ) -> LoadedLog:
     """Load the log and repair it after a crash. Every entry is durable on return.
 
@@ -199,7 +200,7 @@ def _load_segments(
     directory: str,
     headers: list[SegmentHeader],
     log: LoadedLog,
-    progress: Progress | None,
+    progress: ProgressHint | None,
 ) -> None:
     stops = _stops(headers)
     positions = log.positions
@@ -275,7 +276,7 @@ def _finish_tail(
     segment: Segment,
     durable: int,
     log: LoadedLog,
-    progress: Progress | None,
+    progress: ProgressHint | None,
 ) -> Recovered:
     """Classify the bytes after the last record, and make the records before them durable."""
     end = segment.used_bytes

@@ -14,8 +14,8 @@ from typing import Final
 
 from sos.base import failpoints
 from sos.base.errors import EXIT_DISK, DiskFull, FatalStop, is_shortage
-from sos.host.disk import Disk
-from sos.raft.log.format import Vote, encode_vote, parse_vote
+from sos.host.disk_interface import Disk
+from sos.raft.log.format import StoredVote, encode_vote, parse_vote
 from sos.raft.log.load import TEMPORARY_SUFFIX, damaged, stopped
 
 VOTE_NAME: Final = "vote"
@@ -26,7 +26,7 @@ _SPARE_BYTES: Final = 4096  # One block on every common file system. A vote is m
 class VoteFile:
     """The vote file of one incarnation. It always exists, so a missing file means corruption."""
 
-    def __init__(self, disk: Disk, directory: str, *, incarnation: str, vote: Vote) -> None:
+    def __init__(self, disk: Disk, directory: str, *, incarnation: str, vote: StoredVote) -> None:
         self._disk = disk
         self._directory = directory
         self._spares = [os.path.join(directory, name) for name in SPARE_NAMES]
@@ -52,11 +52,13 @@ class VoteFile:
     @classmethod
     def create(cls, disk: Disk, directory: str, *, incarnation: str) -> VoteFile:
         """Durably create the file with term 0 and no vote. Raises: FatalStop."""
-        made = cls(disk, directory, incarnation=incarnation, vote=Vote(term=0, voted_for=None))
+        made = cls(
+            disk, directory, incarnation=incarnation, vote=StoredVote(term=0, voted_for=None)
+        )
         made.save(made.vote)
         return made
 
-    def save(self, vote: Vote) -> None:
+    def save(self, vote: StoredVote) -> None:
         """Replace the vote durably. Raises: FatalStop."""
         if self._failed:
             raise FatalStop(f"vote in {self._directory} failed before", exit_code=EXIT_DISK)
@@ -68,7 +70,7 @@ class VoteFile:
         self.keep_spares()
         self._failed = False
 
-    def _replace(self, vote: Vote) -> None:
+    def _replace(self, vote: StoredVote) -> None:
         failpoints.hit("vote.before_save")
         path = os.path.join(self._directory, VOTE_NAME)
         data = encode_vote(vote, self._incarnation)

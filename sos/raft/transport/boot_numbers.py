@@ -15,7 +15,7 @@ from sos.base.errors import EXIT_DISK, DiskFull, FatalStop
 from sos.base.features import check_version
 from sos.base.telemetry import log
 from sos.host.atomic_file import decode_document, encode_document, read_file, write_file
-from sos.host.disk import Disk
+from sos.host.disk_interface import Disk
 from sos.raft.api import NodeId
 
 BOOTS_NAME: Final = "peers"
@@ -72,7 +72,7 @@ class PeerBoots:
         self._boots = boots
 
 
-def forget_starts(disk: Disk, directory: str) -> None:
+def reset_boot_numbers(disk: Disk, directory: str) -> None:
     """Reset all boot numbers to 0 but keep the peer ids. Raises: FatalStop.
 
     A new incarnation does this, and so does `sos recover`, which accepts the survivors in their
@@ -87,7 +87,7 @@ def encode_boots(boots: Mapping[NodeId, int]) -> bytes:
 
 
 def decode_boots(data: bytes) -> dict[NodeId, int] | None:
-    """Decode the numbers, or return None if the bytes are corrupt. Raises: MadeByNewer."""
+    """Decode the numbers, or return None if the bytes are corrupt. Raises: NewerFormat."""
     document = decode_document(data)
     if document is None:
         return None

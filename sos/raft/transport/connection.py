@@ -54,11 +54,11 @@ class Stage(Enum):
 class ConnectionOwner(Protocol):
     """Makes the decisions for a connection and receives its events, in the loop's thread."""
 
-    def own_claim(self, connection: Connection) -> Claim | None:
+    def own_claim(self, connection: NodeConnection) -> Claim | None:
         """Return the claim to send, or None if a better connection exists or is about to open."""
         ...
 
-    def check_claim(self, connection: Connection, claim: Claim) -> Refusal | None:
+    def check_claim(self, connection: NodeConnection, claim: Claim) -> Refusal | None:
         """Return the reason to refuse a peer that has proved the cluster key, or None to accept."""
         ...
 
@@ -66,15 +66,15 @@ class ConnectionOwner(Protocol):
         """Interpret the peer's refusal."""
         ...
 
-    def opened(self, connection: Connection) -> None:
+    def opened(self, connection: NodeConnection) -> None:
         """Called when both sides have accepted. ``connection.peer`` is set."""
         ...
 
-    def received(self, connection: Connection, channel: int, payload: bytes) -> None:
+    def received(self, connection: NodeConnection, channel: int, payload: bytes) -> None:
         """Called with each verified frame except pings."""
         ...
 
-    def closed(self, connection: Connection) -> None:
+    def closed(self, connection: NodeConnection) -> None:
         """Called once when the connection ends. ``connection.ended`` has the reason."""
         ...
 
@@ -100,7 +100,7 @@ class Ended:
         return self.is_intended or self.refusal in HARMLESS
 
 
-class Connection(asyncio.BufferedProtocol):
+class NodeConnection(asyncio.BufferedProtocol):
     """A connection to a peer. ``wanted`` is the dialed name, or None on the accepting side."""
 
     def __init__(

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from sos.base.limits import PEER_PING_S
-from sos.net.connection_limits import giving_way, places
+from sos.net.connection_limits import choose_evictions, connection_limit
 from sos.raft.api import NodeId
-from sos.raft.transport.connection import Connection, Ended, Stage
+from sos.raft.transport.connection import Ended, NodeConnection, Stage
 from sos.raft.transport.frames import CHANNEL_PING
 from sos.raft.transport.handshake import Claim
 from sos.raft.transport.identity_rules import LiveLink
@@ -19,7 +19,7 @@ SWEEP_S: Final = PEER_PING_S / 2
 _UNAUTHENTICATED_SHARE: Final = 8
 
 
-def _host_of(connection: Connection) -> str:
+def _host_of(connection: NodeConnection) -> str:
     return connection.remote.rpartition(":")[0]
 
 
@@ -30,15 +30,15 @@ class ConnectionTable:
     """
 
     def __init__(self, settings: TransportSettings) -> None:
-        self.links: dict[NodeId, Connection] = {}  # The open connections.
-        self.pending: dict[Connection, None] = {}  # The handshakes in progress, oldest first.
+        self.links: dict[NodeId, NodeConnection] = {}  # The open connections.
+        self.pending: dict[NodeConnection, None] = {}  # The handshakes in progress, oldest first.
         self._settings = settings
         # The pending connections on which this node has sent its claim, by peer name.
-        self._accepted: dict[str, Connection] = {}
-        self._dialed: dict[str, Connection] = {}
+        self._accepted: dict[str, NodeConnection] = {}
+        self._dialed: dict[str, NodeConnection] = {}
         self._numbers: dict[str, int] = {}  # The highest connection number for each name.
 
-    def link_to(self, name: str) -> Connection | None:
+    def link_to(self, name: str) -> NodeConnection | None:
         """Return the open connection to any incarnation of ``name``."""
         for peer, link in self.links.items():
             if peer.partition("@")[0] == name:
@@ -49,7 +49,7 @@ class ConnectionTable:
         """Whether a connection to ``name`` is open, or an incoming one is about to open."""
         return name in self._accepted or self.link_to(name) is not None
 
-    def dial_to(self, name: str) -> Connection | None:
+    def dial_to(self, name: str) -> NodeConnection | None:
         """Return the outgoing handshake with ``name`` in which this node has sent its claim."""
         return self._dialed.get(name)
 
@@ -67,7 +67,7 @@ class ConnectionTable:
             if link.peer is not None
         ]
 
-    def register_claim(self, connection: Connection) -> int | None:
+    def register_claim(self, connection: NodeConnection) -> int | None:
         """Record that this node is sending its claim, and return the connection's number.
 
         Returns None for an outgoing connection to a peer that is already connected.
@@ -89,7 +89,7 @@ class ConnectionTable:
         """Make the next attempt to dial ``name`` use a number above ``number``."""
         self._numbers[name] = max(self._numbers.get(name, 0), number)
 
-    def add_link(self, connection: Connection, claim: Claim) -> None:
+    def add_link(self, connection: NodeConnection, claim: Claim) -> None:
         """Record an opened connection, closing any other to a node of the same name."""
         self.remove_pending(connection)
         for peer, link in tuple(self.links.items()):
@@ -98,7 +98,7 @@ class ConnectionTable:
         self.links[claim.node] = connection
         self.raise_number(claim.name, connection.number)
 
-    def remove_pending(self, connection: Connection) -> str | None:
+    def remove_pending(self, connection: NodeConnection) -> str | None:
         """Remove a handshake that has ended.
 
         Returns the peer's name if ``is_connected`` counted the connection but it never opened.
@@ -121,8 +121,10 @@ class ConnectionTable:
     def evict_unauthenticated(self) -> None:
         """Close unauthenticated incoming connections until there is a slot for one more."""
         accepted = [one for one in self.pending if one.wanted is None and one.peer is None]
-        most = places(self._settings.unauthenticated_max, share=_UNAUTHENTICATED_SHARE) - 1
-        for connection in giving_way(accepted, _host_of, most=most):
+        most = (
+            connection_limit(self._settings.unauthenticated_max, share=_UNAUTHENTICATED_SHARE) - 1
+        )
+        for connection in choose_evictions(accepted, _host_of, most=most):
             connection.close(Ended("too many connections without a proof of the cluster key"))
 
     def sweep(self, now: float, *, was_stalled: bool) -> None:

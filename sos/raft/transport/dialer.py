@@ -14,10 +14,10 @@ from typing import Final
 
 from sos.base.clock import IdSource
 from sos.base.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
-from sos.config.loader import parse_address
+from sos.net.address import parse_address
+from sos.net.listener import adopt
 from sos.net.resolver import Resolver, reason_of
-from sos.net.sockets import adopt
-from sos.raft.transport.connection import Connection, Ended
+from sos.raft.transport.connection import Ended, NodeConnection
 
 _DELAY_S_MIN: Final = 0.05
 _DELAY_S_MAX: Final = 1.0
@@ -33,7 +33,7 @@ class Dialer:
         name: str,
         address: str,
         own_name: str,
-        connection: Callable[[str], Connection],
+        connection: Callable[[str], NodeConnection],
         is_connected: Callable[[str], bool],
         failed: Callable[[str, Ended], None],
         ids: IdSource,

@@ -174,7 +174,7 @@ class Refusal:
         return _TEXTS[self.code]
 
     @property
-    def told_text(self) -> str:
+    def text_for_refused(self) -> str:
         """The problem and its remedy from the refused node's point of view."""
         return _TEXTS_FOR_REFUSED.get(self.code, self.text)
 

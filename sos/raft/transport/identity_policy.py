@@ -50,8 +50,8 @@ class IdentityPolicy:
         self.removed: frozenset[NodeId] = frozenset()
         self.is_serving = False
         self.dialed_by: Claim | None = None
-        self.twin_seen_by: set[str] = set()
-        self.outlived_by: dict[NodeId, RefusalCode] = {}
+        self.duplicate_seen_by: set[str] = set()
+        self.superseded_by: dict[NodeId, RefusalCode] = {}
         # When each peer first refused this node as a duplicate.
         self._duplicate_since: dict[str, float] = {}
         self._boots = boots
@@ -119,11 +119,11 @@ class IdentityPolicy:
             else:
                 received = replace(received, code=RefusalCode.OTHER_EPOCH)
         if received.code in _SUPERSEDED and received.detail:
-            self.outlived_by[received.node] = received.code
+            self.superseded_by[received.node] = received.code
         # A refusal from the duplicate itself does not show which process is the original.
         is_from_duplicate = refusal.node == self.identity.node
         return Ended(
-            received.told_text,
+            received.text_for_refused,
             refusal=received.code,
             by_peer=not is_from_duplicate,
             detail=received.detail,
@@ -141,7 +141,7 @@ class IdentityPolicy:
         """
         since = self._duplicate_since.setdefault(name, now)
         if dialed_at - since > PEER_CONFLICT_S_MAX:
-            self.twin_seen_by.add(name)
+            self.duplicate_seen_by.add(name)
 
     def accepted_by(self, name: str) -> None:
         """Forget that peer ``name`` refused this node as a duplicate."""

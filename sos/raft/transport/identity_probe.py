@@ -11,14 +11,16 @@ from collections.abc import Callable
 from typing import Final
 
 from sos.base.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
+from sos.net.listener import adopt
 from sos.net.resolver import Resolved
-from sos.net.sockets import adopt
-from sos.raft.transport.connection import Connection, ConnectionOwner, Ended
+from sos.raft.transport.connection import ConnectionOwner, Ended, NodeConnection
 from sos.raft.transport.dialer import connect
 from sos.raft.transport.handshake import Claim, Refusal, RefusalCode
 
 PROBE_NAME: Final = "?"
-UNTOLD: Final = "a node of release 0.1"  # That release does not send its node id in a refusal.
+UNKNOWN_NODE: Final = (
+    "a node of release 0.1"  # That release does not send its node id in a refusal.
+)
 
 
 class _Probe:
@@ -28,32 +30,32 @@ class _Probe:
         self.node = ""
         self._claim = claim
 
-    def own_claim(self, connection: Connection) -> Claim:
+    def own_claim(self, connection: NodeConnection) -> Claim:
         return self._claim
 
-    def check_claim(self, connection: Connection, claim: Claim) -> Refusal:
+    def check_claim(self, connection: NodeConnection, claim: Claim) -> Refusal:
         return Refusal(code=RefusalCode.OTHER_NAME)
 
     def take_refusal(self, refusal: Refusal) -> Ended:
-        self.node = refusal.node or UNTOLD
+        self.node = refusal.node or UNKNOWN_NODE
         return Ended(refusal.text, is_intended=True)
 
-    def opened(self, connection: Connection) -> None:
+    def opened(self, connection: NodeConnection) -> None:
         """Never called, because every claim is refused."""
 
-    def received(self, connection: Connection, channel: int, payload: bytes) -> None:
+    def received(self, connection: NodeConnection, channel: int, payload: bytes) -> None:
         """Never called, because only open connections carry frames."""
 
-    def closed(self, connection: Connection) -> None:
+    def closed(self, connection: NodeConnection) -> None:
         """Do nothing. The caller waits for ``connection.settled``."""
 
 
-async def who_answers(
-    addresses: Resolved, claim: Claim, new_connection: Callable[[ConnectionOwner], Connection]
+async def probe_identity(
+    addresses: Resolved, claim: Claim, new_connection: Callable[[ConnectionOwner], NodeConnection]
 ) -> str | None:
     """Return the id of the node at the first of ``addresses`` that accepts a connection.
 
-    Returns ``UNTOLD`` if the node does not send its id, "" if it does not prove the cluster key,
+    Returns ``UNKNOWN_NODE`` if the node does not send its id, "" if it does not prove the cluster key,
     and None if no address accepts a connection.
     """
     loop = asyncio.get_running_loop()
@@ -73,6 +75,6 @@ async def who_answers(
         finally:
             connection.close(Ended("the identity probe is finished", is_intended=True))
         if connection.has_untried_key:
-            return await who_answers([(family, address)], claim, new_connection)
+            return await probe_identity([(family, address)], claim, new_connection)
         return probe.node
     return None

@@ -7,8 +7,8 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
 from sos.base.clock import IdSource
-from sos.base.telemetry import Seldom
-from sos.raft.transport.connection import Connection, Ended
+from sos.base.telemetry import RateLimitedLog
+from sos.raft.transport.connection import Ended, NodeConnection
 from sos.raft.transport.dialer import Dialer
 from sos.raft.transport.handshake import ANY_NAME
 from sos.raft.transport.interface import LinkStatus
@@ -17,7 +17,7 @@ from sos.raft.transport.interface import LinkStatus
 @dataclass(slots=True)
 class _Join:
     dialer: Dialer
-    link: Connection | None = None  # The most recent connection.
+    link: NodeConnection | None = None  # The most recent connection.
     name: str = ANY_NAME  # The name of the node that answered before that connection.
     trouble: Ended | None = None
 
@@ -35,11 +35,11 @@ class Joins:
         self,
         *,
         own_name: str,
-        connection: Callable[[str], Connection],
+        connection: Callable[[str], NodeConnection],
         is_connected: Callable[[str], bool],
         knows_cluster: Callable[[], bool],
         ids: IdSource,
-        seldom: Seldom,
+        seldom: RateLimitedLog,
     ) -> None:
         self._own_name = own_name
         self._new_connection = connection
@@ -94,7 +94,7 @@ class Joins:
         )
 
     def _join(self, address: str) -> _Join:
-        def connection(_: str) -> Connection:
+        def connection(_: str) -> NodeConnection:
             # Dial by name once it is known. Two nodes that dial each other need the names to agree
             # on one connection.
             join.name = join.answered

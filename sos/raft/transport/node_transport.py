@@ -22,16 +22,15 @@ from typing import Final
 
 from sos.base.clock import Clock, IdSource
 from sos.base.limits import CLOCK_SKEW_S_MAX
-from sos.base.telemetry import Seldom, log
+from sos.base.telemetry import RateLimitedLog, log
 from sos.config.cluster_key import KeyRing
-from sos.net.listener import Listener
+from sos.net.listener import Listener, adopt
 from sos.net.resolver import Resolved
-from sos.net.sockets import adopt
 from sos.raft.api import NodeId
 from sos.raft.messages import MessageRefused
 from sos.raft.transport import identity_probe
 from sos.raft.transport.boot_numbers import PeerBoots
-from sos.raft.transport.connection import Connection, ConnectionOwner, Ended
+from sos.raft.transport.connection import ConnectionOwner, Ended, NodeConnection
 from sos.raft.transport.connection_table import SWEEP_S, ConnectionTable
 from sos.raft.transport.dialer import Dialer
 from sos.raft.transport.frames import CHANNEL_FORMATION, CHANNEL_RAFT
@@ -94,7 +93,7 @@ class NodeTransport:
         self._raft: RaftHandler | None = None
         self._formation: FormationHandler | None = None
         self._dialers: dict[str, Dialer] = {}
-        self._seldom = Seldom(clock)
+        self._seldom = RateLimitedLog(clock)
         self._joins = Joins(
             own_name=identity.name,
             connection=self._new_connection,
@@ -119,18 +118,18 @@ class NodeTransport:
         return self._policy.dialed_by
 
     @property
-    def twin_seen_by(self) -> set[str]:
+    def duplicate_seen_by(self) -> set[str]:
         """The names of peers that stay connected to another process with this node's identity."""
-        return self._policy.twin_seen_by
+        return self._policy.duplicate_seen_by
 
     @property
-    def outlived_by(self) -> dict[NodeId, RefusalCode]:
+    def superseded_by(self) -> dict[NodeId, RefusalCode]:
         """The peers that serve without this node, with their refusals. The owner resets it."""
-        return self._policy.outlived_by
+        return self._policy.superseded_by
 
-    @outlived_by.setter
-    def outlived_by(self, refusals: dict[NodeId, RefusalCode]) -> None:
-        self._policy.outlived_by = refusals
+    @superseded_by.setter
+    def superseded_by(self, refusals: dict[NodeId, RefusalCode]) -> None:
+        self._policy.superseded_by = refusals
 
     @property
     def is_serving(self) -> bool:
@@ -156,9 +155,9 @@ class NodeTransport:
     def set_formation_handler(self, handler: FormationHandler) -> None:
         """Set the handler, and report the peers that are already connected to it."""
         self._formation = handler
-        self.greet_unformed()
+        self.notify_unformed_peers()
 
-    def greet_unformed(self) -> None:
+    def notify_unformed_peers(self) -> None:
         """Report the formation handler's peers to it again, so that it sends them its new state."""
         for connection in tuple(self.connections.links.values()):
             if (
@@ -238,7 +237,7 @@ class NodeTransport:
             refusal = Refusal(code=RefusalCode.REMOVED)
             self.connections.links[peer].close(Ended(refusal.text, refusal=refusal.code))
 
-    def refuse_older(self, peer: NodeId) -> None:
+    def refuse_rolled_back(self, peer: NodeId) -> None:
         """Permanently refuse the current disk of ``peer``, which has lost acknowledged entries."""
         link = self.connections.links.get(peer)
         if link is not None and link.peer is not None:
@@ -246,7 +245,7 @@ class NodeTransport:
             refusal = Refusal(code=RefusalCode.OLD_BOOT)
             link.close(Ended(refusal.text, refusal=refusal.code))
 
-    def forget_starts(self) -> None:
+    def reset_boot_numbers(self) -> None:
         """Keep only the boot numbers of connected peers, because this node is becoming a member.
 
         The numbers that it recorded as a non-member may predate a recovery.
@@ -284,10 +283,10 @@ class NodeTransport:
         """Return the claims of all connected peers, formed or not."""
         return tuple(link.peer for link in self.connections.links.values() if link.peer is not None)
 
-    async def who_answers(self, addresses: Resolved) -> str | None:
-        """Run ``identity_probe.who_answers``, which does not affect the open connections."""
+    async def probe_identity(self, addresses: Resolved) -> str | None:
+        """Run ``identity_probe.probe_identity``, which does not affect the open connections."""
         new_connection = partial(self._connection_of, wanted=identity_probe.PROBE_NAME)
-        return await identity_probe.who_answers(
+        return await identity_probe.probe_identity(
             addresses, self._policy.claim(0, identity_probe.PROBE_NAME), new_connection
         )
 
@@ -331,11 +330,11 @@ class NodeTransport:
         return self._clock.wall_ms() - self._clock.monotonic() * 1000
 
     # --- calls from connections -------------------------------------------------------------------
-    def own_claim(self, connection: Connection) -> Claim | None:
+    def own_claim(self, connection: NodeConnection) -> Claim | None:
         number = self.connections.register_claim(connection)
         return None if number is None else self._policy.claim(number, connection.wanted or "")
 
-    def check_claim(self, connection: Connection, claim: Claim) -> Refusal | None:
+    def check_claim(self, connection: NodeConnection, claim: Claim) -> Refusal | None:
         assert self._loop is not None
         live = self.connections.live_links(self._loop.time())
         refusal = self._policy.check(claim, wanted=connection.wanted, live=live)
@@ -352,7 +351,7 @@ class NodeTransport:
     def take_refusal(self, refusal: Refusal) -> Ended:
         return self._policy.take_refusal(refusal)
 
-    def opened(self, connection: Connection) -> None:
+    def opened(self, connection: NodeConnection) -> None:
         claim = connection.peer
         assert claim is not None
         self.connections.add_link(connection, claim)
@@ -376,7 +375,7 @@ class NodeTransport:
         elif self._formation is not None:
             self._formation.on_connected(claim)
 
-    def received(self, connection: Connection, channel: int, payload: bytes) -> None:
+    def received(self, connection: NodeConnection, channel: int, payload: bytes) -> None:
         assert connection.peer is not None
         peer = connection.peer.node
         try:
@@ -392,7 +391,7 @@ class NodeTransport:
             self.refused_frames += 1
             connection.close(Ended(f"it sent an invalid message: {error}"))
 
-    def closed(self, connection: Connection) -> None:
+    def closed(self, connection: NodeConnection) -> None:
         if (name := self.connections.remove_pending(connection)) is not None:
             self._wake_dialers(name)
         ended = connection.ended
@@ -410,7 +409,7 @@ class NodeTransport:
         if connection.wanted is not None and ended.refusal is RefusalCode.STALE_CONNECTION:
             self.connections.raise_number(connection.wanted, ended.detail)
 
-    def _on_link_lost(self, connection: Connection, claim: Claim, ended: Ended) -> None:
+    def _on_link_lost(self, connection: NodeConnection, claim: Claim, ended: Ended) -> None:
         del self.connections.links[claim.node]
         if ended.wrong_frame:
             self.refused_frames += 1
@@ -432,13 +431,13 @@ class NodeTransport:
         self._joins.lost()
 
     # --- accepting and dialing --------------------------------------------------------------------
-    def _new_connection(self, wanted: str | None) -> Connection:
+    def _new_connection(self, wanted: str | None) -> NodeConnection:
         connection = self._connection_of(self, wanted)
         self.connections.pending[connection] = None
         return connection
 
-    def _connection_of(self, owner: ConnectionOwner, wanted: str | None) -> Connection:
-        return Connection(
+    def _connection_of(self, owner: ConnectionOwner, wanted: str | None) -> NodeConnection:
+        return NodeConnection(
             owner,
             keys=self._keys,
             nonce=self._ids.random_bytes(NONCE_BYTES - len(NONCE_END)) + NONCE_END,
@@ -480,7 +479,7 @@ class NodeTransport:
         is_forming = self.identity.cluster_id is None
         return is_forming and trouble is not None and trouble.refusal is RefusalCode.OTHER_KEY
 
-    def _note_refused(self, connection: Connection, ended: Ended) -> None:
+    def _note_refused(self, connection: NodeConnection, ended: Ended) -> None:
         """Record an incoming connection that either side refused."""
         if ended.refusal is None or ended.is_ordinary:
             return

@@ -40,15 +40,15 @@ _GRANTS_MAX: Final = 100  # S3 User Guide, ACL overview
 
 # A grantee is an account's canonical id, or one of the following.
 _GROUPS: Final = "http://acs.amazonaws.com/groups/"
-EVERYBODY: Final = f"{_GROUPS}global/AllUsers"
-SIGNED: Final = f"{_GROUPS}global/AuthenticatedUsers"  # any account
+ALL_USERS: Final = f"{_GROUPS}global/AllUsers"
+AUTHENTICATED_USERS: Final = f"{_GROUPS}global/AuthenticatedUsers"  # any account
 _LOG_DELIVERY: Final = f"{_GROUPS}s3/LogDelivery"  # matches nobody: SOS has no log delivery
 # Stands for the bucket's owner in the canned ACL of an object that another account owns.
 BUCKET_OWNER: Final = "bucket owner"
-_GROUP_URIS: Final = frozenset({EVERYBODY, SIGNED, _LOG_DELIVERY})
+_GROUP_URIS: Final = frozenset({ALL_USERS, AUTHENTICATED_USERS, _LOG_DELIVERY})
 
 
-class Permission(Enum):
+class AclPermission(Enum):
     """A permission that an ACL can grant (S3 User Guide, ACL overview)."""
 
     READ = "READ"
@@ -58,27 +58,27 @@ class Permission(Enum):
     FULL_CONTROL = "FULL_CONTROL"
 
 
-class Grant(NamedTuple):
+class AclGrant(NamedTuple):
     """One ACL entry. ``grantee`` is a canonical id, a group URI or ``BUCKET_OWNER``."""
 
     grantee: str
-    permission: Permission
+    permission: AclPermission
 
 
 # The grants that each canned ACL adds to the owner's full control.
-CANNED: Final[dict[str, tuple[Grant, ...]]] = {
+CANNED: Final[dict[str, tuple[AclGrant, ...]]] = {
     PRIVATE: (),
-    "public-read": (Grant(EVERYBODY, Permission.READ),),
+    "public-read": (AclGrant(ALL_USERS, AclPermission.READ),),
     "public-read-write": (
-        Grant(EVERYBODY, Permission.READ),
-        Grant(EVERYBODY, Permission.WRITE),
+        AclGrant(ALL_USERS, AclPermission.READ),
+        AclGrant(ALL_USERS, AclPermission.WRITE),
     ),
-    "authenticated-read": (Grant(SIGNED, Permission.READ),),
-    "bucket-owner-read": (Grant(BUCKET_OWNER, Permission.READ),),
-    "bucket-owner-full-control": (Grant(BUCKET_OWNER, Permission.FULL_CONTROL),),
+    "authenticated-read": (AclGrant(AUTHENTICATED_USERS, AclPermission.READ),),
+    "bucket-owner-read": (AclGrant(BUCKET_OWNER, AclPermission.READ),),
+    "bucket-owner-full-control": (AclGrant(BUCKET_OWNER, AclPermission.FULL_CONTROL),),
     "log-delivery-write": (
-        Grant(_LOG_DELIVERY, Permission.WRITE),
-        Grant(_LOG_DELIVERY, Permission.READ_ACP),
+        AclGrant(_LOG_DELIVERY, AclPermission.WRITE),
+        AclGrant(_LOG_DELIVERY, AclPermission.READ_ACP),
     ),
 }
 _UNSUPPORTED_CANNED: Final = frozenset({"aws-exec-read"})
@@ -86,36 +86,36 @@ _UNSUPPORTED_CANNED: Final = frozenset({"aws-exec-read"})
 # with ACLs disabled.
 NO_OP_ACLS: Final = frozenset({"", PRIVATE, "bucket-owner-full-control"})
 # These ACLs grant nothing to anyone but the bucket's owner.
-OF_BUCKET_OWNER: Final = NO_OP_ACLS | {"bucket-owner-read"}
+OWNER_ONLY_ACLS: Final = NO_OP_ACLS | {"bucket-owner-read"}
 
 # The actions that each permission allows on a bucket and on an object (S3 User Guide, ACL
 # overview).
-_BUCKET_ACTIONS: Final[dict[Permission, frozenset[str]]] = {
-    Permission.READ: frozenset(
+_BUCKET_ACTIONS: Final[dict[AclPermission, frozenset[str]]] = {
+    AclPermission.READ: frozenset(
         {"s3:listbucket", "s3:listbucketversions", "s3:listbucketmultipartuploads"}
     ),
-    Permission.WRITE: frozenset({"s3:putobject", "s3:deleteobject"}),
-    Permission.READ_ACP: frozenset({"s3:getbucketacl"}),
-    Permission.WRITE_ACP: frozenset({"s3:putbucketacl"}),
+    AclPermission.WRITE: frozenset({"s3:putobject", "s3:deleteobject"}),
+    AclPermission.READ_ACP: frozenset({"s3:getbucketacl"}),
+    AclPermission.WRITE_ACP: frozenset({"s3:putbucketacl"}),
 }
-_OBJECT_ACTIONS: Final[dict[Permission, frozenset[str]]] = {
-    Permission.READ: frozenset({"s3:getobject", "s3:getobjectversion"}),
-    Permission.READ_ACP: frozenset({"s3:getobjectacl", "s3:getobjectversionacl"}),
-    Permission.WRITE_ACP: frozenset({"s3:putobjectacl", "s3:putobjectversionacl"}),
+_OBJECT_ACTIONS: Final[dict[AclPermission, frozenset[str]]] = {
+    AclPermission.READ: frozenset({"s3:getobject", "s3:getobjectversion"}),
+    AclPermission.READ_ACP: frozenset({"s3:getobjectacl", "s3:getobjectversionacl"}),
+    AclPermission.WRITE_ACP: frozenset({"s3:putobjectacl", "s3:putobjectversionacl"}),
 }
 
 
 @lru_cache(maxsize=1024)
-def _grants_of(acl: str) -> tuple[Grant, ...]:
+def _grants_of(acl: str) -> tuple[AclGrant, ...]:
     """Return the grants of a stored ACL. For a canned ACL, the owner's grant is left out."""
     canned = CANNED.get(acl or PRIVATE)
     if canned is not None:
         return canned
     pairs = [each.partition("=") for each in acl.split(",") if each]
-    return tuple([Grant(grantee, Permission(permission)) for permission, _, grantee in pairs])
+    return tuple([AclGrant(grantee, AclPermission(permission)) for permission, _, grantee in pairs])
 
 
-def _stored(grants: Iterable[Grant]) -> str:
+def _stored(grants: Iterable[AclGrant]) -> str:
     """Serialize ``grants`` without duplicates. A final comma distinguishes this from a canned
     name.
     """
@@ -129,7 +129,7 @@ def acl_allows(acl: str, action: str, grantees: frozenset[str], *, of_object: bo
     for grantee, permission in _grants_of(acl):
         if grantee not in grantees:
             continue
-        if permission is Permission.FULL_CONTROL:
+        if permission is AclPermission.FULL_CONTROL:
             if any(action in actions for actions in table.values()):
                 return True
         elif action in table.get(permission, ()):
@@ -139,7 +139,7 @@ def acl_allows(acl: str, action: str, grantees: frozenset[str], *, of_object: bo
 
 def is_public(acl: str) -> bool:
     """Whether ``acl`` grants anything to all users or to all authenticated users."""
-    return any(grantee in (EVERYBODY, SIGNED) for grantee, _ in _grants_of(acl))
+    return any(grantee in (ALL_USERS, AUTHENTICATED_USERS) for grantee, _ in _grants_of(acl))
 
 
 def grants_nothing_but_to(grantees: Collection[str], acl: str) -> bool:
@@ -165,7 +165,7 @@ def simplified(acl: str, *, owner_id: str, bucket_owner_id: str) -> str:
     return acl
 
 
-def _listed(acl: str, owner_id: str, bucket_owner_id: str) -> Iterable[Grant]:
+def _listed(acl: str, owner_id: str, bucket_owner_id: str) -> Iterable[AclGrant]:
     """Return the grants as a client sees them.
 
     For a canned ACL the owner comes first, and is not repeated if it also owns the bucket.
@@ -173,22 +173,22 @@ def _listed(acl: str, owner_id: str, bucket_owner_id: str) -> Iterable[Grant]:
     grants = _grants_of(acl)
     if acl and acl not in CANNED:
         return grants
-    seen = [Grant(owner_id, Permission.FULL_CONTROL)]
+    seen = [AclGrant(owner_id, AclPermission.FULL_CONTROL)]
     for grantee, permission in grants:
         if grantee != BUCKET_OWNER:
-            seen.append(Grant(grantee, permission))
+            seen.append(AclGrant(grantee, permission))
         elif bucket_owner_id != owner_id:
-            seen.append(Grant(bucket_owner_id, permission))
+            seen.append(AclGrant(bucket_owner_id, permission))
     return seen
 
 
 # --- headers --------------------------------------------------------------------------------------
 _GRANT_HEADERS: Final = {
-    "x-amz-grant-full-control": Permission.FULL_CONTROL,
-    "x-amz-grant-read": Permission.READ,
-    "x-amz-grant-read-acp": Permission.READ_ACP,
-    "x-amz-grant-write": Permission.WRITE,
-    "x-amz-grant-write-acp": Permission.WRITE_ACP,
+    "x-amz-grant-full-control": AclPermission.FULL_CONTROL,
+    "x-amz-grant-read": AclPermission.READ,
+    "x-amz-grant-read-acp": AclPermission.READ_ACP,
+    "x-amz-grant-write": AclPermission.WRITE,
+    "x-amz-grant-write-acp": AclPermission.WRITE_ACP,
 }
 GRANT_HEADERS: Final = frozenset(_GRANT_HEADERS)
 _GRANTED: Final = re.compile(r'\s*(id|uri|emailAddress)\s*=\s*"?([^",]*)"?\s*', re.IGNORECASE)
@@ -207,7 +207,7 @@ def parse_acl(headers: Mapping[str, str]) -> str:
     if acl is not None:
         raise InvalidRequest(message="Specifying both Canned ACLs and Header Grants is not allowed")
     grants = [
-        Grant(_parse_granted(name, text), permission)
+        AclGrant(_parse_granted(name, text), permission)
         for name, permission in _GRANT_HEADERS.items()
         if name in headers
         for text in headers[name].split(",")
@@ -285,9 +285,9 @@ def parse_acl_document(data: bytes, *, owner_id: str, bucket_owner_id: str) -> s
     return simplified(_stored(grants), owner_id=owner_id, bucket_owner_id=bucket_owner_id)
 
 
-def _parse_grant(node: XmlNode) -> Grant:
+def _parse_grant(node: XmlNode) -> AclGrant:
     fields = {local_name(child): child for child in node}
-    return Grant(_parse_grantee(fields["Grantee"]), Permission(fields["Permission"].text))
+    return AclGrant(_parse_grantee(fields["Grantee"]), AclPermission(fields["Permission"].text))
 
 
 def _parse_grantee(node: XmlNode) -> str:
@@ -309,7 +309,7 @@ def render_acl(acl: str, *, owner_id: str, bucket_owner_id: str) -> bytes:
     return document("AccessControlPolicy", render_owner(owner_id), content)
 
 
-def _render_grant(grantee: str, permission: Permission) -> str:
+def _render_grant(grantee: str, permission: AclPermission) -> str:
     is_group = grantee.startswith(_GROUPS)
     kind = "Group" if is_group else "CanonicalUser"
     name = element("URI" if is_group else "ID", grantee)

@@ -19,7 +19,7 @@ BUCKET: Final = "bucket"
 OBJECT: Final = "object"
 
 
-class Want(NamedTuple):
+class Permission(NamedTuple):
     """A required permission: one action on a bucket or, if ``key`` is set, on an object.
 
     ``version_id`` is as the client sent it, or None for the current version.
@@ -39,7 +39,9 @@ PUT_TAGGING: Final = "s3:putobjecttagging"
 DELETE: Final = "s3:deleteobject"
 BYPASS: Final = "s3:bypassgovernanceretention"
 # A policy cannot deny these to the bucket owner, who must be able to correct a wrong policy.
-OF_POLICY: Final = frozenset({"s3:getbucketpolicy", "s3:putbucketpolicy", "s3:deletebucketpolicy"})
+POLICY_ACTIONS: Final = frozenset(
+    {"s3:getbucketpolicy", "s3:putbucketpolicy", "s3:deletebucketpolicy"}
+)
 
 # A policy may name these actions, but no request ever requires them.
 _UNUSED: Final = {
@@ -65,7 +67,7 @@ ACTIONS: Final[dict[str, str]] = {
 }
 
 
-def wants_of(operation: ops.Operation) -> tuple[Want, ...]:
+def required_permissions(operation: ops.Operation) -> tuple[Permission, ...]:
     """Return the permissions that ``operation`` requires in its own bucket.
 
     These are the declared actions, and one more for each optional feature that the request uses.
@@ -76,55 +78,55 @@ def wants_of(operation: ops.Operation) -> tuple[Want, ...]:
         return ()
     bucket = operation.bucket
     if not isinstance(operation, ops.ObjectOperation):
-        return tuple([Want(action, bucket) for action in declaration.actions])
+        return tuple([Permission(action, bucket) for action in declaration.actions])
     key = operation.key
     version_id: str | None = getattr(operation, "version_id", None)
     actions = declaration.actions
     if version_id is not None:  # s3:GetObject, for example, does not cover old versions
         actions = declaration.version_actions or actions
-    required = [Want(action, bucket, key, version_id) for action in actions]
+    required = [Permission(action, bucket, key, version_id) for action in actions]
     if getattr(operation, "bypasses", False):
-        required.append(Want(BYPASS, bucket, key, version_id))
+        required.append(Permission(BYPASS, bucket, key, version_id))
     if isinstance(operation, ops.DeleteObject):
         required += _for_etag(bucket, key, operation.condition.if_match)
     if getattr(operation, "tags", None):
-        required.append(Want(PUT_TAGGING, bucket, key))
+        required.append(Permission(PUT_TAGGING, bucket, key))
     lock: ObjectLock | None = getattr(operation, "lock", None)
     if lock is not None and lock.mode is not None:
-        required.append(Want("s3:putobjectretention", bucket, key))
+        required.append(Permission("s3:putobjectretention", bucket, key))
     if lock is not None and lock.legal_hold is not None:
-        required.append(Want("s3:putobjectlegalhold", bucket, key))
+        required.append(Permission("s3:putobjectlegalhold", bucket, key))
     return tuple(required)
 
 
-def wants_of_entry(operation: ops.DeleteObjects, entry: DeleteEntry) -> tuple[Want, ...]:
+def entry_permissions(operation: ops.DeleteObjects, entry: DeleteEntry) -> tuple[Permission, ...]:
     """Return the permissions for one key of a DeleteObjects: those of a DeleteObject."""
     bucket, key, version_id = operation.bucket, entry.key, entry.version_id
     action = DELETE if version_id is None else "s3:deleteobjectversion"
-    required = [Want(action, bucket, key, version_id)]
+    required = [Permission(action, bucket, key, version_id)]
     if operation.bypasses:
-        required.append(Want(BYPASS, bucket, key, version_id))
+        required.append(Permission(BYPASS, bucket, key, version_id))
     return (*required, *_for_etag(bucket, key, entry.etag))
 
 
-def _for_etag(bucket: str, key: str, etag: str | None) -> tuple[Want, ...]:
+def _for_etag(bucket: str, key: str, etag: str | None) -> tuple[Permission, ...]:
     """Require read access for a delete that is conditional on ``etag``.
 
     The outcome reveals the object's ETag (S3 User Guide, conditional deletes).
     """
-    return () if etag in (None, "*") else (Want(GET, bucket, key),)
+    return () if etag in (None, "*") else (Permission(GET, bucket, key),)
 
 
-def source_want(operation: ops.Operation) -> Want | None:
+def source_permission(operation: ops.Operation) -> Permission | None:
     """Return the permission to read the source of a copy, or None for any other operation."""
     if not isinstance(operation, ops.CopyObject | ops.UploadPartCopy):
         return None
     source = operation.source
     action = GET if source.version_id is None else "s3:getobjectversion"
-    return Want(action, source.bucket, source.key, source.version_id)
+    return Permission(action, source.bucket, source.key, source.version_id)
 
 
-def source_tags_want(operation: ops.BucketOperation) -> Want | None:
+def source_tags_permission(operation: ops.BucketOperation) -> Permission | None:
     """Return the permission that a copy also requires if its source has tags.
 
     The result is None if the operation does not copy tags (S3 API, CopyObject).
@@ -133,4 +135,4 @@ def source_tags_want(operation: ops.BucketOperation) -> Want | None:
         return None
     source = operation.source
     kind = "" if source.version_id is None else "version"
-    return Want(f"s3:getobject{kind}tagging", source.bucket, source.key, source.version_id)
+    return Permission(f"s3:getobject{kind}tagging", source.bucket, source.key, source.version_id)

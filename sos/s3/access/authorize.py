@@ -33,20 +33,19 @@ from sos.s3.access.actions import (
     PUT,
     PUT_ACL,
     PUT_TAGGING,
-    Want,
-    source_tags_want,
-    source_want,
-    wants_of,
-    wants_of_entry,
+    Permission,
+    entry_permissions,
+    required_permissions,
+    source_permission,
+    source_tags_permission,
 )
 from sos.s3.access.fencing import FencingToken, with_token
 from sos.s3.access.limited_keys import allows_key
 from sos.s3.access.permissions import (
     CONTENT_ACTIONS,
-    Asker,
     BucketRules,
     Grant,
-    asker,
+    Principal,
     check_acl,
     denial_error,
     find_grant,
@@ -54,6 +53,7 @@ from sos.s3.access.permissions import (
     may,
     may_list_key,
     owner_of,
+    principal_of,
     stored_acl,
 )
 from sos.s3.access.policy_context import (
@@ -85,7 +85,7 @@ if TYPE_CHECKING:
     from sos.service.lookups import Lookups
 
 _NO_CONTEXT: Final[dict[str, str]] = {}
-Check = Callable[[Asker, BucketRules], None]  # raises NotAllowed
+Check = Callable[[Principal, BucketRules], None]  # raises NotAllowed
 
 
 class SourceAccess(Enum):
@@ -214,7 +214,7 @@ class RequestAuthorization:
             acl=self._new_object_acl,
             # An ACL's WRITE grant does not cover the existing objects of other accounts (S3 User
             # Guide, ACL overview).
-            spares_others=self._grant is Grant.ACL,
+            own_objects_only=self._grant is Grant.ACL,
             seen_index=self._seen_index,
             seen_source=self._seen_source,
         )
@@ -229,7 +229,7 @@ class RequestAuthorization:
     # --- called by handlers -----------------------------------------------------------------------
     def source_access(self, view: View, lookups: Lookups) -> SourceAccess:
         """Authorize only the source of a copy, and report whether it exists in ``view``."""
-        permission = source_want(self._operation)
+        permission = source_permission(self._operation)
         assert permission is not None
         bucket = lookups.bucket(view, permission.bucket)
         if bucket is None:
@@ -259,11 +259,11 @@ class RequestAuthorization:
         context = with_entry(self._context_for(rules), entry)
         grants = [
             find_grant(principal, rules, permission, with_version(context, permission))
-            for permission in wants_of_entry(self._operation, entry)
+            for permission in entry_permissions(self._operation, entry)
         ]
         if None in grants:
             return None
-        return replace(entry, spares_others=True) if grants[0] is Grant.ACL else entry
+        return replace(entry, own_objects_only=True) if grants[0] is Grant.ACL else entry
 
     def may_disclose(self, action: str, record: ObjectRecord) -> bool:
         """Whether the response may include data about ``record`` that requires ``action``."""
@@ -271,7 +271,7 @@ class RequestAuthorization:
             return True
         assert isinstance(self._operation, ops.ReadOperation)
         key, version_id = self._operation.key, self._operation.version_id
-        permission = Want(action, self.bucket, key, version_id)
+        permission = Permission(action, self.bucket, key, version_id)
         context = with_version(self._context_for(self._rules), permission)
         if has_existing_tag_keys(permission):
             context = {**context, **context_of_object(record.tags)}
@@ -311,11 +311,11 @@ class RequestAuthorization:
         rules = self._shared.rules.of(view, bucket)
         self._owner, self._epoch, self._rules = bucket.owner, bucket.access_epoch, rules
         self._copied_tags = self._authorize_source(view, lookups)
-        for permission in wants_of(self._operation):
+        for permission in required_permissions(self._operation):
             self._check_permission(view, bucket, permission)
         if self._copied_tags and isinstance(self._operation, ops.CopyObject):
             self._check_permission(
-                view, bucket, Want(PUT_TAGGING, bucket.name, self._operation.key)
+                view, bucket, Permission(PUT_TAGGING, bucket.name, self._operation.key)
             )
         if isinstance(self._operation, _WithAcl):
             self._authorize_new_acl(view, rules, self._operation)
@@ -333,7 +333,7 @@ class RequestAuthorization:
         """
         acl = operation.acl
         if acl:
-            permission = Want(PUT_ACL, operation.bucket, operation.key)
+            permission = Permission(PUT_ACL, operation.bucket, operation.key)
             context = self._context_for(rules)
             if is_denied(self._principal, rules, permission, context):
                 raise NotAllowed(AccessDenied())
@@ -374,7 +374,7 @@ class RequestAuthorization:
         """
         self._source_epoch, self._seen_index, self._seen_source = 0, None, None
         self._copied_tags = ()
-        permission = source_want(self._operation)
+        permission = source_permission(self._operation)
         bucket = None if permission is None else lookups.bucket(view, permission.bucket)
         if permission is None or bucket is None:
             return ()
@@ -387,14 +387,14 @@ class RequestAuthorization:
         if record is None:
             return ()
         self._seen_source = SeenSource(record.tags, record.acl)
-        tags_permission = source_tags_want(self._operation)
+        tags_permission = source_tags_permission(self._operation)
         if tags_permission is None or not record.tags:
             return ()
         self._check_permission(view, bucket, tags_permission)
         return record.tags
 
     def _check_permission(
-        self, view: View, bucket: BucketRecord, permission: Want
+        self, view: View, bucket: BucketRecord, permission: Permission
     ) -> ObjectRecord | None:
         """Check one permission. Return its object if the decision used it. Raises: NotAllowed."""
         rules, principal = self._shared.rules.of(view, bucket), self._principal
@@ -431,7 +431,7 @@ class RequestAuthorization:
         if not is_allowed:
             raise NotAllowed(denial_error(principal, rules, permission, context, self._head.method))
         if not self._auth_type:
-            self._client.note_admitted()
+            self._client.note_authenticated()
         return record
 
     def _is_own_upload(self, view: View, bucket: BucketRecord) -> bool:
@@ -446,7 +446,7 @@ class RequestAuthorization:
         self.depends_on_object = True  # an older view may not have the upload yet
         upload = view.upload(operation.upload)
         if upload is None:
-            permission = Want(PUT, operation.bucket, operation.key)
+            permission = Permission(PUT, operation.bucket, operation.key)
             rules = self._shared.rules.of(view, bucket)
             return may(self._principal, rules, permission, self._context_for(rules))
         account = self._key.account or ROOT_ACCOUNT
@@ -456,7 +456,9 @@ class RequestAuthorization:
     def _awaits_document(self) -> bool:
         return self._document_context is None and type(self._operation) in _WITH_DOCUMENT
 
-    def _find(self, view: View, bucket: BucketRecord, permission: Want) -> ObjectRecord | None:
+    def _find(
+        self, view: View, bucket: BucketRecord, permission: Permission
+    ) -> ObjectRecord | None:
         if permission.version_id is None:
             record = view.object(bucket.bucket_id, permission.key)
             return None if record is None or record.is_marker else record
@@ -467,8 +469,8 @@ class RequestAuthorization:
         return view.version(bucket.bucket_id, permission.key, version)
 
     @cached_property
-    def _principal(self) -> Asker:
-        return asker(self._key.account, self._shared.cluster.constants.owner_id)
+    def _principal(self) -> Principal:
+        return principal_of(self._key.account, self._shared.cluster.constants.owner_id)
 
     def _context_for(self, rules: BucketRules) -> Mapping[str, str]:
         """Return the request's condition keys, or none if the policy has no conditions."""

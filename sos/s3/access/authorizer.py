@@ -70,7 +70,7 @@ def _check_credentials(
     if is_limited(key):
         check_limits(key, operation)
     if auth_type:
-        client.note_admitted()
+        client.note_authenticated()
     else:
         _check_anonymous(operation)
 

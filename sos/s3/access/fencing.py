@@ -41,14 +41,14 @@ class FencingToken(NamedTuple):
     access_epoch: int
     source_access_epoch: int
     acl: str
-    spares_others: bool
+    own_objects_only: bool
     seen_index: int | None
     seen_source: SeenSource | None
 
 
 def with_token(command: Command, token: FencingToken) -> Command:
     """Return ``command`` with the fields of ``token`` that apply to it."""
-    epoch, spares_others = token.access_epoch, token.spares_others
+    epoch, own_objects_only = token.access_epoch, token.own_objects_only
     match command:
         case CreateBucket() | CreateAccount() | CreateAccessKey() | RevokeAccessKey():
             return command
@@ -59,9 +59,9 @@ def with_token(command: Command, token: FencingToken) -> Command:
         case CreateUpload():
             return replace(command, access_epoch=epoch, acl=token.acl)
         case PutObject():
-            return replace(command, access_epoch=epoch, acl=token.acl, spares_others=spares_others)
+            return replace(command, access_epoch=epoch, acl=token.acl, own_objects_only=own_objects_only)
         case DeleteObject() | CompleteUpload():
-            return replace(command, access_epoch=epoch, spares_others=spares_others)
+            return replace(command, access_epoch=epoch, own_objects_only=own_objects_only)
         case CopyObject():
             seen = command.expect_commit_index
             return replace(
@@ -71,7 +71,7 @@ def with_token(command: Command, token: FencingToken) -> Command:
                 source_access_epoch=token.source_access_epoch,
                 expect_commit_index=token.seen_index if seen is None else seen,
                 seen_source=token.seen_source,
-                spares_others=spares_others,
+                own_objects_only=own_objects_only,
             )
         case _:
             return replace(command, access_epoch=epoch)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, assert_never
 
-from sos.s3.access.acl import OF_BUCKET_OWNER
+from sos.s3.access.acl import OWNER_ONLY_ACLS
 from sos.s3.errors import AccessDenied
 from sos.s3.routing import operations as ops
 from sos.s3.routing.declaration import KeyLevel, KeyScope
@@ -81,7 +81,7 @@ def check_object_acl(key: AccessKeyRecord, acl: str) -> None:
 
     Raises: AccessDenied.
     """
-    if key.objects_only and acl not in OF_BUCKET_OWNER:
+    if key.objects_only and acl not in OWNER_ONLY_ACLS:
         raise needs_admin("grant access with an ACL")
 
 

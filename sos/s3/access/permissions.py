@@ -13,23 +13,23 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from sos.base.errors import NotAllowed
 from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, account_number
 from sos.s3.access.acl import (
+    ALL_USERS,
+    AUTHENTICATED_USERS,
     BUCKET_OWNER,
-    EVERYBODY,
     NO_OP_ACLS,
-    OF_BUCKET_OWNER,
+    OWNER_ONLY_ACLS,
     PRIVATE,
-    SIGNED,
     acl_allows,
     is_public,
 )
-from sos.s3.access.actions import LIST, OF_POLICY, Want
+from sos.s3.access.actions import LIST, POLICY_ACTIONS, Permission
 from sos.s3.access.bucket_settings import (
     Ownership,
     PublicAccessBlock,
     acls_disabled,
     public_access_blocked,
 )
-from sos.s3.access.policy import Effect, Policy, Question
+from sos.s3.access.policy import Effect, Policy, PolicyRequest
 from sos.s3.errors import AccessDenied, MethodNotAllowed
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ class BucketRules(NamedTuple):
         return self.ownership is not Ownership.ENFORCED
 
 
-class Asker(NamedTuple):
+class Principal(NamedTuple):
     """The account that sent a request. ``names`` are its ids in policies; anonymous has none."""
 
     account: AccountId
@@ -67,13 +67,13 @@ class Asker(NamedTuple):
     number: str = ""
 
 
-def asker(account: AccountId, root_id: str) -> Asker:
+def principal_of(account: AccountId, root_id: str) -> Principal:
     """Return the principal for ``account``. ``root_id`` is the root account's canonical id."""
     if account == NOBODY:
-        return Asker(account, frozenset())
+        return Principal(account, frozenset())
     canonical = AccountId(account or root_id)
     number = account_number(canonical)
-    return Asker(account, frozenset({canonical, number}), number)
+    return Principal(account, frozenset({canonical, number}), number)
 
 
 class Grant(Enum):
@@ -85,9 +85,9 @@ class Grant(Enum):
 
 
 def may(
-    principal: Asker,
+    principal: Principal,
     rules: BucketRules,
-    permission: Want,
+    permission: Permission,
     context: Mapping[str, str],
     record: ObjectRecord | None = None,
 ) -> bool:
@@ -96,15 +96,15 @@ def may(
 
 
 def find_grant(
-    principal: Asker,
+    principal: Principal,
     rules: BucketRules,
-    permission: Want,
+    permission: Permission,
     context: Mapping[str, str],
     record: ObjectRecord | None = None,
 ) -> Grant | None:
     """Return the strongest grant of ``permission``, or None. The arguments are as in ``may``."""
     is_owner = principal.account == rules.owner
-    if permission.action in OF_POLICY:
+    if permission.action in POLICY_ACTIONS:
         return Grant.OWNER if is_owner else None
     is_foreign_object = rules.has_acls and record is not None and record.owner != ""
     effect = _effect(principal, rules, permission, context)
@@ -120,23 +120,23 @@ def find_grant(
 
 
 def _effect(
-    principal: Asker, rules: BucketRules, permission: Want, context: Mapping[str, str]
+    principal: Principal, rules: BucketRules, permission: Permission, context: Mapping[str, str]
 ) -> Effect | None:
     """Return the effect of the bucket policy, after RestrictPublicBuckets is applied."""
     policy = rules.policy
     if policy is None:
         return None
     resource = f"{permission.bucket}/{permission.key}" if permission.key else permission.bucket
-    effect = policy.evaluate(Question(principal.names, permission.action, resource, context))
+    effect = policy.evaluate(PolicyRequest(principal.names, permission.action, resource, context))
     is_restricted = principal.account != rules.owner and rules.block.restrict and policy.is_public
     return None if effect is Effect.ALLOW and is_restricted else effect
 
 
 def may_list_key(
-    principal: Asker, rules: BucketRules, key: str, context: Mapping[str, str]
+    principal: Principal, rules: BucketRules, key: str, context: Mapping[str, str]
 ) -> bool:
     """Whether ``principal`` may send a listing that would show ``key``."""
-    permission = Want(LIST, rules.name)
+    permission = Permission(LIST, rules.name)
     if rules.policy is None or rules.policy.condition_keys.isdisjoint(_LISTING_KEYS):
         return may(principal, rules, permission, context)
     # The request's own ?prefix= says nothing about the key.
@@ -159,7 +159,11 @@ def _listings_showing(key: str) -> Iterator[dict[str, str]]:
 
 
 def denial_error(
-    principal: Asker, rules: BucketRules, permission: Want, context: Mapping[str, str], method: str
+    principal: Principal,
+    rules: BucketRules,
+    permission: Permission,
+    context: Mapping[str, str],
+    method: str,
 ) -> S3Error:
     """Return the error for a denied request.
 
@@ -167,7 +171,7 @@ def denial_error(
     PutBucketPolicy).
     """
     if (
-        permission.action in OF_POLICY
+        permission.action in POLICY_ACTIONS
         and _effect(principal, rules, permission, context) is Effect.ALLOW
     ):
         return MethodNotAllowed(method, "BUCKETPOLICY", headers=(("Allow", ""),))
@@ -187,7 +191,7 @@ def denial_error(
 
 
 def is_denied(
-    principal: Asker, rules: BucketRules, permission: Want, context: Mapping[str, str]
+    principal: Principal, rules: BucketRules, permission: Permission, context: Mapping[str, str]
 ) -> bool:
     """Whether the policy explicitly denies ``permission``, which overrides every grant."""
     return _effect(principal, rules, permission, context) is Effect.DENY
@@ -203,13 +207,13 @@ CONTENT_ACTIONS: Final = frozenset(
 
 
 def _acls_allow(
-    principal: Asker, rules: BucketRules, permission: Want, record: ObjectRecord | None
+    principal: Principal, rules: BucketRules, permission: Permission, record: ObjectRecord | None
 ) -> bool:
     grantees = set(principal.names)
     if not rules.block.ignore_acls:
-        grantees.add(EVERYBODY)
+        grantees.add(ALL_USERS)
         if principal.account != NOBODY:
-            grantees.add(SIGNED)
+            grantees.add(AUTHENTICATED_USERS)
     if principal.account == rules.owner:
         grantees.add(BUCKET_OWNER)
     if acl_allows(rules.acl, permission.action, frozenset(grantees), of_object=False):
@@ -236,7 +240,7 @@ def check_acl(rules: BucketRules, acl: str) -> None:
         raise NotAllowed(public_access_blocked("ACL", "BlockPublicAcls"))
 
 
-def stored_acl(principal: Asker, rules: BucketRules, acl: str) -> str:
+def stored_acl(principal: Principal, rules: BucketRules, acl: str) -> str:
     """Return the ACL to store on a new object for the requested ``acl``.
 
     An empty result means that the bucket's owner owns the object, and that it has no other grants.
@@ -246,7 +250,7 @@ def stored_acl(principal: Asker, rules: BucketRules, acl: str) -> str:
     if not rules.has_acls:
         return ""
     if principal.account == rules.owner:
-        return "" if acl in OF_BUCKET_OWNER else acl
+        return "" if acl in OWNER_ONLY_ACLS else acl
     if rules.ownership is Ownership.PREFERRED and acl == "bucket-owner-full-control":
         return ""
     return acl or PRIVATE

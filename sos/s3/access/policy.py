@@ -52,7 +52,7 @@ class Effect(Enum):
     DENY = "Deny"
 
 
-class Question(NamedTuple):
+class PolicyRequest(NamedTuple):
     """The request that a policy is evaluated against.
 
     ``names`` holds every id by which a policy may name the principal, and is empty for an anonymous
@@ -82,7 +82,7 @@ class Statement:
     is_not_resources: bool
     conditions: tuple[Condition, ...]
 
-    def applies(self, request: Question) -> bool:
+    def applies(self, request: PolicyRequest) -> bool:
         """Whether the principal, action, resource and all conditions match the request."""
         is_named = self.principals is None or not self.principals.isdisjoint(request.names)
         if is_named is self.is_not_principals:
@@ -112,7 +112,7 @@ class Policy:
     statements: tuple[Statement, ...]
     condition_keys: frozenset[str]
 
-    def evaluate(self, request: Question) -> Effect | None:
+    def evaluate(self, request: PolicyRequest) -> Effect | None:
         """Return DENY if a matching statement denies, ALLOW if one allows, and None if none
         matches.
         """

@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 
     from sos.catalog.schema.commands import DeleteEntry
     from sos.catalog.schema.model import ObjectLock
-    from sos.s3.access.actions import Want
-    from sos.s3.access.permissions import Asker
+    from sos.s3.access.actions import Permission
+    from sos.s3.access.permissions import Principal
     from sos.s3.client import Client
     from sos.s3.documents.tagging import Tags
     from sos.s3.http.head import RequestHead
@@ -104,7 +104,7 @@ def context_of_signature(head: RequestHead, *, is_form: bool, now_ms: int) -> di
     }
 
 
-def context_of_principal(principal: Asker) -> dict[str, str]:
+def context_of_principal(principal: Principal) -> dict[str, str]:
     """Return the keys that describe the principal. Each access key acts as its account's root
     user.
     """
@@ -134,7 +134,7 @@ def context_of_operation(operation: ops.BucketOperation, now_ms: int) -> dict[st
     return found
 
 
-def with_version(context: Mapping[str, str], permission: Want) -> Mapping[str, str]:
+def with_version(context: Mapping[str, str], permission: Permission) -> Mapping[str, str]:
     """Add ``s3:versionid`` if ``permission`` is for a specific version.
 
     The version may be that of a copy's source, of one key in a DeleteObjects, or of the request.
@@ -183,7 +183,7 @@ def context_of_object(tags: Tags) -> dict[str, str]:
     return {f"{EXISTING_TAG_PREFIX}{key.lower()}": value for key, value in tags}
 
 
-def has_existing_tag_keys(permission: Want) -> bool:
+def has_existing_tag_keys(permission: Permission) -> bool:
     """Whether AWS defines ``s3:ExistingObjectTag`` for the action of ``permission``."""
     return permission.key != "" and (
         permission.action.startswith(_ACTIONS_WITH_TAG_KEYS)

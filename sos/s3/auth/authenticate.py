@@ -28,8 +28,9 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
     from sos.s3.auth.sigv4 import Claim, Verified
     from sos.s3.http.head import RequestHead
-    from sos.s3.routing.target import S3Settings, Target
-    from sos.service.catalog_client import CatalogAccess
+    from sos.s3.routing.target import Target
+    from sos.s3.settings import S3Settings
+    from sos.service.catalog_client import CatalogClient
 
 _RECORDS_MAX: Final = 4096
 # A client that does not know the region yet signs these requests for the global endpoint of AWS.
@@ -44,10 +45,10 @@ ANONYMOUS_KEY: Final = AccessKeyRecord(
 )
 
 
-class Gate:
+class Authenticator:
     """Verifies request signatures against the access keys in the catalog."""
 
-    def __init__(self, catalog: CatalogAccess, *, settings: S3Settings, clock: Clock) -> None:
+    def __init__(self, catalog: CatalogClient, *, settings: S3Settings, clock: Clock) -> None:
         self._catalog = catalog
         self._settings = settings
         self._clock = clock

@@ -19,7 +19,7 @@ from sos.s3.auth.sigv4 import (
 )
 from sos.s3.errors import InvalidArgument, InvalidRequest, SignatureDoesNotMatch
 from sos.s3.protocol.dates import parse_amz_date
-from sos.s3.routing.target import S3Settings
+from sos.s3.settings import S3Settings
 
 _V4_FIELDS: Final = ("x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature")
 _V2_FIELDS: Final = ("awsaccesskeyid", "signature")

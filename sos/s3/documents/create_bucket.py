@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.catalog.schema.model import BucketSetting
-from sos.s3.access.acl import OF_BUCKET_OWNER, is_public
+from sos.s3.access.acl import OWNER_ONLY_ACLS, is_public
 from sos.s3.access.bucket_settings import OPEN_NEW_BUCKETS_HINT, REMOVED, Ownership, ownership_of
 from sos.s3.documents.tagging import BUCKET_TAGS_MAX, Tags, parse_tag_nodes
 from sos.s3.errors import (
@@ -76,7 +76,7 @@ def check_location(constraint: str | None, settings: S3Settings) -> None:
         )
 
 
-def first_settings(
+def initial_settings(
     acl: str, ownership: str, *, is_open: bool
 ) -> tuple[tuple[BucketSetting, bytes], ...]:
     """Return the settings to store with a new bucket.
@@ -89,7 +89,7 @@ def first_settings(
     """
     default = Ownership.WRITER if is_open else Ownership.ENFORCED
     owners = Ownership(ownership) if ownership else default
-    has_acl = acl not in OF_BUCKET_OWNER
+    has_acl = acl not in OWNER_ONLY_ACLS
     if has_acl and ownership and owners is Ownership.ENFORCED:
         raise InvalidBucketAclWithObjectOwnership(message=_NEEDS_OWNERSHIP)
     if is_public(acl) and not is_open:
@@ -112,7 +112,7 @@ def first_settings(
     return tuple(settings)
 
 
-def has_first_settings(acl: str, ownership: str, rows: tuple[bytes | None, bytes | None]) -> bool:
+def has_initial_settings(acl: str, ownership: str, rows: tuple[bytes | None, bytes | None]) -> bool:
     """Return whether an existing bucket has the ACL and ownership that a CreateBucket asks for.
 
     ``rows`` are the bucket's stored ACL and ownership.
@@ -120,5 +120,5 @@ def has_first_settings(acl: str, ownership: str, rows: tuple[bytes | None, bytes
     stored_acl, stored_ownership = rows
     there = (stored_acl or b"").decode()
     return (not ownership or Ownership(ownership) is ownership_of(stored_ownership)) and (
-        not acl or acl == there or {acl, there} <= OF_BUCKET_OWNER
+        not acl or acl == there or {acl, there} <= OWNER_ONLY_ACLS
     )

@@ -26,8 +26,8 @@ _CHECKSUM: Final = {
     for composite in (False, True)
 }
 # Maps the account of each object owner other than the bucket owner to its canonical id.
-Others = Mapping[AccountId, str]
-NO_OTHERS: Final[Others] = {}
+OtherOwners = Mapping[AccountId, str]
+NO_OTHER_OWNERS: Final[OtherOwners] = {}
 
 
 def encode_url(text: str) -> str:
@@ -54,7 +54,7 @@ def render_list_objects_v2(
     *,
     owner_id: str,
     next_token: str | None,
-    others: Others = NO_OTHERS,
+    others: OtherOwners = NO_OTHER_OWNERS,
 ) -> bytes:
     """Render the result of a ListObjectsV2. ``next_token`` is set if the page is truncated."""
     encode = encoder(operation.list)
@@ -79,7 +79,7 @@ def render_list_objects_v2(
 
 
 def render_list_objects(
-    operation: ListObjects, page: KeyPage, *, owner_id: str, others: Others = NO_OTHERS
+    operation: ListObjects, page: KeyPage, *, owner_id: str, others: OtherOwners = NO_OTHER_OWNERS
 ) -> bytes:
     """Render the result of a ListObjects.
 
@@ -111,7 +111,7 @@ def render_list_versions(
     owner_id: str,
     ids: Sequence[str],
     next_id: str | None,
-    others: Others = NO_OTHERS,
+    others: OtherOwners = NO_OTHER_OWNERS,
 ) -> bytes:
     """Render a ``ListVersionsResult``.
 
@@ -231,7 +231,7 @@ def _append_objects(
 
 
 def _set_other_owners(
-    parts: list[str], entries: Sequence[ListedObject], owner: str, others: Others
+    parts: list[str], entries: Sequence[ListedObject], owner: str, others: OtherOwners
 ) -> None:
     """Correct the owner in the last ``parts``, which correspond to ``entries``.
 

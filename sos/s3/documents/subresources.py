@@ -45,7 +45,7 @@ _DEFAULTS: Final[dict[str, tuple[str, dict[str, str]]]] = {
 }
 
 
-def is_in_force(selector: str, data: bytes) -> bool:
+def states_default(selector: str, data: bytes) -> bool:
     """Return whether the document of a PUT only states the default.
 
     Raises: MalformedXML, NotImplemented.

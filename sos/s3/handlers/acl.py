@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from sos.catalog.schema.model import BucketSetting, Stored
 from sos.catalog.schema.results import Done, Rejection
-from sos.s3.access.acl import OF_BUCKET_OWNER, parse_acl_document, render_acl, simplified
+from sos.s3.access.acl import OWNER_ONLY_ACLS, parse_acl_document, render_acl, simplified
 from sos.s3.access.limited_keys import check_object_acl
 from sos.s3.access.policy import parse_bucket_policy
 from sos.s3.errors import NoSuchBucketPolicy
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
         PutBucketAcl,
         PutObjectAcl,
     )
-    from sos.s3.routing.target import S3Settings
+    from sos.s3.settings import S3Settings
     from sos.service.buckets import BucketService
     from sos.service.object_reader import ObjectReader
     from sos.service.objects import ObjectService
@@ -71,7 +71,7 @@ class AclHandlers:
         owner_id = exchange.authorization.owner_id()
         acl = _requested_acl(operation, data, owner_id, owner_id)
         exchange.authorization.require_acl(acl)
-        stored = None if acl in OF_BUCKET_OWNER else acl.encode()
+        stored = None if acl in OWNER_ONLY_ACLS else acl.encode()
         result: Any = await self._buckets.put_setting(
             exchange.session, exchange.access_key, bucket, BucketSetting.ACL, stored
         )

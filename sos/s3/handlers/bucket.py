@@ -13,11 +13,11 @@ from sos.s3.access.limited_keys import needs_admin
 from sos.s3.documents.create_bucket import (
     BucketConfiguration,
     check_location,
-    first_settings,
-    has_first_settings,
+    has_initial_settings,
+    initial_settings,
     parse_create_bucket,
 )
-from sos.s3.documents.subresources import is_in_force, render_subresource
+from sos.s3.documents.subresources import render_subresource, states_default
 from sos.s3.documents.tagging import pack_tags
 from sos.s3.errors import FeatureNotImplemented
 from sos.s3.exchange import Response, xml_response
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
         PutBucketVersioning,
         PutSubresource,
     )
-    from sos.s3.routing.target import S3Settings
+    from sos.s3.settings import S3Settings
     from sos.service.buckets import BucketService
 
 # In this region, creating one's own bucket again succeeds (S3 API: CreateBucket).
@@ -79,7 +79,7 @@ class BucketHandlers:
         check_location(asked.constraint, self._settings)
         bucket = operation.bucket
         acl = await self._first_acl(exchange, operation.acl)
-        settings = first_settings(
+        settings = initial_settings(
             acl, operation.ownership, is_open=self._settings.opens_new_buckets
         )
         if operation.has_lock:
@@ -133,7 +133,7 @@ class BucketHandlers:
                 exchange.session, operation.bucket, BucketSetting.OWNERSHIP
             ),
         )
-        return has_first_settings(acl, operation.ownership, rows)
+        return has_initial_settings(acl, operation.ownership, rows)
 
     async def _first_acl(self, exchange: Exchange, acl: str) -> str:
         """Return the ACL of a new bucket. Raises: InvalidArgument if a grantee does not exist."""
@@ -201,7 +201,7 @@ class BucketHandlers:
         """Accept a PUT of a stub sub-resource if it changes nothing. Raises: NotImplemented."""
         await self._checker.check_access(exchange, operation)
         selector = operation.selector
-        if not is_in_force(selector, await read_document(exchange, operation.body)):
+        if not states_default(selector, await read_document(exchange, operation.body)):
             raise FeatureNotImplemented(selector, f"PUT ?{selector}")
         return Response()
 

@@ -71,12 +71,13 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from sos.s3.access.authorize import Check
-    from sos.s3.access.permissions import Asker, BucketRules
+    from sos.s3.access.permissions import BucketRules, Principal
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
     from sos.s3.http.head import RequestHead
     from sos.s3.routing.operations import DeleteBucketSetting, GetBucketSetting, PutBucketSetting
-    from sos.s3.routing.target import S3Settings, Target
+    from sos.s3.routing.target import Target
+    from sos.s3.settings import S3Settings
     from sos.service.buckets import BucketService
     from sos.service.session import SessionFactory
 
@@ -116,7 +117,7 @@ def _check_public_policy(policy: bytes, bucket: str) -> Check:
     """Reject a public policy while BlockPublicPolicy is set (S3 API: PutPublicAccessBlock)."""
     is_public = parse_bucket_policy(policy, bucket).is_public
 
-    def check(_: Asker, rules: BucketRules) -> None:
+    def check(_: Principal, rules: BucketRules) -> None:
         if is_public and rules.block.block_policy:
             raise NotAllowed(public_access_blocked("policy", "BlockPublicPolicy"))
 
@@ -126,7 +127,7 @@ def _check_public_policy(policy: bytes, bucket: str) -> Check:
 def _check_no_bucket_acl(stored: bytes, _: str) -> Check:
     """Reject BucketOwnerEnforced while the bucket's ACL has grants for other accounts."""
 
-    def check(_: Asker, rules: BucketRules) -> None:
+    def check(_: Principal, rules: BucketRules) -> None:
         if stored == Ownership.ENFORCED.value.encode() and rules.acl:
             message = (
                 f"{InvalidBucketAclWithObjectOwnership.default_message}."

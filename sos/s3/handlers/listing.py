@@ -15,7 +15,7 @@ from sos.s3.documents.listing_xml import (
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import rejected
 from sos.s3.protocol.display_names import with_display_names
-from sos.s3.protocol.version_ids import parse_place_id, place_id
+from sos.s3.protocol.version_ids import parse_position_marker, position_marker
 from sos.s3.protocol.xml import render_list_buckets
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
         ListObjectsV2,
         ListObjectVersions,
     )
-    from sos.s3.routing.target import S3Settings
+    from sos.s3.settings import S3Settings
     from sos.service.buckets import BucketService
 
 
@@ -163,7 +163,7 @@ class ListingHandlers:
             return None
         if not marker:
             return VersionPosition(key=key)
-        order = parse_place_id(self._cluster.constants.token_secret, marker)
+        order = parse_position_marker(self._cluster.constants.token_secret, marker)
         if order is not None:
             return VersionPosition(key=key, version=NULL_VERSION, order=order)
         version = self._cluster.parse_version_id(marker, "version-id-marker")
@@ -174,7 +174,7 @@ class ListingHandlers:
         if last is None or last.version is None:
             return None
         if last.order:
-            return place_id(self._cluster.constants.token_secret, last.order)
+            return position_marker(self._cluster.constants.token_secret, last.order)
         return self._cluster.version_id(last.version)
 
     async def _page(

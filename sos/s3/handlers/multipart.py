@@ -9,7 +9,7 @@ from sos.catalog.rules.multipart import part_refusal, whole_algorithm
 from sos.catalog.schema.model import ALWAYS, Stored
 from sos.catalog.schema.results import Done, PartFault, PartRefused, Rejection, UploadCreated
 from sos.s3.documents.lifecycle import abort_headers, expiration_headers
-from sos.s3.documents.multipart_xml import (
+from sos.s3.documents.multipart import (
     parse_complete,
     render_complete,
     render_copy_part,
@@ -30,13 +30,13 @@ from sos.s3.handlers.common import invocation_if
 from sos.s3.protocol.body import Upload, read_document
 from sos.s3.protocol.checksums import COMPOSITE, FULL_OBJECT, TYPE_HEADER, checksum_header
 from sos.s3.protocol.display_names import with_display_names
-from sos.s3.routing.target import object_url
+from sos.s3.routing.addressing import object_url
 from sos.service.requests import (
     CompleteRequest,
     CreateUploadRequest,
-    Found,
+    FoundObject,
+    ObjectRef,
     PartCopyRequest,
-    Target,
 )
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from sos.s3.errors import S3Error
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
-    from sos.s3.http.upload_admission import Intake
+    from sos.s3.http.upload_admission import UploadAdmission
     from sos.s3.routing.operations import (
         AbortMultipartUpload,
         CompleteMultipartUpload,
@@ -58,7 +58,7 @@ if TYPE_CHECKING:
         UploadPart,
         UploadPartCopy,
     )
-    from sos.s3.routing.target import S3Settings
+    from sos.s3.settings import S3Settings
     from sos.service.multipart import UploadService
 
 
@@ -71,7 +71,7 @@ class MultipartHandlers:
         checker: BucketChecker,
         cluster: ClusterInfo,
         settings: S3Settings,
-        intake: Intake,
+        intake: UploadAdmission,
     ) -> None:
         self._uploads = uploads
         self._checker = checker
@@ -82,7 +82,9 @@ class MultipartHandlers:
     async def create(self, exchange: Exchange, operation: CreateMultipartUpload) -> Response:
         """CreateMultipartUpload (S3 API)."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
-        target = Target(access_key=exchange.access_key, bucket=operation.bucket, key=operation.key)
+        target = ObjectRef(
+            access_key=exchange.access_key, bucket=operation.bucket, key=operation.key
+        )
         result = await self._uploads.create(
             exchange.session,
             CreateUploadRequest(
@@ -146,7 +148,7 @@ class MultipartHandlers:
             PartCopyRequest(
                 target=target,
                 number=operation.number,
-                source=Target(
+                source=ObjectRef(
                     access_key=exchange.access_key,
                     bucket=source.bucket,
                     key=source.key,
@@ -157,7 +159,7 @@ class MultipartHandlers:
             ),
             upload,
         )
-        if isinstance(result, Found):
+        if isinstance(result, FoundObject):
             raise _bad_span(operation, result.record.size_bytes)
         if isinstance(result, Rejection):
             names = operation.source_condition_names
@@ -183,7 +185,9 @@ class MultipartHandlers:
         """CompleteMultipartUpload (S3 API). No bytes move, so a 200 never contains an error."""
         await self._checker.check_access(exchange, operation)
         parts = parse_complete(await read_document(exchange, operation.body))
-        target = Target(access_key=exchange.access_key, bucket=operation.bucket, key=operation.key)
+        target = ObjectRef(
+            access_key=exchange.access_key, bucket=operation.bucket, key=operation.key
+        )
         result = await self._uploads.complete(
             exchange.session,
             CompleteRequest(
@@ -212,7 +216,9 @@ class MultipartHandlers:
     async def abort(self, exchange: Exchange, operation: AbortMultipartUpload) -> Response:
         """AbortMultipartUpload (S3 API)."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
-        target = Target(access_key=exchange.access_key, bucket=operation.bucket, key=operation.key)
+        target = ObjectRef(
+            access_key=exchange.access_key, bucket=operation.bucket, key=operation.key
+        )
         result = await self._uploads.abort(exchange.session, target, operation.upload)
         if not isinstance(result, Done):
             raise self._rejected(result, exchange, target, upload_id=operation.upload.hex())
@@ -221,7 +227,9 @@ class MultipartHandlers:
     async def list_parts(self, exchange: Exchange, operation: ListParts) -> Response:
         """ListParts (S3 API)."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
-        target = Target(access_key=exchange.access_key, bucket=operation.bucket, key=operation.key)
+        target = ObjectRef(
+            access_key=exchange.access_key, bucket=operation.bucket, key=operation.key
+        )
         found = await self._uploads.list_parts(
             exchange.session,
             target,
@@ -257,7 +265,7 @@ class MultipartHandlers:
             limit=operation.list.max_keys,
         )
         if isinstance(page, Rejection):
-            target = Target(access_key=exchange.access_key, bucket=operation.bucket, key="")
+            target = ObjectRef(access_key=exchange.access_key, bucket=operation.bucket, key="")
             raise self._rejected(page, exchange, target)
         authorization = exchange.authorization
         others = authorization.other_initiators(page.uploads)
@@ -268,12 +276,14 @@ class MultipartHandlers:
 
     async def _find(
         self, exchange: Exchange, operation: UploadOperation
-    ) -> tuple[Target, UploadRecord]:
+    ) -> tuple[ObjectRef, UploadRecord]:
         """Return the upload that a part belongs to. Raises: NoSuchUpload, NoSuchBucket and
         others.
         """
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
-        target = Target(access_key=exchange.access_key, bucket=operation.bucket, key=operation.key)
+        target = ObjectRef(
+            access_key=exchange.access_key, bucket=operation.bucket, key=operation.key
+        )
         upload = await self._uploads.find(exchange.session, target, operation.upload)
         if isinstance(upload, Rejection):
             raise self._rejected(upload, exchange, target, upload_id=operation.upload.hex())
@@ -283,7 +293,7 @@ class MultipartHandlers:
         self,
         result: Result,
         exchange: Exchange,
-        target: Target,
+        target: ObjectRef,
         upload: UploadRecord | None = None,
         *,
         upload_id: str = "",

@@ -24,7 +24,7 @@ from sos.s3.protocol.checksums import (
 from sos.s3.protocol.conditional import Full, NotModified, evaluate_read
 from sos.s3.protocol.dates import format_http_date
 from sos.s3.protocol.metadata import DEFAULT_CONTENT_TYPE, META_PREFIX, STORAGE_CLASS_HEADER
-from sos.service.requests import Target
+from sos.service.requests import ObjectRef
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
         VersionOperation,
     )
     from sos.service.object_reader import ObjectReader
-    from sos.service.requests import Found
+    from sos.service.requests import FoundObject
 
 PLAIN: Final = StoredHeaders()
 # A key can be overwritten, and its blob deleted, between the read barrier and the first byte.
@@ -98,10 +98,10 @@ class ObjectReadHandlers:
 
     async def _find(
         self, exchange: Exchange, operation: ReadOperation, *, with_body: bool
-    ) -> Found:
+    ) -> FoundObject:
         if operation.expected_owner is not None:
             await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
-        target = Target(
+        target = ObjectRef(
             exchange.access_key,
             operation.bucket,
             operation.key,
@@ -143,11 +143,11 @@ class ObjectReadHandlers:
         modified = ("Last-Modified", format_http_date(record.modified_ms // 1000))
         return xml_response(document, [modified, *self._version_headers(found)])
 
-    async def _find_version(self, exchange: Exchange, operation: VersionOperation) -> Found:
+    async def _find_version(self, exchange: Exchange, operation: VersionOperation) -> FoundObject:
         """Find the version without its body. Raises: as ``get_object``."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         version = self._cluster.parse_optional_version(operation.version_id)
-        target = Target(exchange.access_key, operation.bucket, operation.key, version)
+        target = ObjectRef(exchange.access_key, operation.bucket, operation.key, version)
         found = await self._reader.find(exchange.session, target, with_body=False)
         if isinstance(found, Rejection):
             raise rejected(found, exchange, operation.bucket, operation.key, operation.version_id)
@@ -155,7 +155,7 @@ class ObjectReadHandlers:
             raise self._marker_error(exchange, operation, found.record)
         return found
 
-    def _version_headers(self, found: Found) -> list[tuple[str, str]]:
+    def _version_headers(self, found: FoundObject) -> list[tuple[str, str]]:
         return [self._cluster.version_header(found.record.version)] if found.is_versioned else []
 
     def _marker_error(
@@ -172,7 +172,7 @@ class ObjectReadHandlers:
             headers=(*headers, modified, ("Allow", "DELETE")),
         )
 
-    def _plan(self, exchange: Exchange, operation: ReadOperation, found: Found) -> _ReadPlan:
+    def _plan(self, exchange: Exchange, operation: ReadOperation, found: FoundObject) -> _ReadPlan:
         """Compute the status, headers and byte range. Raises: PreconditionFailed, InvalidRange."""
         record, span = found.record, found.span
         outcome = evaluate_read(

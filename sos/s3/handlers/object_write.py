@@ -14,13 +14,13 @@ from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import AccessDenied, InvalidArgument
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import DELETE_MARKER_HEADER, invocation_if, rejected
-from sos.s3.http.cooperative import Turns
+from sos.s3.http.cooperative import TimeSlicer
 from sos.s3.protocol.body import Upload, read_document
 from sos.s3.protocol.checksums import (
     checksum_headers,
 )
 from sos.s3.protocol.xml import parse_delete, render_copy_result, render_delete_result
-from sos.service.requests import CopyRequest, PutRequest, Target
+from sos.service.requests import CopyRequest, ObjectRef, PutRequest
 from sos.service.session import conflict_attempts
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from sos.s3.documents.tagging import Tags
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
-    from sos.s3.http.upload_admission import Intake
+    from sos.s3.http.upload_admission import UploadAdmission
     from sos.s3.protocol.xml import DeleteRequest
     from sos.s3.routing.operations import (
         CopyObject,
@@ -60,7 +60,7 @@ class ObjectWriteHandlers:
         checker: BucketChecker,
         cluster: ClusterInfo,
         clock: Clock,
-        intake: Intake,
+        intake: UploadAdmission,
     ) -> None:
         self._objects = objects
         self._copies = copies
@@ -71,7 +71,7 @@ class ObjectWriteHandlers:
 
     async def put_object(self, exchange: Exchange, operation: PutObject) -> Response:
         """PutObject (S3 API). The response is sent after the write is committed."""
-        target = Target(exchange.access_key, operation.bucket, operation.key)
+        target = ObjectRef(exchange.access_key, operation.bucket, operation.key)
         if operation.expected_owner is not None:
             await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         invocation = invocation_if(exchange, is_conditional=operation.condition is not ALWAYS)
@@ -109,8 +109,8 @@ class ObjectWriteHandlers:
         result = await self._copies.copy(
             exchange.session,
             CopyRequest(
-                target=Target(exchange.access_key, operation.bucket, operation.key),
-                source=Target(
+                target=ObjectRef(exchange.access_key, operation.bucket, operation.key),
+                source=ObjectRef(
                     access_key=exchange.access_key,
                     bucket=source.bucket,
                     key=source.key,
@@ -153,7 +153,7 @@ class ObjectWriteHandlers:
     async def delete_object(self, exchange: Exchange, operation: DeleteObject) -> Response:
         """DeleteObject (S3 API). The status is 204 even if the key does not exist."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
-        target = Target(
+        target = ObjectRef(
             exchange.access_key,
             operation.bucket,
             operation.key,
@@ -222,11 +222,11 @@ class ObjectWriteHandlers:
 
         A long policy takes milliseconds for each key, so this yields to the event loop in between.
         """
-        turns = Turns(self._clock)
+        turns = TimeSlicer(self._clock)
         allowed: list[DeleteEntry | None] = []
         for entry in request.entries:
             allowed.append(exchange.authorization.authorize_entry(entry))
-            await turns.go_on()
+            await turns.yield_if_due()
         return allowed
 
     def _with_version(self, entry: DeleteEntry) -> DeleteEntry:
@@ -257,7 +257,7 @@ class ObjectWriteHandlers:
         self, exchange: Exchange, operation: VersionOperation, tags: Tags, status: int
     ) -> Response:
         version = self._cluster.parse_optional_version(operation.version_id)
-        target = Target(exchange.access_key, operation.bucket, operation.key, version)
+        target = ObjectRef(exchange.access_key, operation.bucket, operation.key, version)
         result = await self._objects.put_tags(exchange.session, target, tags)
         if not isinstance(result, Stored):
             raise rejected(result, exchange, operation.bucket, operation.key, operation.version_id)

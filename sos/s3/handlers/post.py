@@ -32,11 +32,11 @@ from sos.s3.protocol.checksums import BodyDigests, DigestPlan, checksum_headers,
 from sos.s3.protocol.form import FormParser, parse_boundary
 from sos.s3.protocol.metadata import META_PREFIX, SYSTEM_NAMES, parse_stored_headers
 from sos.s3.protocol.xml import DECLARATION, element
-from sos.s3.routing.object_parsing import check_stored
+from sos.s3.routing.addressing import is_bucket_name, object_url
 from sos.s3.routing.operations import PostObject
-from sos.s3.routing.target import is_bucket_name, object_url
+from sos.s3.routing.operations.common import parse_new_object_acl
 from sos.s3.routing.unsupported_headers import refuse_headers
-from sos.service.requests import PutRequest, Target, UploadDigests
+from sos.service.requests import ObjectRef, PutRequest, UploadDigests
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
@@ -44,14 +44,14 @@ if TYPE_CHECKING:
     from sos.base.clock import Clock
     from sos.catalog.schema.model import AccessKeyRecord, StoredHeaders
     from sos.s3.access.authorizer import Authorizer
-    from sos.s3.auth.authenticate import Gate
+    from sos.s3.auth.authenticate import Authenticator
     from sos.s3.auth.post_policy import PostPolicy
     from sos.s3.client import Client
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import RawBody
     from sos.s3.http.head import RequestHead
-    from sos.s3.routing.target import S3Settings
     from sos.s3.routing.target import Target as RequestTarget
+    from sos.s3.settings import S3Settings
     from sos.service.objects import ObjectService
 
 # A form is not authenticated by these HTTP headers, and they do not affect what it stores.
@@ -65,7 +65,7 @@ class PostHandlers:
     def __init__(
         self,
         objects: ObjectService,
-        authenticator: Gate,
+        authenticator: Authenticator,
         authorizer: Authorizer,
         cluster: ClusterInfo,
         settings: S3Settings,
@@ -123,7 +123,7 @@ class PostHandlers:
             None if policy is None else policy.length,
         )
         request = PutRequest(
-            target=Target(AccessKeyId(key.access_key), bucket, name),
+            target=ObjectRef(AccessKeyId(key.access_key), bucket, name),
             headers=headers,
             tags=tags,
             lock=lock,
@@ -240,7 +240,7 @@ def _stored_headers(fields: Mapping[str, str]) -> tuple[str, StoredHeaders]:
     InvalidStorageClass, MetadataTooLarge.
     """
     refuse_headers(fields, LOCK_HEADERS)
-    acl = check_stored({**fields, **_as_headers(fields)})
+    acl = parse_new_object_acl({**fields, **_as_headers(fields)})
     stored = parse_stored_headers(fields)
     for name, value in fields.items():
         if name in SYSTEM_NAMES or name.startswith(META_PREFIX):

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from sos.catalog.schema.results import Rejection
 from sos.s3.error_map import Subject, s3_error_for
-from sos.service.requests import Target
+from sos.service.requests import ObjectRef
 
 if TYPE_CHECKING:
     from sos.s3.cluster_info import ClusterInfo
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from sos.s3.exchange import Exchange
     from sos.s3.routing.operations import VersionOperation
     from sos.service.object_reader import ObjectReader
-    from sos.service.requests import Found
+    from sos.service.requests import FoundObject
 
 
 class VersionFinder:
@@ -24,14 +24,14 @@ class VersionFinder:
         self._reader = reader
         self._cluster = cluster
 
-    def target(self, exchange: Exchange, operation: VersionOperation) -> Target:
+    def target(self, exchange: Exchange, operation: VersionOperation) -> ObjectRef:
         """Return the operation's target. Raises: InvalidArgument for an unknown form of version
         id.
         """
         version = self._cluster.parse_optional_version(operation.version_id)
-        return Target(exchange.access_key, operation.bucket, operation.key, version)
+        return ObjectRef(exchange.access_key, operation.bucket, operation.key, version)
 
-    async def find(self, exchange: Exchange, operation: VersionOperation) -> Found:
+    async def find(self, exchange: Exchange, operation: VersionOperation) -> FoundObject:
         """Return the version. Raises: S3Error if it is missing or is a delete marker."""
         target = self.target(exchange, operation)
         found = await self._reader.find(exchange.session, target, with_body=False)

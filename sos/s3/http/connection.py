@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Final, Protocol, cast
 from sos.base.limits import HEADERS_S_MAX, KIB
 from sos.s3.http.delivery import DeliveryPeriod
 from sos.s3.http.parser import HEAD_BYTES_MAX, WireError, WireHead, cannot_be_head, parse_head
-from sos.s3.http.request_body import BodyIdle, BodyTruncated, ClientGone, RequestBody
+from sos.s3.http.request_body import BodyTruncated, ClientGone, ClientTimeout, RequestBody
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -45,7 +45,7 @@ class RequestHandler(Protocol):
 
     async def handle(self, head: WireHead, body: RequestBody, connection: Connection) -> None: ...
 
-    def refuse(self, error: WireError | BodyIdle, connection: Connection) -> None:
+    def refuse(self, error: WireError | ClientTimeout, connection: Connection) -> None:
         """Write the error response for an invalid or timed-out head. The connection then closes."""
         ...
 
@@ -198,14 +198,14 @@ class Connection(asyncio.Protocol):
     def is_lost(self) -> bool:
         return self._lost
 
-    def note_admitted(self) -> None:
+    def note_authenticated(self) -> None:
         """Record that a request was signed or allowed. A subclass uses this to prevent eviction."""
 
-    def close_after_answer(self) -> None:
+    def close_after_response(self) -> None:
         """Make the next response the last one on this connection."""
         self._must_close = True
 
-    def answer_closes(self) -> bool:
+    def response_closes(self) -> bool:
         """Whether the response needs ``Connection: close``. Call it once, just before the head."""
         body = self._body
         if body is not None and body.ends_connection:
@@ -279,8 +279,8 @@ class Connection(asyncio.Protocol):
         """Whether the next bytes belong to a body that the handler is reading without
         throttling.
         """
-        is_held_back = self._body is not None and self._body.is_held_back
-        return self._is_body_wanted and self.is_reading_body and not is_held_back
+        is_throttled = self._body is not None and self._body.is_throttled
+        return self._is_body_wanted and self.is_reading_body and not is_throttled
 
     def on_deadline(self, now: float) -> None:
         """Handle an expired deadline: the client is too slow to send or to receive."""
@@ -293,9 +293,9 @@ class Connection(asyncio.Protocol):
             return
         self.deadline = None
         if self._body is not None and not self._body.complete and not self._lingering:
-            self._body.fail(BodyIdle())
+            self._body.fail(ClientTimeout())
         elif self._waiter is not None and self._head_started:
-            self.handler.refuse(BodyIdle(), self)
+            self.handler.refuse(ClientTimeout(), self)
             self._close()
         else:
             self._close()

@@ -13,14 +13,14 @@ from sos.base.clock import Clock
 _SLICE_S: Final = 0.005
 
 
-class Turns:
+class TimeSlicer:
     """Divides CPU-bound work into time slices. The first slice starts at construction."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._ends_s = clock.monotonic() + _SLICE_S
 
-    async def go_on(self) -> None:
+    async def yield_if_due(self) -> None:
         """Yield to the event loop if the current slice has ended. Call this between steps."""
         if self._clock.monotonic() >= self._ends_s:
             await asyncio.sleep(0)

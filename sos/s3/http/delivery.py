@@ -21,7 +21,7 @@ _BYTES_ACKED: Final = struct.Struct("=120xQ")  # linux/tcp.h: tcp_info.tcpi_byte
 # steady reader acknowledges in bursts. That buffer grows with the traffic, and the period grows
 # with it: by BODY_IDLE_S_MAX for each of these steps.
 _STEP_BYTES: Final = 160 * KIB
-_STEPS_MAX: Final = 6  # the longest period, in multiples of BODY_IDLE_S_MAX
+STEPS_MAX: Final = 6  # the longest period, in multiples of BODY_IDLE_S_MAX
 
 
 class DeliveryPeriod:
@@ -32,7 +32,7 @@ class DeliveryPeriod:
     def __init__(self, transport: asyncio.Transport) -> None:
         self._acknowledged_bytes = _acknowledged_bytes(transport)
         self._queued_bytes = transport.get_write_buffer_size()
-        steps = min(max(self._acknowledged_bytes / _STEP_BYTES, 1), _STEPS_MAX)
+        steps = min(max(self._acknowledged_bytes / _STEP_BYTES, 1), STEPS_MAX)
         self.length_s = BODY_IDLE_S_MAX * steps
 
     def made_progress(self, transport: asyncio.Transport) -> bool:

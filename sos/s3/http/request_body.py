@@ -23,14 +23,14 @@ if TYPE_CHECKING:
 # The connection stops reading at this many queued bytes, until the handler sets its own limit.
 QUEUE_BYTES_MAX: Final = 128 * KIB
 # A slow client's bytes are passed on after this time, so that peers see the upload make progress.
-_GATHER_S_MAX: Final = 5.0
+GATHER_S_MAX: Final = 5.0
 
 
 class BodyTruncated(Exception):
     """The body ended early or has invalid framing. The client may still read a response."""
 
 
-class BodyIdle(Exception):
+class ClientTimeout(Exception):
     """The client is too slow.
 
     It sent nothing for BODY_IDLE_S_MAX, sent too little for CLIENT_SLOW_S_MAX, or took longer than
@@ -72,7 +72,7 @@ class RequestBody:
         "_slow_s",
         "_waiter",
         "complete",
-        "is_held_back",
+        "is_throttled",
         "received_bytes",
     )
 
@@ -82,7 +82,7 @@ class RequestBody:
         self._remaining = head.content_length or 0
         self.complete = not head.has_body  # all bytes were received
         self.received_bytes = 0
-        self.is_held_back = False  # if set, the socket is read only while a reader is waiting
+        self.is_throttled = False  # if set, the socket is read only while a reader is waiting
         # An empty body needs its 100 Continue too. After a final response without one, botocore
         # misreads the next response on the connection.
         self._continue_due = head.expects_continue and (
@@ -102,7 +102,7 @@ class RequestBody:
         self._slow_bytes = 0
 
     @property
-    def coming_bytes(self) -> float:
+    def remaining_bytes(self) -> float:
         """The number of bytes still to be received, or infinity for an unfinished chunked body."""
         return inf if self._decoder is not None and not self.complete else self._remaining
 
@@ -157,14 +157,14 @@ class RequestBody:
 
     @property
     def is_full(self) -> bool:
-        return self._queued_bytes >= (1 if self.is_held_back else self._queue_bytes_max)
+        return self._queued_bytes >= (1 if self.is_throttled else self._queue_bytes_max)
 
     @property
     def has_room(self) -> bool:
         """Whether to resume reading the socket: a reader is waiting, or the queue is half empty."""
         if self._waiter is not None:
             return True
-        return not self.is_held_back and self._queued_bytes < self._queue_bytes_max // 2
+        return not self.is_throttled and self._queued_bytes < self._queue_bytes_max // 2
 
     @property
     def is_ready(self) -> bool:
@@ -175,14 +175,14 @@ class RequestBody:
         """Wait until about ``bytes_max`` bytes are queued, the body ends, or the client proves
         slow.
 
-        Raises: BodyIdle.
+        Raises: ClientTimeout.
         """
         self._queue_bytes_max = bytes_max
         if self.is_full or self.complete or self._error is not None:
             return
         # Batch the wake-ups, so that thousands of trickling clients do not each run a task per
         # packet.
-        self._gathers_until = self._connection.loop.time() + _GATHER_S_MAX
+        self._gathers_until = self._connection.loop.time() + GATHER_S_MAX
         try:
             await self._wait()
         finally:
@@ -191,7 +191,7 @@ class RequestBody:
     async def read(self) -> bytes:
         """Return the next piece, or empty bytes at the end. Sends 100 Continue if it is due.
 
-        Raises: BodyTruncated, BodyIdle, ClientGone.
+        Raises: BodyTruncated, ClientTimeout, ClientGone.
         """
         while not (self._next or self._queue):
             if self._error is not None:
@@ -230,14 +230,14 @@ class RequestBody:
         self._check_rate(loop.time() - began)
 
     def _check_rate(self, waited_s: float) -> None:
-        """Raise BodyIdle below the minimum rate, so that a trickle cannot hold a request for
+        """Raise ClientTimeout below the minimum rate, so that a trickle cannot hold a request for
         hours.
         """
         self._slow_s += waited_s
         if self._slow_s >= CLIENT_SLOW_S_MAX and not self.complete and self._error is None:
             if self._slow_bytes + self._queued_bytes < CLIENT_BYTES_S_MIN * self._slow_s:
-                self.fail(BodyIdle())
-                raise BodyIdle
+                self.fail(ClientTimeout())
+                raise ClientTimeout
             self._slow_s, self._slow_bytes = 0.0, 0
 
     async def discard(self) -> bool:
@@ -246,7 +246,7 @@ class RequestBody:
         while dropped <= DRAIN_BYTES_MAX:
             try:
                 piece = await self.read()
-            except (BodyTruncated, BodyIdle, ClientGone):
+            except (BodyTruncated, ClientTimeout, ClientGone):
                 return False
             if not piece:
                 return True

@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from sos.base.limits import BLOCK_BYTES, KIB, MIB, STREAMED_BYTES_MAX
-from sos.host.memory_sizes import MemoryBudget
+from sos.host.memory_budget import MemoryBudget
 from sos.s3.http.connection import WRITE_QUEUE_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ assert STREAMED_BYTES_MAX >= 4 * _SHARE_BYTES
 assert WRITE_QUEUE_BYTES_MAX < BLOCK_BYTES
 
 
-class AnswerSender:
+class ResponseSender:
     """Sends the streamed responses of one gateway."""
 
     def __init__(self, budget_bytes: int = STREAMED_BYTES_MAX) -> None:

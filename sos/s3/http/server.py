@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from sos.base.limits import DRAIN_S_MAX, GIB, KIB, LISTEN_BACKLOG
 from sos.base.telemetry import log
-from sos.net.connection_limits import descriptors_max, places
+from sos.net.connection_limits import connection_limit, descriptors_max
 from sos.net.listener import Listener
 from sos.s3.errors import SlowDown
 from sos.s3.http.connection import LINGER_S_MAX, Connection
@@ -67,7 +67,7 @@ class _Client(Connection):
         super().data_received(data)
         self._unauthenticated.note_received(self, len(data))
 
-    def note_admitted(self) -> None:
+    def note_authenticated(self) -> None:
         self._unauthenticated.discard(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -265,7 +265,7 @@ class HttpServer:
         """Whether a descriptor is available. May evict an unauthenticated connection to free
         one.
         """
-        most = places(CLIENTS_MAX, share=_CLIENTS_SHARE)
+        most = connection_limit(CLIENTS_MAX, share=_CLIENTS_SHARE)
         if connections < most:
             return True
         now = asyncio.get_running_loop().time()

@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import Final
 
 from sos.base.limits import BLOCK_BYTES, KIB, MIB
-from sos.host.memory_sizes import MemoryBudget
+from sos.host.memory_budget import MemoryBudget
 
 _QUEUED_BYTES: Final = 32 * MIB  # The total that all uploads may buffer while they wait for a slot.
 # The minimum per upload. One socket read can return twice as much.
@@ -24,13 +24,13 @@ _DOCUMENT_COPIES: Final = 8
 _SLOTS: Final = 16  # Each slot holds up to two blocks.
 
 
-class Intake:
+class UploadAdmission:
     """Admission control for the request bodies that a gateway is reading."""
 
     def __init__(self, executor: Executor, budget_bytes: int = 4 * _QUEUED_BYTES) -> None:
         """``executor`` hashes large blocks. Half of the upload ``budget_bytes`` is used here."""
         self.executor = executor
-        self.turns = asyncio.Semaphore(max(1, min(_SLOTS, budget_bytes // 4 // (2 * BLOCK_BYTES))))
+        self.slots = asyncio.Semaphore(max(1, min(_SLOTS, budget_bytes // 4 // (2 * BLOCK_BYTES))))
         self._queued_bytes = min(_QUEUED_BYTES, budget_bytes // 4)
         self._uploads = 0
         self._documents = MemoryBudget(budget_bytes // _DOCUMENT_COPIES)

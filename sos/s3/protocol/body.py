@@ -20,7 +20,7 @@ from sos.s3.errors import (
     RequestTimeout,
     SlowDown,
 )
-from sos.s3.http.request_body import BodyIdle, BodyTruncated
+from sos.s3.http.request_body import BodyTruncated, ClientTimeout
 from sos.s3.protocol.checksums import BodyDigests
 from sos.s3.protocol.chunked import AwsChunkedDecoder, ChunkSigning
 from sos.service.requests import UploadDigests
@@ -29,8 +29,8 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator
 
     from sos.s3.exchange import Exchange, RawBody
-    from sos.s3.http.upload_admission import Intake
-    from sos.s3.routing.operations import BodyPlan
+    from sos.s3.http.upload_admission import UploadAdmission
+    from sos.s3.protocol.body_plan import BodyPlan
 
 _INLINE_HASH_BYTES_MAX: Final = 64 * KIB  # handing work to a thread costs as much as hashing this
 # Blocks end at a multiple of one of these sizes, so that no bytes wait for the next block before
@@ -49,7 +49,7 @@ async def read_piece(raw: RawBody) -> bytes:
         return await raw.read()
     except BodyTruncated as error:
         raise IncompleteBody from error
-    except BodyIdle as error:
+    except ClientTimeout as error:
         raise RequestTimeout(close=True) from error
 
 
@@ -57,7 +57,7 @@ async def gather(raw: RawBody, bytes_max: int) -> None:
     """Wait until about ``bytes_max`` bytes of a raw body are queued. Raises: RequestTimeout."""
     try:
         await raw.gather(bytes_max)
-    except BodyIdle as error:
+    except ClientTimeout as error:
         raise RequestTimeout(close=True) from error
 
 
@@ -68,7 +68,7 @@ class Upload:
         self,
         exchange: Exchange,
         plan: BodyPlan,
-        admission: Intake,
+        admission: UploadAdmission,
     ) -> None:
         self.expected_bytes = plan.size_bytes
         self._bytes_max = plan.bytes_max
@@ -117,7 +117,7 @@ class Upload:
                         loop = asyncio.get_running_loop()
                         hashing = loop.run_in_executor(admission.executor, running.update, block)
                     yield block
-                    if hashing is not None and admission.turns.locked():
+                    if hashing is not None and admission.slots.locked():
                         # Other uploads are waiting, so free the block together with its slot.
                         await hashing
                         hashing = None
@@ -157,7 +157,7 @@ class Upload:
         with admission.upload():
             while not is_ended:
                 await gather(raw, admission.queue_bytes)
-                async with admission.turns:
+                async with admission.slots:
                     pieces, is_ended = await self._take(BLOCK_BYTES - len(rest))
                     if rest:
                         pieces.insert(0, rest)

@@ -117,7 +117,7 @@ class DigestPlan(NamedTuple):
         return self.checksum is not None or self.trailer is not None
 
     @property
-    def is_promised(self) -> bool:
+    def has_digest(self) -> bool:
         """Whether the request has Content-MD5 or a checksum, which DeleteObjects requires."""
         return self.has_checksum or self.md5 is not None
 

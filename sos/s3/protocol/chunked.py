@@ -119,7 +119,7 @@ class AwsChunkedDecoder:
             raise IncompleteBody(message="The aws-chunked body ended before its last chunk.")
         if self._undecoded:
             raise IncompleteBody()
-        return self._judge_trailer(bytes(self._buffer))
+        return self._verify_trailer(bytes(self._buffer))
 
     # --- states: each consumes some of data and returns the new position --------------------------
     def _read_size_line(self, data: bytes, position: int) -> int:
@@ -215,7 +215,7 @@ class AwsChunkedDecoder:
         self._previous = expected
 
     # --- trailer ----------------------------------------------------------------------------------
-    def _judge_trailer(self, raw: bytes) -> str | None:
+    def _verify_trailer(self, raw: bytes) -> str | None:
         """Return the value of the announced trailer.
 
         No other trailer is allowed, and the trailer must be signed if the chunks are.

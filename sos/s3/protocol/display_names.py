@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from sos.catalog.schema.model import AccountId, account_number
 
 if TYPE_CHECKING:
-    from sos.s3.routing.target import S3Settings
+    from sos.s3.settings import S3Settings
 
 # Users' text is escaped in documents, so a match is always markup that SOS wrote.
 _CANONICAL_ID: Final = re.compile(rb"<ID>([0-9a-f]+)</ID>")

@@ -60,7 +60,7 @@ def parse_version_id(secret: bytes, text: str, argument: str = "versionId") -> V
     return VersionNumber(number)
 
 
-def place_id(secret: bytes, order: int) -> str:
+def position_marker(secret: bytes, order: int) -> str:
     """Return a listing marker for the position after a null version that has older versions.
 
     The marker stays valid after that null version is deleted.
@@ -68,8 +68,8 @@ def place_id(secret: bytes, order: int) -> str:
     return _seal(secret, _PLACE_DOMAIN, order)
 
 
-def parse_place_id(secret: bytes, text: str) -> int | None:
-    """Return the position in a marker from ``place_id``, or None for any other text."""
+def parse_position_marker(secret: bytes, text: str) -> int | None:
+    """Return the position in a marker from ``position_marker``, or None for any other text."""
     return _open(secret, _PLACE_DOMAIN, text)
 
 

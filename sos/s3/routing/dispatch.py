@@ -29,9 +29,9 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Coroutine
 
     from sos.base.clock import Clock
-    from sos.s3.auth.authenticate import Gate
+    from sos.s3.auth.authenticate import Authenticator
     from sos.s3.exchange import Exchange, Response
-    from sos.s3.http.upload_admission import Intake
+    from sos.s3.http.upload_admission import UploadAdmission
     from sos.s3.settings import S3Settings
     from sos.service.services import Services
 
@@ -53,10 +53,10 @@ class Handlers:
         self,
         *,
         services: Services,
-        gate: Gate,
+        gate: Authenticator,
         settings: S3Settings,
         clock: Clock,
-        intake: Intake,
+        intake: UploadAdmission,
     ) -> None:
         sessions, buckets = services.sessions, services.buckets
         reader, objects = services.reader, services.objects

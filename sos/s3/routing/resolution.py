@@ -17,13 +17,13 @@ if TYPE_CHECKING:
     from sos.s3.access.authorizer import Authorizer
     from sos.s3.exchange import Exchange
     from sos.s3.routing import operations as ops
-    from sos.service.catalog_client import CatalogAccess
+    from sos.service.catalog_client import CatalogClient
 
 
 class Resolver:
     """Reads the catalog for the few requests that need it. Each method raises Unavailable."""
 
-    def __init__(self, catalog: CatalogAccess, authorizer: Authorizer) -> None:
+    def __init__(self, catalog: CatalogClient, authorizer: Authorizer) -> None:
         self._catalog = catalog
         self._authorizer = authorizer
 

@@ -16,15 +16,11 @@ from sos.s3.errors import (
     PreconditionFailed,
 )
 from sos.s3.http.head import RequestHead
-from sos.s3.routing.addressing import host_bucket as host_bucket  # moved
-from sos.s3.routing.addressing import is_bucket_name as is_bucket_name  # moved
-from sos.s3.routing.addressing import may_name_bucket as may_name_bucket  # moved
-from sos.s3.routing.addressing import object_url as object_url  # moved
 from sos.s3.routing.addressing import split_path
 from sos.s3.routing.declaration import Declaration, Resource
 from sos.s3.routing.registry import DECLARATIONS, ROUTES
 from sos.s3.routing.unknown_parameters import unknown_selector
-from sos.s3.settings import S3Settings as S3Settings  # moved
+from sos.s3.settings import S3Settings
 
 # The labels of the two kinds of request that are not operations.
 PREFLIGHT: Final = "Preflight"  # a CORS preflight, which is answered without authentication

@@ -7,8 +7,16 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from urllib.parse import quote
 
-from sos.tools.prove.s3 import NO_BUCKET, Fate, Outcome, Store, insist, xml_rows, xml_text
-from sos.tools.prove.workload import Pacer
+from sos.tools.prove.s3 import (
+    NO_BUCKET,
+    Outcome,
+    OutcomeKind,
+    Store,
+    with_retries,
+    xml_rows,
+    xml_text,
+)
+from sos.tools.prove.workload import RequestRateLimiter
 
 # Give up after this many consecutive listings without progress. A listing may lag briefly.
 _USELESS_MAX = 3
@@ -18,7 +26,9 @@ _SILENT_MAX = 3  # consecutive requests without a response
 Row = tuple[str, str]  # a key, and the id of an upload or a version
 
 
-async def clean(store: Store, pacer: Pacer, prefix: str, *, is_own_bucket: bool) -> bool:
+async def clean(
+    store: Store, pacer: RequestRateLimiter, prefix: str, *, is_own_bucket: bool
+) -> bool:
     """Remove everything below ``prefix``, and the bucket if the run created it.
 
     Returns whether nothing is left. The call may be cancelled at any time.
@@ -44,13 +54,13 @@ async def clean(store: Store, pacer: Pacer, prefix: str, *, is_own_bucket: bool)
     for query, elements, id_tag, remove in steps:
         is_empty &= await _remove_all(store, pacer, prefix, query, elements, id_tag, remove)
     if is_own_bucket:
-        removed = await insist(store.delete_bucket)
+        removed = await with_retries(store.delete_bucket)
         return removed.is_ok or removed.reason == NO_BUCKET  # only an empty bucket can be removed
     return is_empty
 
 
 async def _remove_all(
-    store: Store, pacer: Pacer, prefix: str, query: str, elements: tuple[str, ...], id_tag: str,
+    store: Store, pacer: RequestRateLimiter, prefix: str, query: str, elements: tuple[str, ...], id_tag: str,
     remove: Callable[[Row], Awaitable[Outcome]],
 ) -> bool:  # fmt: skip
     """List and remove page by page. Returns False if listing fails or removal makes no progress.
@@ -61,8 +71,8 @@ async def _remove_all(
     useless = 0
     while True:
         await pacer.turn()
-        page = await insist(partial(store.look, query))
-        if page.fate is Fate.UNSUPPORTED:
+        page = await with_retries(partial(store.look, query))
+        if page.fate is OutcomeKind.UNSUPPORTED:
             return True  # a store without this feature has nothing to remove
         if not page.is_ok:
             return False
@@ -83,14 +93,14 @@ async def _remove_all(
 
 
 async def _remove(
-    pacer: Pacer, rows: set[Row], remove: Callable[[Row], Awaitable[Outcome]]
+    pacer: RequestRateLimiter, rows: set[Row], remove: Callable[[Row], Awaitable[Outcome]]
 ) -> bool:
     """Remove ``rows``. Returns False if the store has stopped responding."""
     silent = 0
     for row in sorted(rows):
         await pacer.turn()
         outcome = await remove(row)
-        silent = silent + 1 if outcome.fate is Fate.UNKNOWN and not outcome.is_busy else 0
+        silent = silent + 1 if outcome.fate is OutcomeKind.UNKNOWN and not outcome.is_busy else 0
         if silent == _SILENT_MAX:
             return False
     return True

@@ -32,7 +32,7 @@ class ConnectionLost(Exception):
         self.sent = sent
 
 
-class Garbled(ConnectionLost):
+class InvalidResponse(ConnectionLost):
     """The response was not valid HTTP."""
 
 
@@ -45,7 +45,7 @@ class Credentials:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Answer:
+class HttpResponse:
     """A response. With ``keep_body=False``, ``body`` is empty and only ``body_bytes`` is set."""
 
     status: int
@@ -162,7 +162,7 @@ class Connection(asyncio.Protocol):
         self._host = name if port == _DEFAULT_PORTS[tls is not None] else f"{name}:{port}"
         self._credentials = credentials
         self._transport: asyncio.Transport | None = None
-        self._waiter: asyncio.Future[Answer] | None = None
+        self._waiter: asyncio.Future[HttpResponse] | None = None
         self._buffer = bytearray()
         # status, headers, body length (None: until the connection ends)
         self._head: tuple[int, dict[str, str], int | None] | None = None
@@ -196,7 +196,9 @@ class Connection(asyncio.Protocol):
         try:
             self._take(data)
         except (ValueError, IndexError):
-            self._fail(Garbled(f"the response is not HTTP: {bytes(data[:40])!r}", sent=True))
+            self._fail(
+                InvalidResponse(f"the response is not HTTP: {bytes(data[:40])!r}", sent=True)
+            )
             self.close()
 
     def _take(self, data: bytes) -> None:
@@ -233,7 +235,7 @@ class Connection(asyncio.Protocol):
             self.close()
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(
-                Answer(status=status, headers=headers, body=body, body_bytes=length)
+                HttpResponse(status=status, headers=headers, body=body, body_bytes=length)
             )
 
     # --- parsing ---
@@ -303,7 +305,7 @@ class Connection(asyncio.Protocol):
         payload: str | None = None,
         keep_body: bool = True,
         timeout_s: float = 30.0,
-    ) -> Answer:
+    ) -> HttpResponse:
         """Send one signed request and read its response. Raises: ConnectionLost, TimeoutError.
 
         For a body that is too large for memory, pass ``repeat`` as (piece, count) instead of

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from sos.tools.prove.history import ANY, NONE, READS, UNMET, UNSEEN, Kind, Op
-from sos.tools.prove.minimize import Answer
+from sos.tools.prove.minimize import ExpectedResult
 from sos.tools.prove.verdict import Finding
 
 _VERBS = {
@@ -51,14 +51,14 @@ class Line:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Story:
+class Explanation:
     """A violation in words: a short summary, and the operations in call order."""
 
     summary: str
     lines: tuple[Line, ...]
 
 
-def tell(finding: Finding) -> Story:
+def explain_finding(finding: Finding) -> Explanation:
     """Describe a finding. Values are named A, B, ... in the order in which they were written."""
     violation = finding.violation
     names = _Names(violation.ops)
@@ -78,7 +78,7 @@ def tell(finding: Finding) -> Story:
         for op in sorted(violation.ops, key=lambda op: op.called)
     )
     summary = _summary(finding, names)
-    return Story(summary=summary, lines=lines)
+    return Explanation(summary=summary, lines=lines)
 
 
 def _summary(finding: Finding, names: _Names) -> str:
@@ -162,7 +162,7 @@ def _answer(op: Op, names: _Names) -> str:
     )
 
 
-def _describe_response(op: Op, answer: Answer | Mapping[str, str], names: _Names) -> str:
+def _describe_response(op: Op, answer: ExpectedResult | Mapping[str, str], names: _Names) -> str:
     if op.kind in (Kind.LIST, Kind.PARTS):
         if not isinstance(answer, Mapping):
             return _ANSWERS["404"]

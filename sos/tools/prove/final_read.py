@@ -9,11 +9,11 @@ from collections.abc import Iterable, Sequence
 
 from sos.tools.prove.properties import contradicts_writes
 from sos.tools.prove.recording import Cell
-from sos.tools.prove.s3 import Fate
+from sos.tools.prove.s3 import OutcomeKind
 from sos.tools.prove.workload import Client
 
 
-async def take_last_look(
+async def run_final_read(
     readers: Sequence[Client], cell: Cell, *, seconds_max: float, pause_s: float
 ) -> None:
     """Read every key through each of ``readers``, and repeat after ``pause_s`` if data seems lost.
@@ -34,8 +34,8 @@ async def _read_keys(reader: Client, cell: Cell, keys: Iterable[str], seconds_ma
     left = deque(keys)
     while left:
         is_over = time.monotonic() > end
-        outcome = await reader.get(cell, left[0], at_rest=True)
-        if outcome.fate is Fate.TOLD:
+        outcome = await reader.get(cell, left[0], is_final_read=True)
+        if outcome.fate is OutcomeKind.DEFINITE:
             left.popleft()
         elif is_over:
             return

@@ -67,7 +67,7 @@ class Op:
     parts: tuple[tuple[int, str], ...] = ()
     choices: tuple[str, ...] = ()
     client: str = ""
-    at_rest: bool = False  # a final read, made after all writes had ended
+    is_final_read: bool = False  # a final read, made after all writes had ended
     is_absent_ok: bool = False  # a conditional DELETE may also succeed on a missing object
     # The response may have come from a proxy, so it counts only if no other contradicts it.
     is_doubtful: bool = False

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from html import escape
 
-from sos.tools.prove.explanation import Story, tell
-from sos.tools.prove.properties import WORDS
+from sos.tools.prove.explanation import Explanation, explain_finding
+from sos.tools.prove.properties import PROPERTY_TEXTS
 from sos.tools.prove.run import Report
 from sos.tools.prove.text_report import (
     basis,
@@ -18,7 +18,7 @@ from sos.tools.prove.text_report import (
     verdict_on,
 )
 from sos.tools.prove.timeline import draw, format_time
-from sos.tools.prove.verdict import Ruling, Verdict
+from sos.tools.prove.verdict import PropertyResult, Verdict
 
 _STYLE = """
 :root { color-scheme: light dark; --paper: #fbfaf7; --card: #fff; --ink: #1d2329; --soft: #66707a;
@@ -106,13 +106,13 @@ def render(report: Report) -> str:
     )
 
 
-def _tone(report: Report, ruling: Ruling) -> str:
+def _tone(report: Report, ruling: PropertyResult) -> str:
     is_extra = ruling.verdict is Verdict.VIOLATED and not is_breach(report, ruling)
     return Verdict.UNSUPPORTED.value if is_extra else ruling.verdict.value
 
 
-def _row(report: Report, ruling: Ruling) -> str:
-    words = WORDS[ruling.property]
+def _row(report: Report, ruling: PropertyResult) -> str:
+    words = PROPERTY_TEXTS[ruling.property]
     if ruling.verdict is Verdict.VIOLATED:
         count = f"{ruling.times:,} histories"
     else:
@@ -126,9 +126,9 @@ def _row(report: Report, ruling: Ruling) -> str:
     )
 
 
-def _evidence(report: Report, ruling: Ruling) -> str:
+def _evidence(report: Report, ruling: PropertyResult) -> str:
     assert ruling.finding is not None
-    story = tell(ruling.finding)
+    story = explain_finding(ruling.finding)
     return (
         f'<article class="{_tone(report, ruling)}"><h3>{escape(title_of(report, ruling.property))} '
         f'<span class="chip">{verdict_on(report, ruling)}</span></h3><p>{escape(story.summary)}</p>'
@@ -138,7 +138,7 @@ def _evidence(report: Report, ruling: Ruling) -> str:
     )
 
 
-def _steps(story: Story) -> str:
+def _steps(story: Explanation) -> str:
     rows = []
     for line in story.lines:
         stop = "no response" if line.stop is None else format_time(line.stop)

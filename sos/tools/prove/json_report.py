@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 
-from sos.tools.prove.explanation import tell
-from sos.tools.prove.properties import WORDS
+from sos.tools.prove.explanation import explain_finding
+from sos.tools.prove.properties import PROPERTY_TEXTS
 from sos.tools.prove.run import Report
 from sos.tools.prove.text_report import limits, reason_rows
-from sos.tools.prove.verdict import Ruling
+from sos.tools.prove.verdict import PropertyResult
 
 
 def to_document(report: Report) -> str:
@@ -34,17 +34,17 @@ def to_document(report: Report) -> str:
     return json.dumps(document, indent=2) + "\n"
 
 
-def _property(ruling: Ruling) -> dict[str, object]:
+def _property(ruling: PropertyResult) -> dict[str, object]:
     row: dict[str, object] = {
         "property": ruling.property.value,
-        "claim": WORDS[ruling.property].claim,
+        "claim": PROPERTY_TEXTS[ruling.property].claim,
         "verdict": ruling.verdict.value,
         "answers": ruling.answers,
         "reason": ruling.reason,
         "times": ruling.times,
     }
     if ruling.finding is not None:
-        story = tell(ruling.finding)
+        story = explain_finding(ruling.finding)
         row["summary"] = story.summary
         row["history"] = [
             {

@@ -22,7 +22,7 @@ _SOME = "\0an unobserved value"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Report:
+class CheckResult:
     """The result of a check.
 
     Each violation is a group with the operation that no linearization explains. An ``undecided``
@@ -42,7 +42,7 @@ class Undecided(Exception):
     """The search gave up, because there are too many possible orders."""
 
 
-def check(ops: Iterable[Op]) -> Report:
+def check(ops: Iterable[Op]) -> CheckResult:
     """Check a whole history, group by group."""
     violations: list[tuple[list[Op], Op]] = []
     undecided: list[list[Op]] = []
@@ -56,7 +56,7 @@ def check(ops: Iterable[Op]) -> Report:
             continue
         if culprit is not None:
             violations.append((group, culprit))
-    return Report(groups=count, violations=violations, undecided=undecided)
+    return CheckResult(groups=count, violations=violations, undecided=undecided)
 
 
 def find_culprit(

@@ -30,7 +30,7 @@ _ASK_S = 5.0
 _LOOK_S = 0.05
 
 
-class NodeTrouble(Exception):
+class NodeNotReady(Exception):
     """A node did not reach the expected state before the deadline."""
 
 
@@ -121,7 +121,7 @@ class LocalCluster:
 
     # --- starting and stopping ---
     async def start(self) -> None:
-        """Start all nodes, each behind its own proxies. Raises: NodeTrouble."""
+        """Start all nodes, each behind its own proxies. Raises: NodeNotReady."""
         ports = {node.name: node.node_port for node in self.nodes}
         for node in self.nodes:
             node.environment = await self.links.lay(node.name, ports)
@@ -169,12 +169,12 @@ class LocalCluster:
 
     # --- waiting ---
     async def wait_ready(self, nodes: Sequence[LocalNode] = ()) -> None:
-        """Wait until each node serves linearizable requests. Raises: NodeTrouble."""
+        """Wait until each node serves linearizable requests. Raises: NodeNotReady."""
         for node in nodes or self.nodes:
             await self.wait(node.is_ready, f"{node.name} to be ready", node)
 
     async def wait_in_sync(self) -> None:
-        """Wait until a leader reports every member as in sync. Raises: NodeTrouble."""
+        """Wait until a leader reports every member as in sync. Raises: NodeNotReady."""
 
         async def all_in_sync() -> bool:
             leader = await self.leader()
@@ -195,12 +195,12 @@ class LocalCluster:
     async def wait(
         self, condition: Callable[[], Awaitable[bool]], what: str, node: LocalNode
     ) -> None:
-        """Wait for ``condition``. Raises: NodeTrouble, with the last line of the node's log."""
+        """Wait for ``condition``. Raises: NodeNotReady, with the last line of the node's log."""
         end = time.monotonic() + _READY_S
         while not await condition():
             if time.monotonic() > end:
                 log = node.log_path.read_text(errors="replace").strip().splitlines()[-1:]
-                raise NodeTrouble(
+                raise NodeNotReady(
                     f"timed out after {_READY_S:.0f} s waiting for {what}; {node.name} log: {log}"
                 )
             await asyncio.sleep(_LOOK_S)

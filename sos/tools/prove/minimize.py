@@ -17,7 +17,7 @@ _PARTS_MAX = 3_000  # subsets of one size to try exhaustively
 _ANSWERS_MAX = 81  # candidate responses of a LIST: three values for each of four keys
 _UNCONDITIONAL = {Kind.CONDITIONAL_PUT: Kind.PUT, Kind.CONDITIONAL_DELETE: Kind.DELETE}
 
-Answer = str | dict[str, str] | None
+ExpectedResult = str | dict[str, str] | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -29,7 +29,7 @@ class Violation:
 
     ops: tuple[Op, ...]
     culprit: Op
-    right: tuple[Answer, ...]
+    right: tuple[ExpectedResult, ...]
 
 
 def shortest(group: list[Op], *, is_thorough: bool = False) -> Violation | None:
@@ -214,7 +214,7 @@ def _culprit_of(ops: list[Op]) -> Op | None:
     return next((op for op in ops if op is found), None)
 
 
-def _right_answers(ops: list[Op], culprit: Op) -> Iterator[Answer]:
+def _right_answers(ops: list[Op], culprit: Op) -> Iterator[ExpectedResult]:
     """Yield every response to ``culprit`` that some order of ``ops`` explains."""
     for answer in _possible_answers(ops, culprit):
         if isinstance(answer, dict):
@@ -225,7 +225,7 @@ def _right_answers(ops: list[Op], culprit: Op) -> Iterator[Answer]:
             yield answer
 
 
-def _possible_answers(ops: list[Op], culprit: Op) -> Iterator[Answer]:
+def _possible_answers(ops: list[Op], culprit: Op) -> Iterator[ExpectedResult]:
     writes = [op for op in ops if op.kind not in READS]
     values = [value for op in writes for value in (op.value, *op.choices) if value]
     match culprit.kind:

@@ -14,7 +14,7 @@ from dataclasses import replace
 
 from sos.tools.prove import disk
 from sos.tools.prove.links import LinkFault
-from sos.tools.prove.local import LocalCluster, LocalNode, NodeTrouble
+from sos.tools.prove.local import LocalCluster, LocalNode, NodeNotReady
 from sos.tools.prove.run import Report, Run
 
 _HOLD_S = (1.0, 2.5)
@@ -25,7 +25,7 @@ _SILENT_S = 0.3
 FAULTS = ("kill", "kill-leader", "pause", "cut-off", "cut-one-way", "wipe", "full-disk")
 
 
-class Breaker:
+class Nemesis:
     """Injects every fault in ``kinds`` in random order, each at least once."""
 
     def __init__(self, cluster: LocalCluster, kinds: Sequence[str]) -> None:
@@ -52,10 +52,10 @@ class Breaker:
         """Return the faults that have never taken effect."""
         return [name for name in self._faults if not self.hits[name]]
 
-    async def break_things(self, run: Run) -> None:
+    async def inject_faults(self, run: Run) -> None:
         """Inject faults until the time is up and each has taken effect, or until the run stops.
 
-        Raises: NodeTrouble, if a node does not recover.
+        Raises: NodeNotReady, if a node does not recover.
         """
         end = time.monotonic() + run.plan.seconds
         while self.missing() or time.monotonic() < end:
@@ -142,16 +142,16 @@ class Breaker:
 async def check_local(run: Run, cluster: LocalCluster, faults: Sequence[str] = FAULTS) -> Report:
     """Start the nodes, inject faults during ``run``, and remove the cluster.
 
-    Raises: NodeTrouble, if the nodes do not start.
+    Raises: NodeNotReady, if the nodes do not start.
     """
-    breaker = Breaker(cluster, faults)
+    breaker = Nemesis(cluster, faults)
     troubles: list[str] = []
 
     async def disturb() -> None:
         await run.began.wait()
         try:
-            await breaker.break_things(run)
-        except NodeTrouble as error:
+            await breaker.inject_faults(run)
+        except NodeNotReady as error:
             troubles.append(str(error))
         finally:
             run.may_end.set()

@@ -14,7 +14,7 @@ _PART_BYTES_MIN = 5 * 1024 * 1024  # S3's minimum for every part but the last
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Family:
+class Workload:
     """A workload. ``step`` performs one client's next action.
 
     A cell is retired after ``ops_max`` operations, because the checker's cost grows with the number
@@ -176,14 +176,14 @@ async def _put_both(client: Client, cell: Cell, upload: Upload) -> bool:
     return first.is_ok and (await client.put_part(cell, upload, 2)).is_ok
 
 
-FAMILIES = (
-    Family(name="kept", keys=8, step=_kept, ops_max=16, clients_max=3),
-    Family(name="plain", keys=1, step=_plain, weight=1.5),
-    Family(name="create", keys=1, step=_create, weight=1.2),
-    Family(name="swap", keys=1, step=_swap, weight=1.2),
-    Family(name="conditional-delete", keys=1, step=_conditional_delete),
-    Family(name="list", keys=3, step=_list, weight=1.2),
-    Family(name="copy", keys=3, step=_copy),
-    Family(name="multipart", keys=1, step=_multipart),
-    Family(name="large", keys=1, step=_large, clients_max=1, ops_max=1, weight=0.5, every_s=20.0),
+WORKLOADS = (
+    Workload(name="kept", keys=8, step=_kept, ops_max=16, clients_max=3),
+    Workload(name="plain", keys=1, step=_plain, weight=1.5),
+    Workload(name="create", keys=1, step=_create, weight=1.2),
+    Workload(name="swap", keys=1, step=_swap, weight=1.2),
+    Workload(name="conditional-delete", keys=1, step=_conditional_delete),
+    Workload(name="list", keys=3, step=_list, weight=1.2),
+    Workload(name="copy", keys=3, step=_copy),
+    Workload(name="multipart", keys=1, step=_multipart),
+    Workload(name="large", keys=1, step=_large, clients_max=1, ops_max=1, weight=0.5, every_s=20.0),
 )

@@ -39,7 +39,7 @@ class Property(Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Words:
+class PropertyText:
     """The texts that describe a property. ``failure`` describes its violation."""
 
     title: str
@@ -47,78 +47,78 @@ class Words:
     failure: str
 
 
-WORDS = {
-    Property.KEPT: Words(
+PROPERTY_TEXTS = {
+    Property.KEPT: PropertyText(
         title="PUT is durable",
         claim="an acknowledged write is present in the final read",
         failure="an acknowledged write was lost",
     ),
-    Property.DELETED: Words(
+    Property.DELETED: PropertyText(
         title="DELETE is durable",
         claim="a deleted object stays deleted",
         failure="a deleted object reappeared",
     ),
-    Property.GET: Words(
+    Property.GET: PropertyText(
         title="GET is current",
         claim="a GET returns the newest acknowledged write, whole, through every endpoint",
         failure="a GET returned stale data",
     ),
-    Property.HEAD: Words(
+    Property.HEAD: PropertyText(
         title="HEAD is current",
         claim="a HEAD describes the newest acknowledged write",
         failure="a HEAD returned stale metadata",
     ),
-    Property.ETAG: Words(
+    Property.ETAG: PropertyText(
         title="ETag",
         claim="every response shows the ETag that the object's PUT returned",
         failure="an object was returned with the wrong ETag",
     ),
-    Property.CREATE: Words(
+    Property.CREATE: PropertyText(
         title="If-None-Match: *",
         claim="of several requests that create the same key, exactly one succeeds",
         failure="If-None-Match: * was not respected",
     ),
-    Property.SWAP: Words(
+    Property.SWAP: PropertyText(
         title="If-Match",
         claim="a PUT with an ETag replaces only the object with that ETag",
         failure="If-Match was not respected",
     ),
-    Property.CONDITIONAL_DELETE: Words(
+    Property.CONDITIONAL_DELETE: PropertyText(
         title="DELETE with If-Match",
         claim="a DELETE with an ETag removes only the object with that ETag",
         failure="a DELETE did not respect If-Match",
     ),
-    Property.COPY: Words(
+    Property.COPY: PropertyText(
         title="Copy",
         claim="a copy reads the current value of its source",
         failure="a copy read a stale source",
     ),
-    Property.MULTIPART: Words(
+    Property.MULTIPART: PropertyText(
         title="Multipart",
         claim="an upload appears once, whole, or not at all",
         failure="a multipart upload had a wrong result",
     ),
-    Property.LIST: Words(
+    Property.LIST: PropertyText(
         title="LIST is current",
         claim="each entry is the newest acknowledged write",
         failure="a LIST was stale",
     ),
-    Property.REFUSED: Words(
+    Property.REFUSED: PropertyText(
         title="Rejected writes",
         claim="a rejected write has no effect",
         failure="a rejected write took effect",
     ),
-    Property.COPY_AT_ONCE: Words(
+    Property.COPY_AT_ONCE: PropertyText(
         title="Atomic copy",
         claim="a copy reads its source and writes its destination atomically",
         failure="a copy was not atomic",
     ),
-    Property.MULTIPART_AT_ONCE: Words(
+    Property.MULTIPART_AT_ONCE: PropertyText(
         title="Atomic multipart",
         claim="an upload ends and its object appears atomically",
         failure="an upload was not completed atomically",
     ),
-    Property.LIST_AT_ONCE: Words(
+    Property.LIST_AT_ONCE: PropertyText(
         title="Atomic LIST",
         claim="all entries of a page come from one snapshot",
         failure="a LIST page was not a snapshot",
@@ -142,7 +142,7 @@ EXTRAS = frozenset(NEEDS)
 
 def property_of(op: Op) -> Property:
     """Return the property for which the response to ``op`` is evidence."""
-    if op.kind in (Kind.GET, Kind.HEAD) and op.at_rest:
+    if op.kind in (Kind.GET, Kind.HEAD) and op.is_final_read:
         return Property.KEPT
     if op.kind is Kind.CONDITIONAL_PUT:
         return Property.CREATE if op.condition == NONE else Property.SWAP
@@ -172,7 +172,7 @@ def decisions(group: list[Op]) -> Iterator[tuple[Op, set[Property]]]:
     deleted = {op.key for op in answered if op.kind in deletes and op.answer == "ok"}
     for op in answered:
         match op.kind:
-            case Kind.GET if op.at_rest:
+            case Kind.GET if op.is_final_read:
                 own = {Property.KEPT} if op.answer else set()
                 own |= {Property.DELETED} if not op.answer and op.key in deleted else set()
             case Kind.COMPLETE:

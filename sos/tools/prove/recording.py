@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from sos.tools.prove.history import ANY, NONE, READS, UNSEEN, WRITES, Kind, Op, values_of
 from sos.tools.prove.model import REFUSALS
 
-NOBODYS = "bytes that were never written"
+UNWRITTEN_VALUE = "bytes that were never written"
 _REFUSALS = REFUSALS | {"refused"}
 _DELETES = (Kind.DELETE, Kind.CONDITIONAL_DELETE)
 _HEADER = "{} of a test by `sos prove`\n"
@@ -151,13 +151,13 @@ class Cell:
             if len(body) < len(whole):
                 return name, f"only the first {len(body):,} of its {len(whole):,} bytes"
             return name, f"its {len(whole):,} bytes and {len(body) - len(whole):,} more"
-        return NOBODYS, f"{len(body):,} bytes that match no write of this run"
+        return UNWRITTEN_VALUE, f"{len(body):,} bytes that match no write of this run"
 
     # --- the history ---
     def unread(self) -> list[Op]:
         """Return the acknowledged writes of keys whose final read failed."""
         answered = [op for op in self.ops if op.returned is not None and op.answer != "refused"]
-        read = {op.key for op in answered if op.at_rest}
+        read = {op.key for op in answered if op.is_final_read}
         return [
             op for op in answered
             if op.kind in WRITES and op.key in self.keys and op.key not in read
@@ -166,14 +166,14 @@ class Cell:
 
     def wake(self) -> None:
         """Treat the final reads so far as ordinary reads."""
-        self.ops = [replace(op, at_rest=False) for op in self.ops]
-        self.flaws = [replace(one, op=replace(one.op, at_rest=False)) for one in self.flaws]
+        self.ops = [replace(op, is_final_read=False) for op in self.ops]
+        self.flaws = [replace(one, op=replace(one.op, is_final_read=False)) for one in self.flaws]
 
     def lost_with_bucket(self) -> Iterator[tuple[Op, Op]]:
         """Yield each undeleted write whose last final read received NoSuchBucket, with that
         read.
         """
-        last = {(op.client, op.key): op for op in self.ops if op.at_rest}
+        last = {(op.client, op.key): op for op in self.ops if op.is_final_read}
         for read in last.values():
             writes = [op for op in self.ops if op.key == read.key and op.kind in WRITES]
             newest = next((op for op in reversed(writes) if op.value and op.answer == "ok"), None)
@@ -190,7 +190,11 @@ class Cell:
         writes of a known value.
         """
         for read in self.ops:
-            if not read.at_rest or read.returned is None or read.answer in ("refused", NOBODYS):
+            if (
+                not read.is_final_read
+                or read.returned is None
+                or read.answer in ("refused", UNWRITTEN_VALUE)
+            ):
                 continue
             writes = [op for op in self.ops if op.key == read.key and op.kind in WRITES]
             copy = writes.pop() if writes else read
@@ -208,7 +212,7 @@ class Cell:
         A refused write is included only if a read observed it, and then has an unknown outcome.
         """
         leaked = {write.id for write, _ in self.refused_but_seen()}
-        baseless = {flaw.op.id for flaw in self.flaws if flaw.op.answer == NOBODYS}
+        baseless = {flaw.op.id for flaw in self.flaws if flaw.op.answer == UNWRITTEN_VALUE}
         found = []
         for op in self.ops:
             is_about_something = bool(op.touched())  # a page may end before the first key

@@ -14,14 +14,14 @@ from itertools import count
 
 from sos.tools.prove.cleanup import clean
 from sos.tools.prove.client import Credentials
-from sos.tools.prove.final_read import take_last_look
+from sos.tools.prove.final_read import run_final_read
 from sos.tools.prove.history import Kind
-from sos.tools.prove.operations import FAMILIES, Family
+from sos.tools.prove.operations import WORKLOADS, Workload
 from sos.tools.prove.properties import EXTRAS, Property
 from sos.tools.prove.recording import Cell
-from sos.tools.prove.s3 import Endpoint, Fate, Store, insist, xml_text
-from sos.tools.prove.verdict import ANSWERS_MIN, Judge, Ruling, Verdict, worst
-from sos.tools.prove.workload import Client, Pacer, Tally
+from sos.tools.prove.s3 import Endpoint, OutcomeKind, Store, with_retries, xml_text
+from sos.tools.prove.verdict import ANSWERS_MIN, HistoryChecker, PropertyResult, Verdict, worst
+from sos.tools.prove.workload import Client, RequestRateLimiter, Tally
 
 _CELL_S = 3.0  # how long a cell is used before it is retired
 _FIRST_CELL_S = 1.0  # shorter, so that a store that always fails is reported quickly
@@ -48,12 +48,12 @@ class Plan:
     clients: int = 9
     requests_s: float = 200.0
     timeout_s: float = 15.0
-    last_look_s_max: float = 20.0  # bounds the final read through a failing endpoint
+    final_read_s_max: float = 20.0  # bounds the final read through a failing endpoint
     rest_s: float = 2.0  # the pause before the final read, to outlast short-lived caches
     # The pause before a lost or unreadable key is read again. A cache may outlast ``rest_s``.
-    second_look_s: float = 10.0
+    reread_pause_s: float = 10.0
     clean_s_min: float = 60.0  # cleanup may take this long, plus the duration of the run
-    is_enough: Callable[[Judge], bool] = lambda _: False  # ends the run early
+    is_enough: Callable[[HistoryChecker], bool] = lambda _: False  # ends the run early
     extras: frozenset[Property] = EXTRAS  # reported, but not part of the verdict
     # Whether a conditional DELETE of a missing object may succeed. General purpose buckets and SOS
     # answer 404, and directory buckets answer 204 (S3 API reference, DeleteObject).
@@ -64,7 +64,7 @@ class Plan:
 class Report:
     """The results of a run, and the amount of work behind them."""
 
-    rulings: list[Ruling]
+    rulings: list[PropertyResult]
     endpoints: tuple[str, ...]
     seconds: float
     clients: int
@@ -88,7 +88,7 @@ class Run:
 
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
-        self.judge = Judge()
+        self.judge = HistoryChecker()
         self.tally = Tally()
         self.phase = "probing the endpoints"
         self.is_removing = False  # only the cleanup remains
@@ -97,7 +97,7 @@ class Run:
         self.started = time.monotonic()
         self._ids: Iterator[int] = count(1)
         self._random = random.Random(secrets.randbits(64))  # noqa: S311 - no secret
-        self._pacer = Pacer(plan.requests_s)
+        self._pacer = RequestRateLimiter(plan.requests_s)
         self._bucket = plan.bucket or f"sos-prove-{secrets.token_hex(6)}"
         self._is_own_bucket = not plan.bucket
         # Only keys below this prefix are deleted, because another run may be using the same bucket.
@@ -165,7 +165,7 @@ class Run:
         """Return the report for a run that failed with an exception."""
         return self._report(_inconclusive(reason))
 
-    def _report(self, rulings: list[Ruling]) -> Report:
+    def _report(self, rulings: list[PropertyResult]) -> Report:
         endpoints = self._endpoints or self.plan.endpoints
         return Report(
             rulings=rulings, endpoints=tuple(one.name for one in endpoints), seconds=self._seconds,
@@ -215,11 +215,11 @@ class Run:
         reasons = []
         for store in stores:
             was_ours, self._is_bucket_ours = self._is_bucket_ours, True  # the response may be lost
-            made = await insist(partial(store.create_bucket, self.plan.credentials.region))
+            made = await with_retries(partial(store.create_bucket, self.plan.credentials.region))
             if made.is_ok or "AlreadyOwnedByYou" in made.reason:
                 self._is_bucket_there = True
                 return
-            self._is_bucket_ours = was_ours or made.fate is Fate.UNKNOWN
+            self._is_bucket_ours = was_ours or made.fate is OutcomeKind.UNKNOWN
             reasons.append(f"{store.endpoint.name}: {_with_message(made.reason, made.text)}")
         raise _NoUsableEndpoint(f"cannot create a bucket at {'; '.join(reasons)}")
 
@@ -227,7 +227,7 @@ class Run:
         """Return "" once the endpoint can list the bucket, or else why not. Raises: BucketInUse."""
         end = time.monotonic() + (_SHARED_S_MAX if self._is_own_bucket else 0.0)
         while True:
-            listed = await insist(store.list_keys)
+            listed = await with_retries(store.list_keys)
             if listed.is_ok:
                 if listed.entries or listed.is_truncated:
                     raise BucketInUse(
@@ -283,7 +283,7 @@ class Run:
 
     async def _work(self, client: Client) -> None:
         while not self._stopping.is_set():
-            family = client.random.choices(FAMILIES, [one.weight for one in FAMILIES])[0]
+            family = client.random.choices(WORKLOADS, [one.weight for one in WORKLOADS])[0]
             cell = self._cell(family)
             if cell is None:
                 await asyncio.sleep(0)  # try another workload
@@ -293,7 +293,7 @@ class Run:
             if self.plan.is_enough(self.judge):
                 self._stopping.set()
 
-    def _cell(self, family: Family) -> Cell | None:
+    def _cell(self, family: Workload) -> Cell | None:
         """Return a cell that can take another client. A cell that is used up is retired."""
         now = time.monotonic()
         cell = self._cells.get(family.name)
@@ -333,14 +333,14 @@ class Run:
             )
             for n, endpoint in enumerate(self._endpoints)
         ]
-        await take_last_look(
-            readers, cell, seconds_max=self.plan.last_look_s_max, pause_s=self.plan.second_look_s
+        await run_final_read(
+            readers, cell, seconds_max=self.plan.final_read_s_max, pause_s=self.plan.reread_pause_s
         )
         async with self._judging:
             await asyncio.to_thread(self.judge.take, cell)
         for key in sorted({op.key for op in cell.ops if op.key in cell.keys}):
             await self._pacer.turn()
-            if (await readers[0].store.delete(key)).fate is Fate.UNKNOWN:
+            if (await readers[0].store.delete(key)).fate is OutcomeKind.UNKNOWN:
                 break  # the final cleanup tries every endpoint
         for reader in readers:
             reader.store.close()
@@ -377,9 +377,9 @@ class Run:
         return False
 
 
-def _inconclusive(reason: str) -> list[Ruling]:
+def _inconclusive(reason: str) -> list[PropertyResult]:
     return [
-        Ruling(property=one, verdict=Verdict.INCONCLUSIVE, answers=0, reason=reason)
+        PropertyResult(property=one, verdict=Verdict.INCONCLUSIVE, answers=0, reason=reason)
         for one in Property
     ]
 

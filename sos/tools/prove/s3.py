@@ -15,11 +15,11 @@ from enum import Enum
 from urllib.parse import quote, urlsplit
 
 from sos.tools.prove.client import (
-    Answer,
     Connection,
     ConnectionLost,
     Credentials,
-    Garbled,
+    HttpResponse,
+    InvalidResponse,
     encode_key,
 )
 
@@ -36,10 +36,10 @@ _TRIES_MAX = 5
 _BAD_PARTS = frozenset({"InvalidPart", "InvalidPartOrder"})
 
 
-class Fate(Enum):
+class OutcomeKind(Enum):
     """What is known about the effect of a request."""
 
-    TOLD = "told"  # it took effect, or the response says why the state did not allow it
+    DEFINITE = "told"  # it took effect, or the response says why the state did not allow it
     REFUSED = "refused"  # it had no effect, and the response says nothing about the state
     UNSUPPORTED = "unsupported"  # the store does not implement it
     UNKNOWN = "unknown"  # it may have taken effect, or may do so later
@@ -61,7 +61,7 @@ class Outcome:
     the request. Any other outcome has a short ``reason``.
     """
 
-    fate: Fate
+    fate: OutcomeKind
     result: str = ""
     reason: str = ""
     etag: str = ""
@@ -82,7 +82,7 @@ class Outcome:
 
     @property
     def is_ok(self) -> bool:
-        return self.fate is Fate.TOLD and self.result == "ok"
+        return self.fate is OutcomeKind.DEFINITE and self.result == "ok"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -219,7 +219,7 @@ class Store:
         outcome = await self._ask("GET", key, query=f"uploadId={quote(upload, safe='')}")
         listed = _listed(outcome, "ListPartsResult", "Part", "PartNumber")
         if any(_number(number) is None for number in listed.entries):
-            return Outcome(fate=Fate.UNKNOWN, reason="a listing with an invalid PartNumber")
+            return Outcome(fate=OutcomeKind.UNKNOWN, reason="a listing with an invalid PartNumber")
         return listed
 
     async def complete(self, key: str, upload: str, parts: tuple[tuple[int, str], ...]) -> Outcome:
@@ -266,23 +266,25 @@ class Store:
             answer = await self._connection.request(
                 method, path, query=query, body=body, headers=headers, timeout_s=self._timeout_s
             )
-        except Garbled:
-            return Outcome(fate=Fate.UNKNOWN, reason="a non-HTTP or oversized response")
+        except InvalidResponse:
+            return Outcome(fate=OutcomeKind.UNKNOWN, reason="a non-HTTP or oversized response")
         except ConnectionLost as error:
             if error.sent:
-                return Outcome(fate=Fate.UNKNOWN, reason=_LOST)
-            return Outcome(fate=Fate.REFUSED, reason=_connect_failure(error))
+                return Outcome(fate=OutcomeKind.UNKNOWN, reason=_LOST)
+            return Outcome(fate=OutcomeKind.REFUSED, reason=_connect_failure(error))
         except TimeoutError:
-            return Outcome(fate=Fate.UNKNOWN, reason=f"no response within {self._timeout_s:.0f} s")
+            return Outcome(
+                fate=OutcomeKind.UNKNOWN, reason=f"no response within {self._timeout_s:.0f} s"
+            )
         is_object = method == "GET" and bool(key) and not query
         if answer.status == 503 and self.endpoint.refuses_by_503:
-            return Outcome(fate=Fate.REFUSED, reason="503")
-        return judge_answer(
+            return Outcome(fate=OutcomeKind.REFUSED, reason="503")
+        return classify_response(
             answer, is_about_key=bool(key), is_object=is_object, is_head=method == "HEAD"
         )
 
 
-async def insist(ask: Callable[[], Awaitable[Outcome]]) -> Outcome:
+async def with_retries(ask: Callable[[], Awaitable[Outcome]]) -> Outcome:
     """Retry a few times while the store is busy or the connection is lost."""
     outcome = await ask()
     for attempt in range(_TRIES_MAX - 1):
@@ -310,8 +312,8 @@ def _connect_failure(error: ConnectionLost) -> str:
     return "connection closed immediately"
 
 
-def judge_answer(
-    answer: Answer, *, is_about_key: bool, is_object: bool = False, is_head: bool = False
+def classify_response(
+    answer: HttpResponse, *, is_about_key: bool, is_object: bool = False, is_head: bool = False
 ) -> Outcome:
     """Interpret a response. A 503 is unknown, because S3 does not promise that it had no effect.
 
@@ -326,32 +328,32 @@ def judge_answer(
     if 200 <= status < 300 and not code:
         length = _number(answer.headers.get("content-length", ""))
         return Outcome(
-            fate=Fate.TOLD, result="ok", etag=etag or _strong(xml_text(text[:4_000], "ETag")),
+            fate=OutcomeKind.DEFINITE, result="ok", etag=etag or _strong(xml_text(text[:4_000], "ETag")),
             body=answer.body, size=answer.body_bytes if length is None else length, text=text,
         )  # fmt: skip
     reason = f"{status} {code}".strip()
     if status == 412 or code == "PreconditionFailed":
-        return Outcome(fate=Fate.TOLD, result="412")
+        return Outcome(fate=OutcomeKind.DEFINITE, result="412")
     if status == 404 and is_about_key and code in _ABSENT:
-        return Outcome(fate=Fate.TOLD, result="404")
+        return Outcome(fate=OutcomeKind.DEFINITE, result="404")
     if status == 404 and is_head:
         is_doubtful = "x-amz-request-id" not in answer.headers
-        return Outcome(fate=Fate.TOLD, result="404", is_doubtful=is_doubtful)
+        return Outcome(fate=OutcomeKind.DEFINITE, result="404", is_doubtful=is_doubtful)
     if status == 404 and is_about_key and not code:
-        return Outcome(fate=Fate.UNKNOWN, reason="404 without an S3 code")
+        return Outcome(fate=OutcomeKind.UNKNOWN, reason="404 without an S3 code")
     if code in _BAD_PARTS:
-        return Outcome(fate=Fate.TOLD, result="400")
+        return Outcome(fate=OutcomeKind.DEFINITE, result="400")
     if status in (405, 501) or code in _NOT_KNOWN:
-        return Outcome(fate=Fate.UNSUPPORTED, reason=reason)
+        return Outcome(fate=OutcomeKind.UNSUPPORTED, reason=reason)
     if status in (408, 429) or status >= 500 or status < 300:
-        return Outcome(fate=Fate.UNKNOWN, reason=reason)
-    return Outcome(fate=Fate.REFUSED, reason=reason, text=text)
+        return Outcome(fate=OutcomeKind.UNKNOWN, reason=reason)
+    return Outcome(fate=OutcomeKind.REFUSED, reason=reason, text=text)
 
 
 def _needs(outcome: Outcome, element: str) -> Outcome:
     """Treat a success as unknown if its document lacks ``element``."""
     if outcome.is_ok and f"<{element}" not in outcome.text:
-        return Outcome(fate=Fate.UNKNOWN, reason=f"200 without a {element}")
+        return Outcome(fate=OutcomeKind.UNKNOWN, reason=f"200 without a {element}")
     return outcome
 
 
@@ -360,15 +362,17 @@ def _listed(outcome: Outcome, document: str, element: str, key_tag: str) -> Outc
     if not outcome.is_ok:
         return outcome
     if not outcome.text.rstrip().endswith((f"</{document}>", "/>")):
-        return Outcome(fate=Fate.UNKNOWN, reason=f"a truncated {document}")
+        return Outcome(fate=OutcomeKind.UNKNOWN, reason=f"a truncated {document}")
     rows = _entries(outcome.text, element, key_tag)
     entries = dict(rows)
     if "" in entries:
-        return Outcome(fate=Fate.UNKNOWN, reason=f"a listing with an entry that has no {key_tag}")
+        return Outcome(
+            fate=OutcomeKind.UNKNOWN, reason=f"a listing with an entry that has no {key_tag}"
+        )
     counts = Counter(key for key, _ in rows)
     repeated = tuple(key for key, count in counts.items() if count > 1)
     return Outcome(
-        fate=Fate.TOLD, result="ok", text=outcome.text, entries=entries, repeated=repeated,
+        fate=OutcomeKind.DEFINITE, result="ok", text=outcome.text, entries=entries, repeated=repeated,
         is_truncated=xml_text(outcome.text, "IsTruncated") == "true",
         next_token=xml_text(outcome.text, "NextContinuationToken"),
     )  # fmt: skip

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from collections import Counter
 
-from sos.tools.prove.properties import WORDS, Property
+from sos.tools.prove.properties import PROPERTY_TEXTS, Property
 from sos.tools.prove.run import Report
-from sos.tools.prove.verdict import Ruling, Verdict
+from sos.tools.prove.verdict import PropertyResult, Verdict
 
 
 def headline(report: Report) -> str:
     """Return the overall verdict as one line."""
-    broken = [WORDS[one.property].failure for one in report.rulings if is_breach(report, one)]
+    broken = [
+        PROPERTY_TEXTS[one.property].failure for one in report.rulings if is_breach(report, one)
+    ]
     if broken:
         return f"Consistency violated: {', '.join(broken)}"
     if report.verdict is Verdict.INCONCLUSIVE:
@@ -21,15 +23,17 @@ def headline(report: Report) -> str:
 
 def title_of(report: Report, one: Property) -> str:
     """Return the title of a property, marked as an extra if it does not affect the verdict."""
-    return f"Extra: {WORDS[one].title}" if one in report.extras else WORDS[one].title
+    return (
+        f"Extra: {PROPERTY_TEXTS[one].title}" if one in report.extras else PROPERTY_TEXTS[one].title
+    )
 
 
-def is_breach(report: Report, ruling: Ruling) -> bool:
+def is_breach(report: Report, ruling: PropertyResult) -> bool:
     """Whether the property is violated, and S3 promises it."""
     return ruling.verdict is Verdict.VIOLATED and ruling.property not in report.extras
 
 
-def verdict_on(report: Report, ruling: Ruling) -> str:
+def verdict_on(report: Report, ruling: PropertyResult) -> str:
     """Return the verdict's label. A property that S3 does not promise is never called violated."""
     if ruling.verdict is Verdict.VIOLATED and not is_breach(report, ruling):
         return "not met, and not promised by S3"

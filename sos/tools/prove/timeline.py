@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from html import escape
 
-from sos.tools.prove.explanation import Line, Story
+from sos.tools.prove.explanation import Explanation, Line
 
 _LEFT = 150  # pixels
 _STEP_MIN = 58  # wide enough for a time label
@@ -13,7 +13,7 @@ _LANE = 62
 _TOP = 34
 
 
-def draw(story: Story) -> str:
+def draw(story: Explanation) -> str:
     """Return an ``<svg>`` element that uses the CSS classes ``write``, ``read`` and ``wrong``."""
     lanes = list(dict.fromkeys((line.who, line.through) for line in story.lines))
     place = _places(story)
@@ -36,7 +36,7 @@ def draw(story: Story) -> str:
     return "".join([*parts, "</svg>"])
 
 
-def _places(story: Story) -> dict[float, int]:
+def _places(story: Explanation) -> dict[float, int]:
     """Assign increasing x coordinates to the times, so that every bar fits its text."""
     moments = sorted({t for line in story.lines for t in (line.start, line.stop) if t is not None})
     place: dict[float, int] = {}

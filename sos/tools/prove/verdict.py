@@ -15,7 +15,7 @@ from sos.tools.prove.properties import (
     BY_ETAG,
     EXTRAS,
     NEEDS,
-    WORDS,
+    PROPERTY_TEXTS,
     Property,
     breaks_more,
     breaks_only_extras,
@@ -26,7 +26,7 @@ from sos.tools.prove.properties import (
     property_of,
 )
 from sos.tools.prove.recording import Cell
-from sos.tools.prove.s3 import Fate
+from sos.tools.prove.s3 import OutcomeKind
 from sos.tools.prove.total_order import finds_order
 from sos.tools.prove.workload import Tally
 
@@ -87,7 +87,7 @@ class Finding:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ruling:
+class PropertyResult:
     """The verdict on one property.
 
     ``answers`` counts the checked responses, and ``times`` the histories that violate the property.
@@ -102,7 +102,7 @@ class Ruling:
 
 
 @dataclass(slots=True)
-class Judge:
+class HistoryChecker:
     """Checks finished cells. Call ``take`` and ``rule`` in a thread: they may take seconds."""
 
     answers: Counter[Property] = field(default_factory=Counter)  # responses that are evidence
@@ -151,7 +151,7 @@ class Judge:
         found = {one for one, _ in self._direct} | self._certainly_broken()
         return found - BY_ETAG if Property.ETAG in found else found
 
-    def rule(self, tally: Tally) -> list[Ruling]:
+    def rule(self, tally: Tally) -> list[PropertyResult]:
         """Return the verdict on each property."""
         known_broken = self._certainly_broken()
         if (
@@ -192,7 +192,7 @@ class Judge:
         self._undecided_properties.update(
             {one for _, decided in decisions(group) for one in decided}
         )
-        if any(op.at_rest for op in group):  # a lost write looks like a deleted one
+        if any(op.is_final_read for op in group):  # a lost write looks like a deleted one
             self._undecided_properties.update({Property.KEPT, Property.DELETED})
 
     def _is_new_violation(self, group: list[Op]) -> bool:
@@ -255,7 +255,9 @@ class Judge:
             if not flaw.is_lost:
                 named = [by_value[word] for word in flaw.text.split(" ") if word in by_value]
                 own = (
-                    Property.ETAG if flaw.is_label else property_of(replace(flaw.op, at_rest=False))
+                    Property.ETAG
+                    if flaw.is_label
+                    else property_of(replace(flaw.op, is_final_read=False))
                 )
                 violation = Violation(ops=(*named, flaw.op), culprit=flaw.op, right=())
                 self._direct.append((own, Finding(violation=violation, note=flaw.text)))
@@ -326,7 +328,7 @@ class Judge:
             return "no two-part upload could be checked"
         return ""
 
-    def _rule_on(self, one: Property, tally: Tally) -> Ruling:
+    def _rule_on(self, one: Property, tally: Tally) -> PropertyResult:
         findings = [finding for own, finding in (*self._direct, *self._found) if own is one]
         answers = self.answers[one]
         needed = Property.ETAG if one in BY_ETAG else NEEDS.get(one)
@@ -334,7 +336,7 @@ class Judge:
             return _blocked_by(one, answers, needed)
         if findings:
             best = self._simplify(one, min(findings, key=lambda finding: _effort(one, finding)))
-            return Ruling(
+            return PropertyResult(
                 property=one, verdict=Verdict.VIOLATED, answers=answers, times=len(findings),
                 finding=best
             )  # fmt: skip
@@ -344,17 +346,21 @@ class Judge:
             if (kind, condition) in asked:
                 reasons[why] += count
         reason = reasons.most_common(1)[0][0] if reasons else ""
-        is_unsupported = any(tally.fates[*request, Fate.UNSUPPORTED] for request in asked)
+        is_unsupported = any(tally.fates[*request, OutcomeKind.UNSUPPORTED] for request in asked)
         if is_unsupported and not self.successes[one] and one not in _INDISPENSABLE:
-            return Ruling(property=one, verdict=Verdict.UNSUPPORTED, answers=0, reason=reason)
+            return PropertyResult(
+                property=one, verdict=Verdict.UNSUPPORTED, answers=0, reason=reason
+            )
         if one is Property.REFUSED and not answers and all(
             self._rule_on(other, tally).verdict is Verdict.UNSUPPORTED for other in _REFUSABLE
         ):  # fmt: skip
             reason = "the store supports no request that could be rejected"
-            return Ruling(property=one, verdict=Verdict.UNSUPPORTED, answers=0, reason=reason)
+            return PropertyResult(
+                property=one, verdict=Verdict.UNSUPPORTED, answers=0, reason=reason
+            )
         doubt = self._doubt_on(one, has_failed=bool(reasons))
         if answers >= ANSWERS_MIN and not doubt:
-            return Ruling(property=one, verdict=Verdict.HELD, answers=answers)
+            return PropertyResult(property=one, verdict=Verdict.HELD, answers=answers)
         if needed in self.broken():
             return _blocked_by(one, answers, needed)
         few = (
@@ -363,7 +369,7 @@ class Judge:
             else "no response could be checked"
         )
         why = doubt or few
-        return Ruling(
+        return PropertyResult(
             property=one, verdict=Verdict.INCONCLUSIVE, answers=answers,
             reason=f"{why}: {reason}" if reason else why,
         )  # fmt: skip
@@ -377,9 +383,11 @@ def _is_explained(group: list[Op]) -> bool | None:
         return finds_order(group, tries_max=_ORDERS_MAX) or None
 
 
-def _blocked_by(one: Property, answers: int, needed: Property) -> Ruling:
-    reason = f"cannot be checked while this property is violated: {WORDS[needed].title}"
-    return Ruling(property=one, verdict=Verdict.INCONCLUSIVE, answers=answers, reason=reason)
+def _blocked_by(one: Property, answers: int, needed: Property) -> PropertyResult:
+    reason = f"cannot be checked while this property is violated: {PROPERTY_TEXTS[needed].title}"
+    return PropertyResult(
+        property=one, verdict=Verdict.INCONCLUSIVE, answers=answers, reason=reason
+    )
 
 
 def _written(op: Op) -> Property:
@@ -398,7 +406,7 @@ def _effort(one: Property, finding: Finding) -> tuple[bool, int]:
     return not is_plain(one, finding.violation), len(finding.violation.ops)
 
 
-def worst(rulings: Iterable[Ruling]) -> Verdict:
+def worst(rulings: Iterable[PropertyResult]) -> Verdict:
     """Return the overall verdict."""
     found = {ruling.verdict for ruling in rulings}
     for verdict in (Verdict.VIOLATED, Verdict.INCONCLUSIVE, Verdict.HELD):

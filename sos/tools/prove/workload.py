@@ -12,14 +12,14 @@ from functools import partial
 
 from sos.tools.prove.history import NONE, UNMET, WRITES, Kind, Op, part_name
 from sos.tools.prove.recording import Cell, Flaw, Upload, value_name
-from sos.tools.prove.s3 import NO_BUCKET, Fate, Headers, Outcome, Store
+from sos.tools.prove.s3 import NO_BUCKET, Headers, Outcome, OutcomeKind, Store
 
 _SIZES = (0, 0, 0, 0, 3_000, 20_000)  # stores handle small and large bodies differently
 _PAGES_MAX = 10  # for a LIST of three keys
 _BACK_OFF_S_MIN, _BACK_OFF_S_MAX = 0.05, 2.0
 
 
-class Pacer:
+class RequestRateLimiter:
     """Limits the combined request rate of all clients."""
 
     def __init__(self, per_s: float) -> None:
@@ -41,7 +41,7 @@ class Tally:
     bytes_sent: int = 0
     bytes_received: int = 0
     # Keyed by operation, kind of condition and outcome
-    fates: Counter[tuple[Kind, str, Fate]] = field(default_factory=Counter)
+    fates: Counter[tuple[Kind, str, OutcomeKind]] = field(default_factory=Counter)
     reasons: Counter[tuple[Kind, str, str]] = field(default_factory=Counter)
     troubles: dict[str, Counter[str]] = field(default_factory=dict)  # failure reasons by endpoint
 
@@ -53,7 +53,7 @@ class Client:
         self,
         name: str,
         store: Store,
-        pacer: Pacer,
+        pacer: RequestRateLimiter,
         ids: Iterator[int],
         tally: Tally,
         seed: int,
@@ -89,8 +89,8 @@ class Client:
             cell.saw(key, outcome.etag)
         return outcome
 
-    async def get(self, cell: Cell, key: str, *, at_rest: bool = False) -> Outcome:
-        op = replace(self._call(self.next_id(), Kind.GET, key), at_rest=at_rest)
+    async def get(self, cell: Cell, key: str, *, is_final_read: bool = False) -> Outcome:
+        op = replace(self._call(self.next_id(), Kind.GET, key), is_final_read=is_final_read)
         outcome = await self._send(cell, op, lambda: self.store.get(key))
         if outcome.reason == NO_BUCKET:
             cell.bucketless.add(op.id)
@@ -207,9 +207,9 @@ class Client:
         outcome = await ask()
         returned = time.monotonic()
         self._note(op.kind, op.condition, outcome, body_bytes)
-        if outcome.fate is Fate.TOLD:
+        if outcome.fate is OutcomeKind.DEFINITE:
             cell.ops[place] = _with_response(cell, replace(op, returned=returned), outcome)
-        elif outcome.fate in (Fate.REFUSED, Fate.UNSUPPORTED):
+        elif outcome.fate in (OutcomeKind.REFUSED, OutcomeKind.UNSUPPORTED):
             cell.ops[place] = replace(op, returned=returned, answer="refused")
         elif op.kind in WRITES:
             cell.unknown += 1
@@ -228,7 +228,7 @@ class Client:
             tally.troubles.setdefault(self.store.endpoint.name, Counter())[outcome.reason] += 1
 
     async def _back_off(self, outcome: Outcome) -> None:
-        if outcome.fate in (Fate.TOLD, Fate.UNSUPPORTED):
+        if outcome.fate in (OutcomeKind.DEFINITE, OutcomeKind.UNSUPPORTED):
             self._back_off_s = 0.0
             return
         self._back_off_s = min(max(self._back_off_s * 2, _BACK_OFF_S_MIN), _BACK_OFF_S_MAX)

@@ -16,11 +16,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from sos.base.errors import Corruption, MadeByNewer, Unavailable, is_shortage
+from sos.base.errors import Corruption, NewerFormat, Unavailable, is_shortage
 from sos.blob.store.format import file_bytes
 from sos.blob.store.layout import BEGUN, FAN_OUT, QUARANTINE, TEMPORARY, blob_id_of_name, blob_path
 from sos.blob.store.reader import OpenedFile, Unreadable
-from sos.blob.store.verify import Expected, State, check_replica
+from sos.blob.store.verify import Expected, ReplicaState, check_replica
 from sos.catalog.integrity.audit import audit
 from sos.catalog.integrity.free_pages import check_pages
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
@@ -34,7 +34,7 @@ from sos.catalog.store.environment import (
 )
 from sos.catalog.store.views import View
 from sos.cluster.schedulers.snapshot_install import is_as_installed
-from sos.tools.verify.findings import FINDINGS_MAX, Finding, shortage_words
+from sos.tools.verify.findings import FINDINGS_MAX, Finding, shortage_message
 from sos.tools.verify.readonly import ReadOnlyDisk
 
 _PAGE: Final = 1000
@@ -97,17 +97,17 @@ def main() -> None:
         _verify(directory, NodeId(sys.argv[2]) if len(sys.argv) > 2 else None, reporter)
     except Unreadable as error:
         reporter.refusal(f"{error}: check its owner and permissions")
-    except (MadeByNewer, Unavailable) as error:
+    except (NewerFormat, Unavailable) as error:
         reporter.refusal(str(error))
     except (OSError, MemoryError) as error:
         if not is_shortage(error):
             raise
-        reporter.refusal(shortage_words(error))
+        reporter.refusal(shortage_message(error))
     reporter.end()
 
 
 def _verify(directory: Path, node: NodeId | None, reporter: Reporter) -> None:
-    """Raises: MadeByNewer, Unavailable."""
+    """Raises: NewerFormat, Unavailable."""
     if node is not None:
         try:
             _verify_catalog(directory, node, reporter)
@@ -170,10 +170,10 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, reporter: Reporter)
         is_lost = members.isdisjoint(record.holders)
         expected = Expected(blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64)
         checked = check_replica(disk, blobs, expected)
-        if checked.state is State.UNREADABLE:
+        if checked.state is ReplicaState.UNREADABLE:
             raise Unreadable(checked.why)
         where = _relative_path(directory, record.blob)
-        if checked.state is not State.SOUND:
+        if checked.state is not ReplicaState.SOUND:
             reporter.finding("blobs", where, _LOST if is_lost else checked.why)
         elif is_lost:
             reporter.finding("blobs", where, _FOUND_AGAIN, is_damage=False)

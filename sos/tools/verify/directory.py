@@ -13,14 +13,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from sos.base.advice import without_advice
 from sos.base.errors import (
     DAMAGE_NOTE_NAME,
     FatalStop,
-    MadeByNewer,
+    NewerFormat,
     SosError,
     StartRefused,
     is_shortage,
-    without_advice,
 )
 from sos.catalog.integrity.check_markers import CRASH_CODES
 from sos.catalog.store.environment import has_pointer
@@ -35,12 +35,12 @@ from sos.cluster.bootstrap.identity import (
     read_identity,
 )
 from sos.cluster.recovery import quarantine
-from sos.host.disk_errors import shut_out_of
 from sos.host.process.child import child_command
+from sos.node.disk_errors import inaccessible_path
 from sos.raft.log.journal import FileJournal, open_journal
-from sos.raft.snapshot import misfit_words, will_attach
+from sos.raft.snapshot import detached_message, will_attach
 from sos.raft.transport.boot_numbers import BOOTS_NAME, decode_boots
-from sos.tools.verify.findings import Finding, Progress, shortage_words
+from sos.tools.verify.findings import Finding, Progress, shortage_message
 from sos.tools.verify.readonly import ReadOnlyDisk
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ class NotVerifiable(SosError):
 
 
 @dataclass(slots=True, kw_only=True)
-class Report:
+class VerifyReport:
     """The result of a verification. ``facts`` holds indexes and counts as JSON values."""
 
     node: str = ""
@@ -75,24 +75,24 @@ def verify_directory(
     *,
     on_progress: OnProgress = lambda _: None,
     on_finding: OnFinding = lambda _: None,
-) -> Report:
+) -> VerifyReport:
     """Verify everything in the data directory of a stopped node. Raises: NotVerifiable."""
     with _locked(path):
         try:
-            if (closed := shut_out_of(path, os.R_OK)) is not None:
+            if (closed := inaccessible_path(path, os.R_OK)) is not None:
                 raise _permission_error(closed)
             return _Verification(path, on_progress, on_finding).run()
-        except (MadeByNewer, OSError, MemoryError) as error:
+        except (NewerFormat, OSError, MemoryError) as error:
             _raise_unless_damage(error)
             raise
 
 
 def _raise_unless_damage(error: BaseException) -> None:
     """Raise NotVerifiable if ``error`` is no evidence of damage to the directory."""
-    if isinstance(error, MadeByNewer):
+    if isinstance(error, NewerFormat):
         raise NotVerifiable(str(error)) from error
     if is_shortage(error):
-        raise NotVerifiable(shortage_words(error)) from error
+        raise NotVerifiable(shortage_message(error)) from error
 
 
 def _permission_error(path: str | Path) -> NotVerifiable:
@@ -140,9 +140,9 @@ class _Verification:
         self._path = path
         self._on_progress = on_progress
         self._on_finding = on_finding
-        self._report = Report()
+        self._report = VerifyReport()
 
-    def run(self) -> Report:
+    def run(self) -> VerifyReport:
         disk = ReadOnlyDisk()
         identity = self._identity(disk)
         if identity is None:
@@ -251,7 +251,7 @@ class _Verification:
             self._damage("identity", DAMAGE_NOTE_NAME, what)
 
     def _quarantined(self, disk: ReadOnlyDisk) -> None:
-        for aside in quarantine.list_aside(disk, str(self._path)):
+        for aside in quarantine.list_entries(disk, str(self._path)):
             self._note(
                 "identity", os.path.relpath(aside.path, self._path), f"quarantined: {aside.why}"
             )
@@ -356,7 +356,7 @@ class _Verification:
         if journal is None:
             return
         point = (applied, facts["applied_term"])
-        what = misfit_words(journal, point)
+        what = detached_message(journal, point)
         if not will_attach(journal, point, is_as_installed=facts["is_as_installed"]):
             if applied < journal.first_index:
                 self._damage("catalog", "catalog", f"{what}: an older copy")

@@ -36,7 +36,7 @@ class Progress:
     unit: str  # "bytes", "records"
 
 
-def shortage_words(error: BaseException) -> str:
+def shortage_message(error: BaseException) -> str:
     """Return the message for a verification that ran out of descriptors or memory."""
     return (
         f"not checked to the end ({str(error) or 'out of memory'}): this does not mean that the "

@@ -10,7 +10,8 @@ import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 
-from sos.host.disk import FileIdentity, Lock, SystemFile, SystemLooks
+from sos.host.disk import SystemDiskReader, SystemFile
+from sos.host.disk_interface import FileIdentity, Lock
 
 
 class ReadOnlyFile:
@@ -57,7 +58,7 @@ class ReadOnlyFile:
             self._file.close()
 
 
-class ReadOnlyDisk(SystemLooks):
+class ReadOnlyDisk(SystemDiskReader):
     """Implements ``Disk``. ``on_read`` is called with the size of every read."""
 
     def __init__(self, on_read: Callable[[int], None] = lambda _: None) -> None:

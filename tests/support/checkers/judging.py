@@ -9,7 +9,7 @@ from tests.support.checkers import linearizability, witness
 from tests.support.checkers.history import Kind, Op
 
 
-def judge(ops: Sequence[Op]) -> Iterator[tuple[str, str]]:
+def check_history(ops: Sequence[Op]) -> Iterator[tuple[str, str]]:
     """Yield (promise, explanation) for each violation of "P2", "P6" or "P8".
 
     The promise is "load" if the history has too many possible orders to decide.

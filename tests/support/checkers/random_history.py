@@ -122,7 +122,7 @@ def draw(r: random.Random, n: int, keys: list[str], kind: Kind, etag: Callable[[
     return op
 
 
-def small(r: random.Random) -> list[Op]:
+def small_history(r: random.Random) -> list[Op]:
     """Return a short history with random responses. Most such histories are not linearizable."""
     size = r.randint(2, 7)
     keys = r.choice([["a"], ["a", "b"]])
@@ -255,7 +255,7 @@ def compare_with_brute_force(seed: int, count: int) -> int:
     r = random.Random(seed)
     impossible = 0
     for _ in range(count):
-        ops = small(r)
+        ops = small_history(r)
         truth = brute_force({}, ops)
         assert linearizability.check(ops).holds == truth, ops
         impossible += not truth

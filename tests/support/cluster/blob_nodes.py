@@ -12,7 +12,6 @@ from pathlib import Path
 from sos.base.clock import Clock
 from sos.base.errors import FatalStop
 from sos.blob.fanout import WrittenBlob
-from sos.blob.memory_budget import UploadRoom
 from sos.blob.quorum_writer import BlobWriter
 from sos.blob.reader import BlobReader
 from sos.blob.replica_pull import ReplicaPuller
@@ -21,6 +20,7 @@ from sos.blob.rpc.handshake import PeerAddress, PeerIdentity
 from sos.blob.rpc.server import PeerServer
 from sos.blob.store.files import BlobFiles, StoredBlob, prepare_directories
 from sos.blob.store.layout import TEMPORARY
+from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.host.disk import SystemDisk
 
@@ -100,7 +100,7 @@ class Node:
         self.throttled.append(size_bytes)
 
     def new_writer(
-        self, *, room: UploadRoom | None = None, clock: Clock | None = None
+        self, *, room: UploadMemory | None = None, clock: Clock | None = None
     ) -> BlobWriter:
         return BlobWriter(
             self.files,

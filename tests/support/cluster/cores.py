@@ -28,9 +28,10 @@ from sos.catalog.schema.model import (
     StoredHeaders,
     WriteCondition,
 )
-from sos.config.loader import Config, load
+from sos.config.loader import load
+from sos.config.model import Config
 from sos.link import CoreLink
-from sos.link.path import LinkAddress
+from sos.link.address import LinkAddress
 from sos.node.inheritance import prepare
 from tests.support.cluster.nodes import (
     CLUSTER_KEY,

@@ -55,16 +55,18 @@ class ForkServer:
                 cwd=Path(__file__).parents[3],
             )
 
-    def start(self, arguments: Sequence[str], variables: Mapping[str, str], log: Path) -> Copy:
+    def start(
+        self, arguments: Sequence[str], variables: Mapping[str, str], log: Path
+    ) -> ForkedProcess:
         """Start the equivalent of ``sos ARGUMENTS </dev/null >>LOG 2>&1``."""
-        return Copy(self._request("start", arguments, variables, [str(log)] * 2), self)
+        return ForkedProcess(self._request("start", arguments, variables, [str(log)] * 2), self)
 
     def run(
         self, *arguments: str, timeout_s: float, variables: Mapping[str, str] = os.environ
     ) -> subprocess.CompletedProcess[str]:
         """Run ``sos ARGUMENTS`` and capture its output. Raises TimeoutExpired."""
         with tempfile.NamedTemporaryFile("r") as out, tempfile.NamedTemporaryFile("r") as err:
-            process = Copy(
+            process = ForkedProcess(
                 self._request("start", arguments, dict(variables), [out.name, err.name]), self
             )
             try:
@@ -96,7 +98,7 @@ class ForkServer:
         raise ConnectionError("the fork server has exited")
 
 
-class Copy:
+class ForkedProcess:
     """A forked process, with the subset of the ``subprocess.Popen`` interface that tests use."""
 
     def __init__(self, pid: int, server: ForkServer) -> None:

@@ -21,11 +21,19 @@ from typing import Any, Final, TypeVar
 
 from sos.tools.prove import processes
 from sos.tools.prove.processes import child_pids, is_alive
-from tests.support.cluster.fork_server import FORK_SERVERS, Copy
+from tests.support.cluster.fork_server import FORK_SERVERS, ForkedProcess
 from tests.support.faults.points import armed
 from tests.support.unreached import Unreached
 
-__all__ = ["Cluster", "TestNode", "child_pids", "command_line", "free_ports", "is_alive", "rests_s"]
+__all__ = [
+    "Cluster",
+    "TestNode",
+    "child_pids",
+    "command_line",
+    "free_ports",
+    "is_alive",
+    "poll_intervals_s",
+]
 
 Found = TypeVar("Found")
 REPOSITORY: Final = Path(__file__).parents[3]
@@ -65,7 +73,7 @@ def free_demo_ports() -> tuple[int, int]:
     return first, first + 3
 
 
-def rests_s() -> Iterator[float]:
+def poll_intervals_s() -> Iterator[float]:
     """Yield growing intervals between polls. Fifty polls a second would use a third of a core."""
     interval_s = 0.02
     while True:
@@ -91,7 +99,7 @@ class TestNode:
     program: Path = REPOSITORY  # The source tree that the node runs.
     host: str = "127.0.0.1"
     prefix: tuple[str, ...] = ()  # A wrapper command, which must exec the node.
-    process: subprocess.Popen[bytes] | Copy | None = None
+    process: subprocess.Popen[bytes] | ForkedProcess | None = None
 
     @property
     def log_path(self) -> Path:
@@ -343,7 +351,7 @@ class Cluster:
         Raises ``Unreached`` with the log tails if a node exits or the deadline passes.
         """
         end = time.monotonic() + deadline_s
-        intervals = rests_s()
+        intervals = poll_intervals_s()
         while True:
             value = condition()
             if value:

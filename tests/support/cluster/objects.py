@@ -26,7 +26,13 @@ from sos.catalog.schema.model import BlobId, BlobRecord
 from sos.catalog.store.reader import CatalogReader
 from sos.catalog.store.views import View
 from sos.host.disk import SystemDisk
-from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode, rests_s
+from tests.support.cluster.nodes import (
+    ROOT_ACCESS_KEY,
+    ROOT_SECRET_KEY,
+    Cluster,
+    TestNode,
+    poll_intervals_s,
+)
 from tests.support.s3.load_client import Credentials, signed_head
 from tests.support.s3.raw_client import VERSIONING_ENABLED
 from tests.support.unreached import Unreached
@@ -188,7 +194,7 @@ def blob_file(node: TestNode, blob: BlobId) -> Path:
     return Path(blob_path(str(node.data / "blobs"), blob))
 
 
-def check_sound(node: TestNode, blob: BlobId) -> None:
+def verify_replica(node: TestNode, blob: BlobId) -> None:
     """Verify a whole replica. Raises Corruption or FileNotFoundError."""
     opened = OpenedFile(SystemDisk(), str(blob_file(node, blob)), blob)
     try:
@@ -197,11 +203,11 @@ def check_sound(node: TestNode, blob: BlobId) -> None:
         opened.close()
 
 
-def is_sound(node: TestNode, key: str) -> bool:
+def has_intact_replica(node: TestNode, key: str) -> bool:
     """Return whether the node has a replica of ``key`` that passes verification."""
     blob = blob_of(node, key)
     try:
-        check_sound(node, blob)
+        verify_replica(node, blob)
     except (FileNotFoundError, Corruption):
         return False
     return True
@@ -251,7 +257,7 @@ def catalog_view(node: TestNode) -> Iterator[View]:
         reader.close()
 
 
-def named_blobs(node: TestNode) -> list[BlobRecord]:
+def referenced_blobs(node: TestNode) -> list[BlobRecord]:
     """Return the record of every blob file that the node's catalog references."""
     with catalog_view(node) as view:
         return view.blobs(limit=1_000_000)
@@ -279,12 +285,12 @@ def check_disk(node: TestNode) -> int:
 
     def holds_all() -> bool:
         present = blobs_on_disk(node)
-        return all(r.blob in present and node_id in r.holders for r in named_blobs(node))
+        return all(r.blob in present and node_id in r.holders for r in referenced_blobs(node))
 
     until(holds_all, f"{node.name} has a recorded replica of every blob", 10.0)
-    records = named_blobs(node)
+    records = referenced_blobs(node)
     for record in records:
-        check_sound(node, record.blob)
+        verify_replica(node, record.blob)
     return len(records)
 
 
@@ -318,7 +324,7 @@ def wait_in_sync(cluster: Cluster, node: TestNode, *, deadline_s: float = 60.0) 
 
 def until(condition: Callable[[], Found | None], what: str, deadline_s: float) -> Found:
     """Poll ``condition`` and return its first true value. An OSError counts as false."""
-    end, intervals = time.monotonic() + deadline_s, rests_s()
+    end, intervals = time.monotonic() + deadline_s, poll_intervals_s()
     while True:
         try:
             value = condition()

@@ -17,14 +17,14 @@ from sos.base.errors import Unavailable
 from sos.blob.store.layout import FAN_OUT
 from sos.catalog.schema.model import ALWAYS, AccessKeyId, Stored, StoredHeaders, WriteCondition
 from sos.catalog.schema.results import Rejection
-from sos.node.gateway import UseCases
-from sos.service.requests import PutRequest, Target
+from sos.service.requests import ObjectRef, PutRequest
+from sos.service.services import Services
 from tests.support.crash.uploads import upload
 from tests.support.faults.simdisk import ANY_CHANGE
 from tests.support.node_sim.clients import BUCKET, Body, body_of, etag_of
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.machine import Machine
-from tests.support.node_sim.schedule import listening
+from tests.support.node_sim.schedule import capturing_logs
 
 KINDS: Final = ("kill", "power", "eio", "enospc")
 WRITE_KINDS: Final = ("short", "eagain")  # Faults that apply only to write calls.
@@ -73,9 +73,9 @@ class Run:
         """
         reached = self.cluster.world.wait_for(condition, _WAIT_S, step_s=0.05)
         self.cluster.watch.check()
-        assert reached, self.cluster.standing()
+        assert reached, self.cluster.describe_state()
 
-    def ask(self, ask: Callable[[UseCases], Any]) -> Any:
+    def ask(self, ask: Callable[[Services], Any]) -> Any:
         """Run a use case on a serving gateway.
 
         Returns its result, the exception that it raised, or None if the gateway died.
@@ -83,7 +83,7 @@ class Run:
         self.until(lambda: bool(self.cluster.serving()))
         gateway = self.cluster.serving()[-1] if self.asked is None else self.asked.gateways[0]
 
-        async def timed(cases: UseCases) -> Any:
+        async def timed(cases: Services) -> Any:
             answer = await ask(cases)
             self.answered_at = self.cluster.world.now
             return answer
@@ -97,7 +97,7 @@ class Run:
         self._number += 1
         data = body_of(self._number, size)
         request = PutRequest(target=_target(key), headers=_HEADERS, condition=condition)
-        body = Body(data, 0.0, tells_length=True)
+        body = Body(data, 0.0, declares_length=True)
         answer = self.ask(lambda cases: cases.objects.put(cases.sessions.internal(), request, body))
         self.stored.pop(key, None)  # The value is unknown unless this write is acknowledged.
         if getattr(answer, "etag", None) is not None:
@@ -143,7 +143,7 @@ class Run:
                 assert answers == [etag], f"{key} at {gateway.machine.name}"
 
 
-async def _read(key: str, cases: UseCases) -> str | Rejection:
+async def _read(key: str, cases: Services) -> str | Rejection:
     """Read an object to its end and return its ETag, or "" if the key does not exist.
 
     The ETag is computed from the bytes, except for a multipart object.
@@ -158,8 +158,8 @@ async def _read(key: str, cases: UseCases) -> str | Rejection:
     return found.record.etag if "-" in found.record.etag else etag_of(data)
 
 
-def _target(key: str) -> Target:
-    return Target(access_key=_KEY, bucket=BUCKET, key=key)
+def _target(key: str) -> ObjectRef:
+    return ObjectRef(access_key=_KEY, bucket=BUCKET, key=key)
 
 
 def _put(run: Run) -> None:
@@ -247,7 +247,7 @@ def run_path(name: str, call: int, kind: str) -> list[tuple[str, str]]:
     """
     path = PATHS[name]
     run = Run(path)
-    with listening(run.cluster):
+    with capturing_logs(run.cluster):
         try:
             if not path.is_first_start:
                 run.begin()

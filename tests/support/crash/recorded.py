@@ -20,9 +20,9 @@ from sos.catalog.schema.commands import ReportHolders
 from sos.catalog.schema.model import AccessKeyId, BlobBody, Stored, StoredHeaders, WriteCondition
 from sos.catalog.store.apply import Entry
 from sos.host.disk import SystemDisk
-from sos.node.gateway import UseCases
 from sos.raft import messages as m
-from sos.service.requests import PutRequest, Target
+from sos.service.requests import ObjectRef, PutRequest
+from sos.service.services import Services
 from tests.support.crash.uploads import upload
 from tests.support.faults.simdisk import SimDisk
 from tests.support.node_sim.checks import Watch
@@ -171,23 +171,23 @@ class WritePaths:
         mark("path", "end")
 
     def _until(self, condition: Callable[[], bool]) -> None:
-        assert self.cluster.world.wait_for(condition, 120.0), self.cluster.standing()
+        assert self.cluster.world.wait_for(condition, 120.0), self.cluster.describe_state()
         self.cluster.watch.check()
 
-    def _ask(self, name: str, ask: Callable[[UseCases], Any]) -> Any:
+    def _ask(self, name: str, ask: Callable[[Services], Any]) -> Any:
         """Run a use case on the node ``name`` and return its result."""
         gateway = next(one for one in self.cluster.serving() if one.machine.name == name)
         answers = self.cluster.call(ask, gateway)
         self._until(lambda: bool(answers))
         return answers[0]
 
-    def _target(self, key: str) -> Target:
-        return Target(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key=key)
+    def _target(self, key: str) -> ObjectRef:
+        return ObjectRef(access_key=AccessKeyId(ACCESS_KEY), bucket=BUCKET, key=key)
 
     def _body(self, size: int) -> Body:
         self._numbers += 1
         size -= self._rng.randrange(size // 10)
-        return Body(body_of(self._numbers, size), 0.0, tells_length=True)
+        return Body(body_of(self._numbers, size), 0.0, declares_length=True)
 
     def _put(self, name: str, key: str, size: int) -> None:
         request = PutRequest(target=self._target(key), headers=_HEADERS)

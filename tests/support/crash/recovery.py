@@ -28,10 +28,11 @@ from sos.cluster.bootstrap.identity_file import parse_identity
 from sos.cluster.member_list import to_raft_list
 from sos.cluster.recovery.directory_checks import check_parts, has_catalog
 from sos.cluster.schedulers.snapshot_install import decode_point
-from sos.config.loader import Config
-from sos.host.disk import FileIdentity, SystemDisk, SystemFile
+from sos.config.model import Config
+from sos.host.disk import SystemDisk, SystemFile
+from sos.host.disk_interface import FileIdentity
 from sos.node import startup
-from sos.raft.apply import _log_entry
+from sos.raft.apply import decode_entry
 from sos.raft.log.journal import FileJournal
 from sos.raft.node import RaftNode
 from tests.support.node_sim.cluster import node_config
@@ -163,7 +164,7 @@ def _check_log(
     stop = min(journal.last_index, promises.committed) + 1
     if stop > applied + 1:
         entries = journal.read_entries(applied + 1, stop - applied - 1, 1 << 30)
-        store.apply([_log_entry(entry) for entry in entries])
+        store.apply([decode_entry(entry) for entry in entries])
         _check_chain(store, promises)
 
 

@@ -202,7 +202,7 @@ def try_states(
             elif path != "recovery" and rng.random() < _SECOND_CRASH_SHARE:
                 # Copy the promises, because the commit index advances later.
                 again.append((state, replace(promises)))
-            progress.tell(lambda: f"{tried.count} states, {len(tried.problems)} problems")
+            progress.report(lambda: f"{tried.count} states, {len(tried.problems)} problems")
     finally:
         worker.close()
         shutil.rmtree(home)

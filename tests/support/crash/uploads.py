@@ -8,14 +8,14 @@ from typing import Any, Final
 from sos.catalog.schema.commands import ListedPart
 from sos.catalog.schema.model import StoredHeaders, WriteCondition
 from sos.catalog.schema.results import UploadCreated
-from sos.node.gateway import UseCases
-from sos.service.requests import CompleteRequest, CreateUploadRequest, Target
+from sos.service.requests import CompleteRequest, CreateUploadRequest, ObjectRef
+from sos.service.services import Services
 from tests.support.node_sim.clients import Body, body_of, etag_of
 
 _PART_BYTES: Final = 30_000
 
 
-def upload(ask: Callable[[Callable[[UseCases], Any]], Any], target: Target) -> Any:
+def upload(ask: Callable[[Callable[[Services], Any]], Any], target: ObjectRef) -> Any:
     """Run the upload and return the result of Complete, or of the step that failed.
 
     ``ask`` runs a use case on some gateway and returns its result.
@@ -32,8 +32,8 @@ def upload(ask: Callable[[Callable[[UseCases], Any]], Any], target: Target) -> A
     found = ask(lambda cases: cases.uploads.find(cases.sessions.internal(), target, created.upload))
     for number in (1, 2):
 
-        def put_part(cases: UseCases, number: int = number) -> Any:
-            body = Body(data, 0.0, tells_length=True)
+        def put_part(cases: Services, number: int = number) -> Any:
+            body = Body(data, 0.0, declares_length=True)
             return cases.uploads.put_part(
                 cases.sessions.internal(), target, found, number, body, is_checksum_sent=False
             )

@@ -61,7 +61,7 @@ def _try_wires() -> None:
         stack.callback(wires.close)
         ends = []
         for name in ("one", "two"):
-            with wires.room(name).entered():
+            with wires.namespace(name).entered():
                 end = stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
                 end.bind((wires.place(name).host, _PORT))
                 end.settimeout(2.0)
@@ -147,7 +147,7 @@ JAIL: Final = (
     *("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"),
     *("sh", "-c", 'ip link set lo up; "$@"; exit $?', "sh"),
 )
-ABILITIES: Final = {
+CAPABILITIES: Final = {
     "jail": Capability(
         what="private PID, mount and network namespaces", probe=_try_jail,
         fallback="the run cleans up after itself unless it is killed",
@@ -174,7 +174,7 @@ def missing(name: str) -> str | None:
     try:
         if name in os.environ.get("SOS_FAULTS_WITHOUT", "").split(","):
             raise OSError("disabled by SOS_FAULTS_WITHOUT")
-        ABILITIES[name].probe()
+        CAPABILITIES[name].probe()
     except (OSError, subprocess.SubprocessError) as error:
         why = str(error) or repr(error)
         _probed[name] = why
@@ -194,7 +194,7 @@ def needs(*names: str) -> pytest.MarkDecorator:
         if why is not None:
             if "all" in required or name in required:
                 raise RuntimeError(f"SOS_FAULTS_REQUIRE requires {name}, which is missing: {why}")
-            return pytest.mark.skip(reason=f"needs {name} ({ABILITIES[name].what}): {why}")
+            return pytest.mark.skip(reason=f"needs {name} ({CAPABILITIES[name].what}): {why}")
     return pytest.mark.skipif(False, reason="")
 
 
@@ -202,7 +202,7 @@ def table(names: list[str] | None = None) -> list[str]:
     """Return one line per capability in ``names``, by default those probed so far."""
     lines = []
     for name in _probed if names is None else names:
-        ability, why = ABILITIES[name], missing(name)
+        ability, why = CAPABILITIES[name], missing(name)
         state = "works" if why is None else f"missing: {why}"
         instead = "" if why is None else f"; instead: {ability.fallback or 'skipped'}"
         lines.append(f"{name:13} {ability.what}: {state}{instead}")
@@ -210,4 +210,4 @@ def table(names: list[str] | None = None) -> list[str]:
 
 
 if __name__ == "__main__":
-    sys.stdout.write("\n".join(table(list(ABILITIES))) + "\n")
+    sys.stdout.write("\n".join(table(list(CAPABILITIES))) + "\n")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 
-def write_over(path: Path, original: bytes, replacement: bytes) -> None:
+def overwrite_bytes(path: Path, original: bytes, replacement: bytes) -> None:
     """Overwrite the first occurrence of ``original``. Raises ValueError if there is none."""
     at = path.read_bytes().index(original)
     with path.open("r+b") as file:
@@ -13,6 +13,6 @@ def write_over(path: Path, original: bytes, replacement: bytes) -> None:
         file.write(replacement)
 
 
-def rot_body(catalog: Path, body: bytes) -> None:
+def corrupt_inline_body(catalog: Path, body: bytes) -> None:
     """Flip one bit of an inline body, longer than 100 bytes, in a catalog file."""
-    write_over(catalog, body[:101], body[:100] + bytes([body[100] ^ 1]))
+    overwrite_bytes(catalog, body[:101], body[:100] + bytes([body[100] ^ 1]))

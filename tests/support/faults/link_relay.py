@@ -10,7 +10,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
-from sos.link.path import SOCKET_NAME, LinkAddress
+from sos.link.address import SOCKET_NAME, LinkAddress
 from sos.link.protocol import FrameBuffer, Kind, encode_frame
 
 _POLL_S: Final = 0.1
@@ -37,7 +37,7 @@ class LinkRelay:
         self._plan = list(plan)
 
     @property
-    def has_struck(self) -> bool:
+    def has_fired(self) -> bool:
         """Whether every planned disconnect has happened."""
         return not self._plan
 

@@ -27,7 +27,7 @@ class NetworkFault(Protocol):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Place:
+class NodePlacement:
     """How to run a node on this network: its listen host, command prefix and environment."""
 
     host: str
@@ -36,7 +36,7 @@ class Place:
 
 
 class Links(Protocol):
-    """The links between the nodes of a cluster. An unsupported fault raises ``NotPossibleHere``."""
+    """The links between the nodes of a cluster. An unsupported fault raises ``UnsupportedFault``."""
 
     def cut(self, directions: Iterable[Direction]) -> NetworkFault:
         """Drop all traffic silently, like an unplugged cable. No connection is closed."""
@@ -56,7 +56,7 @@ class Links(Protocol):
         """Limit the outgoing bandwidth of the node ``name``."""
 
 
-class NotPossibleHere(Exception):
+class UnsupportedFault(Exception):
     """The implementation cannot inject this fault. The message gives the reason."""
 
 

@@ -12,7 +12,7 @@ NAME: Final = "node.invalid"
 _TIMEOUT_S: Final = 5.0
 
 
-def slow_names(monkeypatch: pytest.MonkeyPatch) -> threading.Semaphore:
+def stall_dns(monkeypatch: pytest.MonkeyPatch) -> threading.Semaphore:
     """Resolve ``NAME`` to loopback, once for each release of the returned semaphore.
 
     A lookup that is not released fails after a few seconds.

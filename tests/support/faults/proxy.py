@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from sos.tools.prove.links import LinkProxy, Links
-from tests.support.faults.links import Direction, NetworkFault, NotPossibleHere
+from tests.support.faults.links import Direction, NetworkFault, UnsupportedFault
 
 __all__ = ["LinkProxy", "Links", "Proxies"]
 
@@ -18,4 +18,4 @@ class Proxies(Links):
 
     def lose(self, directions: Iterable[Direction], *, percent: int) -> NetworkFault:
         del directions, percent
-        raise NotPossibleHere("a TCP proxy cannot drop packets")
+        raise UnsupportedFault("a TCP proxy cannot drop packets")

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from itertools import count
 from typing import Any, Final
 
-from tests.support.faults.links import Direction, NetworkFault, Place
+from tests.support.faults.links import Direction, NetworkFault, NodePlacement
 from tests.support.faults.netns import NetworkNamespace
 from tests.support.faults.packets import PacketHolder
 
@@ -61,10 +61,10 @@ class Wires:
         with self._switch.entered():
             yield
 
-    def place(self, name: str) -> Place:
-        return Place(host=self._addresses[name], prefix=self._namespaces[name].prefix)
+    def place(self, name: str) -> NodePlacement:
+        return NodePlacement(host=self._addresses[name], prefix=self._namespaces[name].prefix)
 
-    def room(self, name: str) -> NetworkNamespace:
+    def namespace(self, name: str) -> NetworkNamespace:
         """The namespace of a node."""
         return self._namespaces[name]
 

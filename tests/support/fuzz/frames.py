@@ -22,7 +22,7 @@ from sos.catalog.schema.codec import (
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
 from sos.cluster.bootstrap import formation_messages
-from sos.cluster.messages import AppKind, AppRefused
+from sos.cluster.messages import AppKind, InvalidMessage
 from sos.link import protocol
 from sos.raft import messages as raft_messages
 from sos.raft.messages import MessageRefused
@@ -33,12 +33,12 @@ _PEER: Final = NodeId("n2@0000000000000002")
 _FIELDS: Final[dict[AppKind, Callable[[list[Any]], object]]] = {
     AppKind.PROPOSALS: lambda fields: messages.check_rows(fields[0], middle_max=1 << 62),
     AppKind.ANSWERS: lambda fields: messages.check_rows(fields[0], middle_max=255),
-    AppKind.REPORT: messages.check_report,
-    AppKind.DISK: messages.check_disk,
-    AppKind.LOG_END: messages.check_log_end,
-    AppKind.UNREACHED: messages.check_unreached,
-    AppKind.CATALOG_COPY: messages.check_catalog_copy,
-    AppKind.JOIN: lambda fields: messages.check_join(_PEER, fields),
+    AppKind.REPORT: messages.decode_report,
+    AppKind.DISK: messages.decode_disk,
+    AppKind.LOG_END: messages.decode_log_end,
+    AppKind.UNREACHED: messages.decode_connectivity,
+    AppKind.CATALOG_COPY: messages.decode_snapshot_progress,
+    AppKind.JOIN: lambda fields: messages.decode_join(_PEER, fields),
     AppKind.MEMBERS: messages.check_members,
 }
 
@@ -104,7 +104,7 @@ def _with_declared_errors(decode: Callable[[bytes], object], *declared: type[Exc
 DECODERS: Final[dict[str, Callable[[bytes], object]]] = {
     "frame_blob": _with_declared_errors(_blob, blob_wire.WireError),
     "frame_catalog": _with_declared_errors(_catalog, PackingError),
-    "frame_core": _with_declared_errors(_core, AppRefused, PackingError),
+    "frame_core": _with_declared_errors(_core, InvalidMessage, PackingError),
     "frame_formation": _with_declared_errors(formation_messages.decode, MessageRefused),
     "frame_link": _with_declared_errors(_link, protocol.ProtocolError),
     "frame_raft": _with_declared_errors(_raft, MessageRefused),

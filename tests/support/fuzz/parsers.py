@@ -22,7 +22,7 @@ from sos.s3.access.bucket_settings import (
     render_block,
     render_ownership,
 )
-from sos.s3.access.policy import Question, parse_bucket_policy
+from sos.s3.access.policy import PolicyRequest, parse_bucket_policy
 from sos.s3.access.policy_conditions import KEYS
 from sos.s3.access.policy_conditions import Kind as ValueKind
 from sos.s3.auth import sigv2
@@ -38,7 +38,7 @@ from sos.s3.documents.listing import (
     parse_upload_marker,
     parse_version_marker,
 )
-from sos.s3.documents.multipart_xml import parse_complete
+from sos.s3.documents.multipart import parse_complete
 from sos.s3.documents.object_lock import (
     parse_legal_hold,
     parse_lock_configuration,
@@ -54,10 +54,11 @@ from sos.s3.http.parser import parse_head as parse_wire
 from sos.s3.protocol.conditional import parse_read_conditions
 from sos.s3.protocol.dates import parse_amz_date, parse_http_date
 from sos.s3.protocol.form import FormParser, parse_boundary
-from sos.s3.protocol.version_ids import parse_place_id, parse_version_id
+from sos.s3.protocol.version_ids import parse_position_marker, parse_version_id
 from sos.s3.protocol.xml import parse_delete, parse_versioning, render_error
 from sos.s3.routing.parsing import parse_operation
-from sos.s3.routing.target import S3Settings, parse_target
+from sos.s3.routing.target import parse_target
+from sos.s3.settings import S3Settings
 from tests.support.fuzz.frames import DECODERS
 from tests.support.s3.chunks import TRAILER, decode
 
@@ -143,7 +144,7 @@ def _dates(data: bytes) -> object:
 
 def _ids(data: bytes) -> object:
     text = data.decode("latin-1")
-    parse_place_id(SECRET, text)
+    parse_position_marker(SECRET, text)
     try:
         parse_version_id(SECRET, text)
     except S3Error:
@@ -202,7 +203,7 @@ def _bucket_policy(data: bytes) -> object:
         {key: "10.0.0.1" if kind is ValueKind.ADDRESS else "1" for key, kind in KEYS.items()},
     ):
         for resource in ("b", "b/k"):
-            policy.evaluate(Question(frozenset({"1"}), "s3:getobject", resource, context))
+            policy.evaluate(PolicyRequest(frozenset({"1"}), "s3:getobject", resource, context))
     return policy.is_public, policy.principals
 
 

@@ -22,17 +22,17 @@ from typing import Final, NamedTuple
 from sos.base.clock import ManualClock
 from sos.catalog.schema.model import NodeId, Removal
 from sos.cluster.membership.change_types import Action, Change, ChangeState
-from sos.cluster.membership.pending_change import Changes
+from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.promotion import (
-    HandOver,
+    LeaderView,
     ProposeList,
-    Situation,
     Step,
+    TransferLeadership,
     first_of,
     next_step,
     was_wiped,
 )
-from sos.raft.members import MemberList, check_change
+from sos.raft.member_list import MemberList, check_change
 from tests.support.models.raft import (
     SEARCH_S_MAX,
     Entry,
@@ -158,8 +158,8 @@ def _ids(whos: Iterable[Who]) -> frozenset[NodeId]:
 # --- The leader's decisions, by the product's rules -----------------------------------------------
 def _situation(
     rules: Rules, catalog: Catalog, me: Who, there: Listed, holders: Listed, *, is_counted: bool
-) -> Situation:
-    """Build a situation like ``MemberDriver.situation``.
+) -> LeaderView:
+    """Build a situation like ``MembershipReconciler.situation``.
 
     All of ``there`` are up to date and compared. ``is_counted`` says whether the blobs that only
     unreachable members hold have been counted.
@@ -178,7 +178,7 @@ def _situation(
         )
         for who in sorted(there - listed)
     }
-    return Situation(
+    return LeaderView(
         leader=node_id(me),
         members=catalog.members,
         may_change=True,
@@ -205,9 +205,9 @@ def _situation(
     )
 
 
-def _decide(request: Change | None, situation: Situation) -> tuple[Step | None, bool]:
+def _decide(request: Change | None, situation: LeaderView) -> tuple[Step | None, bool]:
     """Return the step of a leader with no earlier request, and whether the operator still waits."""
-    changes = Changes(clock=ManualClock())
+    changes = PendingChange(clock=ManualClock())
     waits = request is not None and changes.ask(request, situation).state is ChangeState.WORKING
     return first_of(next_step(situation), changes.next_step(situation)), waits
 
@@ -340,7 +340,7 @@ def _replications(
         if other == place:
             continue
         if who not in removed | catalog.lists[-1].listed and not (commit or rules.learners_at_once):
-            continue  # As in ``MemberDriver._replicate_to``.
+            continue  # As in ``MembershipReconciler._replicate_to``.
         if who in removed:
             indexes = range(len(node.log), 0, -1)
             upto = next((i for i in indexes if who in listed_in(rules, node.log[:i])), 0) + 1
@@ -411,7 +411,7 @@ def _request_completes(
         holders |= listed & there if holders & there else _NOBODY
         situation = _situation(rules, catalog, leader, there, holders, is_counted=True)
         step, waits = _decide(request, situation)
-        if isinstance(step, HandOver) and not rules.never_hands_over:
+        if isinstance(step, TransferLeadership) and not rules.never_hands_over:
             leader = min(listed & there - leaving - {leader})
         elif isinstance(step, ProposeList):
             if check_change(

@@ -15,8 +15,8 @@ from functools import cache
 from typing import Final, NamedTuple
 
 from sos.catalog.schema.model import NodeId
-from sos.cluster.membership.join_candidates import Newcomer
-from sos.raft.members import Member, MemberList
+from sos.cluster.membership.join_candidates import JoinCandidate
+from sos.raft.member_list import MemberList, RaftMember
 
 PLACES: Final = (0, 1, 2)
 SEARCH_S_MAX: Final = 60.0  # Ends a hung search. The bounds of each instance end it much earlier.
@@ -227,7 +227,7 @@ def member_list(
     listed: Listed, leaving: Listed = frozenset(), moved: Listed = frozenset()
 ) -> MemberList:
     rows = [
-        Member(
+        RaftMember(
             node=node_id(who),
             address=address_of(who[0], is_moved=who in moved),
             leaving=who in leaving,
@@ -238,8 +238,8 @@ def member_list(
 
 
 @cache
-def newcomer(who: Who, *, asks: bool, is_moved: bool = False) -> Newcomer:
-    return Newcomer(
+def newcomer(who: Who, *, asks: bool, is_moved: bool = False) -> JoinCandidate:
+    return JoinCandidate(
         node=node_id(who),
         address=address_of(who[0], is_moved=is_moved),
         blob_address="",

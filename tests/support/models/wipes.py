@@ -14,8 +14,8 @@ from itertools import combinations
 from types import MappingProxyType
 
 from sos.catalog.schema.model import NodeId
-from sos.cluster.membership.promotion import ProposeList, Situation, next_step
-from sos.raft.members import check_change
+from sos.cluster.membership.promotion import LeaderView, ProposeList, next_step
+from sos.raft.member_list import check_change
 from tests.support.models.raft import (
     PLACES,
     SEARCH_S_MAX,
@@ -71,7 +71,7 @@ def _next_list(
     newcomers = {node_id(who): newcomer(who, asks=True) for who in sorted(there - listed)}
     away: Mapping[NodeId, float] = {node_id(who): 60.0 for who in listed - there}
     step = next_step(
-        Situation(
+        LeaderView(
             leader=node_id(me),
             members=member_list(listed),
             may_change=may_change,

@@ -37,8 +37,8 @@ class Mutant:
 
 _RAFT_SIMULATION: Final = "test_no_promise_is_broken_under_faults[map]"
 _NODE_SIMULATION: Final = "test_no_promise_is_broken_by_whole_nodes"
-_PARTITIONED_CLUSTER: Final = "test_nodes_that_are_cut_off_tell_no_lie"
-_ELECTION: Final = "test_nobody_is_elected_who_lacks_what_was_acknowledged"
+_PARTITIONED_CLUSTER: Final = "test_partitioned_nodes_stay_consistent"
+_ELECTION: Final = "test_voter_rejects_a_candidate_without_acknowledged_entries"
 
 MUTANTS: Final = (
     # Quorums and durability
@@ -59,7 +59,7 @@ MUTANTS: Final = (
         tests={
             "crash": ["test_nothing_is_lost_whichever_call_fails[put-1-power]"],
             "sim": [_RAFT_SIMULATION],
-            "integration": ["test_one_log_is_no_write"],
+            "integration": ["test_write_needs_a_quorum_of_logs"],
             "prove": [_PARTITIONED_CLUSTER],
         },
         timeout_s=300,  # `sos prove` finds this bug by chance, after a minute or two.
@@ -77,7 +77,7 @@ MUTANTS: Final = (
             "unit": ["test_commit_index_means_durable"],
             "crash": ["test_nothing_is_lost_whichever_call_fails[put-1-power]"],
             "sim": [_RAFT_SIMULATION],
-            "integration": ["test_a_leader_does_not_count_a_copy_that_its_disk_refuses"],
+            "integration": ["test_leader_does_not_count_an_entry_that_it_failed_to_sync"],
         },
     ),
     Mutant(
@@ -93,7 +93,7 @@ MUTANTS: Final = (
             "unit": ["test_holders_are_counted_among_the_voters_at_apply"],
             "crash": ["test_a_coordinator_loses_power_ahead_of_slow_replicas"],
             "sim": [_NODE_SIMULATION],
-            "integration": ["test_one_copy_is_no_write"],
+            "integration": ["test_write_needs_a_quorum_of_replicas"],
         },
     ),
     Mutant(
@@ -166,8 +166,8 @@ MUTANTS: Final = (
             )
         ],
         tests={
-            "crash": ["test_every_crash_state_is_readable_and_whole"],
-            "sim": ["test_power_goes_right_after_the_log_was_compacted"],
+            "crash": ["test_every_crash_state_is_readable_and_consistent"],
+            "sim": ["test_power_loss_right_after_log_compaction"],
         },
     ),
     # Reads
@@ -177,7 +177,7 @@ MUTANTS: Final = (
         promises=("P8", "P15"),
         edits=[
             Edit(
-                "CatalogAccess.read",
+                "CatalogClient.read",
                 """
                 ANY_name = self.link.barrier()
                 barrier = ...
@@ -217,9 +217,9 @@ MUTANTS: Final = (
             Edit("Barriers.request", "index <= self._raft.applied_index", "index >= 0"),
         ],
         tests={
-            "unit": ["test_a_reader_never_answers_from_less"],
+            "unit": ["test_reader_never_returns_a_stale_view"],
             "sim": [_NODE_SIMULATION],
-            "integration": ["test_a_follower_shows_at_once_what_the_leader_acknowledged"],
+            "integration": ["test_follower_reads_the_latest_acknowledged_write"],
         },
     ),
     Mutant(
@@ -230,7 +230,7 @@ MUTANTS: Final = (
         tests={
             "unit": ["test_a_round_needs_a_majority_after_it_began"],
             "sim": [_RAFT_SIMULATION],
-            "integration": ["test_a_leader_that_has_just_heard_its_majority_asks_again"],
+            "integration": ["test_leader_confirms_its_quorum_for_every_read"],
         },
     ),
     Mutant(
@@ -250,7 +250,7 @@ MUTANTS: Final = (
         ],
         tests={
             "sim": [_RAFT_SIMULATION],
-            "integration": ["test_a_leader_that_has_just_heard_its_majority_asks_again"],
+            "integration": ["test_leader_confirms_its_quorum_for_every_read"],
         },
     ),
     # Disk errors
@@ -277,8 +277,8 @@ MUTANTS: Final = (
             ),
         ],
         tests={
-            "sim": ["test_an_error_of_the_disk_stops_the_process"],
-            "integration": ["test_a_failed_sync_ends_the_node_with_its_own_exit_code"],
+            "sim": ["test_disk_error_stops_the_process"],
+            "integration": ["test_failed_sync_stops_the_node_with_the_disk_exit_code"],
         },
     ),
     Mutant(
@@ -294,8 +294,8 @@ MUTANTS: Final = (
         ],
         tests={
             "unit": ["test_an_io_error_stops_for_good"],
-            "sim": ["test_an_error_of_the_disk_stops_the_process"],
-            "integration": ["test_a_failed_sync_ends_the_node_with_its_own_exit_code[journal]"],
+            "sim": ["test_disk_error_stops_the_process"],
+            "integration": ["test_failed_sync_stops_the_node_with_the_disk_exit_code[journal]"],
         },
     ),
     # Elections and logs
@@ -311,10 +311,10 @@ MUTANTS: Final = (
             )
         ],
         tests={
-            "crash": ["test_a_wiped_node_that_loses_power_in_its_start_elects_nobody"],
+            "crash": ["test_wiped_node_cannot_elect_a_stale_leader_after_power_loss"],
             "sim": [
-                "test_who_forgot_a_write_elects_nobody_who_never_had_it",
-                "test_an_empty_node_is_at_no_moment_called_damaged",
+                "test_wiped_node_cannot_elect_a_stale_leader",
+                "test_empty_node_is_never_reported_as_damaged",
             ],
         },
     ),
@@ -330,9 +330,9 @@ MUTANTS: Final = (
             )
         ],
         tests={
-            "unit": ["test_a_rotten_vote_of_a_log_without_terms_is_refused"],
-            "crash": ["test_a_vote_that_a_lying_disk_tore_is_not_given_again"],
-            "sim": ["test_a_voter_whose_vote_is_torn_makes_no_second_leader"],
+            "unit": ["test_a_corrupt_vote_of_a_log_without_terms_is_refused"],
+            "crash": ["test_torn_vote_file_does_not_allow_a_second_vote"],
+            "sim": ["test_torn_vote_file_cannot_cause_a_second_leader"],
         },
     ),
     Mutant(
@@ -351,7 +351,7 @@ MUTANTS: Final = (
         promises=("P1", "P10"),
         edits=[Edit("check_append", "skip < count", "count < 0")],
         tests={
-            "unit": ["test_only_the_first_difference_cuts"],
+            "unit": ["test_only_a_conflicting_entry_truncates"],
             "crash": [f"{_ELECTION}[late-append]"],
             "sim": [_RAFT_SIMULATION],
         },
@@ -362,8 +362,8 @@ MUTANTS: Final = (
         promises=("P9", "P10"),
         edits=[Edit("FrameReader.take", "counter != self._counter", "counter < 0")],
         tests={
-            "sim": ["test_frames_that_the_network_repeats_end_their_connection"],
-            "hostile": ["test_an_authenticated_node_that_lies_loses_its_connection"],
+            "sim": ["test_replayed_frames_close_their_connection"],
+            "hostile": ["test_an_invalid_frame_from_a_peer_closes_its_connection"],
         },
     ),
     Mutant(
@@ -373,11 +373,11 @@ MUTANTS: Final = (
         edits=[delete("parse_record", "if crc32(...) != ...: ...")],
         tests={
             "unit": [
-                "test_rot_in_the_first_batch_of_a_segment_is_damage",
-                "test_rot_found_while_running_stops",
+                "test_corruption_in_a_segments_first_batch_is_not_a_torn_tail",
+                "test_corruption_found_at_run_time_stops_the_node",
             ],
-            "sim": ["test_a_rotten_entry_that_still_parses_makes_a_new_member"],
-            "integration": ["test_a_damaged_part_is_put_aside_and_healed[journal]"],
+            "sim": ["test_node_with_a_corrupt_but_parsable_entry_is_rebuilt"],
+            "integration": ["test_damaged_part_is_quarantined_and_rebuilt[journal]"],
         },
     ),
     Mutant(
@@ -387,10 +387,8 @@ MUTANTS: Final = (
         edits=[Edit("unseal_fields", "raise bad_row(...)", "pass")],
         tests={
             "unit": ["test_a_damaged_record_is_never_returned"],
-            "sim": ["test_a_rotten_row_that_still_parses_is_not_believed"],
-            "integration": [
-                "test_damaged_rows_are_answered_from_another_member_and_that_node_alone_stops"
-            ],
+            "sim": ["test_corrupt_row_that_still_parses_is_not_served"],
+            "integration": ["test_corrupt_rows_are_read_from_a_peer_and_only_that_node_stops"],
         },
     ),
     Mutant(
@@ -400,10 +398,8 @@ MUTANTS: Final = (
         edits=[delete("OpenedFile.read_block", "check_block(...)")],
         tests={
             "unit": ["test_flipped_bits_in_the_body"],
-            "sim": ["test_a_range_over_a_rotten_second_block_has_the_right_bytes"],
-            "integration": [
-                "test_a_damaged_replica_is_answered_from_another_and_made_again[middle block]"
-            ],
+            "sim": ["test_range_over_a_corrupt_second_block_returns_correct_bytes"],
+            "integration": ["test_corrupt_replica_is_read_from_a_peer_and_repaired[middle block]"],
         },
     ),
     # Snapshots and apply
@@ -417,8 +413,8 @@ MUTANTS: Final = (
             delete("SnapshotFetcher.fetch", "await ANY_wrapper(asyncio.to_thread(os.fsync, ...))"),
         ],
         tests={
-            "crash": ["test_a_copy_is_durable_before_it_is_the_current_one"],
-            "sim": ["test_power_goes_right_after_a_copy_of_the_catalog_was_installed"],
+            "crash": ["test_snapshot_is_durable_before_it_becomes_current"],
+            "sim": ["test_power_loss_right_after_a_snapshot_install"],
         },
     ),
     Mutant(
@@ -429,7 +425,7 @@ MUTANTS: Final = (
         tests={
             "unit": ["test_a_matching_log_is_kept"],
             "crash": [f"{_ELECTION}[late-copy]"],
-            "sim": ["test_a_late_copy_leaves_what_was_acknowledged_after_it"],
+            "sim": ["test_late_snapshot_keeps_entries_acknowledged_after_it"],
         },
     ),
     Mutant(
@@ -457,11 +453,11 @@ MUTANTS: Final = (
         ],
         tests={
             "crash": [
-                "test_every_crash_state_is_readable_and_whole",
-                "test_a_core_killed_in_apply_continues_where_its_catalog_stands",
-                "test_a_copy_is_durable_before_it_is_the_current_one",
+                "test_every_crash_state_is_readable_and_consistent",
+                "test_core_killed_in_apply_resumes_at_its_applied_index",
+                "test_snapshot_is_durable_before_it_becomes_current",
             ],
-            "sim": ["test_power_goes_right_after_the_log_was_compacted"],
+            "sim": ["test_power_loss_right_after_log_compaction"],
         },
     ),
     # Garbage collection
@@ -469,11 +465,13 @@ MUTANTS: Final = (
         name="M29",
         bug="The sweep deletes old blobs even if they are above the floor.",
         promises=("P13",),
-        edits=[Edit("Upkeep.sweep", "[... for blob in page if ... < limit]", "list(page)")],
+        edits=[
+            Edit("GarbageCollector.sweep", "[... for blob in page if ... < limit]", "list(page)")
+        ],
         tests={
-            "unit": ["test_the_sweep_takes_unnamed_blobs_below_the_floor_alone"],
-            "sim": ["test_the_sweep_leaves_what_may_be_named_yet"],
-            "integration": ["test_the_sweep_takes_neither_the_named_nor_the_young"],
+            "unit": ["test_sweep_removes_only_unreferenced_blobs_below_the_watermark"],
+            "sim": ["test_sweep_keeps_blobs_that_may_still_be_committed"],
+            "integration": ["test_sweep_keeps_referenced_and_recent_blobs"],
         },
     ),
     Mutant(
@@ -482,9 +480,9 @@ MUTANTS: Final = (
         promises=("P13",),
         edits=[Edit("_unnamed", "return ...", "return blobs")],
         tests={
-            "unit": ["test_the_sweep_takes_unnamed_blobs_below_the_floor_alone"],
+            "unit": ["test_sweep_removes_only_unreferenced_blobs_below_the_watermark"],
             "sim": [_NODE_SIMULATION],
-            "integration": ["test_the_sweep_takes_neither_the_named_nor_the_young"],
+            "integration": ["test_sweep_keeps_referenced_and_recent_blobs"],
         },
     ),
     # Conditions, request IDs and determinism
@@ -505,9 +503,7 @@ MUTANTS: Final = (
         tests={
             "unit": ["test_the_later_entry_wins_whatever_the_clocks_say"],
             "sim": ["test_the_later_put_wins_after_the_clocks_went_back"],
-            "integration": [
-                "test_a_jump_of_one_wall_clock_changes_nothing_but_its_window_of_signatures"
-            ],
+            "integration": ["test_clock_jump_affects_only_signature_validity"],
         },
     ),
     Mutant(
@@ -522,7 +518,7 @@ MUTANTS: Final = (
             )
         ],
         tests={
-            "unit": ["test_of_two_that_create_a_key_the_later_entry_is_refused"],
+            "unit": ["test_second_conditional_create_is_rejected"],
             "sim": [_NODE_SIMULATION],
             "prove": [_PARTITIONED_CLUSTER],
         },
@@ -564,7 +560,7 @@ MUTANTS: Final = (
         ],
         tests={
             "unit": ["test_a_snapshot_is_the_catalog_and_becomes_a_new_generation"],
-            "sim": ["test_a_request_that_comes_again_after_a_copy_of_the_catalog_changes_nothing"],
+            "sim": ["test_resent_request_is_deduplicated_after_a_snapshot_install"],
         },
     ),
     Mutant(
@@ -573,7 +569,7 @@ MUTANTS: Final = (
         promises=("P2", "P3", "P6"),
         edits=[Edit("Operations.expire", "not operation.was_unknown and ...", "True")],
         tests={
-            "sim": ["test_a_write_whose_answer_is_lost_is_not_called_refused"],
+            "sim": ["test_write_with_a_lost_reply_is_unknown_not_refused"],
             "integration": ["test_once_unknown_no_refusal_makes_it_definite"],
         },
     ),
@@ -600,14 +596,14 @@ MUTANTS: Final = (
         promises=("P11",),
         edits=[
             Edit(
-                "decide_naming",
+                "decide_new_blob",
                 "missing = [ANY_node for member in ANY_all if ANY_test]",
                 "missing = {ANY_node for member in ANY_all if ANY_test}",
             )
         ],
         tests={
             "unit": ["test_every_process_makes_the_same_catalog"],
-            "sim": ["test_members_that_miss_a_blob_are_noted_in_one_order"],
+            "sim": ["test_missing_replicas_are_recorded_in_a_deterministic_order"],
         },
     ),
     Mutant(
@@ -648,7 +644,10 @@ MUTANTS: Final = (
         ],
         tests={
             "unit": ["test_unsigned_amz_headers_are_refused"],
-            "hostile": ["test_what_must_be_signed_is", "test_a_changed_request_is_refused"],
+            "hostile": [
+                "test_unsigned_host_or_amz_header_is_refused",
+                "test_a_changed_request_is_refused",
+            ],
         },
     ),
     Mutant(
@@ -656,11 +655,11 @@ MUTANTS: Final = (
         bug="The signature of a trailer is not verified.",
         promises=("P20",),
         edits=[
-            Edit("AwsChunkedDecoder._judge_trailer", "self._continue_chain(...)", "assert signed")
+            Edit("AwsChunkedDecoder._verify_trailer", "self._continue_chain(...)", "assert signed")
         ],
         tests={
             "unit": ["test_broken_signatures"],
-            "hostile": ["test_spoilt_signed_trailers_store_nothing"],
+            "hostile": ["test_tampered_signed_trailers_store_nothing"],
         },
     ),
     Mutant(
@@ -669,7 +668,7 @@ MUTANTS: Final = (
         promises=("P20",),
         edits=[
             insert_before(
-                "Gate.admit",
+                "Authenticator.admit",
                 "if isinstance(..., Anonymous): ...",
                 """
                 if isinstance(claim, Anonymous) and head.method == "DELETE" and self._records:
@@ -678,7 +677,7 @@ MUTANTS: Final = (
                 """,
             )
         ],
-        tests={"hostile": ["test_no_route_opens_to_a_stranger"]},
+        tests={"hostile": ["test_every_route_refuses_invalid_credentials"]},
     ),
     # Wire protocols
     Mutant(
@@ -696,7 +695,7 @@ MUTANTS: Final = (
             )
         ],
         tests={
-            "unit": ["test_a_compressed_body_stays_as_it_is"],
+            "unit": ["test_compressed_body_is_not_decoded"],
             "hostile": ["test_compressed_bodies_are_stored_as_sent"],
         },
     ),
@@ -707,7 +706,7 @@ MUTANTS: Final = (
         edits=[Edit("percent_decode", "unquote_to_bytes(text)", "unquote_to_bytes(ORIGINAL)")],
         tests={
             "unit": ["test_path_style"],
-            "hostile": ["test_keys_that_look_like_paths_or_escapes_are_keys_of_their_own"],
+            "hostile": ["test_keys_that_look_like_paths_or_escapes_stay_distinct"],
         },
     ),
     Mutant(
@@ -720,8 +719,8 @@ MUTANTS: Final = (
             Edit("Connection._next_head", "HEADERS_S_MAX", "1e9"),
         ],
         tests={
-            "unit": ["test_a_head_has_its_time_from_the_first_byte"],
-            "hostile": ["test_a_slow_crowd_hinders_nobody_and_goes"],
+            "unit": ["test_head_deadline_starts_at_the_first_byte"],
+            "hostile": ["test_slow_flood_blocks_no_client_and_times_out"],
         },
     ),
     Mutant(
@@ -741,8 +740,8 @@ MUTANTS: Final = (
             )
         ],
         tests={
-            "unit": ["test_nothing_of_ours_unpickles"],
-            "hostile": ["test_a_pickle_runs_nowhere"],
+            "unit": ["test_no_raft_module_imports_pickle"],
+            "hostile": ["test_a_pickle_is_never_loaded"],
         },
     ),
     Mutant(
@@ -758,7 +757,7 @@ MUTANTS: Final = (
         ],
         tests={
             "unit": ["test_a_frame_beyond_the_cap_is_refused_before_it_is_allocated"],
-            "hostile": ["test_an_authenticated_node_that_lies_loses_its_connection"],
+            "hostile": ["test_an_invalid_frame_from_a_peer_closes_its_connection"],
         },
     ),
     # Listings, multipart uploads and copies
@@ -769,11 +768,11 @@ MUTANTS: Final = (
         edits=[Edit("first_target", r'after + b"\x00"', "after")],
         tests={
             "property": [
-                "test_a_page_is_rule_6_1",
+                "test_page_matches_the_reference_listing",
                 "test_pages_joined_equal_one_listing",
                 "test_a_common_prefix_costs_one_seek",
             ],
-            "sim": ["test_folders_are_listed_once_while_leaders_die"],
+            "sim": ["test_common_prefixes_are_listed_once_across_leader_changes"],
         },
     ),
     Mutant(
@@ -783,11 +782,11 @@ MUTANTS: Final = (
         edits=[Edit("list_keys", "successor(last)", r'last + b"\x00"', uses="successor")],
         tests={
             "property": [
-                "test_a_page_is_rule_6_1",
+                "test_page_matches_the_reference_listing",
                 "test_pages_joined_equal_one_listing",
                 "test_a_common_prefix_costs_one_seek",
             ],
-            "sim": ["test_folders_are_listed_once_while_leaders_die"],
+            "sim": ["test_common_prefixes_are_listed_once_across_leader_changes"],
         },
     ),
     Mutant(
@@ -816,7 +815,7 @@ MUTANTS: Final = (
                 """,
             )
         ],
-        tests={"unit": ["test_a_page_is_of_one_moment"], "sim": [_NODE_SIMULATION]},
+        tests={"unit": ["test_listing_page_comes_from_one_view"], "sim": [_NODE_SIMULATION]},
     ),
     Mutant(
         name="M51",
@@ -854,7 +853,7 @@ MUTANTS: Final = (
         tests={
             "unit": [
                 "test_complete_makes_one_object_of_the_listed_parts",
-                "test_the_bytes_of_parts_go_with_what_named_them",
+                "test_parts_are_released_with_their_last_reference",
             ],
             "sim": ["test_no_part_outlives_its_object"],
         },
@@ -866,7 +865,7 @@ MUTANTS: Final = (
         edits=[delete("_copy_source", "if command.expect_commit_index not in ...: ...")],
         tests={
             "unit": ["test_a_copy_of_bytes_read_before_needs_the_same_source_version"],
-            "sim": ["test_a_copy_that_a_put_overtakes_has_the_new_bytes"],
+            "sim": ["test_copy_overtaken_by_a_put_has_the_new_bytes"],
         },
     ),
     # Reader slots and range reads
@@ -877,7 +876,7 @@ MUTANTS: Final = (
         edits=[Edit("CatalogStore.clear_stale_readers", "self._environment.reader_check()", "0")],
         tests={
             "unit": ["test_the_slot_of_a_killed_reader_is_freed"],
-            "integration": ["test_a_gateway_that_never_ends_its_read_pins_no_pages[killed]"],
+            "integration": ["test_abandoned_read_transaction_pins_no_pages[killed]"],
         },
     ),
     Mutant(
@@ -887,10 +886,8 @@ MUTANTS: Final = (
         edits=[Edit("OpenedFile.read_block", "check_block(...)", "if index == 0: ORIGINAL")],
         tests={
             "unit": ["test_flipped_bits_in_the_body"],
-            "sim": ["test_a_range_over_a_rotten_second_block_has_the_right_bytes"],
-            "integration": [
-                "test_a_damaged_replica_is_answered_from_another_and_made_again[middle block]"
-            ],
+            "sim": ["test_range_over_a_corrupt_second_block_returns_correct_bytes"],
+            "integration": ["test_corrupt_replica_is_read_from_a_peer_and_repaired[middle block]"],
         },
     ),
 )

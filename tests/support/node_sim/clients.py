@@ -23,15 +23,15 @@ from sos.catalog.schema.model import (
     WriteCondition,
 )
 from sos.catalog.schema.results import Rejection, Result, UploadCreated
-from sos.node.gateway import UseCases
 from sos.service.requests import (
     CompleteRequest,
     CopyRequest,
     CreateUploadRequest,
+    ObjectRef,
     PutRequest,
-    Target,
     UploadDigests,
 )
+from sos.service.services import Services
 from tests.support.checkers.history import ANY, NONE, Kind, Op
 from tests.support.node_sim.recording import Ended, Recorder, Refused
 
@@ -78,8 +78,8 @@ def bytes_of(content: Content) -> bytes:
 class Body:
     """An ``UploadBody`` that pauses between its chunks, as a client does."""
 
-    def __init__(self, data: bytes, pause_s: float, *, tells_length: bool) -> None:
-        self.expected_bytes = len(data) if tells_length else None
+    def __init__(self, data: bytes, pause_s: float, *, declares_length: bool) -> None:
+        self.expected_bytes = len(data) if declares_length else None
         self._data = data
         self._pause_s = pause_s
 
@@ -117,7 +117,7 @@ class Clients:
     def __init__(self, cluster: Cluster, *, count: int, pause_s: float) -> None:
         self.recorder = Recorder(cluster.world)
         self.contents: dict[str, Content] = {}  # by ETag
-        self._versions: list[tuple[Target, str]] = []  # with their ETags; versioned buckets only
+        self._versions: list[tuple[ObjectRef, str]] = []  # with their ETags; versioned buckets only
         self.is_on = True
         self._cluster = cluster
         self._world = cluster.world
@@ -222,7 +222,7 @@ class Clients:
         self.recorder.attempt(gateway, [op], work, ended)
 
     # --- operations -------------------------------------------------------------------------------
-    def read_op(self, key: str, gateway: SimGateway) -> tuple[Op, UseCases, Target]:
+    def read_op(self, key: str, gateway: SimGateway) -> tuple[Op, Services, ObjectRef]:
         """Create the record of a GET. The records of other operations are derived from it."""
         op = Op(
             id=self.recorder.number(),
@@ -234,7 +234,7 @@ class Clients:
         )
         cases = gateway.cases
         assert cases is not None
-        return op, cases, Target(access_key=AccessKeyId("AKROOT"), bucket=BUCKET, key=key)
+        return op, cases, ObjectRef(access_key=AccessKeyId("AKROOT"), bucket=BUCKET, key=key)
 
     def _draw(
         self, group: Group, gateway: SimGateway
@@ -285,9 +285,9 @@ class Clients:
     def _body(self, piece: tuple[int, int]) -> Body:
         load = self._world.load
         pause_s = load.choice([0.0, 0.0, 0.001, 0.05])
-        return Body(body_of(*piece), pause_s, tells_length=load.random() < 0.8)
+        return Body(body_of(*piece), pause_s, declares_length=load.random() < 0.8)
 
-    async def _put(self, cases: UseCases, op: Op, target: Target, body: Body) -> Op:
+    async def _put(self, cases: Services, op: Op, target: ObjectRef, body: Body) -> Op:
         condition = WriteCondition()
         if op.condition == NONE:
             condition = WriteCondition(if_none_match_any=True)
@@ -303,7 +303,7 @@ class Clients:
             op, target, await cases.objects.put(cases.sessions.internal(), request, body)
         )
 
-    def _written(self, op: Op, target: Target, result: Result) -> Op:
+    def _written(self, op: Op, target: ObjectRef, result: Result) -> Op:
         """Like the function ``written``, and also remember a new version for a later read."""
         if isinstance(result, Stored) and result.etag != op.value:
             self._cluster.watch.fail("P5", f"{op.key} is stored as {result.etag}, not {op.value}")
@@ -311,7 +311,7 @@ class Clients:
             self._versions.append((target._replace(version=result.version), result.etag))
         return written(op, result)
 
-    async def _read_old_version(self, cases: UseCases) -> None:
+    async def _read_old_version(self, cases: Services) -> None:
         """P1, P7: an acknowledged version keeps its content, whatever was written since."""
         target, etag = self._world.load.choice(self._versions)
         found = await cases.reader.find(cases.sessions.internal(), target, with_body=True)
@@ -330,11 +330,11 @@ class Clients:
                 f"P7: version {target.version} of {target.key} has other bytes"
             )
 
-    async def _delete(self, cases: UseCases, op: Op, target: Target) -> Op:
+    async def _delete(self, cases: Services, op: Op, target: ObjectRef) -> Op:
         condition = WriteCondition(if_match=op.condition or None)
         return written(op, await cases.objects.delete(cases.sessions.internal(), target, condition))
 
-    async def _copy(self, cases: UseCases, op: Op, target: Target) -> Op:
+    async def _copy(self, cases: Services, op: Op, target: ObjectRef) -> Op:
         result = await cases.copies.copy(
             cases.sessions.internal(),
             CopyRequest(target=target, source=target._replace(key=op.source), headers=None),
@@ -345,7 +345,7 @@ class Clients:
             raise Refused(str(result))
         return replace(op, answer=result.etag, position=(result.commit_index, 0))
 
-    async def _upload(self, cases: UseCases, op: Op, target: Target, content: Content) -> Op:
+    async def _upload(self, cases: Services, op: Op, target: ObjectRef, content: Content) -> Op:
         """Create an upload, send its parts in random order, and complete it.
 
         A part may be sent twice, and one may be left out of the object.
@@ -384,7 +384,7 @@ class Clients:
             op, target, await cases.uploads.complete(cases.sessions.internal(), complete)
         )
 
-    async def _list(self, cases: UseCases, op: Op, group: Group) -> Op:
+    async def _list(self, cases: Services, op: Op, group: Group) -> Op:
         session = cases.sessions.internal()
         page = await cases.buckets.list_keys(
             session,
@@ -405,7 +405,7 @@ class Clients:
         start = self._world.load.randrange(size)
         return start, self._world.load.randint(start + 1, size)
 
-    async def _get(self, cases: UseCases, op: Op, target: Target, *, is_whole: bool) -> Op:
+    async def _get(self, cases: Services, op: Op, target: ObjectRef, *, is_whole: bool) -> Op:
         """Read as the S3 handler does: missing replicas are an error only for a current version."""
         if self._versions and not is_whole:
             # No replica is reachable. The read of the key itself checks that case.

@@ -14,7 +14,7 @@ from sos.base.errors import SosError
 from sos.cluster.health.member_status import member_views
 from sos.config.loader import load
 from sos.config.model import Config, TestConfig
-from sos.node.gateway import UseCases
+from sos.service.services import Services
 from tests.support.node_sim.checks import Watch
 from tests.support.node_sim.loop import SimLoop
 from tests.support.node_sim.machine import Machine
@@ -125,7 +125,7 @@ class Cluster:
 
     def call(
         self,
-        ask: Callable[[UseCases], Coroutine[Any, Any, Any]],
+        ask: Callable[[Services], Coroutine[Any, Any, Any]],
         gateway: SimGateway | None = None,
     ) -> list[Any]:
         """Call a service on ``gateway``, or a random one. The returned list receives the answer."""
@@ -228,7 +228,7 @@ class Cluster:
         if listed != {machine.node_id for machine in self.machines.values()}:
             return False
         views = member_views(leader.member)
-        compared = map(leader.member.catch_up.is_compared, views)
+        compared = map(leader.member.resync_scheduler.is_compared, views)
         return all(compared) and not any(view.blobs_owed for view in views)
 
     def is_whole(self) -> bool:
@@ -242,10 +242,10 @@ class Cluster:
         applied = {store.applied()[0] for store in stores if store is not None}
         views = member_views(leader.member)
         return applied == {leader.member.raft.commit_index} and all(
-            map(leader.member.catch_up.is_in_sync, views)
+            map(leader.member.resync_scheduler.is_in_sync, views)
         )
 
-    def standing(self) -> str:
+    def describe_state(self) -> str:
         """Describe the progress of every node, for a failure report."""
         lines = []
         for machine in self.machines.values():

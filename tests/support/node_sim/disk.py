@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, NoReturn, Protocol
 
 from sos.cluster.health.disk_latency import SyncTimes
-from sos.host.disk import FileIdentity
+from sos.host.disk_interface import FileIdentity
 from tests.support.faults.simdisk import SimDisk, SimFile, SimLock
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from sos.raft.log.format import HEADER_BYTES
 from tests.support.node_sim.machine import SYNC_S
-from tests.support.node_sim.replacing import Replacing
+from tests.support.node_sim.replacing import MemberReplacement
 
 if TYPE_CHECKING:
     from tests.support.node_sim.cluster import Cluster
@@ -198,7 +198,7 @@ class Injector:
     def _replace_member(self, machine: Machine, fault: Fault) -> None:
         if self._may_lose(machine):
             self._world.count("member_leaves")
-            Replacing(self._cluster, machine)
+            MemberReplacement(self._cluster, machine)
 
     def _may_lose(self, machine: Machine) -> bool:
         return not self._cluster.watch.is_static and self._cluster.is_complete()

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption
 from sos.blob.store.layout import BEGUN, blob_id_of_name
-from sos.blob.store.verify import Expected, State, check_replica
+from sos.blob.store.verify import Expected, ReplicaState, check_replica
 from sos.catalog.integrity.audit import audit
 from sos.catalog.schema.model import BlobId
 from sos.catalog.store.catalog_store import verify_snapshot
@@ -92,7 +92,7 @@ def _bad(cluster: Cluster, damaged: set[str]) -> list[str]:
                     blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64
                 )
                 checked = check_replica(machine.disk, machine.blobs, expected)
-                if checked.state is not State.SOUND:
+                if checked.state is not ReplicaState.SOUND:
                     bad.append(f"{name} at {machine.name}: {checked.why}")
     return bad
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from sos.catalog.schema.commands import DeleteEntry, ListedPart
 from sos.catalog.schema.model import AccessKeyId, Stored, UploadId, WriteCondition
 from sos.catalog.schema.results import DeletedMany, Rejection, UploadCreated
-from sos.service.requests import CompleteRequest, CreateUploadRequest, PutRequest, Target
+from sos.service.requests import CompleteRequest, CreateUploadRequest, ObjectRef, PutRequest
 from tests.support.checkers.history import Kind, Op
 from tests.support.checkers.walks import Page, disorder
 from tests.support.node_sim.clients import (
@@ -26,7 +26,7 @@ from tests.support.node_sim.clients import (
 from tests.support.node_sim.recording import Refused
 
 if TYPE_CHECKING:
-    from sos.node.gateway import UseCases
+    from sos.service.services import Services
     from tests.support.node_sim.clients import Clients, Content
     from tests.support.node_sim.processes import SimGateway
     from tests.support.node_sim.recording import Ended, Work
@@ -70,7 +70,7 @@ class MultiKeyClients:
 
         self._world.at(self._draw.expovariate(1 / mean_s), look)
 
-    def _new(self, gateway: SimGateway, kind: Kind, key: str) -> tuple[Op, UseCases, Target]:
+    def _new(self, gateway: SimGateway, kind: Kind, key: str) -> tuple[Op, Services, ObjectRef]:
         op, cases, target = self._clients.read_op(key, gateway)
         return replace(op, kind=kind), cases, target
 
@@ -96,7 +96,7 @@ class MultiKeyClients:
         self._clients.contents[op.value] = (piece,)
 
         async def work() -> Sequence[Op]:
-            body = Body(body_of(*piece), 0.0, tells_length=True)
+            body = Body(body_of(*piece), 0.0, declares_length=True)
             return [
                 written(
                     op,
@@ -217,7 +217,7 @@ class MultiKeyClients:
                 self._recorder.wrong.append(f"P8: upload of {key} is not found: {upload}")
                 raise Refused(str(upload))
             for number, piece in enumerate(content, start=1):
-                body = Body(body_of(*piece), 0.0, tells_length=True)
+                body = Body(body_of(*piece), 0.0, declares_length=True)
                 done = await cases.uploads.put_part(
                     cases.sessions.internal(), target, upload, number, body, is_checksum_sent=False
                 )
@@ -246,7 +246,12 @@ class MultiKeyClients:
         self._recorder.attempt(gateway, [], prepare, ended)
 
     def _complete(
-        self, gateway: SimGateway, target: Target, upload: UploadId, content: Content, ended: Ended
+        self,
+        gateway: SimGateway,
+        target: ObjectRef,
+        upload: UploadId,
+        content: Content,
+        ended: Ended,
     ) -> None:
         op, cases, _ = self._new(gateway, Kind.COMPLETE, target.key)
         md5s = [etag_of(body_of(*piece)) for piece in content]
@@ -277,7 +282,7 @@ class MultiKeyClients:
         self._recorder.attempt(gateway, [op], work, ended)
 
     def _abort(
-        self, gateway: SimGateway, target: Target, upload: UploadId, _: Content, ended: Ended
+        self, gateway: SimGateway, target: ObjectRef, upload: UploadId, _: Content, ended: Ended
     ) -> None:
         op, cases, _target = self._new(gateway, Kind.ABORT, "")
         op = replace(op, upload=upload.hex())
@@ -291,7 +296,7 @@ class MultiKeyClients:
 
         self._recorder.attempt(gateway, [op], work, ended)
 
-    def _look_up(self, gateway: SimGateway, target: Target, upload: UploadId) -> None:
+    def _look_up(self, gateway: SimGateway, target: ObjectRef, upload: UploadId) -> None:
         """Check with ListParts that a completed or aborted upload no longer exists."""
         op, cases, _ = self._new(gateway, Kind.PARTS, "")
         op = replace(op, upload=upload.hex())

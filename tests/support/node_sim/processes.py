@@ -14,21 +14,23 @@ from sos.base.errors import (
     EXIT_DISK,
     Corruption,
     FatalStop,
-    MadeByNewer,
+    NewerFormat,
     StartRefused,
     Unavailable,
 )
-from sos.base.telemetry import Metrics
+from sos.base.metrics import Metrics
 from sos.catalog.store.catalog_store import check_sum, verify_snapshot
 from sos.cluster.local_member import LocalMember
 from sos.cluster.recovery.directory_checks import check_parts
-from sos.host.disk import is_disk_fault, start_refusal
+from sos.host.io_errors import is_disk_fault, start_refusal
 from sos.link import CoreLink
 from sos.node import startup
 from sos.node.core import CoreProcess
 from sos.node.core_state import CoreState
-from sos.node.gateway import Edges, Gateway, UseCases, open_gateway, open_jobs, open_use_cases
+from sos.node.gateway_jobs import open_jobs
+from sos.node.gateway_services import Gateway, GatewayPlatform, open_gateway, open_use_cases
 from sos.raft.api import NodeId
+from sos.service.services import Services
 from tests.support.node_sim.catalog import SharedReader
 from tests.support.node_sim.checks import EXIT_GATEWAY
 from tests.support.node_sim.disk import ProcessDisk
@@ -42,7 +44,7 @@ TOKEN: Final = "token"
 
 
 class LinkSocket:
-    """A machine's simulated Unix socket (``sos.link.path.Address``), as one process sees it."""
+    """A machine's simulated Unix socket (``sos.link.address.Address``), as one process sees it."""
 
     def __init__(self, machine: Machine, loop: SimLoop) -> None:
         self._machine = machine
@@ -110,7 +112,7 @@ class SimCore(CoreProcess):
             self._make_admin_backend()
             self._watch_sends()
             await self._become_member()
-        except (StartRefused, FatalStop, MadeByNewer) as error:
+        except (StartRefused, FatalStop, NewerFormat) as error:
             self.stop_now(error)
         except OSError as error:
             refused = start_refusal(config.node.data, error)
@@ -163,7 +165,7 @@ class SimGateway:
         self.loop = machine.new_loop()
         self.disk = ProcessDisk(machine.disk, self.loop, machine)
         self.parts: Gateway | None = None
-        self.cases: UseCases | None = None
+        self.cases: Services | None = None
 
     @classmethod
     def start(cls, machine: Machine, number: int) -> SimGateway:
@@ -183,7 +185,7 @@ class SimGateway:
         )
         link.start()
         state = await link.wait_formed()
-        edges = Edges(
+        edges = GatewayPlatform(
             clock=machine.clock,
             ids=machine.ids,
             disk=self.disk,

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 _ASK_S: Final = 0.5
 
 
-class Replacing:
+class MemberReplacement:
     """The removal and readmission of one machine."""
 
     def __init__(self, cluster: Cluster, machine: Machine) -> None:

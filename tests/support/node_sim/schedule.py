@@ -22,8 +22,8 @@ from sos.base.telemetry import log
 from sos.catalog.rules import multipart
 from sos.catalog.schema.model import AccessKeyId, Versioning
 from sos.catalog.schema.results import Done
-from sos.node.gateway import UseCases
-from tests.support.checkers.judging import judge
+from sos.service.services import Services
+from tests.support.checkers.judging import check_history
 from tests.support.node_sim.clients import BUCKET, Clients
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.faults import Fault, Injector
@@ -142,7 +142,7 @@ def run_seed(
     watch.is_static = draw.random() < 0.7 if loses_disks is None else not loses_disks
     load: Clients | None = None
     try:
-        with listening(cluster), mock.patch.object(multipart, "PART_BYTES_MIN", 0):
+        with capturing_logs(cluster), mock.patch.object(multipart, "PART_BYTES_MIN", 0):
             load = _begin(cluster, clients)
             _phases(cluster, load, faults, seconds)
     except Violation:
@@ -164,7 +164,7 @@ def run_seed(
 
 
 @contextmanager
-def listening(cluster: Cluster) -> Iterator[None]:
+def capturing_logs(cluster: Cluster) -> Iterator[None]:
     """Count the nodes' log events, and treat those in ``BUG_EVENTS`` as violations."""
 
     def write(level: str, event: str, fields: dict[str, object]) -> None:
@@ -217,7 +217,7 @@ def _begin(cluster: Cluster, clients: int | None) -> Clients:
     return begun
 
 
-def _make(cluster: Cluster, ask: Callable[[UseCases], Coroutine[Any, Any, Any]]) -> None:
+def _make(cluster: Cluster, ask: Callable[[Services], Coroutine[Any, Any, Any]]) -> None:
     """Retry a request until it succeeds, because the leader may change just after the start."""
     answers: list[object] = [SosError("not asked yet")]
 
@@ -248,7 +248,9 @@ def _phases(cluster: Cluster, clients: Clients, faults: Sequence[Fault], seconds
             for machine in cluster.machines.values():
                 machine.kill(power=True)
         if not world.wait_for(cluster.is_whole, _REST_S, step_s=0.5):
-            cluster.watch.fail("P17", f"not healthy after {_REST_S:.0f} s: {cluster.standing()}")
+            cluster.watch.fail(
+                "P17", f"not healthy after {_REST_S:.0f} s: {cluster.describe_state()}"
+            )
         cluster.watch.check()
         read_all(cluster, clients)
         _judge(cluster, clients)
@@ -287,7 +289,7 @@ def _majority(cluster: Cluster) -> list[str]:
         if leader is not None and leader.member is not None:
             newest = leader.member
         else:
-            newest = max(members, key=lambda member: member.raft._candidacy.log_end())
+            newest = max(members, key=lambda member: member.raft._election.log_end())
         members_now = newest.raft.members.members
         staying = {member.node for member in members_now if not member.leaving}
         sound = [m for m in cluster.machines.values() if not m.may_be_damaged]
@@ -306,7 +308,7 @@ def _judge(cluster: Cluster, clients: Clients) -> None:
         promise, _, what = text.partition(": ")
         watch.fail(promise, what)
     watch.check()
-    for promise, what in judge(recorder.history()):
+    for promise, what in check_history(recorder.history()):
         watch.fail(promise, what)
     for name, loop in cluster.loops():
         for error in loop.unhandled_errors:

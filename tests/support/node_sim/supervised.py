@@ -11,8 +11,8 @@ from collections.abc import Callable
 from typing import Final
 
 from sos.base.errors import EXIT_DISK, StartRefused
-from sos.host.disk_errors import check_disk_errors, note_disk_error
-from sos.node.supervisor import Node, NodePhase
+from sos.node.disk_errors import check_disk_errors, record_disk_error
+from sos.node.processes import NodePhase, NodeProcesses
 from tests.support.node_sim.cluster import Cluster
 from tests.support.node_sim.loop import SimLoop
 from tests.support.node_sim.machine import Machine
@@ -56,7 +56,7 @@ class _Process:
 class SupervisedMachine(Machine):
     """A machine that also acts as the ``sos.node.launcher.Launcher`` of its node."""
 
-    node: Node | None = None  # set while `sos serve` runs
+    node: NodeProcesses | None = None  # set while `sos serve` runs
     exit_code: int | None = None  # of the last `sos serve` that exited by itself
     refusal = ""  # the error message of a refused start
 
@@ -70,11 +70,11 @@ class SupervisedMachine(Machine):
             self.exit_code, self.refusal = error.exit_code, str(error)
             return
         self._processes: dict[SimLoop, _Process] = {}
-        self.node = Node(self.config, self, self.clock)
+        self.node = NodeProcesses(self.config, self, self.clock)
         self.node.start()
 
     def supervise(self) -> None:
-        """Run one iteration of ``Supervision.run``, and handle the node's exit."""
+        """Run one iteration of ``SupervisorLoop.run``, and handle the node's exit."""
         node = self.node
         if node is None:
             return
@@ -83,7 +83,7 @@ class SupervisedMachine(Machine):
             self.node, self.exit_code = None, node.exit_code
             self.life += 1
             if node.exit_code == EXIT_DISK:
-                note_disk_error(self.config, self.clock.wall_ms())
+                record_disk_error(self.config, self.clock.wall_ms())
         elif (due_s := node.due_in_s()) is not None:
             self.world.at(due_s + _SIGNAL_S, self.supervise)
 

@@ -24,7 +24,7 @@ from sos.catalog.store.environment import DATA_FILE
 from sos.cluster.member_list import to_raft_list
 from sos.cluster.schedulers.snapshot_install import decode_point, encode_point
 from sos.raft.api import LogEntry
-from sos.raft.members import MemberList
+from sos.raft.member_list import MemberList
 from sos.raft.snapshot import SnapshotPoint
 from tests.support.raft_sim.machine import KEYS, Observe
 from tests.support.samples import catalog as samples

@@ -18,7 +18,7 @@ from sos.raft.api import (
     Refused,
 )
 from sos.raft.log.journal import FileJournal, open_journal
-from sos.raft.members import Member, MemberList
+from sos.raft.member_list import MemberList, RaftMember
 from sos.raft.node import RaftNode
 from sos.raft.snapshot import InstallDecision
 from tests.support.faults.simdisk import SimDisk
@@ -55,7 +55,7 @@ class BedSettings:
     raft: RaftSettings = field(
         default_factory=lambda: RaftSettings(
             batch_bytes=700,
-            part_bytes=700,
+            append_bytes_max=700,
             unacked_bytes_max=2500,
             apply_entries_max=7,
             held_bytes_max=400,
@@ -63,8 +63,8 @@ class BedSettings:
             commit_s_max=4.0,
             barrier_s_max=1.5,
             apply_gather_s=0.04,
-            entry_room_bytes=_FULL_BYTES + 1,
-            vote_room_bytes=10,
+            entry_free_bytes_min=_FULL_BYTES + 1,
+            vote_free_bytes_min=10,
         )
     )
 
@@ -358,7 +358,7 @@ class Host(RaftListener):
     def campaign(self) -> None:
         """Start an election at once, as after a leadership transfer."""
         assert self.raft is not None
-        self.raft._candidacy._now_term = self.raft.term
+        self.raft._election._transfer_term = self.raft.term
         self.run(RaftNode.tick)
 
     # --- snapshots --------------------------------------------------------------------------------
@@ -416,7 +416,7 @@ class Bed:
         self.names = [f"n{i}@{i:016x}" for i in range(1, count + 1)]
         self.members: MemberList = MemberList(
             members=tuple(
-                Member(node=name, address=f"{i}:1") for i, name in enumerate(self.names, 1)
+                RaftMember(node=name, address=f"{i}:1") for i, name in enumerate(self.names, 1)
             )
         )
         self.checker = Checker()

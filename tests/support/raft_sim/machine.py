@@ -12,7 +12,7 @@ from typing import Any, Final, Protocol
 
 from sos.base.packing import pack, unpack
 from sos.raft.api import EntryKind, LogEntry
-from sos.raft.members import MemberList
+from sos.raft.member_list import MemberList
 from sos.raft.messages import decode_members
 from sos.raft.snapshot import SnapshotPoint
 

@@ -19,7 +19,7 @@ from sos.raft.api import LogView, Refused, RefusedReason
 from sos.raft.election import Election
 from sos.raft.engine import RaftEngine
 from sos.raft.follower import Follower, Fresh, Rejected, Verdict, check_append
-from sos.raft.log.format import Vote
+from sos.raft.log.format import StoredVote
 from sos.raft.log.journal import FileJournal
 from sos.raft.log.vote import VoteFile
 from sos.raft.messages import Append, AppendReply, decode, encode
@@ -44,8 +44,8 @@ def _vote_in_memory(patch: pytest.MonkeyPatch) -> None:
     """Save the term durably but keep the vote only in memory."""
     plain = VoteFile.save
 
-    def save(self: Any, vote: Vote) -> None:
-        plain(self, Vote(term=vote.term, voted_for=None))
+    def save(self: Any, vote: StoredVote) -> None:
+        plain(self, StoredVote(term=vote.term, voted_for=None))
         self.vote = vote
 
     patch.setattr(VoteFile, "save", save)

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from sos.catalog.schema.model import NodeId, Removal
 from sos.cluster.membership import promotion
-from sos.cluster.membership.join_candidates import Newcomer
-from sos.cluster.membership.promotion import ProposeList, Situation
+from sos.cluster.membership.join_candidates import JoinCandidate
+from sos.cluster.membership.promotion import LeaderView, ProposeList
 from sos.raft.messages import encode_members
 from sos.raft.node import RaftNode
 from tests.support.raft_sim.checks import Violation
@@ -69,9 +69,9 @@ class Rebuilder:
         raft: RaftNode,
         connected: frozenset[NodeId],
         unreachable_s: dict[NodeId, float],
-    ) -> Situation:
+    ) -> LeaderView:
         peers = raft.peers()
-        return Situation(
+        return LeaderView(
             leader=NodeId(host.name),
             members=raft.members,
             may_change=raft.may_change_members,
@@ -91,8 +91,8 @@ class Rebuilder:
             ),
         )
 
-    def _newcomer(self, node: NodeId) -> Newcomer:
-        return Newcomer(
+    def _newcomer(self, node: NodeId) -> JoinCandidate:
+        return JoinCandidate(
             node=node,
             address=self._addresses[node.partition("@")[0]],
             blob_address="",

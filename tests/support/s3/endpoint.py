@@ -24,7 +24,8 @@ import uvloop
 from sos.base.clock import SystemClock, SystemIds
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.limits import COMMIT_S_MAX
-from sos.base.telemetry import Metrics, log
+from sos.base.metrics import Metrics
+from sos.base.telemetry import log
 from sos.blob.quorum_writer import BlobWriter
 from sos.blob.reader import BlobReader
 from sos.blob.rpc.client import PeerClient
@@ -39,13 +40,13 @@ from sos.catalog.store.views import View
 from sos.link.protocol import Barrier, MemberState, NodeState
 from sos.raft.api import EntryKind, LogEntry
 from sos.s3.app import S3App
-from sos.s3.auth.authenticate import Gate
+from sos.s3.auth.authenticate import Authenticator
 from sos.s3.handlers import Handlers
 from sos.s3.http.server import HttpServer
-from sos.s3.http.upload_admission import Intake
+from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.protocol.checksums import new_hasher
-from sos.s3.routing.target import S3Settings
-from sos.service.catalog_client import CatalogAccess
+from sos.s3.settings import S3Settings
+from sos.service.catalog_client import CatalogClient
 from sos.service.peers import MemberAddresses
 from sos.service.server_side_copy import Copier
 from sos.service.services import Services
@@ -269,7 +270,7 @@ class _Parts:
         data.mkdir(parents=True, exist_ok=True)
         self._store = CatalogStore.create(data / "catalog", formation(self._settings.region))
         link = DirectLink(self._store)
-        access = CatalogAccess(link, StoreViews(self._store))
+        access = CatalogClient(link, StoreViews(self._store))
         (data / "blobs").mkdir()
         prepare_directories(str(data / "blobs"))
         self._files = BlobFiles(str(data / "blobs"), on_fatal=lambda error: None)
@@ -305,13 +306,13 @@ class _Parts:
             shows_index=True,
             trusted_proxies=self._trusted_proxies,
         )
-        gate = Gate(access, settings=self._settings, clock=clock)
+        gate = Authenticator(access, settings=self._settings, clock=clock)
         handlers = Handlers(
             services=services,
             gate=gate,
             settings=self._settings,
             clock=clock,
-            intake=Intake(self._executor),
+            intake=UploadAdmission(self._executor),
         )
         if self._is_open:
             app.open(gate, handlers.dispatch, cors=handlers.settings, forms=handlers.forms)

@@ -6,10 +6,10 @@ That client shares no code with the server.
 from sos.tools.prove.client import (
     EMPTY_SHA256,
     UNSIGNED,
-    Answer,
     Connection,
     ConnectionLost,
     Credentials,
+    HttpResponse,
     encode_key,
     signed_head,
 )
@@ -17,10 +17,10 @@ from sos.tools.prove.client import (
 __all__ = [
     "EMPTY_SHA256",
     "UNSIGNED",
-    "Answer",
     "Connection",
     "ConnectionLost",
     "Credentials",
+    "HttpResponse",
     "encode_key",
     "signed_head",
 ]

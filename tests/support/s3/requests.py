@@ -18,7 +18,8 @@ from sos.s3.http.head import RequestHead, parse_head
 from sos.s3.http.parser import parse_head as parse_wire_head
 from sos.s3.routing.operations import Operation
 from sos.s3.routing.parsing import parse_operation
-from sos.s3.routing.target import S3Settings, Target, parse_target
+from sos.s3.routing.target import Target, parse_target
+from sos.s3.settings import S3Settings
 
 ACCESS_KEY = "AKIDEXAMPLE"
 SECRET_KEY = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY"

@@ -380,15 +380,15 @@ THIRD_COMMANDS: dict[str, Command] = {
         copy("a", "b"),
         access_epoch=1 << 16,
         source_access_epoch=2 << 16,
-        spares_others=True,
+        own_objects_only=True,
         seen_source=SeenSource((("a", "1"),), "private"),
     ),
-    "put_3": replace(put("k"), acl="private", access_epoch=1 << 16, spares_others=True),
-    "delete_3": replace(delete("key"), access_epoch=1 << 16, spares_others=True),
+    "put_3": replace(put("k"), acl="private", access_epoch=1 << 16, own_objects_only=True),
+    "delete_3": replace(delete("key"), access_epoch=1 << 16, own_objects_only=True),
     "delete_objects_3": DeleteObjects(
         access_key=ROOT,
         bucket="bucket",
-        entries=(DeleteEntry(key="a", spares_others=True), DeleteEntry(key="b", etag="e")),
+        entries=(DeleteEntry(key="a", own_objects_only=True), DeleteEntry(key="b", etag="e")),
         access_epoch=1 << 16,
     ),
     "complete_upload_2": CompleteUpload(
@@ -399,7 +399,7 @@ THIRD_COMMANDS: dict[str, Command] = {
         parts=(ListedPart(number=1, etag="e"),),
         modified_ms=4,
         access_epoch=1 << 16,
-        spares_others=True,
+        own_objects_only=True,
     ),
     "create_access_key_3": CreateAccessKey(
         access_key=AccessKeyId("AKIANEW"),

@@ -8,10 +8,10 @@ import pytest
 from click.testing import CliRunner
 
 from sos.admin.backend import KeyPair
-from sos.admin.client import ask, ask_signed
+from sos.admin.client import send_request, send_signed
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import Response
-from sos.admin.proof import CHALLENGE_PATH
+from sos.admin.signing import CHALLENGE_PATH
 from sos.base.telemetry import log
 from sos.cli.commands import sos
 from sos.config import root_keys_file
@@ -56,7 +56,7 @@ class Follower(Core):
 
 def status(node, method, path, secret=_ROOT, body=None):
     return _at(
-        node.serve, lambda at: ask(at, method, path, body=body, root_secret_key=secret)
+        node.serve, lambda at: send_request(at, method, path, body=body, root_secret_key=secret)
     ).status
 
 
@@ -126,7 +126,7 @@ def test_other_credentials_are_good_only_for_rotating_root(data):
         def source(challenge):
             return placed_secret(str(data), challenge)
 
-        return _at(node.serve, lambda at: ask_signed(at, "POST", path, b"", source)).status
+        return _at(node.serve, lambda at: send_signed(at, "POST", path, b"", source)).status
 
     for path, expected in (("/keys", 403), ("/member", 403), ("/keys/rotate-root", 200)):
         assert status(node, "POST", path, CLUSTER_KEY) == with_directory(path) == expected

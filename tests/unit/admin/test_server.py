@@ -17,16 +17,16 @@ import pytest
 from click.testing import CliRunner, Result
 
 from sos.admin.backend import AdminBackend, KeyLimits, KeyPair, KeyRow
-from sos.admin.client import AdminRefused, AdminUnreachable, ask, ask_document
+from sos.admin.client import AdminRefused, AdminUnreachable, request_json, send_request
 from sos.admin.http_server import HttpServer
 from sos.admin.messages import Request, RequestHandler, Response
-from sos.admin.proof import CHALLENGE_PATH
 from sos.admin.server import AdminServer
+from sos.admin.signing import CHALLENGE_PATH
 from sos.base.clock import ManualClock, SystemIds
 from sos.base.errors import EXIT_DAMAGE, FatalStop
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.cli.commands import sos
-from sos.config.loader import Address
+from sos.net.address import Address
 
 T = TypeVar("T")
 _ROOT: Final = "the root secret key"
@@ -135,7 +135,7 @@ def _at(handler: RequestHandler, client: Callable[[Address], T]) -> T:
 
 
 def _create(address: Address) -> dict[str, Any]:
-    return ask_document(address, "POST", "/keys", body={"name": "ci"}, root_secret_key=_ROOT)
+    return request_json(address, "POST", "/keys", body={"name": "ci"}, root_secret_key=_ROOT)
 
 
 def _always(status: int, body: bytes) -> RequestHandler:
@@ -163,7 +163,7 @@ def _held_back(node: Node) -> Request:
 @pytest.mark.parametrize("path", ["/member", "/scrub", "/keys"])
 def test_starting_node_answers_503_instead_of_403(path: str) -> None:
     """A change must continue after the contacted node lost its disk, and a 403 would end it."""
-    answer = _at(Node(None).serve, lambda at: ask(at, "POST", path, root_secret_key=_ROOT))
+    answer = _at(Node(None).serve, lambda at: send_request(at, "POST", path, root_secret_key=_ROOT))
 
     assert answer.status == 503
     assert "does not belong to a cluster yet" in answer.message
@@ -228,7 +228,9 @@ def test_invalid_unicode_is_refused() -> None:
     body = {"prefixes": ["\udcff"]}
     node = Node()
 
-    answer = _at(node.serve, lambda at: ask(at, "POST", "/keys", body=body, root_secret_key=_ROOT))
+    answer = _at(
+        node.serve, lambda at: send_request(at, "POST", "/keys", body=body, root_secret_key=_ROOT)
+    )
 
     assert (answer.status, node.core.made) == (400, [])
 
@@ -362,7 +364,7 @@ def test_slow_response_times_out(begun: bytes) -> None:
         async with await asyncio.start_server(drip, "127.0.0.1", 0) as server:
             at = Address(host="127.0.0.1", port=server.sockets[0].getsockname()[1])
             with pytest.raises(AdminUnreachable, match="within"):
-                await asyncio.to_thread(ask, at, "GET", "/status", timeout_s=0.3)
+                await asyncio.to_thread(send_request, at, "GET", "/status", timeout_s=0.3)
             assert len(sent) < 500
 
     asyncio.run(scenario())
@@ -370,7 +372,7 @@ def test_slow_response_times_out(begun: bytes) -> None:
 
 def test_read_without_file_descriptors_is_a_503() -> None:
     """The first scrape opens a library's files. A lack of descriptors there is not a bug."""
-    answer = _at(Node().serve, lambda at: ask(at, "GET", "/metrics"))
+    answer = _at(Node().serve, lambda at: send_request(at, "GET", "/metrics"))
 
     assert answer.status == 503
     assert "out of file descriptors" in answer.message
@@ -381,7 +383,7 @@ def test_fatal_error_in_a_request_stops_the_core() -> None:
     node = Node()
 
     with pytest.raises(AdminUnreachable):
-        _at(node.serve, lambda at: ask(at, "GET", "/readyz"))
+        _at(node.serve, lambda at: send_request(at, "GET", "/readyz"))
 
     assert [stop.exit_code for stop in node.core.stops] == [EXIT_DAMAGE]
 
@@ -404,7 +406,9 @@ def test_fatal_error_in_a_request_stops_the_core() -> None:
     ],
 )
 def test_invalid_body_is_a_400(path, body):
-    answer = _at(Node().serve, lambda at: ask(at, "POST", path, body=body, root_secret_key=_ROOT))
+    answer = _at(
+        Node().serve, lambda at: send_request(at, "POST", path, body=body, root_secret_key=_ROOT)
+    )
 
     assert answer.status == 400
     assert answer.field("error")
@@ -417,7 +421,7 @@ def test_client_ignores_proxy_variables(monkeypatch):
         for name in ("no_proxy", "NO_PROXY"):
             monkeypatch.delenv(name, raising=False)
 
-        assert _at(Node().serve, lambda at: ask(at, "GET", "/healthz")).status == 200
+        assert _at(Node().serve, lambda at: send_request(at, "GET", "/healthz")).status == 200
 
 
 def test_supervisor_gateway_and_help_do_not_import_aiohttp():

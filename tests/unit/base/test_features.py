@@ -17,8 +17,15 @@ import pytest
 
 from sos.base import features
 from sos.base.clock import ManualClock, ManualIds
-from sos.base.errors import EXIT_USAGE, MadeByNewer, NotYet, OutcomeUnknown
-from sos.base.features import FIFTH, FIRST, FOURTH, SECOND, THIRD, UNKNOWN
+from sos.base.errors import EXIT_USAGE, FeatureNotEnabled, NewerFormat, OutcomeUnknown
+from sos.base.features import (
+    LEVEL_ACCESS_CONTROL,
+    LEVEL_BASE,
+    LEVEL_MULTIPART,
+    LEVEL_PAGED_INLINE,
+    LEVEL_RECOVERY_EPOCH,
+    LEVEL_UNKNOWN,
+)
 from sos.base.packing import pack
 from sos.blob.rpc.messages import Hello, NoCommonVersion, WireError, decode_hello, encode_hello
 from sos.catalog.integrity.probe import probe
@@ -31,19 +38,19 @@ from sos.catalog.store.catalog_store import CatalogStore, verify_snapshot
 from sos.catalog.store.environment import DATA_FILE, begin, open_writer
 from sos.cluster import messages
 from sos.cluster.bootstrap.identity import DataDirectory, read_identity
-from sos.cluster.membership.join_candidates import Newcomer
-from sos.cluster.membership.promotion import Situation, Wait, learners, next_step
-from sos.cluster.messages import AppKind, AppRefused, NodeReport, UnknownKind
-from sos.cluster.peer_state import Peers
+from sos.cluster.membership.join_candidates import JoinCandidate
+from sos.cluster.membership.promotion import LeaderView, Wait, learners, next_step
+from sos.cluster.messages import AppKind, InvalidMessage, NodeReport, UnknownKind
+from sos.cluster.peer_state import PeerState
 from sos.cluster.proposer import Proposer
 from sos.cluster.recovery import quarantine
 from sos.host import atomic_file
 from sos.link.pending import Operations
 from sos.link.protocol import Answer, answer_of
 from sos.raft.log.format import (
-    Progress,
+    ProgressHint,
     SegmentHeader,
-    Vote,
+    StoredVote,
     encode_header,
     encode_progress,
     encode_vote,
@@ -51,7 +58,7 @@ from sos.raft.log.format import (
     parse_progress,
     parse_vote,
 )
-from sos.raft.members import Member, MemberList
+from sos.raft.member_list import MemberList, RaftMember
 from sos.raft.messages import decode_members
 from sos.raft.transport.boot_numbers import decode_boots, encode_boots
 from sos.raft.transport.handshake import (
@@ -99,30 +106,34 @@ def next_release(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_every_command_has_the_level_of_its_release() -> None:
     """A command without a level would enter the log of a cluster that cannot apply it."""
     found = {name: command_level(encode_command(command)) for name, command in COMMANDS.items()}
-    assert found.pop("raise_level") == FOURTH
-    assert found.pop("delete_bucket_3") == features.SIXTH
-    assert set(found.values()) == {FIRST}
+    assert found.pop("raise_level") == LEVEL_PAGED_INLINE
+    assert found.pop("delete_bucket_3") == features.LEVEL_DEFERRED_CLEANUP
+    assert set(found.values()) == {LEVEL_BASE}
     assert {command_level(encode_command(command)) for command in SECOND_COMMANDS.values()} == {
-        SECOND
+        LEVEL_MULTIPART
     }
     assert {command_level(encode_command(command)) for command in THIRD_COMMANDS.values()} == {
-        THIRD
+        LEVEL_ACCESS_CONTROL
     }
     seventh = {command_level(encode_command(command)) for command in SEVENTH_COMMANDS.values()}
-    assert seventh == {features.SEVENTH}
+    assert seventh == {features.LEVEL_IDEMPOTENT_WRITES}
     later = Checksum(algorithm=ChecksumAlgorithm.MD5, digest=bytes(16))
     for command in (put("k"), copy("a", "b")):
         changed = encode_command(replace(command, checksum=later))
-        assert command_level(changed) == SECOND, "the first release does not know this checksum"
+        assert command_level(changed) == LEVEL_MULTIPART, (
+            "the first release does not know this checksum"
+        )
         assert decode_command(changed) == replace(command, checksum=later)
     assert max(COMMAND_REGISTRY.levels.values()) <= features.LEVEL
-    assert command_level(NEW) == UNKNOWN
-    assert command_level(pack((3, 9, *range(20)))) == UNKNOWN, "more than 15 fields"
+    assert command_level(NEW) == LEVEL_UNKNOWN
+    assert command_level(pack((3, 9, *range(20)))) == LEVEL_UNKNOWN, "more than 15 fields"
     for garbage in (b"", b"\xc1", pack(5), pack([1]), pack(["a", 1]), b"\x9d\x03"):
-        assert command_level(garbage) == FIRST, "no release calls this a command: refused in apply"
+        assert command_level(garbage) == LEVEL_BASE, (
+            "no release calls this a command: refused in apply"
+        )
 
 
-@pytest.mark.parametrize("lowest", [1, 2, UNKNOWN - 1])
+@pytest.mark.parametrize("lowest", [1, 2, LEVEL_UNKNOWN - 1])
 def test_a_leader_that_does_not_know_a_command_proposes_none(lowest: int) -> None:
     """The rejection is definite and precedes proposing. Other commands in the message proceed."""
 
@@ -133,7 +144,7 @@ def test_a_leader_that_does_not_know_a_command_proposes_none(lowest: int) -> Non
         await asyncio.sleep(0)
         assert origin.answers == {b"a" * 16: (Answer.NOT_YET, b"")}
         assert len(raft.entries) == 1
-        assert proposer.level == FIRST
+        assert proposer.level == LEVEL_BASE
 
     asyncio.run(scenario())
 
@@ -144,7 +155,7 @@ def test_rejection_is_retryable_until_all_members_report_their_level() -> None:
 
     async def scenario() -> None:
         raft, origin, is_early = FakeConsensus(), FakeOrigin(), True
-        proposer = Proposer(raft, clock=ManualClock(), may_hear_more=lambda: is_early)
+        proposer = Proposer(raft, clock=ManualClock(), awaits_level_reports=lambda: is_early)
         proposer.submit([(b"a" * 16, 1, NEW)], origin)
         is_early = False
         proposer.submit([(b"b" * 16, 1, NEW)], origin)
@@ -162,12 +173,15 @@ def test_after_a_recover_only_the_level_precedes_the_survivors_list() -> None:
     async def scenario() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
         raft.is_recovering = True
-        proposer = Proposer(raft, clock=ManualClock(), lowest_level=lambda: FIFTH)
-        early, raising = encode_command(put("k")), encode_command(RaiseLevel(level=FIFTH))
+        proposer = Proposer(raft, clock=ManualClock(), lowest_level=lambda: LEVEL_RECOVERY_EPOCH)
+        early, raising = (
+            encode_command(put("k")),
+            encode_command(RaiseLevel(level=LEVEL_RECOVERY_EPOCH)),
+        )
         proposer.submit([(b"a" * 16, 1, early), (b"b" * 16, 1, raising)], origin)
         await asyncio.sleep(0)
         assert origin.answers == {b"a" * 16: (Answer.NO_LEADER, b"")}
-        assert (len(raft.entries), proposer.level) == (1, FIFTH)
+        assert (len(raft.entries), proposer.level) == (1, LEVEL_RECOVERY_EPOCH)
 
     asyncio.run(scenario())
 
@@ -194,7 +208,7 @@ def test_the_leader_waits_for_the_last_member() -> None:
 
 def test_lowest_level_follows_the_last_reports() -> None:
     """An absent member keeps its last reported level. A silent one has the catalog's level."""
-    peers = Peers(clock=ManualClock())
+    peers = PeerState(clock=ManualClock())
     assert peers.lowest_level([N1, N2], active=1) == 1
     for node, level in ((N1, 3), (N2, 2)):
         peers.take_report(node, _report(level), commit_index=1)
@@ -218,7 +232,7 @@ def test_unsupported_level_is_a_definite_rejection() -> None:
         assert operations.answer([(ids[1], Answer.UNKNOWN, b"")])
         operations.take_batches()
         operations.answer([(request_id, Answer.NOT_YET, b"") for request_id in ids])
-        with pytest.raises(NotYet, match="every node at version"):
+        with pytest.raises(FeatureNotEnabled, match="every node at version"):
             await first
         assert not second.done()
         operations.end_all()
@@ -261,7 +275,7 @@ def test_a_catalog_keeps_its_level(
         lambda: CatalogStore.open(tmp_path / "catalog"),
         lambda: verify_snapshot(tmp_path / "copy"),
     ):
-        with pytest.raises(MadeByNewer, match=rf"newer sos \(feature level {NEXT}\)") as refused:
+        with pytest.raises(NewerFormat, match=rf"newer sos \(feature level {NEXT}\)") as refused:
             start()
         assert refused.value.exit_code == EXIT_USAGE
 
@@ -272,7 +286,7 @@ def test_replica_stops_at_a_command_of_a_newer_level(tmp_path: Path, payload: by
     log = Log()
     store = CatalogStore.create(tmp_path / "catalog", formation())
     entry = _entry(log, NEW) if payload is None else log.payload(payload)
-    with pytest.raises(MadeByNewer, match="log entry 2 was made by a newer sos"):
+    with pytest.raises(NewerFormat, match="log entry 2 was made by a newer sos"):
         store.apply([entry])
     store.close()
     again = CatalogStore.open(tmp_path / "catalog")
@@ -282,7 +296,7 @@ def test_replica_stops_at_a_command_of_a_newer_level(tmp_path: Path, payload: by
 
 def test_a_list_of_a_newer_release_is_no_damage() -> None:
     """A member list with a newer version comes from a leader that this node cannot follow."""
-    with pytest.raises(MadeByNewer):
+    with pytest.raises(NewerFormat):
         decode_members(b"\x02" + pack((1, 3, 0, [], "more")))
 
 
@@ -296,7 +310,7 @@ def test_a_catalog_of_a_newer_format_is_left_alone(tmp_path: Path) -> None:
     transaction.commit()
     environment.close()
     before = (tmp_path / "catalog" / "1" / DATA_FILE).read_bytes()
-    with pytest.raises(MadeByNewer, match="the catalog was made by a newer sos"):
+    with pytest.raises(NewerFormat, match="the catalog was made by a newer sos"):
         probe(tmp_path / "catalog")
     assert (tmp_path / "catalog" / "1" / DATA_FILE).read_bytes() == before
 
@@ -323,7 +337,7 @@ HEADER = SegmentHeader(
     base=False,
     incarnation=INCARNATION,
 )
-PROGRESS = Progress(commit_index=1, segment_id=1, durable_offset=512)
+PROGRESS = ProgressHint(commit_index=1, segment_id=1, durable_offset=512)
 
 
 @pytest.mark.parametrize(
@@ -332,7 +346,7 @@ PROGRESS = Progress(commit_index=1, segment_id=1, durable_offset=512)
         (_newer_json(encode_boots({N1: 3})), decode_boots),
         (_newer_sector(encode_header(HEADER)), parse_header),
         (
-            _newer_sector(encode_vote(Vote(term=3, voted_for=None), INCARNATION)),
+            _newer_sector(encode_vote(StoredVote(term=3, voted_for=None), INCARNATION)),
             lambda data: parse_vote(data, INCARNATION),
         ),
         (
@@ -346,7 +360,7 @@ def test_a_file_of_a_newer_release_is_no_damage(
     data: bytes, parse: Callable[[bytes], object]
 ) -> None:
     """The checksum distinguishes a newer version from a flipped bit in the version field."""
-    with pytest.raises(MadeByNewer, match=r"version 9.*use that version"):
+    with pytest.raises(NewerFormat, match=r"version 9.*use that version"):
         parse(data)
     flipped = data[:8] + bytes([data[8] ^ 1]) + data[9:]
     assert parse(flipped) is None
@@ -359,7 +373,7 @@ def test_a_directory_of_a_newer_release_is_left_alone() -> None:
     disk.fsync_directory("/")
     identity = DataDirectory.create(disk, "/n1", name="n1", ids=ManualIds()).identity
     quarantine.leave_note(
-        disk, "/n1", quarantine.Note(incarnation=identity.incarnation, why="test")
+        disk, "/n1", quarantine.DamageNote(incarnation=identity.incarnation, why="test")
     )
     for name, read in (
         ("damaged", lambda: quarantine.read_note(disk, "/n1")),
@@ -369,7 +383,7 @@ def test_a_directory_of_a_newer_release_is_left_alone() -> None:
         assert data is not None
         newer = _newer_json(data)
         atomic_file.write_file(disk, "/n1", name, newer)
-        with pytest.raises(MadeByNewer, match="version 9") as refused:
+        with pytest.raises(NewerFormat, match="version 9") as refused:
             read()
         assert refused.value.exit_code == EXIT_USAGE
     changes: tuple[Callable[[], object], ...] = (
@@ -379,14 +393,14 @@ def test_a_directory_of_a_newer_release_is_left_alone() -> None:
         ),
     )
     for change in changes:
-        with pytest.raises(MadeByNewer):
+        with pytest.raises(NewerFormat):
             change()
     assert atomic_file.read_file(disk, "/n1/identity") == newer
     assert not disk.exists("/n1/quarantine")
 
 
 # --- messages -------------------------------------------------------------------------------------
-def _report(level: int = FIRST) -> NodeReport:
+def _report(level: int = LEVEL_BASE) -> NodeReport:
     return NodeReport(
         applied_index=1,
         digests=(),
@@ -399,8 +413,8 @@ def _report(level: int = FIRST) -> NodeReport:
     )
 
 
-def _newcomer(level: int = FIRST) -> Newcomer:
-    return Newcomer(
+def _newcomer(level: int = LEVEL_BASE) -> JoinCandidate:
+    return JoinCandidate(
         node=NodeId("c@0000000000000002"),
         address="c:9300",
         blob_address="c:9301",
@@ -415,7 +429,7 @@ def test_a_setting_of_any_length_is_not_passed_on() -> None:
     """Domains are forwarded to gateways, and one that overflows a frame would stop the core."""
     _, fields = messages.decode_app(messages.encode_report(_report(2)))
     reported = {"--s3-domain": "a." * 200, "--s3-superset": "true"}
-    assert messages.check_report([*fields, reported]).settings == {"--s3-superset": "true"}
+    assert messages.decode_report([*fields, reported]).settings == {"--s3-superset": "true"}
 
 
 def test_messages_of_another_release_are_understood() -> None:
@@ -424,28 +438,28 @@ def test_messages_of_another_release_are_understood() -> None:
     """
     kind, fields = messages.decode_app(messages.encode_report(_report(2)))
     assert kind is AppKind.REPORT
-    assert messages.check_report([*fields, "more", {}]) == _report(2)
-    _, first = messages.decode_app(messages.encode_report(_report(FIRST)))
+    assert messages.decode_report([*fields, "more", {}]) == _report(2)
+    _, first = messages.decode_app(messages.encode_report(_report(LEVEL_BASE)))
     assert first == fields[:-1], "as the first release says and reads it"
-    assert messages.check_report(first) == _report(FIRST)
-    with pytest.raises(AppRefused):
-        messages.check_report(fields[:-2])
-    with pytest.raises(AppRefused):
-        messages.check_report([*fields[:-1], "no level"])
+    assert messages.decode_report(first) == _report(LEVEL_BASE)
+    with pytest.raises(InvalidMessage):
+        messages.decode_report(fields[:-2])
+    with pytest.raises(InvalidMessage):
+        messages.decode_report([*fields[:-1], "no level"])
 
     _, fields = messages.decode_app(messages.encode_join(_newcomer(2)))
     node = _newcomer().node
-    assert messages.check_join(node, [*fields, "more"]) == _newcomer(2)
-    assert messages.check_join(node, fields[:-1]) == _newcomer(FIRST)
+    assert messages.decode_join(node, [*fields, "more"]) == _newcomer(2)
+    assert messages.decode_join(node, fields[:-1]) == _newcomer(LEVEL_BASE)
 
-    members = [Member(node=N1, address="a:1"), Member(node=N2, address="b:1")]
+    members = [RaftMember(node=N1, address="a:1"), RaftMember(node=N2, address="b:1")]
     _, (rows,) = messages.decode_app(messages.encode_members(members))
     longer = [[*row, "more"] for row in rows]
     assert messages.check_members([longer, "more"]) == tuple(members)
 
     with pytest.raises(UnknownKind):
         messages.decode_app(pack([120, "of a later release"]))
-    with pytest.raises(AppRefused) as garbage:
+    with pytest.raises(InvalidMessage) as garbage:
         messages.decode_app(pack("garbage"))
     assert not isinstance(garbage.value, UnknownKind)
 
@@ -453,8 +467,8 @@ def test_messages_of_another_release_are_understood() -> None:
 def test_outdated_node_cannot_join() -> None:
     """The node could not start on the catalog. The reason names its version, and it gets no log."""
     old, new = _newcomer(1), _newcomer(2)
-    listed = tuple(Member(node=f"{name}@{1:016x}", address=f"{name}:9300") for name in "ab")
-    situation = Situation(
+    listed = tuple(RaftMember(node=f"{name}@{1:016x}", address=f"{name}:9300") for name in "ab")
+    situation = LeaderView(
         leader=NodeId(listed[0].node),
         members=MemberList(members=listed),
         may_change=True,
@@ -471,7 +485,7 @@ def test_outdated_node_cannot_join() -> None:
     assert learners(situation) == frozenset()
     wiped = replace(
         situation,
-        members=MemberList(members=(*listed, Member(node=f"c@{1:016x}", address="c:9300"))),
+        members=MemberList(members=(*listed, RaftMember(node=f"c@{1:016x}", address="c:9300"))),
     )
     step = next_step(wiped)
     assert isinstance(step, Wait)

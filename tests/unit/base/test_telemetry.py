@@ -9,7 +9,8 @@ import json
 import pytest
 
 from sos.base.clock import ManualClock
-from sos.base.telemetry import Log, Metrics, Seldom, render, request_context
+from sos.base.metrics import Metrics, render
+from sos.base.telemetry import Log, RateLimitedLog, request_context
 
 
 def test_log_lines_are_json_with_common_fields() -> None:
@@ -56,7 +57,7 @@ def test_buffered_lines_are_written_together_and_in_order() -> None:
 def test_repeated_warning_is_logged_once_a_minute(capsys: pytest.CaptureFixture[str]) -> None:
     """A flood of bad connections must fill neither the disk with lines nor memory with kinds."""
     clock = ManualClock()
-    seldom = Seldom(clock)
+    seldom = RateLimitedLog(clock)
 
     for _ in range(100):
         seldom.warning("peer.refused", "10.0.0.9 no key", remote="10.0.0.9")
@@ -71,7 +72,7 @@ def test_repeated_warning_is_logged_once_a_minute(capsys: pytest.CaptureFixture[
 def test_many_distinct_kinds_do_not_flood_the_log(capsys: pytest.CaptureFixture[str]) -> None:
     """A kind may contain text that a remote client chose."""
     clock = ManualClock()
-    seldom = Seldom(clock)
+    seldom = RateLimitedLog(clock)
 
     for number in range(5000):
         seldom.warning("peer.refused", f"refused: {number}")

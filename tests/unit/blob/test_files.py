@@ -116,7 +116,7 @@ def test_aligned_pieces_use_direct_io(bed: Bed) -> None:
     assert bed.run(bed.get(blob(1))) == data
 
 
-def test_many_bodies_under_way_do_not_wait_for_each_other(bed: Bed) -> None:
+def test_concurrent_bodies_do_not_deadlock_on_memory(bed: Bed) -> None:
     """P17, P18: when memory is short each body flushes, instead of all waiting for more memory."""
 
     async def put() -> None:
@@ -752,7 +752,7 @@ def test_resource_shortage_is_not_corruption(
     ("code", "speaks_against_it"),
     [(errno.EACCES, False), (errno.ENOMEM, False), (errno.ESTALE, False), (errno.EIO, True)],
 )
-def test_only_the_disk_speaks_against_a_copy(
+def test_only_disk_faults_count_as_corruption(
     bed: Bed, monkeypatch: pytest.MonkeyPatch, call: str, code: int, speaks_against_it: bool
 ) -> None:
     """P7: a file that is unreadable due to permissions or memory may be the last replica."""
@@ -796,16 +796,14 @@ def test_failed_unlink_of_a_partial_file_is_retried(
     assert bed.temporary() == []
 
 
-def test_a_copy_that_found_no_descriptor_leaves_nothing(
-    bed: Bed, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_pull_without_descriptors_leaves_nothing(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     """The caller sees the shortage, and not an error about a file that was never created."""
 
     def refuse(*_: object) -> int:
         raise OSError(errno.EMFILE, "Too many open files")
 
     async def copy() -> None:
-        async with bed.files.create(blob(1), is_copy=True) as sink:
+        async with bed.files.create(blob(1), is_resync=True) as sink:
             await sink.write(b"x")
             monkeypatch.setattr(os, "open", refuse)
             await sink.commit()
@@ -831,7 +829,7 @@ def test_partial_download_is_removed_if_it_cannot_be_kept(
     """The file must not use space until the next start, and the task must end as cancelled."""
 
     async def copy() -> None:
-        async with bed.files.create(blob(1), is_copy=True) as sink:
+        async with bed.files.create(blob(1), is_resync=True) as sink:
             await sink.write(body(2 * MIB))
             raise asyncio.CancelledError
 

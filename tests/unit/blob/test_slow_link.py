@@ -10,7 +10,7 @@ import pytest
 from sos.base.checksum import crc64nvme
 from sos.base.limits import KIB, MIB, PEER_BODY_IDLE_S_MAX
 from sos.blob.rpc.body import IncomingBody
-from sos.blob.rpc.connection import Buffer, Connection
+from sos.blob.rpc.connection import BlobConnection, Buffer
 from sos.blob.rpc.errors import Damaged, PeerUnreachable
 from sos.blob.rpc.exchange import PeerExchange
 from sos.blob.rpc.messages import CRC, FRAME_HEAD, Frame, RequestHead, Seal
@@ -35,7 +35,7 @@ class Link(asyncio.Transport):
         super().__init__()
         self.coming = memoryview(b"")
         self._unsent_bytes = 0
-        self.connection = Connection()
+        self.connection = BlobConnection()
         self.connection.connection_made(self)
         self.connection.trust(Seal(b"in"), Seal(b"out"))
 

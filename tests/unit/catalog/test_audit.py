@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from sos.base.errors import Corruption
-from sos.base.features import FOURTH
+from sos.base.features import LEVEL_PAGED_INLINE
 from sos.catalog.integrity.audit import audit
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.commands import (
@@ -20,7 +20,7 @@ from sos.catalog.schema.commands import (
     UploadPart,
 )
 from sos.catalog.schema.model import BlobId, Stored, UploadId, Versioning
-from sos.catalog.schema.records import State, seal
+from sos.catalog.schema.records import CatalogState, seal
 from sos.catalog.schema.results import UploadCreated
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import Transaction, begin, open_writer
@@ -84,7 +84,7 @@ def test_intact_catalog_passes_the_audit(environment_path: Path) -> None:
     assert _audit(environment_path) == []
 
 
-def _state(transaction: Transaction, change: Callable[[State], None]) -> None:
+def _state(transaction: Transaction, change: Callable[[CatalogState], None]) -> None:
     state = records.decode_state(keys.STATE_KEY, transaction.get(keys.STATE_KEY) or b"")
     change(state)
     transaction.put(keys.STATE_KEY, seal(keys.STATE_KEY, records.encode_state(state)))
@@ -96,7 +96,7 @@ def _object_key(transaction: Transaction) -> bytes:
     return keys.object_key(bucket.bucket_id, b"a")
 
 
-def _count(state: State) -> None:
+def _count(state: CatalogState) -> None:
     state.object_count += 1
 
 
@@ -230,7 +230,7 @@ def test_a_body_as_long_as_pages_takes_no_more_of_them(tmp_path: Path, size: int
     run(store, log, copy("old", "old-2"), copy("new", "new-2"))
 
     with store.view() as view:
-        assert view.level() == FOURTH
+        assert view.level() == LEVEL_PAGED_INLINE
         for number in (1, 2):
             assert view.inline_body(blob_id(number)) == data
             record = view.blob(blob_id(number))

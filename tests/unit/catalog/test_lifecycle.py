@@ -44,8 +44,8 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import Done, Result, UploadCreated
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.service.catalog_client import CatalogAccess
-from sos.workers.lifecycle import ExpiryWalk, _prefixes
+from sos.service.catalog_client import CatalogClient
+from sos.workers.lifecycle import LifecycleScan, _prefixes
 from tests.support.s3.endpoint import DirectLink, StoreViews
 from tests.support.samples.catalog import ROOT, Log, create_bucket, formation, put, run, with_calls
 
@@ -201,8 +201,8 @@ class Harness:
     def __init__(self, path: Path) -> None:
         self.store = CatalogStore.create(path, formation())
         self.link = DirectLink(self.store)
-        access = CatalogAccess(self.link, StoreViews(self.store))
-        self.walk = ExpiryWalk(access, ManualClock())
+        access = CatalogClient(self.link, StoreViews(self.store))
+        self.walk = LifecycleScan(access, ManualClock())
         self.now_ms = NOON
         self.do(create_bucket())
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from sos.base.errors import Corruption, MadeByNewer
+from sos.base.errors import Corruption, NewerFormat
 from sos.base.packing import PackingError, pack, unpack_each
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.model import (
@@ -36,7 +36,7 @@ from sos.catalog.schema.model import (
     Versioning,
     account_number,
 )
-from sos.catalog.schema.results import MemberCopies
+from sos.catalog.schema.results import MemberReplicas
 from sos.catalog.schema.tables import ACCOUNTS
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples.catalog import (
@@ -91,7 +91,7 @@ BLOB = BlobRecord(
     inline=False,
     holders=NODES[:2],
 )
-MEMBER = MemberCopies(node=NODES[0], since_index=1, report_sequence=2, blobs_owed=3, bytes_owed=4)
+MEMBER = MemberReplicas(node=NODES[0], since_index=1, report_sequence=2, blobs_owed=3, bytes_owed=4)
 KEY = AccessKeyRecord(
     access_key=AccessKeyId("KEY"), secret_key="s", root=False, enabled=True, created_ms=6
 )
@@ -133,7 +133,7 @@ KEY_OF_TWO = replace(
     prefixes=("p/",),
 )
 ACCOUNT = AccountRecord(account=AccountId("2" * 64), name="team", created_ms=5)
-STATE = records.State(
+STATE = records.CatalogState(
     index=1,
     term=2,
     chain=b"c" * 16,
@@ -347,12 +347,12 @@ def test_a_row_of_a_newer_release_is_no_damage() -> None:
     """A downgrade that comes too late is reported as such, and nothing is quarantined."""
     row_key, deep_key = keys.bucket_key("bucket"), keys.object_key(4 << 16, b"key")
 
-    with pytest.raises(MadeByNewer, match=r"version 3.*use that version"):
+    with pytest.raises(NewerFormat, match=r"version 3.*use that version"):
         records.decode_bucket(
             row_key, records.seal(row_key, pack([32, 3, "bucket", 1, 2, 3, 4, 5]))
         )
     body = records.seal(deep_key, pack((33, 4, *range(10))))
-    with pytest.raises(MadeByNewer, match=r"version 4.*use that version"):
+    with pytest.raises(NewerFormat, match=r"version 4.*use that version"):
         records.decode_listed([(b"key", deep_key, body)])
 
 

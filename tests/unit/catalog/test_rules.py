@@ -273,7 +273,7 @@ def test_a_copy_of_bytes_read_before_needs_the_same_source_version(catalog: Cata
     assert changed is Rejection.SOURCE_CHANGED
 
 
-def test_of_two_that_create_a_key_the_later_entry_is_refused(catalog: Catalog) -> None:
+def test_second_conditional_create_is_rejected(catalog: Catalog) -> None:
     """P2: both writers saw no object before proposing, so only apply can pick the winner."""
     create = WriteCondition(if_none_match_any=True)
 
@@ -397,7 +397,7 @@ def test_reports_update_the_missing_replica_list(catalog: Catalog) -> None:
 
     def owed() -> tuple[list[BlobId], int, int]:
         with catalog.store.view() as view:
-            copies = view.member_copies(node)
+            copies = view.member_replicas(node)
             assert copies is not None
             return [row.blob for row in view.owed(node)], copies.blobs_owed, copies.bytes_owed
 
@@ -439,7 +439,7 @@ def test_blob_that_a_new_member_could_not_fetch_is_recorded_as_missing(tmp_path:
     ):
         catalog.do(report)
         with catalog.store.view() as view:
-            copies = view.member_copies(node)
+            copies = view.member_replicas(node)
             assert copies is not None
             seen.append((view.is_counted(node, blob_id(1)), copies.blobs_owed))
 

@@ -33,7 +33,7 @@ from sos.catalog.schema.codec import decode_result, encode_command, encode_entry
 from sos.catalog.schema.commands import Command, CreateBucket, Operation, ReportHolders
 from sos.catalog.schema.model import BucketRecord, NodeId, Removal, Stored
 from sos.catalog.schema.records import decode_inline, encode_inline, seal
-from sos.catalog.schema.results import ForgottenBlob, MemberList, OwedBlob, Rejection
+from sos.catalog.schema.results import ForgottenBlob, MemberList, MissingReplica, Rejection
 from sos.catalog.store.blob_writer import BlobWriter
 from sos.catalog.store.catalog_store import (
     CatalogStore,
@@ -44,12 +44,12 @@ from sos.catalog.store.environment import READERS_MAX, begin, read_pointer, used
 from sos.catalog.store.reader import CatalogReader, ViewBehind
 from sos.catalog.store.views import View
 from sos.catalog.store.writer import RowWriter
-from sos.node.gateway_watchdog import StoppedReaders
+from sos.node.gateway_watchdog import GatewayWatchdog
 from sos.workers.gc import _unnamed
 from tests.support.faults import tmpfs
 from tests.support.faults.calls import failing
 from tests.support.faults.capabilities import needs
-from tests.support.faults.corruption import write_over
+from tests.support.faults.corruption import overwrite_bytes
 from tests.support.faults.readers import reading
 from tests.support.samples.catalog import (
     NODES,
@@ -195,7 +195,7 @@ def test_a_blob_that_is_added_twice_is_a_bug_and_no_damage(path: Path) -> None:
 
 
 @needs("tmpfs")
-def test_room_that_is_kept_outlasts_a_disk_that_fills_up(tmp_path: Path) -> None:
+def test_reserved_space_survives_a_full_disk(tmp_path: Path) -> None:
     """Another process fills the disk between the reservation and the commit."""
     with tmpfs.small_disk(tmp_path, 8 << 20):
         store, log = CatalogStore.create(tmp_path / "catalog", formation()), Log()
@@ -217,7 +217,7 @@ def test_room_that_is_kept_outlasts_a_disk_that_fills_up(tmp_path: Path) -> None
         again.close()
 
 
-def test_what_is_held_shows_with_its_commit_alone(tmp_path: Path, path: Path) -> None:
+def test_held_entries_are_invisible_until_commit(tmp_path: Path, path: Path) -> None:
     """P8, P22: held entries become visible with their index, and a replay gives the same
     results.
     """
@@ -397,8 +397,8 @@ def test_members_entries_put_a_list_in_force(path: Path) -> None:
     run(store, log, put("c", blob_body(3, NODES[:2])))
     with store.view() as view:
         assert view.owed(NODES[2]) == []
-        assert view.member_copies(NODES[2]) is None
-        copies = view.member_copies(NODES[3])
+        assert view.member_replicas(NODES[2]) is None
+        copies = view.member_replicas(NODES[3])
         assert copies is not None
         assert (copies.since_index, copies.blobs_owed, copies.bytes_owed) == (4, 1, 100_000)
         assert view.scan_digest() == view.digests().record_sum
@@ -488,7 +488,7 @@ def test_missing_and_forgotten_blobs_are_read_in_pages(path: Path) -> None:
     run(store, log, *[put(f"k{number}", blob_body(number, NODES[:2])) for number in numbers])
 
     with store.view() as view:
-        owed: list[OwedBlob] = []
+        owed: list[MissingReplica] = []
         while page := view.owed(NODES[2], owed[-1].blob if owed else b"", 3):
             owed += page
         blobs = view.blobs(limit=4)
@@ -801,7 +801,7 @@ def _overwrite(store: CatalogStore, value: bytes, *spans: slice) -> None:
     corrupt = bytearray(value)
     for span in spans:
         corrupt[span] = bytes(byte ^ 0xFF for byte in value[span])
-    write_over(store.file, value, bytes(corrupt))
+    overwrite_bytes(store.file, value, bytes(corrupt))
 
 
 @pytest.mark.parametrize(
@@ -861,7 +861,7 @@ def test_startup_fails_for_an_unrepairable_inline_body(
 
 def test_inline_body_with_zeroed_sectors_is_restored(path: Path) -> None:
     store, row_key, value = _with_small_body(path)
-    write_over(store.file, value, value[:496].ljust(len(value), b"\0"))
+    overwrite_bytes(store.file, value, value[:496].ljust(len(value), b"\0"))
 
     assert store.restore_row(row_key, value)
 
@@ -928,7 +928,7 @@ def test_key_corrupted_into_the_inline_table_is_detected(path: Path) -> None:
     """The two table prefixes differ by one bit, and a blob without a row would lose its file."""
     store = CatalogStore.create(path, formation())
     run(store, Log(), create_bucket(), put("key", blob_body(1)))
-    write_over(store.file, keys.blob_key(blob_id(1)), keys.INLINE)
+    overwrite_bytes(store.file, keys.blob_key(blob_id(1)), keys.INLINE)
 
     with store.view() as view:
         for search in (view.blobs, lambda: view.has_blob_file(blob_id(1))):
@@ -950,7 +950,7 @@ def test_the_slot_of_a_killed_reader_is_freed(path: Path) -> None:
 def test_a_reader_that_was_stopped_is_killed(path: Path) -> None:
     """A stopped process with a view pins old pages, so the catalog would fill the disk."""
     store = CatalogStore.create(path, formation())
-    stopped = StoppedReaders(os.getpid(), looks_max=2)
+    stopped = GatewayWatchdog(os.getpid(), checks_max=2)
     with reading(path) as reader, reading(path) as other:
         assert store.reading_processes() == {reader.pid, other.pid}
         reader.send_signal(signal.SIGSTOP)
@@ -968,7 +968,7 @@ def test_a_reader_that_was_stopped_is_killed(path: Path) -> None:
 
 def test_a_gateway_that_spins_is_killed_but_much_later() -> None:
     """A spinning gateway blocks its node's jobs. An overloaded one still shows progress."""
-    stopped = StoppedReaders(os.getpid(), looks_max=2)
+    stopped = GatewayWatchdog(os.getpid(), checks_max=2)
     with subprocess.Popen(
         [sys.executable, "-c", "print(flush=True)\nwhile True: pass"], stdout=subprocess.PIPE
     ) as spinning:
@@ -1128,7 +1128,7 @@ def test_stored_results_carry_their_index(path: Path) -> None:
     assert result.commit_index == log.index
 
 
-def test_a_reader_never_answers_from_less(path: Path) -> None:
+def test_reader_never_returns_a_stale_view(path: Path) -> None:
     """P8: a view that is behind raises an error instead of returning stale data."""
     CatalogStore.create(path, formation()).close()
     reader = CatalogReader(path)

@@ -205,7 +205,7 @@ def test_parts_stand_in_the_order_of_their_numbers(catalog: Catalog) -> None:
 
 
 @pytest.mark.parametrize("ends_by", ["overwrite", "copy", "delete", "abort", "bucket"])
-def test_the_bytes_of_parts_go_with_what_named_them(catalog: Catalog, ends_by: str) -> None:
+def test_parts_are_released_with_their_last_reference(catalog: Catalog, ends_by: str) -> None:
     """P14: no part, manifest or reference is left behind."""
     upload = catalog.create()
     catalog.part(upload, 1, big(1))

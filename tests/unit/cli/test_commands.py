@@ -19,15 +19,16 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from sos.admin.proof import CHALLENGE_PATH, Proof
-from sos.base.errors import LOST_DIRECTORY_ADVICE, REJOIN_ADVICE, StartRefused
+from sos.admin.signing import CHALLENGE_PATH, RequestSignature
+from sos.base.advice import LOST_DIRECTORY_ADVICE, REJOIN_ADVICE
+from sos.base.errors import StartRefused
+from sos.cli.demo_examples import presign
 from sos.cli.options import CommandFailed
-from sos.cli.presign import presign
-from sos.cli.progress import READY, LiveLine, Progress, node_state
-from sos.cli.scrub import _follow, _problems
+from sos.cli.progress import READY, LiveLine, StartupProgress, node_state
+from sos.cli.scrub import follow_scrub, scrub_problems
 from sos.cli.status import render, show
 from sos.cluster.health.status import waiting_status
-from sos.config.loader import Address
+from sos.net.address import Address
 from sos.raft.log.load import damaged
 from sos.raft.transport.handshake import Refusal, RefusalCode
 from tests.support.cluster.fork_server import FORK_SERVERS
@@ -222,7 +223,7 @@ def test_damage_and_epoch_errors_name_the_next_step(tmp_path: Path) -> None:
 def test_scrub_mentions_rebuilding_nodes_before_advising_deletion() -> None:
     """A rebuilding node is briefly not a member, and its replicas are not counted then."""
     row = {"name": "n1", "request": "r", "is_done": True, "damaged_blobs": 4}
-    (problem,) = _problems([row], "r")
+    (problem,) = scrub_problems([row], "r")
     assert "went down while it was rebuilding" in problem.partition("delete them")[0]
 
 
@@ -351,7 +352,7 @@ class _Admin:
             def do_POST(self) -> None:
                 body = self.rfile.read(int(self.headers["Content-Length"]))
                 nonce = self.headers["x-sos-nonce"]
-                proof = Proof.of(
+                proof = RequestSignature.of(
                     "secret", challenge="c", nonce=nonce, method="POST", path=self.path, body=body
                 )
                 self._send(proof.seal(outer.next()))
@@ -390,7 +391,7 @@ def _followed(answers: list[dict[str, Any]], *, busy_s: float = 0.0) -> list[dic
     admin = _Admin("n1", answers)
     admin.busy_s = busy_s
     try:
-        return _follow(Console(file=io.StringIO()), admin.admin, "r", "secret")
+        return follow_scrub(Console(file=io.StringIO()), admin.admin, "r", "secret")
     finally:
         admin.close()
 
@@ -418,7 +419,7 @@ def test_a_member_that_restarted_is_scrubbed_after_a_reminder(
     rows = _followed([{"nodes": [anew]}, {"request": passed_on}, {"nodes": [done]}])
 
     assert len(rows) == 1
-    assert _problems(rows, "r") == []
+    assert scrub_problems(rows, "r") == []
 
 
 def test_a_scrub_is_followed_at_a_node_that_answers_slowly(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -437,7 +438,7 @@ def test_a_scrub_whose_node_is_gone_says_how_to_follow_it(monkeypatch: pytest.Mo
     admin.close()
 
     with pytest.raises(CommandFailed, match=r"no answer .* go on: `sos scrub --admin"):
-        _follow(Console(file=io.StringIO()), admin.admin, "r", "secret")
+        follow_scrub(Console(file=io.StringIO()), admin.admin, "r", "secret")
 
 
 def test_scrub_reports_a_member_that_left_with_a_damaged_catalog(
@@ -449,7 +450,7 @@ def test_scrub_reports_a_member_that_left_with_a_damaged_catalog(
     begun = done | {"name": "n2", "is_done": False}
     rows = _followed([{"nodes": [done, begun]}, {"nodes": [done]}])
 
-    (problem,) = _problems(rows, "r")
+    (problem,) = scrub_problems(rows, "r")
     assert problem.startswith("n2: not scrubbed")
 
 
@@ -461,7 +462,7 @@ def test_scrub_of_a_new_incarnation_does_not_count_for_the_old_one(
     begun = {"name": "n2", "node": "n2@1", "age_s": 0.0, "request": "r", "is_done": False}
     rows = _followed([{"nodes": [begun]}, {"nodes": [begun | {"node": "n2@2", "is_done": True}]}])
 
-    (problem,) = _problems(rows, "r")
+    (problem,) = scrub_problems(rows, "r")
     assert problem.startswith("n2: not scrubbed")
 
 
@@ -483,7 +484,7 @@ def test_scrub_excuses_a_removed_member(
     after = {"nodes": [done], "taken_out": ["n2@0", "n3@1"]}
     rows = _followed([{"nodes": [done, *begun]}, after])
 
-    (problem,) = _problems(rows, "r")
+    (problem,) = scrub_problems(rows, "r")
     assert problem.startswith("n2: not scrubbed")
 
 
@@ -519,7 +520,7 @@ def test_progress_names_the_waiting_node_and_the_reason() -> None:
 def test_progress_ends_with_the_last_node_or_at_the_deadline() -> None:
     """Without a terminal the output is plain lines. The timeout names what was waited for."""
     output = StringIO()
-    progress = Progress(Console(file=output, soft_wrap=True))
+    progress = StartupProgress(Console(file=output, soft_wrap=True))
     ready, late = _Admin("n1", [_body(ready=True)]), _Admin("n2", [_body(leader=None)])
     try:
         with pytest.raises(StartRefused, match=r"not ready within 1 s: n2 waiting for a leader"):

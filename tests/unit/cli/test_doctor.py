@@ -10,7 +10,7 @@ from sos.cli.doctor import Severity, diagnose
 from sos.cluster.recovery.quarantine import KEPT_WORDS
 from sos.raft.transport.handshake import Refusal, RefusalCode
 
-REMOVED = Refusal(code=RefusalCode.REMOVED).told_text
+REMOVED = Refusal(code=RefusalCode.REMOVED).text_for_refused
 
 
 def _row(name: str, **changes: object) -> dict[str, Any]:
@@ -276,7 +276,7 @@ def test_never_advises_wiping_a_readable_directory() -> None:
     assert "only if its disk is lost: an empty directory is rebuilt automatically" in found.do
 
 
-def test_who_runs_without_its_data_is_not_to_be_started_again() -> None:
+def test_never_advises_starting_a_node_that_runs_without_its_data() -> None:
     """With one empty and one damaged member, the way forward is `sos recover` on what is left."""
     gone = [_row(name, reachable=False) for name in ("n2", "n3")]
     status = _status(

@@ -10,17 +10,17 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from sos.admin.client import AdminAnswer, AdminUnreachable, WaitsForRoom, ask
+from sos.admin.client import AdminResponse, AdminUnreachable, WaitingForDiskSpace, send_request
 from sos.cli import member as module
 from sos.cli.member import member
 from sos.cli.status import fetch, show
 from sos.cluster.health.status import waiting_status
 
-Step = AdminAnswer | BaseException
+Step = AdminResponse | BaseException
 
 
-def _answer(state: str, status: int = 200, **more: Any) -> AdminAnswer:
-    return AdminAnswer(status=status, body={"state": state, "reason": "", **more})
+def _answer(state: str, status: int = 200, **more: Any) -> AdminResponse:
+    return AdminResponse(status=status, body={"state": state, "reason": "", **more})
 
 
 @pytest.fixture
@@ -38,13 +38,13 @@ def run(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Result]:
     def run(steps: Iterator[Step] | list[Step], *arguments: str) -> Result:
         given = iter(steps)
 
-        def respond(*_: object, **__: object) -> AdminAnswer:
+        def respond(*_: object, **__: object) -> AdminResponse:
             step = next(given)
             if isinstance(step, BaseException):
                 raise step
             return step
 
-        monkeypatch.setattr(module, ask.__name__, respond)
+        monkeypatch.setattr(module, send_request.__name__, respond)
         return CliRunner().invoke(member, arguments)
 
     return run
@@ -71,12 +71,12 @@ def test_completed_change_reports_already(run: Callable[..., Result]) -> None:
     ("answer", "code"),
     [
         (_answer("refused", reason="n9 is unknown"), 1),
-        (AdminAnswer(status=400, body={"error": "n9 is unknown"}), 2),
-        (AdminAnswer(status=403, body={"error": "n9 is unknown"}), 1),
+        (AdminResponse(status=400, body={"error": "n9 is unknown"}), 2),
+        (AdminResponse(status=403, body={"error": "n9 is unknown"}), 1),
     ],
 )
 def test_refusal_prints_its_reason_and_fails(
-    run: Callable[..., Result], answer: AdminAnswer, code: int
+    run: Callable[..., Result], answer: AdminResponse, code: int
 ) -> None:
     done = run([answer], "remove", "n9")
     assert (done.exit_code, done.stdout) == (code, "")
@@ -86,7 +86,7 @@ def test_refusal_prints_its_reason_and_fails(
 def test_briefly_unreachable_node_is_retried(run: Callable[..., Result]) -> None:
     """The contacted node may restart, lose its leader, or be the member that is removed."""
     away: list[Step] = [AdminUnreachable("away")] * 20
-    silent = AdminAnswer(status=503, body={"error": "no leader"})
+    silent = AdminResponse(status=503, body={"error": "no leader"})
     done = run(
         [_answer("working", step="x"), *away, silent, _answer("done", reason="gone")],
         "remove",
@@ -102,12 +102,12 @@ def test_briefly_unreachable_node_is_retried(run: Callable[..., Result]) -> None
 
 def test_error_says_why_the_node_is_unavailable(run: Callable[..., Result]) -> None:
     """The message of a node that waits for disk space reaches the operator."""
-    ended = run([WaitsForRoom("n1 has stopped and waits for room")], "remove", "n3")
+    ended = run([WaitingForDiskSpace("n1 has stopped and waits for room")], "remove", "n3")
     assert (ended.exit_code, ended.stdout) == (1, "")
     assert "n1 has stopped and waits for room; ask another node" in ended.stderr
 
 
-def test_it_does_not_wait_for_a_majority_for_ever(run: Callable[..., Result]) -> None:
+def test_wait_for_a_majority_is_bounded(run: Callable[..., Result]) -> None:
     """The command waits for an election, but a script must not hang on a lost majority."""
     silent = _answer("unknown", reason="no majority answers")
     done = run([*[silent] * 60, _answer("done", reason="gone")], "remove", "n3")
@@ -136,7 +136,7 @@ def test_wait_applies_to_a_node_without_a_cluster(
     run: Callable[..., Result], wait_s: str, code: int
 ) -> None:
     """The operator has contacted the joining node instead of a member."""
-    lone = AdminAnswer(status=503, body={"error": "no cluster", "needs_person": True})
+    lone = AdminResponse(status=503, body={"error": "no cluster", "needs_person": True})
     steps: list[Step] = [*[lone] * 160, _answer("done", reason="n4 is a member")]
 
     done = run(steps, "add", "n4=10.0.0.4:7000", "--wait", wait_s)

@@ -6,12 +6,12 @@ import socket
 import threading
 
 from sos.cli.rejoin import _is_served
-from sos.raft.members import Member, MemberList
+from sos.raft.member_list import MemberList, RaftMember
 
 
-def _member(name: str, listener: socket.socket) -> Member:
+def _member(name: str, listener: socket.socket) -> RaftMember:
     s3_address = f"127.0.0.1:{listener.getsockname()[1]}"
-    return Member(node=f"{name}@{1:016x}", address="127.0.0.1:1", s3_address=s3_address)
+    return RaftMember(node=f"{name}@{1:016x}", address="127.0.0.1:1", s3_address=s3_address)
 
 
 def test_hung_member_is_not_waited_for() -> None:

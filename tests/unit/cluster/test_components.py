@@ -14,7 +14,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sos.base.clock import ManualClock
-from sos.base.errors import FatalStop, MajorityForgot, NotYet, OutcomeUnknown, Unavailable
+from sos.base.errors import (
+    FatalStop,
+    FeatureNotEnabled,
+    MajorityLostWrites,
+    OutcomeUnknown,
+    Unavailable,
+)
 from sos.base.limits import COMMIT_S_MAX, LINK_FRAME_BYTES_MAX, PROPOSALS_QUEUED_MAX
 from sos.catalog.schema.codec import decode_entry, encode_command, encode_result
 from sos.catalog.schema.commands import (
@@ -31,26 +37,21 @@ from sos.cluster.health.digests import check_digests, diverged_members
 from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.messages import (
     AppKind,
-    AppRefused,
+    InvalidMessage,
     NodeReport,
-    check_report,
     check_rows,
     decode_app,
+    decode_report,
     encode_proposals,
     encode_report,
 )
-from sos.cluster.peer_state import (
-    REPORT_S,
-    ApplyBacklog,
-    Peers,
-    check_leader,
-)
-from sos.cluster.proposer import OwnProposals, Proposer, RemoteOrigin
-from sos.cluster.schedulers.gc_watermark import FloorSamples
-from sos.cluster.schedulers.replica_reports import HolderReports
-from sos.cluster.schedulers.resync import CatchUp, MemberView
+from sos.cluster.peer_state import REPORT_S, ApplyBacklog, PeerState, check_leader
+from sos.cluster.proposer import CoreProposals, Proposer, RemoteOrigin
+from sos.cluster.schedulers.gc_watermark import WatermarkSamples
+from sos.cluster.schedulers.replica_reports import ReplicaReportQueue
+from sos.cluster.schedulers.resync import MemberView, ResyncScheduler
 from sos.link.protocol import Answer
-from sos.link.server import Connection
+from sos.link.server import GatewayConnection
 from sos.raft.api import Applied, ProposeOutcome, Refused, RefusedReason, Unknown
 
 N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")
@@ -178,7 +179,7 @@ def test_large_answers_are_split_into_frames_that_fit() -> None:
     async def test() -> None:
         raft, frames = FakeConsensus(), list[bytes]()
         server = SimpleNamespace(loop=asyncio.get_running_loop(), applied_index=1)
-        link = Connection(cast(Any, server), cast(Any, None))
+        link = GatewayConnection(cast(Any, server), cast(Any, None))
         link.connection_made(
             cast(Any, SimpleNamespace(write=frames.append, get_extra_info=lambda _: None))
         )
@@ -282,7 +283,7 @@ def test_own_commands_are_resent_under_one_id() -> None:
     async def test() -> None:
         raft = FakeConsensus()
         proposer = Proposer(raft, clock=ManualClock())
-        own = OwnProposals(proposer, clock=ManualClock(), session=b"s" * 8, applied=lambda: 5)
+        own = CoreProposals(proposer, clock=ManualClock(), session=b"s" * 8, applied=lambda: 5)
         command = RevokeAccessKey(access_key=AccessKeyId("k"))
         call = asyncio.create_task(own.propose(command))
         await _run_loop()
@@ -373,7 +374,7 @@ def test_replica_that_a_new_member_cannot_fetch_is_reported_missing() -> None:
             assert isinstance(command, ReportHolders)
             proposed.append(command)
             if command.owes_lost:
-                raise NotYet("an old member")
+                raise FeatureNotEnabled("an old member")
             return Done()
 
         reports = _reports(propose, are_counted=lambda blobs: not blobs)
@@ -397,15 +398,15 @@ def _reports(
     *,
     boot: int = 1,
     are_counted: Callable[[Sequence[BlobId]], bool] = _all_counted,
-    on_doubt: Callable[[], None] = _no_overflow,
+    on_overflow: Callable[[], None] = _no_overflow,
     last_sequence: Callable[[], int] = int,
-) -> HolderReports:
-    return HolderReports(
+) -> ReplicaReportQueue:
+    return ReplicaReportQueue(
         propose,
         node=N1,
         boot=boot,
         are_counted=are_counted,
-        on_doubt=on_doubt,
+        on_overflow=on_overflow,
         last_sequence=last_sequence,
     )
 
@@ -472,7 +473,7 @@ def test_report_overflow_triggers_a_full_comparison() -> None:
         async def propose(command: Command) -> Result:
             raise Unavailable("no leader")
 
-        reports = _reports(propose, on_doubt=lambda: doubts.append(1))
+        reports = _reports(propose, on_overflow=lambda: doubts.append(1))
         many = [BlobId(number.to_bytes(16, "big")) for number in range(150_000)]
         reports.add((), many, answers.append)
         assert not doubts
@@ -507,7 +508,7 @@ def test_own_commands_that_the_catalog_forgot_are_unknown() -> None:
     async def test() -> None:
         raft = FakeConsensus()
         proposer = Proposer(raft, clock=ManualClock())
-        own = OwnProposals(proposer, clock=ManualClock(), session=b"s" * 8, applied=lambda: 5)
+        own = CoreProposals(proposer, clock=ManualClock(), session=b"s" * 8, applied=lambda: 5)
         call = asyncio.create_task(own.propose(RevokeAccessKey(access_key=AccessKeyId("k"))))
         await _run_loop()
         forgotten = encode_result(Rejection.TOO_OLD_TO_REMEMBER)
@@ -538,7 +539,7 @@ def test_rate_and_time_left_follow_the_last_half_minute() -> None:
     vary.
     """
     clock, jobs = ManualClock(), Jobs()
-    scheduler = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
+    scheduler = ResyncScheduler(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
     scheduler.update([_member()], commit_index=1)
 
     for second in range(1, 41):
@@ -552,7 +553,7 @@ def test_rate_and_time_left_follow_the_last_half_minute() -> None:
 def test_resync_heartbeats_are_not_progress_and_cause_no_warning() -> None:
     """Comparing a hundred million blobs takes an hour."""
     clock, jobs = ManualClock(), Jobs()
-    scheduler = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
+    scheduler = ResyncScheduler(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
     scheduler.update([_member()], commit_index=1)
 
     for _ in range(60):
@@ -567,7 +568,7 @@ def test_resync_heartbeats_are_not_progress_and_cause_no_warning() -> None:
 def test_failed_resyncs_warn_after_30_s_until_one_makes_progress() -> None:
     """Attempts fail quickly while members come and go, and the successful one may take an hour."""
     clock, jobs = ManualClock(), Jobs()
-    scheduler = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
+    scheduler = ResyncScheduler(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
 
     def fail(times: int, pause_s: float) -> None:
         for _ in range(times):
@@ -597,7 +598,7 @@ def test_failed_resyncs_warn_after_30_s_until_one_makes_progress() -> None:
 def test_member_is_compared_in_full_once_per_connection() -> None:
     """The full comparison is authoritative. The list of missing replicas only saves time."""
     clock, jobs = ManualClock(), Jobs()
-    scheduler = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
+    scheduler = ResyncScheduler(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
 
     scheduler.update([_member(caught_up=False)], commit_index=1)
     assert jobs.started == []
@@ -632,7 +633,7 @@ def test_member_is_compared_in_full_once_per_connection() -> None:
 def test_resync_needs_a_gateway_and_a_new_leader_compares_again() -> None:
     """A resync needs gateway 0, and a new leader does not trust earlier comparisons."""
     clock, jobs = ManualClock(), Jobs()
-    scheduler = CatchUp(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
+    scheduler = ResyncScheduler(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
     jobs.has_gateway = False
     scheduler.update([_member()], commit_index=1)
     jobs.has_gateway = True
@@ -650,7 +651,7 @@ def test_gc_watermark_is_never_younger_than_the_minimum_age(
 ) -> None:
     """An orphaned blob survives at least the minimum age, by this node's monotonic clock."""
     clock, index = ManualClock(), 1
-    samples = FloorSamples(clock=clock, age_s=60.0)
+    samples = WatermarkSamples(clock=clock, age_s=60.0)
     history: list[tuple[float, int]] = []
     for seconds, entries in steps:
         clock.advance(seconds)
@@ -726,7 +727,7 @@ def _report(digests: dict[int, bytes] | None = None, applied: int = 9) -> NodeRe
 def test_up_to_date_means_the_previous_commit_index_is_applied() -> None:
     """A member that is stuck near the end of the log is not up to date, nor is a silent one."""
     clock = ManualClock()
-    peers = Peers(clock=clock)
+    peers = PeerState(clock=clock)
     assert not peers.is_up_to_date(N1)
     peers.take_report(N1, _report(applied=100), commit_index=150)
     assert not peers.is_up_to_date(N1), "the first report is behind the commit index"
@@ -746,7 +747,7 @@ def test_up_to_date_means_the_previous_commit_index_is_applied() -> None:
 def test_leader_table_expires() -> None:
     """The status shows only fresh data."""
     clock = ManualClock()
-    peers = Peers(clock=clock)
+    peers = PeerState(clock=clock)
     peers.take_table(N1, LeaderTable(members=[]))
     assert peers.table(N1) == LeaderTable(members=[])
     assert peers.table(N2) is None
@@ -756,14 +757,14 @@ def test_leader_table_expires() -> None:
 
 @given(st.binary(max_size=200))
 def test_hostile_messages_are_refused(data: bytes) -> None:
-    """Arbitrary bytes from a faulty peer raise only AppRefused."""
+    """Arbitrary bytes from a faulty peer raise only InvalidMessage."""
     try:
         kind, fields = decode_app(data)
         if kind is AppKind.REPORT:
-            check_report(fields)
+            decode_report(fields)
         else:
             check_rows(fields[0], middle_max=3)
-    except AppRefused:
+    except InvalidMessage:
         return
 
 
@@ -771,10 +772,10 @@ def test_message_round_trips() -> None:
     report = _report({1024: b"a"})
     kind, fields = decode_app(encode_report(report))
     assert kind is AppKind.REPORT
-    assert check_report(fields) == report
+    assert decode_report(fields) == report
     kind, fields = decode_app(encode_proposals(_rows(2)))
     assert check_rows(fields[0], middle_max=1) == _rows(2)
-    with pytest.raises(AppRefused):
+    with pytest.raises(InvalidMessage):
         check_rows([[b"short", 0, b""]], middle_max=1)
 
 
@@ -803,7 +804,7 @@ def test_peer_that_lost_committed_entries_is_detected() -> None:
     """P16: a peer may lose uncommitted entries, but must keep committed ones across a
     disconnect.
     """
-    peers = Peers(clock=ManualClock())
+    peers = PeerState(clock=ManualClock())
     assert not peers.has_lost_entries(N2, 1)
     peers.record_durable_index(N2, 7)
     peers.forget(N2)
@@ -812,12 +813,12 @@ def test_peer_that_lost_committed_entries_is_detected() -> None:
     assert peers.has_lost_entries(N2, 6)
 
 
-def test_who_applied_more_than_the_leader_has_keeps_it_and_ends() -> None:
+def test_node_ahead_of_the_leaders_log_stops_and_keeps_its_data() -> None:
     """P1: after a rollback, two histories can share indexes and terms, and Raft cannot tell them
     apart.
     """
     check_leader(log_end=12, applied_index=12)
-    with pytest.raises(MajorityForgot, match="keep this directory"):
+    with pytest.raises(MajorityLostWrites, match="keep this directory"):
         check_leader(log_end=12, applied_index=13)
 
 

@@ -18,7 +18,7 @@ from sos.cluster.bootstrap.identity import IDENTITY_NAME
 from sos.config.cluster_key import plain_key
 from sos.config.data_path import file_system_type
 from sos.config.loader import ConfigProblems, load
-from sos.config.model import common_settings
+from sos.config.model import compared_settings
 from sos.config.rendering import describe
 from sos.host.cpu_count import usable_cpus
 from sos.net.tls import tls_context
@@ -244,7 +244,7 @@ def test_doctor_compares_only_settings_that_members_report():
         return [finding.what for finding in findings if "differ in" in finding.what]
 
     def report(**flags):
-        return common_settings(config(**flags).s3)
+        return compared_settings(config(**flags).s3)
 
     released = {"--s3-domain": "", "--s3-superset": "false", "--s3-new-bucket-acl": "enforced"}
     proxies = [f"10.0.0.{number}" for number in range(40)]

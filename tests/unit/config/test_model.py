@@ -6,7 +6,7 @@ from click.testing import CliRunner
 
 from sos.cli.commands import sos
 from sos.config.loader import load
-from sos.config.model import SETTINGS, common_settings
+from sos.config.model import SETTINGS, compared_settings
 from sos.config.rendering import reference_table
 
 
@@ -39,7 +39,7 @@ def test_documented_defaults_take_effect(tmp_path):
 
 def test_members_report_their_settings_in_the_released_form(tmp_path):
     config = load({"data": str(tmp_path), "name": "n1"}, environment={})
-    assert list(common_settings(config.s3).items())[:7] == [
+    assert list(compared_settings(config.s3).items())[:7] == [
         ("--s3-domain", ""),
         ("--s3-superset", "false"),
         ("--s3-new-bucket-acl", "enforced"),

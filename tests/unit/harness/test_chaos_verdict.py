@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tests.chaos.load import Recorder
-from tests.chaos.verdict import contradictions, extend, idle_reigns
+from tests.chaos.verdict import contradictions, extend, leaders_without_swaps
 from tests.support.checkers.history import Kind, Op
 
 # The outcome of this write is unknown.
@@ -59,6 +59,6 @@ def test_every_term_needs_a_successful_swap() -> None:
         for number, (returned, answer) in enumerate([(1.0, "ok"), (6.0, "412"), (11.0, "ok")])
     ]  # fmt: skip
 
-    assert idle_reigns(ops, [0.5, 10.0]) == []
-    assert len(idle_reigns([*ops, PUT], [0.5, 5.0, 10.0])) == 1
-    assert len(idle_reigns(ops, [12.0])) == 1
+    assert leaders_without_swaps(ops, [0.5, 10.0]) == []
+    assert len(leaders_without_swaps([*ops, PUT], [0.5, 5.0, 10.0])) == 1
+    assert len(leaders_without_swaps(ops, [12.0])) == 1

@@ -11,13 +11,13 @@ from sos.tools.prove import linearizability as checker
 from sos.tools.prove.total_order import finds_order
 from tests.support.checkers import linearizability, witness
 from tests.support.checkers.history import Kind, Op
-from tests.support.checkers.judging import judge
+from tests.support.checkers.judging import check_history
 from tests.support.checkers.random_history import (
     anomalous_histories,
     brute_force,
     compare_with_brute_force,
     correct_store,
-    small,
+    small_history,
 )
 
 
@@ -61,15 +61,15 @@ def test_undecidable_history_does_not_pass(monkeypatch: pytest.MonkeyPatch) -> N
         for n in range(9)
     ]
     ops.append(Op(id=9, kind=Kind.GET, key="k", called=10.0, returned=11.0, answer="v4"))
-    assert list(judge(ops)) == []
+    assert list(check_history(ops)) == []
 
     ops.append(Op(id=10, kind=Kind.GET, key="k", called=12.0, returned=13.0, answer="v5"))
-    assert [promise for promise, _ in judge(ops)] == ["load"]
+    assert [promise for promise, _ in check_history(ops)] == ["load"]
 
 
 def test_order_search_agrees_with_brute_force() -> None:
     """``finds_order`` must be exact, because it decides the histories that the checker cannot."""
     draw = random.Random(2)
     for _ in range(1_500):
-        ops = small(draw)
+        ops = small_history(draw)
         assert finds_order(ops) == brute_force({}, ops), ops

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.chaos.cluster import CRASH_POINTS, Strike
-from tests.chaos.driver import Report
+from tests.chaos.cluster import CRASH_POINTS, FaultRecord
+from tests.chaos.driver import ChaosReport
 from tests.chaos.nemeses import NEMESES
 from tests.chaos.scenarios import BY_HAND, ELSEWHERE, SIMULATED
 from tests.support.faults.plan import Fault
@@ -28,18 +28,21 @@ def test_the_named_tests_exist() -> None:
         assert (REPOSITORY / command.split()[0]).exists()
 
 
-def _strike(kind: str, hits: int, scenarios: tuple[int, ...] = ()) -> Strike:
+def _strike(kind: str, hits: int, scenarios: tuple[int, ...] = ()) -> FaultRecord:
     fault = Fault(kind=kind, target="any", start_s=0.0, stop_s=1.0, seed=1)
-    return Strike(fault=fault, hits=hits, scenarios=scenarios)
+    return FaultRecord(fault=fault, hits=hits, scenarios=scenarios)
 
 
 def test_run_reports_only_scenarios_whose_fault_fired() -> None:
     """A crash counts only for its own failpoint, and a fault without hits does not count."""
-    strikes = [
+    injected_faults = [
         _strike("crash-point", 1, CRASH_POINTS["put.replicate.quorum"]),
         _strike("crash-point", 0, CRASH_POINTS["gc.before_unlink"]),
         _strike("kill-leader", 1),
         _strike("pause", 0),
     ]
 
-    assert Report(seed=1, nodes=3, seconds=1.0, strikes=strikes).scenarios == {3, 16}
+    assert ChaosReport(seed=1, nodes=3, seconds=1.0, injected_faults=injected_faults).scenarios == {
+        3,
+        16,
+    }

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from tests.support.checkers.history import Kind, Op
-from tests.support.checkers.judging import judge
+from tests.support.checkers.judging import check_history
 from tests.support.checkers.walks import Page, disorder, reads
 
 KEYS = ("a", "b", "c", "d", "e")
@@ -33,7 +33,7 @@ WALK = [_page(10, "", "b", "a", "b"), _page(11, "b", "d", "c", "d"), _page(12, "
 
 def _problems(ops: Sequence[Op], walk: Sequence[Page]) -> list[str]:
     keys = {op.key for op in ops}
-    return [promise for promise, _ in judge([*ops, *reads(walk, keys)])] + disorder(walk)
+    return [promise for promise, _ in check_history([*ops, *reads(walk, keys)])] + disorder(walk)
 
 
 def test_complete_listing_is_accepted() -> None:

@@ -16,7 +16,9 @@ import pytest
 
 from sos.base.errors import EXIT_DISK, DiskFull, FatalStop, StartRefused, is_shortage
 from sos.catalog.store.environment import has_pointer, write_pointer
-from sos.host.disk import Disk, SystemDisk, only_lacked_room
+from sos.host.disk import SystemDisk
+from sos.host.disk_interface import Disk
+from sos.host.io_errors import is_caused_by_full_disk
 from tests.support.faults.calls import failing
 from tests.support.faults.simdisk import SimDisk
 
@@ -364,7 +366,7 @@ def test_enospc_from_a_sync_is_not_a_full_disk(
             write()
         stop = FatalStop("catalog", exit_code=EXIT_DISK)
         stop.__cause__ = raised.value
-        assert only_lacked_room(stop) == (call != "fsync")
+        assert is_caused_by_full_disk(stop) == (call != "fsync")
 
 
 def test_full_disk_does_not_hide_a_failed_sync() -> None:
@@ -372,4 +374,4 @@ def test_full_disk_does_not_hide_a_failed_sync() -> None:
     full = DiskFull(errno.ENOSPC, "unlink")
     full.__context__ = FatalStop("sync", exit_code=EXIT_DISK)
 
-    assert not only_lacked_room(full)
+    assert not is_caused_by_full_disk(full)

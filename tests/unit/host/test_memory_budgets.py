@@ -11,13 +11,13 @@ import pytest
 from sos.base.clock import ManualClock
 from sos.base.errors import DiskFull, QueueFull
 from sos.base.limits import GIB, KIB, MIB, STREAMED_BYTES_MAX
-from sos.blob.memory_budget import UploadRoom
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.store.buffers import Buffer, aligned_buffer, held_bytes
 from sos.blob.store.writer import StoredBlob
+from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import NodeId
-from sos.host.memory_sizes import gateways_for, memory_bytes, sizes_for
-from sos.s3.http.upload_admission import Intake
+from sos.host.memory_budget import gateways_for, memory_bytes, sizes_for
+from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.protocol.checksums import new_hasher
 from sos.service import server_side_copy
 
@@ -26,8 +26,8 @@ def test_a_small_machine_gets_less_of_everything() -> None:
     """256 MiB suffice for one gateway, and its budgets fit beside the idle processes."""
     small, large = sizes_for(256 * MIB, 1), sizes_for(16 * GIB, 4)
 
-    assert small.uploads + small.answers <= 96 * MIB
-    assert large.answers == STREAMED_BYTES_MAX
+    assert small.uploads + small.responses <= 96 * MIB
+    assert large.responses == STREAMED_BYTES_MAX
     assert large.uploads > GIB
     assert [gateways_for(size, 8) for size in (64 * MIB, 256 * MIB, GIB)] == [1, 1, 4]
     assert gateways_for(GIB, 2) == 2
@@ -115,12 +115,12 @@ def test_copy_without_a_slot_is_rejected_and_leaks_none(
     copier = server_side_copy.Copier(new_hasher, Executor(), 8 * MIB)
 
     async def copy(size_bytes: int) -> None:
-        async with copier.turn(size_bytes):
+        async with copier.slot(size_bytes):
             pass
 
     async def run() -> None:
         for _ in range(2):
-            async with copier.turn(GIB):
+            async with copier.slot(GIB):
                 await copy(KIB)
                 with pytest.raises(QueueFull):
                     await copy(MIB)
@@ -133,7 +133,7 @@ def test_new_uploads_are_rejected_while_memory_is_short() -> None:
     itself.
     """
     held = 0
-    room = UploadRoom(20 * MIB, held=lambda: held)
+    room = UploadMemory(20 * MIB, held=lambda: held)
 
     async def run() -> None:
         nonlocal held
@@ -157,7 +157,7 @@ def test_new_uploads_are_rejected_while_memory_is_short() -> None:
 
 def test_slow_clients_cost_little() -> None:
     """Thousands of slow uploads fit on an ordinary machine."""
-    room = UploadRoom(sizes_for(8 * GIB, 2).uploads, held=lambda: 0)
+    room = UploadMemory(sizes_for(8 * GIB, 2).uploads, held=lambda: 0)
     uploads = [room.upload() for _ in range(1000)]
 
     for upload in uploads:
@@ -169,7 +169,7 @@ def test_slow_clients_cost_little() -> None:
 
 def test_large_deletes_that_wait_share_a_budget() -> None:
     """Without a quorum, pending 1 MB DeleteObjects requests could exhaust a gateway's memory."""
-    intake = Intake(Executor(), 64 * MIB)
+    intake = UploadAdmission(Executor(), 64 * MIB)
 
     with intake.document(7 * MIB):
         with intake.document(MIB):

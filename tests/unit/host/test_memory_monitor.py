@@ -34,7 +34,7 @@ def trim_periodically(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
             done = True
 
         async def wait() -> None:
-            memory = memory_monitor.FreeMemory(0, forget)
+            memory = memory_monitor.MemoryMonitor(0, forget)
             task = asyncio.get_running_loop().create_task(memory.trim_periodically())
             for _ in range(5):
                 await asyncio.sleep(0)
@@ -79,7 +79,7 @@ def _fill_blocks(count: int) -> None:
 
 def test_failed_statm_read_keeps_the_last_value(tmp_path: Path) -> None:
     """P18: the connection sweep and every new connection call this, and must not fail."""
-    memory = memory_monitor.FreeMemory(0, lambda: None)
+    memory = memory_monitor.MemoryMonitor(0, lambda: None)
     assert memory.is_short()
     unreadable = os.open(tmp_path, os.O_RDONLY)
     os.dup2(unreadable, memory._figures)

@@ -8,7 +8,8 @@ import pytest
 
 from sos.base.errors import StartRefused
 from sos.cli.prove import _trust
-from sos.host.disk import FileIdentity, preallocate
+from sos.host.disk import preallocate
+from sos.host.disk_interface import FileIdentity
 from sos.node.launcher import prepare_directory
 from tests.support.faults.calls import failing
 from tests.support.s3.tls import make_certificate

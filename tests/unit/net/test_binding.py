@@ -7,8 +7,9 @@ import socket
 import pytest
 
 from sos.base.errors import StartRefused
-from sos.config.loader import Address, load
+from sos.config.loader import load
 from sos.net import binding
+from sos.net.address import Address
 from sos.net.binding import open_listener
 from sos.node.launcher import SystemLauncher
 from tests.support.cluster.nodes import free_ports

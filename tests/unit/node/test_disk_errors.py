@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from sos.base.errors import StartRefused
+from sos.config.disk_sizes import disk_sizes
 from sos.config.loader import load
 from sos.config.model import Config
-from sos.host.disk_errors import check_disk_errors, has_room_again, note_disk_error
-from sos.host.disk_sizes import disk_sizes
+from sos.node.disk_errors import check_disk_errors, has_space_again, record_disk_error
 from tests.support.faults.calls import failing
 
 
@@ -26,8 +26,8 @@ def config(tmp_path: Path) -> Config:
 
 
 def _end_twice_and_start(config: Config) -> None:
-    note_disk_error(config, 1000)
-    note_disk_error(config, 2000)
+    record_disk_error(config, 1000)
+    record_disk_error(config, 2000)
     check_disk_errors(config, 3000)
 
 
@@ -54,12 +54,12 @@ def test_missing_or_empty_directory_does_not_count_as_free_space(
     point.
     """
     (tmp_path / "identity").touch()
-    assert has_room_again(config)
+    assert has_space_again(config)
 
     shutil.rmtree(tmp_path)
-    assert not has_room_again(config)
+    assert not has_space_again(config)
     tmp_path.mkdir()
-    assert not has_room_again(config)
+    assert not has_space_again(config)
 
 
 def test_a_copy_on_a_new_disk_starts_at_once(

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from sos.base.errors import StartRefused
-from sos.config.loader import Address, load
+from sos.config.loader import load
+from sos.net.address import Address
 from sos.net.binding import open_listener
 from sos.node.launcher import SystemLauncher
 from tests.support.cluster.nodes import free_ports

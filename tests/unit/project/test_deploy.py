@@ -15,7 +15,8 @@ import pytest
 from sos.base.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_REMOVED
 from sos.cli.commands import serve
 from sos.cli.options import given_flags
-from sos.config.loader import Config, load
+from sos.config.loader import load
+from sos.config.model import Config
 
 DEPLOY = Path(__file__).parents[3] / "docs" / "deploy"
 _SEEDS = "n1=10.0.0.1:7000,n2=10.0.0.2:7000,n3=10.0.0.3:7000"

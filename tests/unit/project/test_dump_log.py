@@ -8,8 +8,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from sos.catalog.schema.codec import encode_entry, encode_members
-from sos.catalog.schema.command_codec import encode_command
+from sos.catalog.schema.codec import encode_command, encode_entry, encode_members
 from sos.catalog.schema.commands import Command, CreateAccessKey, CreateBucket, Operation
 from sos.catalog.schema.model import AccessKeyId, Member, NodeId, RequestId
 from sos.host.disk import SystemDisk

@@ -11,7 +11,7 @@ from sos.base.clock import Clock, ManualClock
 from sos.raft.api import Entry, LogEntry, RaftSettings
 from sos.raft.apply import Applier
 from sos.raft.engine import COMMAND, NO_OP
-from sos.raft.members import MemberList
+from sos.raft.member_list import MemberList
 from tests.support.raft_sim.machine import MapMachine
 from tests.support.raft_sim.world import SimClock, World
 

@@ -45,7 +45,7 @@ def test_every_hook_overrides_a_name_of_the_library() -> None:
     assert all(name.removeprefix("_SyncObj__") in engine.LIBRARY_METHODS for name in hooks)
 
 
-def test_nothing_of_ours_unpickles() -> None:
+def test_no_raft_module_imports_pickle() -> None:
     """P20: no module of the package imports pickle, and PySyncObj never unpickles a peer's
     bytes.
     """

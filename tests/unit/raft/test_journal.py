@@ -591,7 +591,7 @@ def test_entries_of_a_short_write_never_reappear() -> None:
     assert open_small(disk)[2:] == [entry(3, 1, size=480)]
 
 
-def test_rot_in_the_first_batch_of_a_segment_is_damage() -> None:
+def test_corruption_in_a_segments_first_batch_is_not_a_torn_tail() -> None:
     """P1: data that was durable before the segment's rename is never treated as a torn tail."""
     disk = make_disk()
     fill(open_small(disk), 1, 1)
@@ -635,7 +635,7 @@ def test_no_space_or_io_error_at_start() -> None:
     assert stop.value.exit_code == EXIT_DISK
 
 
-def test_rot_found_while_running_stops() -> None:
+def test_corruption_found_at_run_time_stops_the_node() -> None:
     """P10: an old entry that has become corrupt is never sent to a peer."""
     disk = make_disk()
     journal = open_small(disk)
@@ -713,7 +713,7 @@ def test_damage_is_refused(kind: str) -> None:
     assert "sos rejoin" in str(refused.value)
 
 
-def test_a_rotten_vote_of_a_log_without_terms_is_refused() -> None:
+def test_a_corrupt_vote_of_a_log_without_terms_is_refused() -> None:
     """P9: if the vote were read as term 0, it would fit the log, and the node could vote twice."""
     disk = make_disk()
     journal = open_small(disk)
@@ -725,7 +725,7 @@ def test_a_rotten_vote_of_a_log_without_terms_is_refused() -> None:
         open_small(disk)
 
 
-def test_an_old_vote_file_put_back_is_refused() -> None:
+def test_a_rolled_back_vote_file_is_refused() -> None:
     """A vote that is older than the log was rolled back, so the node could vote twice."""
     disk = make_disk()
     journal = open_small(disk)

@@ -13,10 +13,10 @@ from sos.raft.log.format import (
     HEADER_BYTES,
     RECORD_BYTES,
     SECTOR_BYTES,
-    Progress,
+    ProgressHint,
     RecordHead,
     SegmentHeader,
-    Vote,
+    StoredVote,
     encode_header,
     encode_progress,
     encode_records,
@@ -51,8 +51,8 @@ HEADERS: Final = {
     ),
 }
 VOTES: Final = {
-    "vote": Vote(term=5, voted_for="n2@0000000000000002"),
-    "vote_nobody": Vote(term=5, voted_for=None),
+    "vote": StoredVote(term=5, voted_for="n2@0000000000000002"),
+    "vote_nobody": StoredVote(term=5, voted_for=None),
 }
 
 
@@ -94,7 +94,7 @@ def test_the_bytes_of_a_vote(name: str) -> None:
 def test_the_bytes_of_the_progress_sector() -> None:
     """On-disk format 1 of the progress hint, which is one sector written in place."""
     data = bytes.fromhex(GOLDEN["progress"])
-    progress = Progress(commit_index=18, segment_id=3, durable_offset=640)
+    progress = ProgressHint(commit_index=18, segment_id=3, durable_offset=640)
 
     assert encode_progress(progress, INCARNATION) == data
     assert parse_progress(data, INCARNATION) == progress

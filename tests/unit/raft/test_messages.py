@@ -11,21 +11,21 @@ from hypothesis import strategies as st
 from sos.base.limits import FRAME_BYTES_MAX
 from sos.base.packing import pack
 from sos.catalog.schema import codec as catalog_codec
-from sos.raft.members import Member, MemberList
+from sos.raft.member_list import MemberList, RaftMember
 from sos.raft.messages import (
     App,
     Append,
     AppendReply,
-    BarrierAnswer,
-    BarrierAsk,
+    ConfirmTerm,
+    ConfirmTermReply,
     Message,
     MessageRefused,
     NeedSnapshot,
     NewerTerm,
     PreVote,
     PreVoteOk,
-    ReadAnswer,
-    ReadAsk,
+    ReadIndexReply,
+    ReadIndexRequest,
     RequestVote,
     Transfer,
     Vote,
@@ -46,10 +46,10 @@ ALL: tuple[Message, ...] = (
     PreVote(7, 12, 6),
     PreVoteOk(7),
     NewerTerm(7),
-    ReadAsk(2**60, 7),
-    ReadAnswer(2**60, 7, True),
-    BarrierAsk(9, 7),
-    BarrierAnswer(9, 7, 12),
+    ConfirmTerm(2**60, 7),
+    ConfirmTermReply(2**60, 7, True),
+    ReadIndexRequest(9, 7),
+    ReadIndexReply(9, 7, 12),
     Transfer(7),
     App(b"anything \xc1 at all"),
 )
@@ -57,8 +57,10 @@ ALL: tuple[Message, ...] = (
 A_NODE, A2_NODE, B_NODE = "a@00000000000000aa", "a@00000000000000ab", "b@00000000000000bb"
 MEMBERS = MemberList(
     members=(
-        Member(node="a@00000000000000aa", address="10.0.0.1:9100", blob_address="10.0.0.1:9101"),
-        Member(node="b-1@00000000000000bb", address="[::1]:9100", leaving=True),
+        RaftMember(
+            node="a@00000000000000aa", address="10.0.0.1:9100", blob_address="10.0.0.1:9101"
+        ),
+        RaftMember(node="b-1@00000000000000bb", address="[::1]:9100", leaving=True),
     ),
 )
 

@@ -16,7 +16,7 @@ from sos.raft.follower import (
     WouldTruncateCommitted,
     check_append,
 )
-from sos.raft.members import ChangeRefusal, ListHistory, Member, MemberList, check_change
+from sos.raft.member_list import ChangeRefusal, ListHistory, MemberList, RaftMember, check_change
 from sos.raft.messages import Append
 from sos.raft.read_index import LocalBarrier, ReadIndexRequests, ReadRounds
 from sos.raft.snapshot import (
@@ -69,13 +69,13 @@ def _append(prev_index: int, prev_term: int, *terms: int) -> Append:
         (_append(11, 1, 5), WouldTruncateCommitted(12)),
     ],
 )
-def test_only_the_first_difference_cuts(message: Append, verdict: Verdict) -> None:
+def test_only_a_conflicting_entry_truncates(message: Append, verdict: Verdict) -> None:
     """P1: matching entries stay in the log (Raft dissertation 3.5)."""
     assert check_append(LOG, 12, message) == verdict
 
 
-A, B, C, D = (Member(node=f"{name}@{0:016x}", address="x") for name in "abcd")
-B2 = Member(node=f"b@{1:016x}", address="x")
+A, B, C, D = (RaftMember(node=f"{name}@{0:016x}", address="x") for name in "abcd")
+B2 = RaftMember(node=f"b@{1:016x}", address="x")
 ABC = MemberList(members=(A, B, C))
 
 
@@ -87,7 +87,7 @@ def _check(proposed: MemberList, *, own: bool = True, last: bool = True) -> Chan
 
 def test_one_member_at_a_time() -> None:
     """P10: lists that differ by one member have overlapping quorums."""
-    leaving = Member(node=B.node, address="x", leaving=True)
+    leaving = RaftMember(node=B.node, address="x", leaving=True)
 
     assert _check(ABC.with_member(D)) is None
     assert _check(ABC.without(C.node)) is None
@@ -122,15 +122,15 @@ def test_the_list_in_force_follows_the_log() -> None:
 
     lists.append(8, with_d)
     lists.append(11, with_d.without(B.node))
-    assert (lists.effective_index, lists.in_force) == (11, with_d.without(B.node))
+    assert (lists.effective_index, lists.effective) == (11, with_d.without(B.node))
     assert not lists.truncate_from(12)
     assert lists.truncate_from(9)
-    assert (lists.effective_index, lists.in_force) == (8, with_d)
+    assert (lists.effective_index, lists.effective) == (8, with_d)
     lists.applied(8)
     assert not lists.truncate_from(9)
-    assert lists.in_force == with_d
+    assert lists.effective == with_d
     lists.reset(20, ABC)
-    assert (lists.effective_index, lists.in_force) == (20, ABC)
+    assert (lists.effective_index, lists.effective) == (20, ABC)
 
 
 VOTERS = frozenset({"a", "b", "c"})

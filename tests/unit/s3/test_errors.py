@@ -4,7 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from sos.base.errors import MembersChanged, NoMajority, NotYet, QueueFull, StorageFull, Unavailable
+from sos.base.errors import (
+    FeatureNotEnabled,
+    MembersChanged,
+    NoMajority,
+    QueueFull,
+    StorageFull,
+    Unavailable,
+)
 from sos.catalog.schema.results import Rejection
 from sos.s3 import errors
 from sos.s3.error_map import Subject, s3_error_for, unavailable_error
@@ -136,7 +143,7 @@ def test_503_message_matches_its_cause(error: Unavailable, expected: str) -> Non
 
 def test_feature_unknown_to_the_oldest_member_is_not_implemented() -> None:
     """During an upgrade, a new operation is definitely refused, with the reason."""
-    answer = unavailable_error(NotYet("this needs every node at version 9"))
+    answer = unavailable_error(FeatureNotEnabled("this needs every node at version 9"))
     assert (answer.code, answer.status) == ("NotImplemented", 501)
     assert "every node at version 9" in answer.message
 

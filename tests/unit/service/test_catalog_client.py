@@ -14,8 +14,8 @@ from typing import Any, cast
 import pytest
 
 from sos.base.clock import ManualClock
-from sos.base.errors import BadRow, Corruption, Unavailable
-from sos.base.features import SIXTH
+from sos.base.errors import Corruption, CorruptRow, Unavailable
+from sos.base.features import LEVEL_DEFERRED_CLEANUP
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
 from sos.catalog.schema.commands import CreateAccount, CreateUpload
 from sos.catalog.schema.model import AccountId, StoredHeaders, account_number
@@ -25,10 +25,10 @@ from sos.catalog.store.environment import READERS_MAX
 from sos.catalog.store.views import View
 from sos.link.protocol import Barrier
 from sos.service.buckets import BucketService
-from sos.service.catalog_client import CatalogAccess
+from sos.service.catalog_client import CatalogClient
 from sos.service.session import SessionFactory
-from sos.workers.inline_repair import put_back_rotten
-from tests.support.faults.corruption import write_over
+from sos.workers.inline_repair import restore_inline_bodies
+from tests.support.faults.corruption import overwrite_bytes
 from tests.support.s3.endpoint import DirectLink, StoreViews
 from tests.support.samples.catalog import (
     ROOT,
@@ -109,7 +109,7 @@ def test_reads_of_one_barrier_share_a_short_lived_view() -> None:
 
     async def scenario() -> None:
         reader, link = Reader(), OneBarrierLink(7)
-        access = CatalogAccess(cast(Any, link), reader)
+        access = CatalogClient(cast(Any, link), reader)
         reads = [asyncio.ensure_future(access.read(index_of)) for _ in range(3)]
         await asyncio.sleep(0)
         assert not reader.views
@@ -132,7 +132,7 @@ def test_consecutive_barriers_never_hold_two_views() -> None:
 
     async def scenario() -> None:
         reader = Reader()
-        access = CatalogAccess(cast(Any, None), reader)
+        access = CatalogClient(cast(Any, None), reader)
         for number in range(5):
             link = access.link = cast(Any, OneBarrierLink(number))
             link.release()
@@ -147,7 +147,7 @@ def test_failed_read_closes_the_shared_view() -> None:
 
     async def scenario() -> None:
         reader, link = Reader(), OneBarrierLink(7)
-        access = CatalogAccess(cast(Any, link), reader)
+        access = CatalogClient(cast(Any, link), reader)
         link.release()
         with pytest.raises(Unavailable):
             await access.read(_damaged)
@@ -159,11 +159,11 @@ def test_failed_read_closes_the_shared_view() -> None:
 
 
 def _damaged(view: View) -> str:
-    raise BadRow("row", b"key", b"value")
+    raise CorruptRow("row", b"key", b"value")
 
 
-def _read_with_fallback(access: CatalogAccess, *, takes_s: float) -> Awaitable[str]:
-    return access.look(_damaged, fallback=lambda: asyncio.sleep(takes_s, "answer"))
+def _read_with_fallback(access: CatalogClient, *, takes_s: float) -> Awaitable[str]:
+    return access.peek_or_repair(_damaged, fallback=lambda: asyncio.sleep(takes_s, "answer"))
 
 
 def test_corrupt_row_is_reported_after_in_flight_responses(
@@ -174,7 +174,7 @@ def test_corrupt_row_is_reported_after_in_flight_responses(
     async def scenario() -> None:
         link, reported = OneBarrierLink(7), asyncio.Event()
         monkeypatch.setattr(link, "report_damage", lambda text: reported.set())
-        access = CatalogAccess(cast(Any, link), Reader(), drain_s=0.01)
+        access = CatalogClient(cast(Any, link), Reader(), drain_s=0.01)
         never = asyncio.ensure_future(_read_with_fallback(access, takes_s=inf))
 
         await asyncio.gather(
@@ -196,10 +196,10 @@ def test_structural_corruption_is_reported_without_draining() -> None:
 
     async def scenario() -> None:
         link = OneBarrierLink(7)
-        access = CatalogAccess(cast(Any, link), Reader(), drain_s=0.01)
+        access = CatalogClient(cast(Any, link), Reader(), drain_s=0.01)
         never = asyncio.ensure_future(_read_with_fallback(access, takes_s=inf))
 
-        await access.look(misplaced, fallback=lambda: asyncio.sleep(0, "answer"))
+        await access.peek_or_repair(misplaced, fallback=lambda: asyncio.sleep(0, "answer"))
         await _read_with_fallback(access, takes_s=0.04)
 
         assert link.damage == ["page"]
@@ -219,14 +219,14 @@ def test_reads_waiting_for_a_repair_hold_no_reader_slot(tmp_path: Path) -> None:
     """With a slow peer, GETs of one corrupt object could otherwise take every reader slot."""
     store, body = CatalogStore.create(tmp_path / "catalog", formation()), b"sound" * 20
     run(store, Log(), create_bucket(), put("key", inline_body(1, body)))
-    write_over(store.file, body, b"round")
+    overwrite_bytes(store.file, body, b"round")
 
-    def find_original(bad: BadRow) -> Awaitable[bytes]:
+    def find_original(bad: CorruptRow) -> Awaitable[bytes]:
         return asyncio.sleep(0, bad.value.replace(b"round", b"sound"))
 
     async def scenario() -> list[bytes | None]:
-        access = CatalogAccess(RestoringLink(store), StoreViews(store), find_original=find_original)
-        ways = [access.read, access.look] * (READERS_MAX + 1)
+        access = CatalogClient(RestoringLink(store), StoreViews(store), find_original=find_original)
+        ways = [access.read, access.peek_or_repair] * (READERS_MAX + 1)
         return await asyncio.gather(
             *(way(lambda view: view.inline_body(blob_id(1))) for way in ways)
         )
@@ -260,17 +260,17 @@ def test_corrupt_body_found_at_startup_is_reported_only_if_no_peer_has_it(
     monkeypatch.setattr("sos.workers.inline_repair.RETRY_S", 0)
     store, body = CatalogStore.create(tmp_path, formation()), b"sound" * 20
     run(store, Log(), create_bucket(), put("key", inline_body(1, body)))
-    write_over(store.file, body, b"round")
+    overwrite_bytes(store.file, body, b"round")
     (tmp_path / "rotten").touch()
     link, asked = LateLink(store, refusals=100), count()
 
-    async def find_original(bad: BadRow) -> bytes:
+    async def find_original(bad: CorruptRow) -> bytes:
         if link.refusals or next(asked) < peer_failures:
             raise Unavailable("no member answered")
         return bad.value.replace(b"round", b"sound")
 
-    access = CatalogAccess(link, StoreViews(store), find_original=find_original)
-    asyncio.run(put_back_rotten(access, tmp_path))
+    access = CatalogClient(link, StoreViews(store), find_original=find_original)
+    asyncio.run(restore_inline_bodies(access, tmp_path))
 
     assert (not link.damage, not (tmp_path / "rotten").exists()) == (is_repaired, is_repaired)
 
@@ -282,17 +282,17 @@ def test_inline_repair_continues_after_a_memory_error(
     monkeypatch.setattr("sos.workers.inline_repair.RETRY_S", 0)
     store, body = CatalogStore.create(tmp_path, formation()), b"sound" * 20
     run(store, Log(), create_bucket(), put("key", inline_body(1, body)))
-    write_over(store.file, body, b"round")
+    overwrite_bytes(store.file, body, b"round")
     (tmp_path / "rotten").touch()
     asked = count()
 
-    async def find_original(bad: BadRow) -> bytes:
+    async def find_original(bad: CorruptRow) -> bytes:
         if next(asked) == 0:
             raise MemoryError
         return bad.value.replace(b"round", b"sound")
 
-    access = CatalogAccess(RestoringLink(store), StoreViews(store), find_original=find_original)
-    asyncio.run(put_back_rotten(access, tmp_path))
+    access = CatalogClient(RestoringLink(store), StoreViews(store), find_original=find_original)
+    asyncio.run(restore_inline_bodies(access, tmp_path))
 
     assert not (tmp_path / "rotten").exists()
 
@@ -311,10 +311,10 @@ class BusyLink(DirectLink):
         return await super().barrier()
 
 
-def test_a_page_is_of_one_moment(tmp_path: Path) -> None:
+def test_listing_page_comes_from_one_view(tmp_path: Path) -> None:
     """P6: all keys of a page come from one state, despite concurrent writes."""
     store = CatalogStore.create(tmp_path / "catalog", formation())
-    session = SessionFactory(CatalogAccess(BusyLink(store), StoreViews(store))).internal()
+    session = SessionFactory(CatalogClient(BusyLink(store), StoreViews(store))).internal()
     buckets = BucketService(ManualClock())
 
     page = asyncio.run(
@@ -333,7 +333,7 @@ def test_accounts_are_found_by_id_and_by_number(tmp_path: Path) -> None:
     store = CatalogStore.create(tmp_path / "catalog", formation())
     made = [CreateAccount(account=one, name=one[:2], created_ms=1) for one in (team, other)]
     store.apply([Log().entry(*made)])
-    session = SessionFactory(CatalogAccess(DirectLink(store), StoreViews(store))).internal()
+    session = SessionFactory(CatalogClient(DirectLink(store), StoreViews(store))).internal()
     buckets = BucketService(ManualClock())
     known = {team, account_number(team), root, account_number(root)}
     unknown = {team[:-1] + "b", root[:16] + "e" * 48, team[:32], "0" * 12}
@@ -359,13 +359,13 @@ def test_bucket_deletion_raises_the_level_only_with_thousands_of_uploads(
     run(store, log, create_bucket("many"), *uploads, replace(put("k"), bucket="many"))
     run(store, log, create_bucket("few"), replace(uploads[0], bucket="few"))
     link = DirectLink(store)
-    session = SessionFactory(CatalogAccess(link, StoreViews(store))).internal()
+    session = SessionFactory(CatalogClient(link, StoreViews(store))).internal()
     buckets = BucketService(ManualClock())
 
     def deleted(bucket: str) -> tuple[Result, bool]:
         result = asyncio.run(buckets.delete(session, ROOT, bucket))
         with store.view() as view:
-            return result, view.level() == SIXTH
+            return result, view.level() == LEVEL_DEFERRED_CLEANUP
 
     assert deleted("few") == (Done(), False)
     assert deleted("many") == (Rejection.BUCKET_NOT_EMPTY, False)

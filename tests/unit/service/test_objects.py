@@ -34,16 +34,16 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import Done, Rejection, Result
 from sos.link.protocol import Barrier, NodeState
-from sos.service.catalog_client import CatalogAccess
+from sos.service.catalog_client import CatalogClient
 from sos.service.peers import MemberAddresses
-from sos.service.requests import CopyRequest, Found, PutRequest, Target, UploadDigests
+from sos.service.requests import CopyRequest, FoundObject, ObjectRef, PutRequest, UploadDigests
 from sos.service.server_side_copy import Copier
 from sos.service.services import Services
 from tests.support.faults.points import armed
 from tests.support.samples.members import member
 
 CHECKSUM = Checksum(algorithm=ChecksumAlgorithm.CRC32, digest=b"crc.")
-TARGET = Target(access_key=AccessKeyId("key"), bucket="bucket", key="k")
+TARGET = ObjectRef(access_key=AccessKeyId("key"), bucket="bucket", key="k")
 PUT = PutRequest(target=TARGET, headers=StoredHeaders())
 STORED = Stored(etag="e", modified_ms=1, checksum=CHECKSUM, commit_index=7)
 LARGE = b"x" * (INLINE_BYTES_MAX + 1)
@@ -178,7 +178,7 @@ def build(
     copier: Copier | None = None,
 ) -> Services:
     return Services.build(
-        CatalogAccess(link, cast("Any", None)),
+        CatalogClient(link, cast("Any", None)),
         members=MemberAddresses(link),
         blob_writer=cast("BlobWriter", writer),
         blob_reader=cast("BlobReader", reader or ScriptedReader()),
@@ -307,7 +307,7 @@ def test_repeated_holders_too_few_ends_in_a_rejection() -> None:
 
 
 def copying(
-    answers: Sequence[Result], sources: Sequence[Found], on_compute: Callable[[bytes], None]
+    answers: Sequence[Result], sources: Sequence[FoundObject], on_compute: Callable[[bytes], None]
 ) -> tuple[Result, list[Command]]:
     link = ScriptedLink(*answers)
     left = list(sources)
@@ -319,12 +319,12 @@ def copying(
         def digest(self) -> bytes:
             return CHECKSUM.digest
 
-    async def find(*_: object, **__: object) -> Found:
+    async def find(*_: object, **__: object) -> FoundObject:
         return left.pop(0)
 
     request = CopyRequest(
         target=TARGET,
-        source=Target(TARGET.access_key, "b", "s"),
+        source=ObjectRef(TARGET.access_key, "b", "s"),
         headers=None,
         algorithm=CHECKSUM.algorithm,
     )
@@ -336,7 +336,7 @@ def copying(
         ), link.commands
 
 
-def found(commit_index: int, data: bytes) -> Found:
+def found(commit_index: int, data: bytes) -> FoundObject:
     record = ObjectRecord(
         blob=BlobId(b"b" * 16),
         inline=True,
@@ -348,7 +348,7 @@ def found(commit_index: int, data: bytes) -> Found:
         headers=StoredHeaders(),
         commit_index=commit_index,
     )
-    return Found(record=record, data=data, crc64=b"", holders=())
+    return FoundObject(record=record, data=data, crc64=b"", holders=())
 
 
 def test_a_copy_whose_source_changed_starts_over() -> None:

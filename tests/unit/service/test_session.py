@@ -11,7 +11,7 @@ from sos.catalog.schema.results import Rejection
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.s3.errors import AccessDenied
 from sos.service.buckets import BucketService
-from sos.service.catalog_client import CatalogAccess
+from sos.service.catalog_client import CatalogClient
 from sos.service.multipart import UploadService
 from sos.service.object_copy import CopyService
 from sos.service.objects import ObjectService
@@ -32,7 +32,7 @@ class DenyAll:
 @pytest.fixture
 def sessions(tmp_path):
     with closing(CatalogStore.create(tmp_path / "catalog", formation())) as store:
-        yield SessionFactory(CatalogAccess(DirectLink(store), StoreViews(store)))
+        yield SessionFactory(CatalogClient(DirectLink(store), StoreViews(store)))
 
 
 def test_denied_request_runs_no_query_and_proposes_nothing(sessions):

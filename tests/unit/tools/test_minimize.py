@@ -13,7 +13,7 @@ from sos.tools.prove.history import NONE, WRITES, Kind, Op, groups
 from sos.tools.prove.linearizability import find_culprit, noticed_values
 from sos.tools.prove.minimize import shortest
 from sos.tools.prove.properties import Property, find_broken, is_plain
-from tests.support.checkers.random_history import small
+from tests.support.checkers.random_history import small_history
 
 PLAIN = {Kind.CONDITIONAL_PUT: Kind.PUT, Kind.CONDITIONAL_DELETE: Kind.DELETE}
 
@@ -47,7 +47,7 @@ def test_result_is_a_shortest_violating_subset() -> None:
     r = random.Random(2)
     found = 0
     for _ in range(500):
-        for group in groups(small(r)):
+        for group in groups(small_history(r)):
             if any(op.kind in (Kind.COPY, Kind.COMPLETE) or op.condition == NONE for op in group):
                 continue  # these are not modelled as plain writes, and a 412 adds the write it met
             violation = shortest(group, is_thorough=True)

@@ -17,8 +17,8 @@ from sos.blob.store.files import BlobFiles
 from sos.blob.store.quarantine import QuarantinedFile
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.results import ForgottenBlob
-from sos.service.catalog_client import CatalogAccess
-from sos.workers.gc import Upkeep
+from sos.service.catalog_client import CatalogClient
+from sos.workers.gc import GarbageCollector
 from tests.support.samples.members import addresses_of
 
 N1, N2, N3, LEAVING = (NodeId(f"n{number}@{number:016x}") for number in range(1, 5))
@@ -118,8 +118,8 @@ class Bed:
     def __init__(self) -> None:
         self.catalog, self.files, self.clock = FakeCatalog(), FakeFiles(), ManualClock()
         self.has_only_copy = False
-        self.collector = Upkeep(
-            access=cast(CatalogAccess, self.catalog),
+        self.collector = GarbageCollector(
+            access=cast(CatalogClient, self.catalog),
             members=addresses_of(N1, N2, N3),
             files=cast(BlobFiles, self.files),
             clock=self.clock,
@@ -272,7 +272,7 @@ def test_sweep_is_skipped_while_a_quarantined_catalog_has_unique_writes() -> Non
     assert bed.files.here == set()
 
 
-def test_the_sweep_takes_unnamed_blobs_below_the_floor_alone() -> None:
+def test_sweep_removes_only_unreferenced_blobs_below_the_watermark() -> None:
     """P13: the sweep never unlinks a blob that is referenced or may still become referenced."""
     bed = Bed()
     orphan, named, young = blob(5), blob(6), blob(10)

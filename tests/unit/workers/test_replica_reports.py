@@ -11,13 +11,13 @@ from typing import Any, cast
 import pytest
 
 from sos.base.errors import Unavailable
-from sos.base.telemetry import Metrics
+from sos.base.metrics import Metrics
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.rpc.messages import Status
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.link.protocol import NodeState
 from sos.service.peers import MemberAddresses
-from sos.workers.replica_reports import ROUTE, HolderNotices
+from sos.workers.replica_reports import ROUTE, ReplicaReporter
 from tests.support.samples.members import member
 
 SELF, OTHER, GONE = NodeId("n1@0"), NodeId("n2@0"), NodeId("n3@0")
@@ -111,8 +111,8 @@ class Server:
 
 def notices(
     link: Link, peers: Peers, files: Files | None = None, metrics: Metrics | None = None
-) -> HolderNotices:
-    return HolderNotices(
+) -> ReplicaReporter:
+    return ReplicaReporter(
         link,
         self_id=SELF,
         members=MemberAddresses(cast("Any", link)),
@@ -123,7 +123,7 @@ def notices(
     )
 
 
-async def settled(work: HolderNotices) -> None:
+async def settled(work: ReplicaReporter) -> None:
     """Wait until all pending reports have been sent."""
     task = work.sending
     if task is not None:
@@ -189,7 +189,7 @@ def test_lost_replica_is_reported_until_committed(monkeypatch: pytest.MonkeyPatc
     ]
 
 
-def test_a_lost_copy_is_told_after_a_look_that_failed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lost_replica_is_reported_after_a_failed_lookup(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without file descriptors the replica's state is unknown, so the report waits."""
     monkeypatch.setattr("sos.workers.replica_reports.RETRY_S", 0.0)
     link = Link()
@@ -205,7 +205,9 @@ def test_a_lost_copy_is_told_after_a_look_that_failed(monkeypatch: pytest.Monkey
     assert link.reports == [([], [blob(1), blob(2)])]
 
 
-def test_a_late_copy_that_went_meanwhile_is_not_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_late_replica_that_vanished_is_not_reported_as_present(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """P7: another gateway may have found the replica corrupt and reported that first."""
     monkeypatch.setattr("sos.workers.replica_reports.RETRY_S", 0.0)
     files = Files(present={blob(1)})
@@ -269,7 +271,7 @@ def test_notified_member_reports_only_what_it_holds() -> None:
     assert link.reports == [([blob(2)], [])]
 
 
-def test_nonsense_is_refused() -> None:
+def test_malformed_formation_messages_are_refused() -> None:
     """A body that is not a list of ids changes nothing."""
     link, server = Link(), Server()
     told = Exchange(b"x" * 17)

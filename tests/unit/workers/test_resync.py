@@ -24,18 +24,18 @@ from sos.base.limits import (
     RESYNC_BUNDLE_BLOBS,
     RESYNC_PARALLEL,
 )
-from sos.base.telemetry import Metrics
+from sos.base.metrics import Metrics
 from sos.blob.rate_limit import unthrottled
 from sos.blob.replica_pull import ReplicaPuller
-from sos.blob.rpc.batch_fetch import BundleReader, WantedBlob
+from sos.blob.rpc.batch_fetch import BatchReader, WantedBlob
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.rpc.server import split_ids
 from sos.blob.store.files import BlobFiles
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
-from sos.catalog.schema.results import MemberCopies, OwedBlob
+from sos.catalog.schema.results import MemberReplicas, MissingReplica
 from sos.link.protocol import NodeState
-from sos.service.catalog_client import CatalogAccess
+from sos.service.catalog_client import CatalogClient
 from sos.workers import resync as module
 from sos.workers import resync_pull as puller_module
 from sos.workers.resync import Resync
@@ -99,16 +99,16 @@ class FakeCatalog:
     def last_blob(self) -> bytes:
         return max(self.rows, default=b"")
 
-    def owed(self, node: NodeId, after: bytes, limit: int) -> list[OwedBlob]:
+    def owed(self, node: NodeId, after: bytes, limit: int) -> list[MissingReplica]:
         names = [name for name in sorted(self.owes) if name > after][:limit]
-        return [OwedBlob(blob=name, size_bytes=self.owes[name]) for name in names]
+        return [MissingReplica(blob=name, size_bytes=self.owes[name]) for name in names]
 
     def counters(self) -> SimpleNamespace:
         blob_bytes = sum(row.size_bytes for row in self.rows.values())
         return SimpleNamespace(blob_count=len(self.rows), blob_bytes=blob_bytes)
 
-    def member_copies(self, node: NodeId) -> MemberCopies:
-        return MemberCopies(
+    def member_replicas(self, node: NodeId) -> MemberReplicas:
+        return MemberReplicas(
             node=node,
             since_index=1,
             report_sequence=0,
@@ -262,14 +262,14 @@ class Bed:
     def __init__(self) -> None:
         self.catalog, self.disk, self.metrics = FakeCatalog(), FakeDisk(), Metrics()
         self.leaders_view = LateView(self.catalog)
-        access, members = cast(CatalogAccess, self.catalog), addresses_of(N1, N2)
+        access, members = cast(CatalogClient, self.catalog), addresses_of(N1, N2)
         self.missed: list[BlobId] = []
         self.puller = Puller(
             access=access,
             members=members,
             files=cast(BlobFiles, self.disk),
             replicas=cast(ReplicaPuller, self.disk),
-            bundles=cast(BundleReader, self.disk.bundles),
+            bundles=cast(BatchReader, self.disk.bundles),
             link=self.catalog,
             throttle=unthrottled,
             metrics=self.metrics,
@@ -279,7 +279,7 @@ class Bed:
         self.peers = Peers(self.disk, self.puller)
         self.progress: list[dict[str, Any]] = []
         self.resync = Resync(
-            access=cast(CatalogAccess, self.leaders_view),
+            access=cast(CatalogClient, self.leaders_view),
             members=members,
             files=cast(BlobFiles, FakeDisk()),
             peers=cast(PeerClient, self.peers),
@@ -419,7 +419,7 @@ def test_progress_counts_blobs_and_bytes() -> None:
     assert all(step["bytes_total"] == 10 * SIZE for step in bed.progress)
 
 
-def test_the_total_is_told_from_the_start() -> None:
+def test_total_is_estimated_from_the_start() -> None:
     """This holds for a new member with an empty missing list, and for one with half of the
     blobs.
     """
@@ -661,7 +661,7 @@ def test_the_leader_compares_itself_too() -> None:
     bed = Bed()
     bed.catalog.name(1, holders=(N1, N2))
     own = Resync(
-        access=cast(CatalogAccess, bed.catalog),
+        access=cast(CatalogClient, bed.catalog),
         members=addresses_of(N1, N2),
         files=cast(BlobFiles, bed.disk),
         peers=cast(PeerClient, None),

@@ -20,14 +20,14 @@ from sos.base.limits import KIB, MIB
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import blob_path
-from sos.blob.store.verify import Expected, ReplicaChecker, State, check_replica, groups
+from sos.blob.store.verify import Expected, ReplicaChecker, ReplicaState, check_replica, groups
 from sos.catalog.schema.model import BlobId, BlobRecord, BucketRecord, NodeId, UploadId
-from sos.catalog.schema.results import Counters, MemberCopies, OwedBlob
+from sos.catalog.schema.results import Counters, MemberReplicas, MissingReplica
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cli.scrub import _at as progress_of
+from sos.cli.scrub import describe_progress as progress_of
 from sos.host.disk import SystemDisk, SystemFile
 from sos.s3.protocol.version_ids import version_id
-from sos.service.catalog_client import CatalogAccess
+from sos.service.catalog_client import CatalogClient
 from sos.workers.lost_blobs import LostBlobs
 from sos.workers.resync_pull import Outcomes, Pulled
 from sos.workers.scrub import Scrub
@@ -79,9 +79,9 @@ class Catalog:
     def last_blob(self) -> bytes:
         return max(self.rows, default=b"")
 
-    def owed(self, node: NodeId, after: bytes, limit: int) -> list[OwedBlob]:
+    def owed(self, node: NodeId, after: bytes, limit: int) -> list[MissingReplica]:
         names = [b for b in sorted(self.rows) if node not in self.rows[b].holders and b > after]
-        return [OwedBlob(blob=b, size_bytes=self.rows[b].size_bytes) for b in names[:limit]]
+        return [MissingReplica(blob=b, size_bytes=self.rows[b].size_bytes) for b in names[:limit]]
 
     def check_rows(self, after: bytes, limit: int) -> tuple[bytes | None, int]:
         """Return three pages of records. With ``is_corrupt``, the last one is corrupt."""
@@ -108,9 +108,9 @@ class Catalog:
     ) -> tuple[set[UploadId], bytes | None]:
         return set(), None
 
-    def member_copies(self, node: NodeId) -> MemberCopies | None:
+    def member_replicas(self, node: NodeId) -> MemberReplicas | None:
         owed = [one.size_bytes for one in self.owed(node, b"", len(self.rows))]
-        return MemberCopies(
+        return MemberReplicas(
             node=node, since_index=0, report_sequence=0, blobs_owed=len(owed), bytes_owed=sum(owed)
         )
 
@@ -152,7 +152,7 @@ class Bed:
 
     def make(self, **more: Any) -> Scrub:
         return Scrub(
-            access=cast(CatalogAccess, self.catalog),
+            access=cast(CatalogClient, self.catalog),
             members=addresses_of(N1, N2),
             files=self.files,
             checker=ReplicaChecker(str(self.directory), self.threads),
@@ -255,7 +255,7 @@ def test_every_kind_of_corruption_is_quarantined_and_repaired(bed: Bed) -> None:
     for name, row in bed.catalog.rows.items():
         expected = Expected(blob_id=name, size_bytes=row.size_bytes, crc64=row.crc64)
         checked = check_replica(SystemDisk(), str(bed.directory), expected)
-        assert checked.state is State.SOUND
+        assert checked.state is ReplicaState.SOUND
 
 
 @pytest.mark.parametrize("is_gone", [False, True], ids=["corrupt", "gone"])
@@ -527,7 +527,7 @@ def test_deleting_a_damaged_object_does_not_log_the_others_again(
     """Otherwise deleting thousands of objects would log all remaining ones every five seconds."""
 
     async def work() -> None:
-        damaged = LostBlobs(cast(CatalogAccess, bed.catalog), addresses_of(N1, N2), version_id)
+        damaged = LostBlobs(cast(CatalogClient, bed.catalog), addresses_of(N1, N2), version_id)
         for number in (1, 2):
             await bed.store(number, 20 * KIB, holders=())
             damaged.note(blob(number), bed.catalog.rows[blob(number)])
@@ -724,7 +724,7 @@ def test_a_sector_that_cannot_be_read_is_damage(bed: Bed) -> None:
 
     checked = check_replica(FailingDisk(on_read=errno.EIO), str(bed.directory), expected)
 
-    assert checked.state is State.DAMAGED
+    assert checked.state is ReplicaState.DAMAGED
     assert "Input/output error" in checked.why
 
 

@@ -27,7 +27,7 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import LmdbError, copy_environment
 from sos.catalog.store.reader import CatalogReader
-from sos.host.shared_memory import Siblings
+from sos.host.gateway_locks import GatewayLocks
 from sos.service.peers import MemberAddresses
 from sos.workers import snapshot_transfer
 from sos.workers.snapshot_transfer import SnapshotFetcher, SnapshotServer, verify_in_child
@@ -92,7 +92,7 @@ def _die(error: FatalStop) -> None:
 class Served:
     """A gateway that serves snapshots. ``ask`` calls its route."""
 
-    def __init__(self, directory: Path, siblings: Siblings | None = None) -> None:
+    def __init__(self, directory: Path, siblings: GatewayLocks | None = None) -> None:
         self.clock, self.reader = ManualClock(wall_ms=10_000_000_000_000), FakeReader()
         self.server = SnapshotServer(
             directory,
@@ -100,8 +100,8 @@ class Served:
             reader=cast(CatalogReader, self.reader),
             clock=self.clock,
             throttle=unthrottled,
-            siblings=siblings or Siblings(),
-            restore_bodies=lambda: asyncio.sleep(0),
+            siblings=siblings or GatewayLocks(),
+            repair_inline_bodies=lambda: asyncio.sleep(0),
             on_fatal=_die,
         )
         self.directory = directory / "outgoing"

@@ -5,8 +5,6 @@ parser and the declaration (``routing.declaration``). Read ``tagging`` first: it
 The package re-exports every module, so that importing it declares all operations.
 """
 
-from sos.s3.protocol.body_plan import BodyPlan as BodyPlan  # moved
-from sos.s3.protocol.copy_source import CopySource as CopySource  # moved
 from sos.s3.routing.operations.acl import *  # noqa: F403
 from sos.s3.routing.operations.bucket import *  # noqa: F403
 from sos.s3.routing.operations.bucket_config import *  # noqa: F403

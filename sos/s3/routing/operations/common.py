@@ -62,7 +62,7 @@ def parse_version_id(params: Mapping[str, str]) -> str | None:
     return version_id
 
 
-def check_stored(headers: Mapping[str, str]) -> str:
+def parse_new_object_acl(headers: Mapping[str, str]) -> str:
     """Validate the storage class of a new object, and return its ACL (empty if it has none).
 
     Raises: NotImplemented, InvalidArgument, InvalidStorageClass.

@@ -42,7 +42,7 @@ from sos.s3.protocol.copy_source import CopySource, parse_copy_source
 from sos.s3.protocol.metadata import parse_stored_headers
 from sos.s3.routing.addressing import is_bucket_name
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
-from sos.s3.routing.operations.common import ObjectOperation, check_stored
+from sos.s3.routing.operations.common import ObjectOperation, parse_new_object_acl
 
 _COMPOSITE_ALGORITHMS: Final = frozenset(ChecksumAlgorithm) - {ChecksumAlgorithm.CRC64NVME}
 _FULL_ALGORITHMS: Final = frozenset(
@@ -68,7 +68,7 @@ class CreateMultipartUpload(ObjectOperation):
 
 def _parse_create(request: Request) -> CreateMultipartUpload:
     headers = request.headers
-    acl = check_stored(headers)
+    acl = parse_new_object_acl(headers)
     name = headers.get("x-amz-checksum-algorithm")
     algorithm = None if name is None else parse_algorithm(name)
     return CreateMultipartUpload(

@@ -45,7 +45,7 @@ from sos.s3.routing.operations.common import (
     BucketOperation,
     ObjectOperation,
     VersionOperation,
-    check_stored,
+    parse_new_object_acl,
     parse_version_id,
     streaming_refused,
 )
@@ -203,7 +203,7 @@ def _parse_put(request: Request) -> PutObject:
     stored = parse_stored_headers(headers)
     body = plan_object(headers, request.payload, request.settings)
     lock = parse_lock_headers(headers)
-    if lock is not None and not body.digests.is_promised:
+    if lock is not None and not body.digests.has_digest:
         raise InvalidRequest(
             message="Content-MD5 OR x-amz-checksum- HTTP header is required for Put Object"
             " requests with Object Lock parameters"
@@ -226,7 +226,7 @@ def _parse_destination(request: Request) -> tuple[str, WriteCondition]:
     headers = request.headers
     if request.params:
         _refuse_put_parameters(request.params)
-    acl = check_stored(headers)
+    acl = parse_new_object_acl(headers)
     if not request.is_conditional:
         return acl, ALWAYS
     return acl, parse_write_condition(headers, is_delete=False, superset=request.settings.superset)
@@ -429,7 +429,7 @@ def _parse_delete_objects(request: Request) -> DeleteObjects:
     if request.payload.is_chunked:
         raise streaming_refused()
     body = plan_document(request.headers, request.payload, request.settings, XML_BYTES_MAX)
-    if not body.digests.is_promised:
+    if not body.digests.has_digest:
         raise InvalidRequest(
             message="Missing required header for this request: Content-MD5 OR x-amz-checksum-*"
         )

@@ -12,9 +12,15 @@ from sos.base.clock import ManualIds
 from sos.base.errors import StartRefused
 from sos.base.packing import pack
 from sos.cluster.bootstrap import formation_rules as rules
-from sos.cluster.bootstrap.formation_messages import FormedNotice, Prepare, Report, decode, encode
+from sos.cluster.bootstrap.formation_messages import (
+    FormationReport,
+    FormedNotice,
+    Prepare,
+    decode,
+    encode,
+)
 from sos.cluster.bootstrap.formation_record import (
-    Founder,
+    FormationConfig,
     agrees,
     check_seeds,
     config_mismatch,
@@ -23,7 +29,8 @@ from sos.cluster.bootstrap.formation_record import (
     member_nodes,
 )
 from sos.cluster.bootstrap.formation_rules import FormationState, Phase, Promise
-from sos.config.loader import Seed, parse_address
+from sos.config.parsers import Seed
+from sos.net.address import parse_address
 from sos.raft.messages import MessageRefused
 
 NAMES = ("n1", "n2", "n3")
@@ -31,7 +38,7 @@ SEEDS = tuple(
     Seed(name=name, address=parse_address(f"10.0.0.{at}:9300"))
     for at, name in enumerate(NAMES, start=1)
 )
-FOUNDER = Founder(
+FOUNDER = FormationConfig(
     name="n1",
     seeds=SEEDS,
     blob_address="10.0.0.1:9301",
@@ -62,8 +69,8 @@ def _formed(name: str, promise: Promise = PROMISE) -> FormationState:
     return FormationState(node=_node(name), phase=Phase.FORMED, promise=promise)
 
 
-def _report(state: FormationState, **changes: object) -> Report:
-    report = Report(
+def _report(state: FormationState, **changes: object) -> FormationReport:
+    report = FormationReport(
         state=state,
         seeds=FOUNDER.seed_texts,
         blob_address="10.0.0.9:9301",
@@ -84,7 +91,7 @@ MESSAGES = [
 
 
 @pytest.mark.parametrize("message", MESSAGES)
-def test_formation_messages_round_trip(message: Report | Prepare | FormedNotice) -> None:
+def test_formation_messages_round_trip(message: FormationReport | Prepare | FormedNotice) -> None:
     """A peer decodes exactly what was sent."""
     assert decode(encode(message)) == message
 
@@ -112,7 +119,7 @@ NONSENSE = [
 
 
 @pytest.mark.parametrize("fields", NONSENSE)
-def test_nonsense_is_refused(fields: object) -> None:
+def test_malformed_formation_messages_are_refused(fields: object) -> None:
     """Wrong types, counts and sizes from an authenticated peer raise the declared error."""
     with pytest.raises(MessageRefused):
         decode(pack(fields))
@@ -166,7 +173,7 @@ def test_a_formed_peer_counts_as_one_that_promised() -> None:
 
 
 # --- configuration and record ---------------------------------------------------------------------
-def _reports() -> dict[str, Report]:
+def _reports() -> dict[str, FormationReport]:
     return {name: _report(_empty(name)) for name in NAMES}
 
 
@@ -203,7 +210,9 @@ def test_given_keys_are_used_and_others_not_agreed_to() -> None:
     ],
     ids=["absent", "seeds", "root keys", "formed", "empty", "prepared"],
 )
-def test_formation_obstacles_are_reported(report: Report | None, expected: str | None) -> None:
+def test_formation_obstacles_are_reported(
+    report: FormationReport | None, expected: str | None
+) -> None:
     """An obstacle names the peer, its address and the reason."""
     obstacle = find_obstacle(FOUNDER, "n2", report, "not reachable")
     if expected is None:

@@ -6,14 +6,14 @@ import pytest
 
 from sos.cluster.bootstrap import single_node
 from sos.config.loader import load
-from sos.raft.members import Member, MemberList
+from sos.raft.member_list import MemberList, RaftMember
 
 KEY = {"SOS_CLUSTER_KEY": "k" * 32}
 OWN = {"listen": "10.0.0.1:7000"}
 
 
 @pytest.mark.parametrize(
-    ("flags", "environment", "listens_s"),
+    ("flags", "environment", "listen_duration_s"),
     [
         ({}, {}, 0.0),  # Without a cluster key, the node never had peers.
         (OWN, KEY, 3.0),
@@ -21,10 +21,10 @@ OWN = {"listen": "10.0.0.1:7000"}
     ],
 )
 def test_a_node_that_may_have_had_peers_listens_first(
-    flags: dict[str, str], environment: dict[str, str], listens_s: float
+    flags: dict[str, str], environment: dict[str, str], listen_duration_s: float
 ) -> None:
     config = load({"data": "/tmp/x", "name": "n1", **flags}, environment=environment, cores=2)
-    assert single_node.listens_s(config) == listens_s
+    assert single_node.listen_duration_s(config) == listen_duration_s
 
 
 @pytest.mark.parametrize(
@@ -44,7 +44,7 @@ def test_a_command_line_that_could_form_a_new_cluster_gets_a_warning(
 ) -> None:
     config = load({"data": "/tmp/x", "name": "n1", **flags}, environment=KEY, cores=2)
     members = tuple(
-        Member(node=f"{name}@{'0' * 16}", address=f"10.0.0.{name[1:]}:7000", blob_address="")
+        RaftMember(node=f"{name}@{'0' * 16}", address=f"10.0.0.{name[1:]}:7000", blob_address="")
         for name in names.split()
     )
     warnings = single_node.warnings(config.node, MemberList(members=members))

@@ -15,12 +15,12 @@ from sos.base.clock import ManualClock
 from sos.base.limits import ENTRY_BYTES_MAX, GIB, JOURNAL_KEPT_BYTES_MIN, JOURNAL_SEGMENT_BYTES, MIB
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.disk_latency import SyncTimes, TimedDisk
-from sos.cluster.health.disk_space import DiskWatch
+from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.health.metrics import _file_bytes
-from sos.cluster.leader_transfer import DiskReport, HandOver, Successor
-from sos.cluster.messages import AppKind, AppRefused, check_disk, decode_app, encode_disk
+from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor
+from sos.cluster.messages import AppKind, InvalidMessage, decode_app, decode_disk, encode_disk
+from sos.config.disk_sizes import sizes_for
 from sos.config.model import TestConfig
-from sos.host.disk_sizes import sizes_for
 
 N2, N3 = NodeId("n2@0000000000000002"), NodeId("n3@0000000000000003")
 SLOW = DiskReport(sync_s=0.2, is_full=False)
@@ -29,7 +29,11 @@ FULL = DiskReport(sync_s=None, is_full=True)
 
 
 def _choices(
-    policy: HandOver, clock: ManualClock, own: DiskReport, *others: Successor, seconds: float
+    policy: LeaderTransferPolicy,
+    clock: ManualClock,
+    own: DiskReport,
+    *others: Successor,
+    seconds: float,
 ) -> list[NodeId]:
     """Consult the policy twice a second, and return the members that it chose."""
     chosen = []
@@ -44,7 +48,7 @@ def _choices(
 def test_slow_leader_transfers_to_the_fastest_member() -> None:
     """One slow sync causes no transfer, but lasting slowness does within seconds."""
     clock = ManualClock()
-    policy = HandOver(clock)
+    policy = LeaderTransferPolicy(clock)
     others = (
         Successor(node=N2, disk=DiskReport(sync_s=0.01, is_full=False)),
         Successor(node=N3, disk=FAST),
@@ -66,13 +70,15 @@ def test_slow_leader_transfers_to_the_fastest_member() -> None:
 def test_no_transfer_unless_a_disk_is_clearly_better(disk: DiskReport) -> None:
     """If all disks are slow, a transfer would not help."""
     clock = ManualClock()
-    assert not _choices(HandOver(clock), clock, SLOW, Successor(node=N2, disk=disk), seconds=30.0)
+    assert not _choices(
+        LeaderTransferPolicy(clock), clock, SLOW, Successor(node=N2, disk=disk), seconds=30.0
+    )
 
 
 def test_transfer_retries_after_failure_and_backs_off_after_success() -> None:
     """Leadership moves at most once a minute, so it cannot oscillate."""
     clock = ManualClock()
-    policy, other = HandOver(clock), Successor(node=N2, disk=FAST)
+    policy, other = LeaderTransferPolicy(clock), Successor(node=N2, disk=FAST)
     assert len(_choices(policy, clock, SLOW, other, seconds=12.0)) == 3, "each 5 s"
     policy.stepped_down()
     assert not _choices(policy, clock, SLOW, other, seconds=55.0)
@@ -85,16 +91,18 @@ def test_rolled_back_leader_transfers_to_a_healthy_member() -> None:
     """
     clock, old = ManualClock(), replace(FAST, is_old=True)
     others = [Successor(node=N2, disk=FULL), Successor(node=N3, disk=old)]
-    assert not _choices(HandOver(clock), clock, old, *others, seconds=30.0)
+    assert not _choices(LeaderTransferPolicy(clock), clock, old, *others, seconds=30.0)
     unknown = Successor(node=N3, disk=DiskReport(sync_s=None, is_full=False))
-    assert not _choices(HandOver(clock), clock, old, unknown, seconds=14.0)
-    assert set(_choices(HandOver(clock), clock, old, *others, unknown, seconds=16.0)) == {N3}
+    assert not _choices(LeaderTransferPolicy(clock), clock, old, unknown, seconds=14.0)
+    assert set(
+        _choices(LeaderTransferPolicy(clock), clock, old, *others, unknown, seconds=16.0)
+    ) == {N3}
 
 
 def test_intermittent_rollback_accusation_counts() -> None:
     """An accusation pauses every few seconds, while the accuser is dialed at another address."""
     clock, old = ManualClock(), replace(FAST, is_old=True)
-    policy, other = HandOver(clock), Successor(node=N2, disk=FAST)
+    policy, other = LeaderTransferPolicy(clock), Successor(node=N2, disk=FAST)
     targets = []
     for number in range(8):
         targets += _choices(policy, clock, FAST if number % 2 else old, other, seconds=3.0)
@@ -108,15 +116,15 @@ def test_full_leader_transfers_at_once_to_a_member_with_space() -> None:
         Successor(node=N2, disk=FULL),
         Successor(node=N3, disk=DiskReport(sync_s=None, is_full=False)),
     )
-    assert HandOver(clock).choose(FULL, others) == N3
-    assert HandOver(clock).choose(FULL, others[:1]) is None
+    assert LeaderTransferPolicy(clock).choose(FULL, others) == N3
+    assert LeaderTransferPolicy(clock).choose(FULL, others[:1]) is None
 
 
 def test_full_leader_ignores_the_transfer_back_off() -> None:
     """A full leader accepts no entries, so all writes would fail for the rest of the minute."""
     clock = ManualClock()
     rules, others = (
-        HandOver(clock),
+        LeaderTransferPolicy(clock),
         (Successor(node=N2, disk=DiskReport(sync_s=None, is_full=False)),),
     )
     assert rules.choose(FULL, others) == N2
@@ -191,7 +199,7 @@ def test_a_disk_is_low_below_its_reserve_and_full_below_its_floor(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A disk stays low until it is clearly above the reserve, and free space is never cached."""
-    watch = DiskWatch(str(tmp_path), sizes=sizes_for(100 * GIB, TestConfig()))
+    watch = DiskSpaceMonitor(str(tmp_path), sizes=sizes_for(100 * GIB, TestConfig()))
     free = 600 * MIB
 
     class Space:
@@ -242,10 +250,10 @@ def test_sizes_scale_with_the_disk_unless_overridden() -> None:
 def test_disk_report_round_trips(disk: DiskReport) -> None:
     kind, fields = decode_app(encode_disk(disk))
     assert kind is AppKind.DISK
-    assert check_disk(fields) == disk
+    assert decode_disk(fields) == disk
 
 
 @pytest.mark.parametrize("fields", [[], [1], [True, True], [1, 1], ["1", False]])
 def test_malformed_disk_report_is_rejected(fields: list[object]) -> None:
-    with pytest.raises(AppRefused):
-        check_disk(fields)
+    with pytest.raises(InvalidMessage):
+        decode_disk(fields)

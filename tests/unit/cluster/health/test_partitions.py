@@ -7,11 +7,11 @@ import pytest
 from sos.base.clock import ManualClock
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
-from sos.cluster.health.partitions import Cuts, Unreached
-from sos.raft.members import Member
+from sos.cluster.health.partitions import ConnectivityReport, PartitionDetector
+from sos.raft.member_list import RaftMember
 
 _MEMBERS = [
-    Member(
+    RaftMember(
         node=f"n{number}@{number:016x}",
         address=f"10.0.0.{number}:7000",
         blob_address=f"10.0.0.{number}:7001",
@@ -27,9 +27,9 @@ def test_only_failures_at_the_current_address_count(asked: str, count: int) -> N
     """A member with a full disk misses an address change, which must not implicate the moved
     member.
     """
-    cuts = Cuts(ManualClock())
+    cuts = PartitionDetector(ManualClock())
 
-    cuts.update(_MEMBERS, {N3: Unreached(cores=(), blob_ports={asked: "refused"})})
+    cuts.update(_MEMBERS, {N3: ConnectivityReport(cores=(), blob_ports={asked: "refused"})})
 
     assert len(cuts.warnings) == count
 
@@ -37,7 +37,10 @@ def test_only_failures_at_the_current_address_count(asked: str, count: int) -> N
 def test_member_that_is_down_is_not_a_partition() -> None:
     """A member that is down has a warning of its own."""
     clock = ManualClock()
-    cuts, told = Cuts(clock), {N2: Unreached(cores=(N3,), blob_ports={"10.0.0.3:7001": "refused"})}
+    cuts, told = (
+        PartitionDetector(clock),
+        {N2: ConnectivityReport(cores=(N3,), blob_ports={"10.0.0.3:7001": "refused"})},
+    )
 
     for _ in range(2):
         cuts.update(_MEMBERS[:2], told)
@@ -51,14 +54,17 @@ def test_member_that_is_down_is_not_a_partition() -> None:
 )
 def test_malformed_connectivity_report_is_rejected(fields: list[object]) -> None:
     """An authenticated peer may still be faulty."""
-    with pytest.raises(messages.AppRefused):
-        messages.check_unreached(fields)
+    with pytest.raises(messages.InvalidMessage):
+        messages.decode_connectivity(fields)
 
 
 def test_a_member_of_an_older_release_is_not_waited_for() -> None:
     """An older release does not report its probes, so the doctor would wait for them forever."""
-    cuts = Cuts(ManualClock())
-    older, newer = messages.check_unreached([[], {}]), messages.check_unreached([[], {}, [N2]])
+    cuts = PartitionDetector(ManualClock())
+    older, newer = (
+        messages.decode_connectivity([[], {}]),
+        messages.decode_connectivity([[], {}, [N2]]),
+    )
 
     cuts.update(_MEMBERS, {N2: older, N3: newer})
 

@@ -46,5 +46,5 @@ def test_unknown_fields_are_ignored_and_missing_fields_take_defaults():
 
 @pytest.mark.parametrize("table", [5, {"members": [1]}, {"members": [{"name": 1}]}])
 def test_malformed_table_is_rejected(table):
-    with pytest.raises(messages.AppRefused):
+    with pytest.raises(messages.InvalidMessage):
         messages.decode_table([table])

@@ -13,11 +13,17 @@ from hypothesis import strategies as st
 
 from sos.base.clock import ManualClock
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
-from sos.catalog.schema.results import OwedBlob
+from sos.catalog.schema.results import MissingReplica
 from sos.catalog.store.views import View
-from sos.cluster.health.under_replication import Beyond, Copies, Risk, Risks, lacking
+from sos.cluster.health.under_replication import (
+    ReplicaSummary,
+    UnderReplication,
+    UnderReplicationMonitor,
+    UnreachableBlobs,
+    count_under_replicated,
+)
 from sos.workers import replica_count
-from sos.workers.replica_count import count_copies
+from sos.workers.replica_count import count_replicas
 
 NODES = [NodeId(f"n{n}@{n:016x}") for n in range(1, 6)]
 
@@ -38,7 +44,7 @@ def test_counters_decide_the_usual_cases(
     owed: tuple[int | None, ...], needed: int, blobs: int, expected: int | None
 ) -> None:
     """A count is reported only if the counters determine it exactly."""
-    assert lacking(owed, needed, blobs) == expected
+    assert count_under_replicated(owed, needed, blobs) == expected
 
 
 class Jobs:
@@ -60,56 +66,56 @@ class Jobs:
 def test_stale_count_is_not_shown() -> None:
     """When the same member is down again, `sos member remove` needs a current count."""
     clock, jobs = ManualClock(), Jobs()
-    risks = Risks(clock=clock, start_job=jobs.start)
-    two, away = [Copies(node=node, blobs_owed=3) for node in NODES[:2]], NODES[2:3]
+    risks = UnderReplicationMonitor(clock=clock, start_job=jobs.start)
+    two, away = [ReplicaSummary(node=node, blobs_owed=3) for node in NODES[:2]], NODES[2:3]
     risks.update(two, away=away, quorum=2, blobs=9)
     jobs.end(True, {"at_risk": 2, "unreachable": 0, "lost": 0, "held": {away[0]: 0}})
     risks.update(
-        [Copies(node=node, blobs_owed=0) for node in NODES[:3]], away=(), quorum=2, blobs=9
+        [ReplicaSummary(node=node, blobs_owed=0) for node in NODES[:3]], away=(), quorum=2, blobs=9
     )
     clock.advance(86_400.0)
 
     risks.update(two, away=away, quorum=2, blobs=9)
 
-    assert (risks.shown, risks.beyond) == (Risk(None, None), None)
+    assert (risks.shown, risks.beyond) == (UnderReplication(None, None), None)
 
 
 def test_ambiguous_cases_are_counted_periodically() -> None:
     """One job runs at a time. It repeats after a delay, and at once when the members change."""
     clock, jobs = ManualClock(), Jobs()
-    risks = Risks(clock=clock, start_job=jobs.start)
-    two = [Copies(node=node, blobs_owed=3) for node in NODES[:2]]
+    risks = UnderReplicationMonitor(clock=clock, start_job=jobs.start)
+    two = [ReplicaSummary(node=node, blobs_owed=3) for node in NODES[:2]]
     away = NODES[2:3]
 
     risks.update(two, away=away, quorum=2, blobs=9)
     risks.update(two, away=away, quorum=2, blobs=9)
-    assert (risks.shown, len(jobs.asked)) == (Risk(None, None), 1)
+    assert (risks.shown, len(jobs.asked)) == (UnderReplication(None, None), 1)
 
     clock.advance(1.0)
     assert risks.beyond is None
     held = {away[0]: 1}
     jobs.end(True, {"at_risk": 5, "unreachable": 1, "lost": 0, "held": held})
     risks.update(two, away=away, quorum=2, blobs=9)
-    assert (risks.shown, len(jobs.asked)) == (Risk(5, 1), 1)
-    assert risks.beyond == Beyond(0, held)
+    assert (risks.shown, len(jobs.asked)) == (UnderReplication(5, 1), 1)
+    assert risks.beyond == UnreachableBlobs(0, held)
 
     clock.advance(10.0)
     risks.update(two, away=away, quorum=2, blobs=9)
-    assert (risks.shown, len(jobs.asked)) == (Risk(5, 1), 2)
+    assert (risks.shown, len(jobs.asked)) == (UnderReplication(5, 1), 2)
     jobs.end(False, {"error": "gateway lost"})
 
-    three = [*two, Copies(node=NODES[2], blobs_owed=None)]
+    three = [*two, ReplicaSummary(node=NODES[2], blobs_owed=None)]
     risks.update(three, away=(), quorum=2, blobs=9)
-    assert (risks.shown, len(jobs.asked)) == (Risk(None, None), 3)
+    assert (risks.shown, len(jobs.asked)) == (UnderReplication(None, None), 3)
     jobs.end(True, {"at_risk": 2, "unreachable": 0, "lost": 0, "held": {}})
     risks.update(three, away=(), quorum=2, blobs=9)
-    assert risks.shown == Risk(2, None), "none found among copies that nobody compared"
+    assert risks.shown == UnderReplication(2, None), "none found among copies that nobody compared"
     assert risks.beyond is None
 
-    whole = [Copies(node=node, blobs_owed=0) for node in NODES[:2]]
+    whole = [ReplicaSummary(node=node, blobs_owed=0) for node in NODES[:2]]
     risks.update(whole, away=away, quorum=2, blobs=9)
-    assert (risks.shown, len(jobs.asked)) == (Risk(0, 0), 3)
-    assert risks.beyond == Beyond(0, {away[0]: 0})
+    assert (risks.shown, len(jobs.asked)) == (UnderReplication(0, 0), 3)
+    assert risks.beyond == UnreachableBlobs(0, {away[0]: 0})
 
 
 class FakeView:
@@ -137,11 +143,11 @@ class FakeView:
     def blobs(self, after: bytes, limit: int) -> list[BlobRecord]:
         return [row for blob, row in self.rows.items() if not after or blob > after][:limit]
 
-    def owed(self, node: NodeId, after: bytes, limit: int) -> list[OwedBlob]:
+    def owed(self, node: NodeId, after: bytes, limit: int) -> list[MissingReplica]:
         owed = [blob for blob, row in self.rows.items() if node not in row.holders]
-        return [OwedBlob(blob=blob, size_bytes=1) for blob in owed if not after or blob > after][
-            :limit
-        ]
+        return [
+            MissingReplica(blob=blob, size_bytes=1) for blob in owed if not after or blob > after
+        ][:limit]
 
 
 _HOLDERS = st.lists(st.frozensets(st.sampled_from(NODES)), max_size=600)
@@ -169,7 +175,7 @@ def test_both_counting_methods_agree(
     for is_compared in (False, True):
         with patch.object(replica_count, "_PAUSE_S", 0):
             found = asyncio.run(
-                count_copies(
+                count_replicas(
                     view,
                     nodes=nodes,
                     staying=staying,

@@ -12,25 +12,32 @@ import pytest
 from sos.catalog.rules.blob import write_quorum
 from sos.catalog.schema import model
 from sos.catalog.schema.model import BlobId, NodeId, Removal
-from sos.catalog.schema.results import OwedBlob
+from sos.catalog.schema.results import MissingReplica
 from sos.cluster.membership.addresses import misplaced, moved
 from sos.cluster.membership.change_types import Action, BadChange, Change, ChangeState, parse_change
 from sos.cluster.membership.decommission import holds_all_before
-from sos.cluster.membership.join_candidates import Newcomer
-from sos.cluster.membership.pending_change import Changes
-from sos.cluster.membership.promotion import Absent, HandOver, Look, ProposeList, Situation, Wait
+from sos.cluster.membership.join_candidates import JoinCandidate
+from sos.cluster.membership.pending_change import PendingChange
+from sos.cluster.membership.promotion import (
+    Absent,
+    LeaderView,
+    ProposeList,
+    RemovalCheckState,
+    TransferLeadership,
+    Wait,
+)
 from sos.cluster.membership.requests import ChangeRequests
-from sos.cluster.membership.rules import judge
-from sos.raft.members import Member, MemberList
+from sos.cluster.membership.rules import evaluate_change
+from sos.raft.member_list import MemberList, RaftMember
 
 
 def _node(name: str) -> NodeId:
     return NodeId(f"{name}@{name.encode().hex():0>16}")
 
 
-def _member(name: str, *, leaving: bool = False) -> Member:
+def _member(name: str, *, leaving: bool = False) -> RaftMember:
     number = int(name[1:])
-    return Member(
+    return RaftMember(
         node=_node(name),
         address=f"10.0.0.{number}:7000",
         blob_address=f"10.0.0.{number}:7001",
@@ -43,7 +50,7 @@ def _list(*names: str, leaving: str = "") -> MemberList:
     return MemberList(members=tuple(_member(name, leaving=name == leaving) for name in names))
 
 
-def _situation(*names: str, leader: str = "n1", leaving: str = "", **more: Any) -> Situation:
+def _situation(*names: str, leader: str = "n1", leaving: str = "", **more: Any) -> LeaderView:
     nodes = frozenset(map(_node, names))
     given: dict[str, Any] = {
         "leader": _node(leader),
@@ -53,10 +60,10 @@ def _situation(*names: str, leader: str = "n1", leaving: str = "", **more: Any) 
         "connected": nodes,
         "in_sync": nodes,
     }
-    return Situation(**given | more)
+    return LeaderView(**given | more)
 
 
-def _away(name: str, held: int | None, *, for_s: float = 0.0, **more: Any) -> Situation:
+def _away(name: str, held: int | None, *, for_s: float = 0.0, **more: Any) -> LeaderView:
     """Return three members, with ``name`` unreachable and the only holder of some blobs.
 
     A count of None means that those blobs have not been counted yet.
@@ -76,12 +83,12 @@ def test_stuck_addition_reports_that_writes_have_stopped() -> None:
     names, low = ("n1", "n2", "n3", "n4"), frozenset(map(_node, ("n2", "n4")))
     situation = _situation(*names, in_sync=frozenset(), blobs_owed={_node("n4"): 1}, disk_low=low)
 
-    answer = judge(_add("n4"), situation).answer
+    answer = evaluate_change(_add("n4"), situation).answer
 
     assert answer.needs_person
     assert "writes are refused" in answer.step
     assert "`sos member remove n4`" in answer.step
-    alone = judge(_add("n4"), replace(situation, disk_low=low - {_node("n2")})).answer
+    alone = evaluate_change(_add("n4"), replace(situation, disk_low=low - {_node("n2")})).answer
     assert alone.needs_person
     assert "writes are refused" not in alone.step
 
@@ -89,7 +96,7 @@ def test_stuck_addition_reports_that_writes_have_stopped() -> None:
 def _newcomer(name: str, *, asks: bool = False) -> dict[str, Any]:
     """Return a learner that has the whole log."""
     member = _member(name)
-    newcomer = Newcomer(
+    newcomer = JoinCandidate(
         node=_node(name),
         address=member.address,
         blob_address=member.blob_address,
@@ -123,8 +130,8 @@ async def _nobody(_: object) -> None:
     """Refuse every connection."""
 
 
-def _proposed(change: Change, situation: Situation) -> MemberList:
-    step = judge(change, situation).step
+def _proposed(change: Change, situation: LeaderView) -> MemberList:
+    step = evaluate_change(change, situation).step
     assert isinstance(step, ProposeList), step
     return step.members
 
@@ -163,11 +170,11 @@ def test_learner_catches_up_before_promotion() -> None:
     ready = _situation("n1", "n2", "n3", **_newcomer("n4"))
     assert _proposed(_add("n4"), ready) == _list("n1", "n2", "n3", "n4")
     behind = replace(ready, match_index={_node("n4"): 35})
-    assert isinstance(judge(_add("n4"), behind).step, Wait)
+    assert isinstance(evaluate_change(_add("n4"), behind).step, Wait)
     unfed = replace(ready, learners=frozenset())
-    assert isinstance(judge(_add("n4"), unfed).step, Wait)
+    assert isinstance(evaluate_change(_add("n4"), unfed).step, Wait)
     busy = replace(ready, may_change=False)
-    assert isinstance(judge(_add("n4"), busy).step, Wait)
+    assert isinstance(evaluate_change(_add("n4"), busy).step, Wait)
 
 
 def test_pending_entry_is_not_reported_as_done() -> None:
@@ -182,7 +189,7 @@ def test_pending_entry_is_not_reported_as_done() -> None:
         "n3 is to move to h:7000": (Change(action=Action.MOVE, name="n3", address="h:7000"), three),
     }
     for told, (change, situation) in cases.items():
-        verdict = judge(change, situation)
+        verdict = evaluate_change(change, situation)
         assert isinstance(verdict.step, ProposeList)
         assert verdict.answer.step == told
 
@@ -190,11 +197,11 @@ def test_pending_entry_is_not_reported_as_done() -> None:
 def test_an_added_member_is_done_when_it_is_in_sync() -> None:
     """The command ends when the member is in sync, and a repeated command reports that."""
     situation = _situation("n1", "n2", "n3")
-    assert judge(_add("n3"), situation).answer.state is ChangeState.DONE
+    assert evaluate_change(_add("n3"), situation).answer.state is ChangeState.DONE
     lagging = replace(
         situation, in_sync=frozenset(), blobs_owed={_node("n3"): 7}, eta_s={_node("n3"): 2.0}
     )
-    answer = judge(_add("n3"), lagging).answer
+    answer = evaluate_change(_add("n3"), lagging).answer
     assert (answer.state, answer.progress, answer.eta_s) == (
         ChangeState.WORKING,
         {"blobs owed": 7},
@@ -206,12 +213,15 @@ def test_addition_reports_why_a_node_does_not_connect() -> None:
     """An unreachable node is waited for. A node of another cluster or key is refused."""
     situation = _situation("n1", "n2", "n3")
     absent = Absent(address=_member("n4").address, why="not reachable: refused", is_hopeless=False)
-    assert judge(_add("n4"), situation).answer.step == "waiting for n4 at 10.0.0.4:7000 to connect"
-    answer = judge(_add("n4"), replace(situation, absent={"n4": absent})).answer
+    assert (
+        evaluate_change(_add("n4"), situation).answer.step
+        == "waiting for n4 at 10.0.0.4:7000 to connect"
+    )
+    answer = evaluate_change(_add("n4"), replace(situation, absent={"n4": absent})).answer
     assert answer.state is ChangeState.WORKING
     assert "not reachable" in answer.step
     other = replace(absent, why="it belongs to another cluster", is_hopeless=True)
-    verdict = judge(_add("n4"), replace(situation, absent={"n4": other}))
+    verdict = evaluate_change(_add("n4"), replace(situation, absent={"n4": other}))
     assert verdict.answer.state is ChangeState.REFUSED
     assert verdict.step is None
 
@@ -230,7 +240,7 @@ def test_addition_reports_why_a_node_does_not_connect() -> None:
 )
 def test_impossible_change_is_refused(change: Change, told: str) -> None:
     """The refusal is one line, and nothing changes."""
-    verdict = judge(change, _situation("n1", "n2", "n3"))
+    verdict = evaluate_change(change, _situation("n1", "n2", "n3"))
     assert verdict.answer.state is ChangeState.REFUSED
     assert told in verdict.answer.reason
     assert verdict.step is None
@@ -243,14 +253,14 @@ def test_a_removal_marks_waits_and_removes() -> None:
         "n1", "n2", "n3", leaving="n3"
     )
     marked = _situation("n1", "n2", "n3", leaving="n3")
-    verdict = judge(_remove("n3"), marked)
+    verdict = evaluate_change(_remove("n3"), marked)
     assert isinstance(verdict.step, Wait)
     half = replace(marked, whole=frozenset({_node("n1"), _node("n3")}))
-    assert isinstance(judge(_remove("n3"), half).step, Wait)
+    assert isinstance(evaluate_change(_remove("n3"), half).step, Wait)
     whole = replace(marked, whole=frozenset({_node("n1"), _node("n2")}))
     assert _proposed(_remove("n3"), whole) == _list("n1", "n2")
     gone = _situation("n1", "n2", removals=(Removal(node=_node("n3"), leaving=True),))
-    answer = judge(_remove("n3"), gone).answer
+    answer = evaluate_change(_remove("n3"), gone).answer
     assert answer.state is ChangeState.DONE
     assert "if either fails, nothing is read or written" in answer.reason
 
@@ -259,22 +269,24 @@ def test_member_is_compared_before_leaving_if_others_miss_blobs() -> None:
     """The member may hold the only good replica of a blob that the catalog considers lost."""
     nodes = dict.fromkeys(map(_node, ("n1", "n2")), 1)
     situation = _situation("n1", "n2", "n3", blobs_owed=nodes)
-    verdict = judge(_remove("n3"), situation)
+    verdict = evaluate_change(_remove("n3"), situation)
     assert isinstance(verdict.step, Wait)
     assert "n3 is compared first" in verdict.answer.step
     compared = replace(situation, blobs_owed=nodes | {_node("n3"): 1})
-    assert isinstance(judge(_remove("n3"), compared).step, ProposeList)
+    assert isinstance(evaluate_change(_remove("n3"), compared).step, ProposeList)
     gone = replace(situation, connected=frozenset(nodes), sole_holder_blobs={_node("n3"): 0})
-    assert isinstance(judge(_remove("n3"), gone).step, ProposeList)
+    assert isinstance(evaluate_change(_remove("n3"), gone).step, ProposeList)
 
 
 def test_removal_is_refused_if_the_last_member_has_unreadable_replicas() -> None:
     """The unreadable replicas may be intact, but that is unknown."""
-    reading = _situation("n1", "n2", look=Look(read_mib=7, eta_s=3.0))
-    answer = judge(_remove("n2"), reading).answer
+    reading = _situation("n1", "n2", look=RemovalCheckState(read_mib=7, eta_s=3.0))
+    answer = evaluate_change(_remove("n2"), reading).answer
     assert (answer.progress, answer.eta_s) == ({"MiB read": 7}, 3.0)
 
-    verdict = judge(_remove("n2"), replace(reading, look=Look(trouble="no memory")))
+    verdict = evaluate_change(
+        _remove("n2"), replace(reading, look=RemovalCheckState(trouble="no memory"))
+    )
 
     assert (verdict.answer.state, verdict.step) == (ChangeState.REFUSED, None)
     assert "n1 could not read all its replicas" in verdict.answer.reason
@@ -283,9 +295,9 @@ def test_removal_is_refused_if_the_last_member_has_unreadable_replicas() -> None
 
 def test_removal_names_a_last_member_without_space_for_repairs() -> None:
     """P16: the repairs wait for an operator."""
-    look, low = Look(read_mib=7, unrepaired=3), frozenset({_node("n1")})
+    look, low = RemovalCheckState(read_mib=7, unrepaired=3), frozenset({_node("n1")})
 
-    verdict = judge(_remove("n2"), _situation("n1", "n2", look=look, disk_low=low))
+    verdict = evaluate_change(_remove("n2"), _situation("n1", "n2", look=look, disk_low=low))
 
     assert isinstance(verdict.step, Wait)
     assert verdict.answer.step.endswith("before n2 leaves, but the disk of n1 is nearly full")
@@ -294,12 +306,12 @@ def test_removal_names_a_last_member_without_space_for_repairs() -> None:
 
 def test_removal_check_also_runs_for_unreachable_and_newly_last_members() -> None:
     """A rebooting member still has its replicas, and a third member may be lost after the mark."""
-    due, whole = Look(is_due=True), frozenset({_node("n1")})
+    due, whole = RemovalCheckState(is_due=True), frozenset({_node("n1")})
     for situation, staying in (
         (_away("n3", 0, look=due), {"n1", "n2"}),
         (_situation("n1", "n3", leaving="n3", whole=whole, look=due), {"n1"}),
     ):
-        step = judge(_remove("n3"), situation).step
+        step = evaluate_change(_remove("n3"), situation).step
         assert isinstance(step, Wait)
         assert step.members_to_check == {*map(_node, staying)}
 
@@ -307,10 +319,10 @@ def test_removal_check_also_runs_for_unreachable_and_newly_last_members() -> Non
 def test_new_leader_compares_inventories_before_a_removal() -> None:
     """Before any comparison, the absence of known missing replicas proves nothing."""
     situation = _situation("n1", "n2", "n3", in_sync=frozenset())
-    assert "n3 is compared first" in judge(_remove("n3"), situation).answer.step
+    assert "n3 is compared first" in evaluate_change(_remove("n3"), situation).answer.step
     for name in ("n1", "n3"):
         compared = replace(situation, blobs_owed={_node(name): 0})
-        assert isinstance(judge(_remove("n3"), compared).step, ProposeList)
+        assert isinstance(evaluate_change(_remove("n3"), compared).step, ProposeList)
 
 
 def test_failing_replacement_does_not_block_a_leaving_member() -> None:
@@ -325,10 +337,10 @@ def test_failing_replacement_does_not_block_a_leaving_member() -> None:
 def test_sole_holder_is_not_removed_during_a_restart() -> None:
     """The member may return with its blobs, so it is not marked and the client gets advice."""
     for unknown in (_away("n3", None), _away("n3", 24)):
-        verdict = judge(_remove("n3"), unknown)
+        verdict = evaluate_change(_remove("n3"), unknown)
         assert verdict.answer.state is ChangeState.WORKING
         assert isinstance(verdict.step, Wait)
-    verdict = judge(_remove("n3"), _away("n3", 24, for_s=11.0))
+    verdict = evaluate_change(_remove("n3"), _away("n3", 24, for_s=11.0))
     assert verdict.answer.state is ChangeState.REFUSED
     assert not isinstance(verdict.step, ProposeList)
     assert verdict.answer.reason == (
@@ -337,26 +349,28 @@ def test_sole_holder_is_not_removed_during_a_restart() -> None:
         "with `--lost 24`"
     )
     # A count that stays unavailable does not block the mark, because the mark alone loses nothing.
-    assert isinstance(judge(_remove("n3"), _away("n3", None, for_s=11.0)).step, ProposeList)
+    assert isinstance(
+        evaluate_change(_remove("n3"), _away("n3", None, for_s=11.0)).step, ProposeList
+    )
 
 
 def test_unreachable_leaving_member_is_kept_for_its_blobs() -> None:
     """The removal waits for the member, or for an operator to accept the loss with --lost."""
     marked = _list("n1", "n2", "n3", leaving="n3")
     away = _away("n3", 24, for_s=30.0, members=marked)
-    assert isinstance(judge(_remove("n3"), away).step, Wait)
-    assert isinstance(judge(_remove("n3", lost=23), away).step, Wait)
+    assert isinstance(evaluate_change(_remove("n3"), away).step, Wait)
+    assert isinstance(evaluate_change(_remove("n3", lost=23), away).step, Wait)
     assert _proposed(_remove("n3", lost=24), away) == _list("n1", "n2")
     long = replace(away, unreachable_s={_node("n3"): 61.0})
-    assert judge(_remove("n3"), long).answer.state is ChangeState.REFUSED
+    assert evaluate_change(_remove("n3"), long).answer.state is ChangeState.REFUSED
     # The count is from just before the member reconnected.
     back = replace(away, connected=frozenset(map(_node, ("n1", "n2", "n3"))))
-    assert isinstance(judge(_remove("n3", lost=24), back).step, Wait)
+    assert isinstance(evaluate_change(_remove("n3", lost=24), back).step, Wait)
 
 
 def test_removal_waiting_for_its_member_blocks_other_changes() -> None:
     """No other change may start meanwhile, but the same removal with --lost proceeds at once."""
-    changes = Changes(clock=_Clock())
+    changes = PendingChange(clock=_Clock())
     away = _away("n3", 24, for_s=61.0, members=_list("n1", "n2", "n3", leaving="n3"))
     assert changes.ask(_remove("n3"), away).state is ChangeState.REFUSED
     assert "cancels it" in changes.ask(_remove("n2"), away).reason
@@ -370,14 +384,16 @@ def test_new_incarnation_of_a_leaving_member_may_have_kept_its_blobs() -> None:
     newcomer = replace(_newcomer("n3")["newcomers"][_node("n3")], node=NodeId(f"n3@{7:016x}"))
     marked = _list("n1", "n2", "n3", leaving="n3")
     away = _away("n3", 5, for_s=61.0, members=marked, newcomers={newcomer.node: newcomer})
-    assert "`sos member add n3=10.0.0.3:7000`" in judge(_remove("n3"), away).answer.reason
+    assert "`sos member add n3=10.0.0.3:7000`" in evaluate_change(_remove("n3"), away).answer.reason
 
 
 def test_addition_reports_blobs_without_a_good_replica() -> None:
     """The member is in sync without the blobs that are corrupt everywhere, and the response says
     so.
     """
-    answer = judge(_add("n3"), _situation("n1", "n2", "n3", blobs_lost={_node("n3"): 2})).answer
+    answer = evaluate_change(
+        _add("n3"), _situation("n1", "n2", "n3", blobs_lost={_node("n3"): 2})
+    ).answer
     assert answer.state is ChangeState.DONE
     assert "2 blobs that no member has a good copy of: `sos scrub` lists them" in answer.reason
 
@@ -388,13 +404,13 @@ def test_addition_completes_while_another_member_is_lost() -> None:
     """
     owed = {"unreachable_blobs": 24, "blobs_owed": {_node("n3"): 24}, "in_sync": frozenset()}
     gone = _away("n2", 24, for_s=61.0, **owed)
-    answer = judge(_add("n3"), gone).answer
+    answer = evaluate_change(_add("n3"), gone).answer
     assert answer.state is ChangeState.DONE
     assert answer.reason.endswith("it lacks 24 blobs until n2 can be reached")
-    restarts = judge(_add("n3"), replace(gone, unreachable_s={_node("n2"): 30.0})).answer
+    restarts = evaluate_change(_add("n3"), replace(gone, unreachable_s={_node("n2"): 30.0})).answer
     assert (restarts.state, restarts.step) == (ChangeState.WORKING, answer.reason)
     behind = replace(gone, blobs_owed={_node("n3"): 25})
-    assert judge(_add("n3"), behind).answer.state is ChangeState.WORKING
+    assert evaluate_change(_add("n3"), behind).answer.state is ChangeState.WORKING
 
 
 @pytest.mark.parametrize("was_leaving", [False, True])
@@ -404,12 +420,12 @@ def test_earlier_removal_of_the_name_does_not_complete_a_new_one(was_leaving: bo
     """
     earlier = (Removal(node=NodeId(f"n3@{1:016x}"), leaving=was_leaving),)
     between = _situation("n1", "n2", removals=earlier, may_change=False)
-    assert judge(_remove("n3"), between).answer.state is ChangeState.WORKING
+    assert evaluate_change(_remove("n3"), between).answer.state is ChangeState.WORKING
 
 
 def test_just_removed_member_is_not_reported_as_unknown() -> None:
     """A list takes effect just before it is applied. A request in between must not be refused."""
-    changes = Changes(clock=_Clock())
+    changes = PendingChange(clock=_Clock())
     assert changes.ask(_remove("n3"), _situation("n1", "n2", "n3")).state is ChangeState.WORKING
     between = _situation("n1", "n2", may_change=False)
     assert changes.ask(_remove("n3"), between).state is ChangeState.WORKING
@@ -424,10 +440,10 @@ def test_wiped_member_is_removed_after_it_rejoins() -> None:
     lost = (Removal(node=NodeId(f"n3@{1:016x}"), leaving=False),)
     between = _situation("n1", "n2", removals=lost, **_newcomer("n3"))
     for change in (_remove("n3"), _replace("n3", "n2")):
-        verdict = judge(change, between)
+        verdict = evaluate_change(change, between)
         assert verdict.answer.state is ChangeState.WORKING
         assert "removed after that" in verdict.answer.step
-    away = judge(_remove("n3"), _situation("n1", "n2", removals=lost)).answer
+    away = evaluate_change(_remove("n3"), _situation("n1", "n2", removals=lost)).answer
     assert away.state is ChangeState.DONE
     assert "started again it comes back" in away.reason
 
@@ -446,15 +462,15 @@ def test_lost_member_is_removed_once_its_replacement_votes() -> None:
     assert [member.name for member in marked.members if member.leaving] == ["n3"]
     assert _proposed(change, replace(situation, members=marked)) == _list("n1", "n2", "n4")
     restarting = replace(situation, unreachable_s={_node("n3"): 10.0})
-    assert judge(change, restarting).step is None
+    assert evaluate_change(change, restarting).step is None
     holds_some = replace(situation, sole_holder_blobs={_node("n3"): 16})
-    verdict = judge(change, holds_some)
+    verdict = evaluate_change(change, holds_some)
     assert (verdict.answer.state, type(verdict.step)) == (ChangeState.REFUSED, Wait)
     given_up = _proposed(
         _replace("n3", "n4", lost=16), replace(restarting, sole_holder_blobs={_node("n3"): 16})
     )
     assert given_up == marked
-    copying = judge(
+    copying = evaluate_change(
         change,
         _situation("n1", "n2", "n4", removals=(Removal(node=_node("n3"), leaving=True),), **now),
     )
@@ -468,13 +484,13 @@ def test_removal_waits_for_a_rebuilding_member() -> None:
     lost = (Removal(node=NodeId(f"n2@{1:016x}"), leaving=False),)
     rebuilding = _situation("n1", "n3", removals=lost, **_newcomer("n2"))
 
-    verdict = judge(_remove("n3"), rebuilding)
+    verdict = evaluate_change(_remove("n3"), rebuilding)
     assert verdict.answer.state is ChangeState.WORKING
     assert "n2 lost its disk" in verdict.answer.step
     assert isinstance(verdict.step, Wait)
 
     healed = _situation("n1", "n2", "n3", removals=lost)
-    assert isinstance(judge(_remove("n3"), healed).step, ProposeList)
+    assert isinstance(evaluate_change(_remove("n3"), healed).step, ProposeList)
 
 
 def test_leaving_member_does_not_wait_for_its_own_rebuild() -> None:
@@ -499,12 +515,12 @@ def test_change_reports_a_full_disk_on_the_new_member(
     old, new = frozenset(map(_node, ("n1", "n2", "n3"))), frozenset({_node("n4")})
     copying = _situation("n1", "n2", "n3", "n4", in_sync=old, blobs_owed=owed)
 
-    low = judge(change, replace(copying, disk_low=new)).answer
-    full = judge(change, replace(copying, disk_low=new, disk_full=new)).answer
+    low = evaluate_change(change, replace(copying, disk_low=new)).answer
+    full = evaluate_change(change, replace(copying, disk_low=new, disk_full=new)).answer
 
     assert low.step.endswith(", but the disk of n4 is nearly full")
     assert full.step.endswith(", but the disk of n4 is full")
-    assert "disk" not in judge(change, replace(copying, disk_low=old)).answer.step
+    assert "disk" not in evaluate_change(change, replace(copying, disk_low=old)).answer.step
 
 
 def test_rebuilding_member_is_promoted_despite_a_low_disk() -> None:
@@ -512,8 +528,10 @@ def test_rebuilding_member_is_promoted_despite_a_low_disk() -> None:
     lost = (Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),)
     low = frozenset(map(_node, ("n1", "n4")))
     situation = _situation("n1", "n2", "n3", disk_low=low, **_newcomer("n4"))
-    assert isinstance(judge(_add("n4"), situation).step, Wait)
-    assert isinstance(judge(_add("n4"), replace(situation, removals=lost)).step, ProposeList)
+    assert isinstance(evaluate_change(_add("n4"), situation).step, Wait)
+    assert isinstance(
+        evaluate_change(_add("n4"), replace(situation, removals=lost)).step, ProposeList
+    )
 
 
 def test_second_member_always_needs_a_reachable_blob_port() -> None:
@@ -522,9 +540,11 @@ def test_second_member_always_needs_a_reachable_blob_port() -> None:
     """
     lost = (Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),)
     situation = _situation("n1", removals=lost, **_newcomer("n4"))
-    assert isinstance(judge(_add("n4"), situation).step, ProposeList)
+    assert isinstance(evaluate_change(_add("n4"), situation).step, ProposeList)
     unreached = dict.fromkeys(situation.newcomers, "no answer")
-    assert isinstance(judge(_add("n4"), replace(situation, unreached=unreached)).step, Wait)
+    assert isinstance(
+        evaluate_change(_add("n4"), replace(situation, unreached=unreached)).step, Wait
+    )
 
 
 def test_second_member_always_needs_disk_space() -> None:
@@ -535,7 +555,7 @@ def test_second_member_always_needs_disk_space() -> None:
     lost = (Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),)
     low = frozenset({_node("n4")})
     situation = _situation("n1", removals=lost, disk_low=low, **_newcomer("n4"))
-    step = judge(_add("n4"), situation).step
+    step = evaluate_change(_add("n4"), situation).step
     assert isinstance(step, Wait)
     assert "the disk of n4 is nearly full" in step.reason
 
@@ -544,26 +564,26 @@ def test_leader_transfers_leadership_before_its_removal() -> None:
     """PySyncObj always counts the leader towards the majority, even after its removal."""
     match = {_node("n1"): 5, _node("n2"): 99}
     situation = _situation("n1", "n2", "n3", leader="n3", match_index=match)
-    assert isinstance(judge(_remove("n3"), situation).step, HandOver)
+    assert isinstance(evaluate_change(_remove("n3"), situation).step, TransferLeadership)
     marked = replace(situation, members=_list("n1", "n2", "n3", leaving="n3"))
-    assert isinstance(judge(_remove("n3"), marked).step, HandOver)
+    assert isinstance(evaluate_change(_remove("n3"), marked).step, TransferLeadership)
     # Writes would be blocked until another member has the log.
     behind = replace(situation, commit_index=5000)
-    assert isinstance(judge(_remove("n3"), behind).step, Wait)
+    assert isinstance(evaluate_change(_remove("n3"), behind).step, Wait)
 
 
 def test_a_removal_leaves_a_working_majority() -> None:
     """A removal that would lose the majority is refused with the names. A marked member waits."""
     away = frozenset({_node("n1"), _node("n3")})
-    verdict = judge(_remove("n3"), _situation("n1", "n2", "n3", connected=away))
+    verdict = evaluate_change(_remove("n3"), _situation("n1", "n2", "n3", connected=away))
     assert verdict.answer.state is ChangeState.REFUSED
     assert "n2 cannot be reached" in verdict.answer.reason
     marked = _situation("n1", "n2", "n3", connected=away, leaving="n3")
-    verdict = judge(_remove("n3"), marked)
+    verdict = evaluate_change(_remove("n3"), marked)
     assert (verdict.answer.state, verdict.step) == (ChangeState.WORKING, None)
     unreachable = _away("n3", 0)
-    assert isinstance(judge(_remove("n3"), unreachable).step, ProposeList)
-    assert judge(_remove("n1"), _situation("n1")).answer.state is ChangeState.REFUSED
+    assert isinstance(evaluate_change(_remove("n3"), unreachable).step, ProposeList)
+    assert evaluate_change(_remove("n1"), _situation("n1")).answer.state is ChangeState.REFUSED
 
 
 @pytest.mark.parametrize(
@@ -583,8 +603,8 @@ def test_removal_does_not_advance_the_cluster_time(hours: tuple[int, ...], goes:
     situation = _situation(*clocks, clocks_ms={_node(name): ms for name, ms in clocks.items()})
     marked = replace(situation, members=_list(*clocks, leaving=last), whole=situation.connected)
 
-    assert (judge(_remove(last), situation).answer.state is ChangeState.WORKING) is goes
-    assert isinstance(judge(_remove(last), marked).step, ProposeList) is goes
+    assert (evaluate_change(_remove(last), situation).answer.state is ChangeState.WORKING) is goes
+    assert isinstance(evaluate_change(_remove(last), marked).step, ProposeList) is goes
 
 
 def test_a_refusal_names_the_clocks_that_differ() -> None:
@@ -594,7 +614,7 @@ def test_a_refusal_names_the_clocks_that_differ() -> None:
         "n1", "n2", "n3", "n4", connected=frozenset(clocks_ms), clocks_ms=clocks_ms
     )
 
-    reason = judge(_remove("n3"), situation).answer.reason
+    reason = evaluate_change(_remove("n3"), situation).answer.reason
 
     assert "of n1, n2 is more than 15 minutes ahead of that of n4: without n3," in reason
 
@@ -608,9 +628,9 @@ def test_replace_adds_before_it_removes() -> None:
     second = _situation("n1", "n2", "n3", "n4")
     assert _proposed(change, second) == _list("n1", "n2", "n3", "n4", leaving="n3")
     unready = replace(second, in_sync=frozenset())
-    assert judge(change, unready).step is None
+    assert evaluate_change(change, unready).step is None
     over = _situation("n1", "n2", "n4", removals=(Removal(node=_node("n3"), leaving=True),))
-    assert judge(change, over).answer.state is ChangeState.DONE
+    assert evaluate_change(change, over).answer.state is ChangeState.DONE
 
 
 def test_replacement_with_a_wrong_address_removes_no_member() -> None:
@@ -619,7 +639,7 @@ def test_replacement_with_a_wrong_address_removes_no_member() -> None:
     now: dict[str, Any] = {"connected": here, "unreachable_s": {_node("n3"): 61.0}}
     change = replace(_replace("n3", "n4"), address="10.0.0.44:7000")
 
-    verdict = judge(change, _situation("n1", "n2", "n3", "n4", **now))
+    verdict = evaluate_change(change, _situation("n1", "n2", "n3", "n4", **now))
 
     assert (verdict.answer.state, verdict.step) == (ChangeState.REFUSED, None)
 
@@ -629,7 +649,9 @@ def test_unlisted_wiped_member_can_be_replaced() -> None:
     lost = (Removal(node=_node("n3"), leaving=False),)
     between = _situation("n1", "n2", removals=lost, **_newcomer("n4"))
     assert _proposed(_replace("n3", "n4"), between) == _list("n1", "n2", "n4")
-    answer = judge(_replace("n3", "n4"), _situation("n1", "n2", "n4", removals=lost)).answer
+    answer = evaluate_change(
+        _replace("n3", "n4"), _situation("n1", "n2", "n4", removals=lost)
+    ).answer
     assert answer.state is ChangeState.DONE
     assert "n3 lost its disk, and started again it comes back" in answer.reason
 
@@ -641,16 +663,16 @@ def test_move_of_an_unlisted_wiped_member_uses_its_announced_address() -> None:
     lost = (Removal(node=_node("n3"), leaving=False),)
     there = Change(action=Action.MOVE, name="n3", address=_member("n3").address)
     rebuilding = _situation("n1", "n2", removals=lost, newcomers=_newcomer("n3")["newcomers"])
-    assert judge(there, rebuilding).answer.state is ChangeState.DONE
+    assert evaluate_change(there, rebuilding).answer.state is ChangeState.DONE
     unapplied = replace(rebuilding, removals=(), may_change=False)
-    assert judge(there, unapplied).answer.state is ChangeState.WORKING
+    assert evaluate_change(there, unapplied).answer.state is ChangeState.WORKING
 
     for situation in (rebuilding, replace(rebuilding, newcomers={})):
-        verdict = judge(replace(there, address="10.0.0.9:7000"), situation)
+        verdict = evaluate_change(replace(there, address="10.0.0.9:7000"), situation)
         assert (verdict.answer.state, verdict.step) == (ChangeState.REFUSED, None)
         assert "lost its disk" in verdict.answer.reason
         assert "start it with --listen 10.0.0.9:7000" in verdict.answer.reason
-    taken = judge(replace(there, address=_member("n1").address), rebuilding).answer
+    taken = evaluate_change(replace(there, address=_member("n1").address), rebuilding).answer
     assert "is the address of n1" in taken.reason
 
 
@@ -660,8 +682,10 @@ def test_running_empty_node_is_not_reported_as_stopped() -> None:
     empty = replace(newcomer, node=NodeId(f"n3@{7:016x}"))
     rebuilding = _away("n3", 0, newcomers={empty.node: empty})
 
-    added = judge(Change(action=Action.ADD, name="n3", address=empty.address), rebuilding)
-    moved_there = judge(Change(action=Action.MOVE, name="n3", address=empty.address), rebuilding)
+    added = evaluate_change(Change(action=Action.ADD, name="n3", address=empty.address), rebuilding)
+    moved_there = evaluate_change(
+        Change(action=Action.MOVE, name="n3", address=empty.address), rebuilding
+    )
 
     assert added.answer.step.startswith("n3 came back without its data")
     assert added.step is None
@@ -675,34 +699,34 @@ def test_candidates_and_removed_members_are_not_reported_as_unknown() -> None:
     situation = _situation("n1", "n2", "n3", removals=gone, **_newcomer("n4"))
     move = Change(action=Action.MOVE, name="n4", address="10.0.0.9:7000")
     for change in (move, _remove("n4"), _replace("n4", "n9")):
-        answer = judge(change, situation).answer
+        answer = evaluate_change(change, situation).answer
         assert answer.state is ChangeState.REFUSED
         assert "n4 at 10.0.0.4:7000 only waits to be admitted" in answer.reason
     for change in (replace(move, name="n5"), _replace("n5", "n9")):
-        assert "n5 was removed" in judge(change, situation).answer.reason
+        assert "n5 was removed" in evaluate_change(change, situation).answer.reason
 
 
 def test_replacement_at_the_old_address_is_refused_with_alternatives() -> None:
     """Two members can never share an address, so the refusal offers both alternatives."""
     change = replace(_replace("n3", "n4"), address=_member("n3").address)
-    answer = judge(change, _away("n3", 0, for_s=61.0)).answer
+    answer = evaluate_change(change, _away("n3", 0, for_s=61.0)).answer
     assert answer.state is ChangeState.REFUSED
     assert "`sos member remove n3` first, then `sos member add n4=10.0.0.3:7000`" in answer.reason
     assert "start the new node as n3 with an empty directory" in answer.reason
 
 
-def test_a_replacement_says_how_many_members_it_leaves() -> None:
+def test_replacement_reports_the_resulting_member_count() -> None:
     """A member that joined long ago may be taken for the replacement, and then the cluster
     shrinks.
     """
     since = {_node("n1"): 1, _node("n2"): 20, _node("n3"): 30}
     grown = _situation("n1", "n2", "n3", leader="n2", since_index=since)
-    answer = judge(_replace("n1", "n3"), grown).answer
+    answer = evaluate_change(_replace("n1", "n3"), grown).answer
     assert answer.step.startswith(
         "n3 is a member; without n1 there will be 2 members: n1 is to be marked"
     )
     gone = (Removal(node=_node("n1"), leaving=True),)
-    answer = judge(_replace("n1", "n3"), _situation("n2", "n3", removals=gone)).answer
+    answer = evaluate_change(_replace("n1", "n3"), _situation("n2", "n3", removals=gone)).answer
     assert answer.reason == "n3 at 10.0.0.3:7000 is a member, n1 is none: 2 members"
 
 
@@ -712,7 +736,9 @@ def test_replacement_subtracts_a_rebuilding_member_only_once() -> None:
     """
     lost = (Removal(node=_node("n3"), leaving=False),)
     rebuilding = _situation("n1", "n2", "n4", removals=lost, newcomers=_newcomer("n3")["newcomers"])
-    assert "there will be 3 members" in judge(_replace("n3", "n4"), rebuilding).answer.step
+    assert (
+        "there will be 3 members" in evaluate_change(_replace("n3", "n4"), rebuilding).answer.step
+    )
 
 
 def test_a_replacement_waits_for_a_new_member_that_lost_its_disk() -> None:
@@ -725,9 +751,9 @@ def test_a_replacement_waits_for_a_new_member_that_lost_its_disk() -> None:
     )
     rebuilding = _situation("n1", "n2", removals=removals, **_newcomer("n4"))
     assert _proposed(_replace("n3", "n4"), rebuilding) == _list("n1", "n2", "n4")
-    down = judge(_replace("n3", "n4"), _situation("n1", "n2", removals=removals)).answer
+    down = evaluate_change(_replace("n3", "n4"), _situation("n1", "n2", removals=removals)).answer
     assert (down.needs_person, "waiting for n4" in down.step) == (True, True)
-    assert judge(_replace("n9", "n4"), rebuilding).answer.state is ChangeState.REFUSED
+    assert evaluate_change(_replace("n9", "n4"), rebuilding).answer.state is ChangeState.REFUSED
 
 
 def test_a_replacement_is_not_refused_before_a_lost_disk_is_in_the_catalog() -> None:
@@ -737,33 +763,33 @@ def test_a_replacement_is_not_refused_before_a_lost_disk_is_in_the_catalog() -> 
         between = _situation(
             "n1", "n2", removals=removals, may_change=False, **_newcomer(rebuilding)
         )
-        assert judge(_replace("n3", "n4"), between).answer.state is ChangeState.WORKING
+        assert evaluate_change(_replace("n3", "n4"), between).answer.state is ChangeState.WORKING
 
 
 def test_replacement_of_an_unknown_name_is_refused() -> None:
     """A mistyped name must not be reported as done while the intended member stays."""
     situation = _situation("n1", "n2", "n3", "n4")
-    answer = judge(_replace("n33", "n4"), situation).answer
+    answer = evaluate_change(_replace("n33", "n4"), situation).answer
     assert answer.state is ChangeState.REFUSED
     assert "unknown member n33; members are n1, n2, n3, n4" in answer.reason
     gone = (Removal(node=_node("n33"), leaving=True),)
-    done = judge(_replace("n33", "n4"), replace(situation, removals=gone)).answer
+    done = evaluate_change(_replace("n33", "n4"), replace(situation, removals=gone)).answer
     assert done.state is ChangeState.DONE
 
 
-def test_an_old_member_replaces_nobody() -> None:
+def test_older_member_is_refused_as_a_replacement() -> None:
     """A mistyped name would shrink the cluster from three to two. A real replacement joined
     later.
     """
     since = {_node("n1"): 1, _node("n2"): 1, _node("n3"): 1, _node("n4"): 90}
     situation = _situation("n1", "n2", "n3", "n4", since_index=since)
-    verdict = judge(_replace("n3", "n2"), situation)
+    verdict = evaluate_change(_replace("n3", "n2"), situation)
     assert (verdict.answer.state, verdict.step) == (ChangeState.REFUSED, None)
     assert "n2 is not a new member" in verdict.answer.reason
     assert "`sos member remove n3`" in verdict.answer.reason
-    assert isinstance(judge(_replace("n3", "n4"), situation).step, ProposeList)
+    assert isinstance(evaluate_change(_replace("n3", "n4"), situation).step, ProposeList)
     marked = replace(situation, members=_list("n1", "n2", "n3", "n4", leaving="n3"))
-    assert judge(_replace("n3", "n2"), marked).answer.state is ChangeState.WORKING
+    assert evaluate_change(_replace("n3", "n2"), marked).answer.state is ChangeState.WORKING
 
 
 def test_older_member_cannot_replace_a_rebuilt_member() -> None:
@@ -775,8 +801,8 @@ def test_older_member_cannot_replace_a_rebuilt_member() -> None:
     three = _situation("n1", "n2", "n3", since_index=since, removals=lost)
     four = _situation("n1", "n2", "n3", "n4", since_index=since, removals=lost)
     for situation in (three, four):
-        assert judge(_replace("n3", "n2"), situation).answer.state is ChangeState.REFUSED
-    assert isinstance(judge(_replace("n3", "n4"), four).step, ProposeList)
+        assert evaluate_change(_replace("n3", "n2"), situation).answer.state is ChangeState.REFUSED
+    assert isinstance(evaluate_change(_replace("n3", "n4"), four).step, ProposeList)
 
 
 def test_move_updates_the_blob_and_s3_addresses() -> None:
@@ -791,7 +817,7 @@ def test_move_updates_the_blob_and_s3_addresses() -> None:
     situation = _situation("n1", "n2", "n3")
     assert _proposed(change, situation) == situation.members.with_member(now)
     after = replace(situation, members=situation.members.with_member(now))
-    assert judge(change, after).answer.state is ChangeState.DONE
+    assert evaluate_change(change, after).answer.state is ChangeState.DONE
 
 
 # --- One change at a time -------------------------------------------------------------------------
@@ -811,7 +837,7 @@ def test_one_change_at_a_time() -> None:
     expires.
     """
     clock = _Clock()
-    changes = Changes(clock=clock)
+    changes = PendingChange(clock=clock)
     situation = _situation("n1", "n2", "n3", **_newcomer("n4") | {"match_index": {}})
     assert changes.ask(_add("n4"), situation).state is ChangeState.WORKING
     clock.now = 14.0
@@ -825,7 +851,7 @@ def test_one_change_at_a_time() -> None:
 def test_mistyped_address_does_not_block_the_corrected_request() -> None:
     """The mistyped request blocks the corrected one only while its command is still running."""
     clock = _Clock()
-    changes = Changes(clock=clock)
+    changes = PendingChange(clock=clock)
     situation = _situation("n1", "n2", "n3")
     assert changes.ask(replace(_add("n4"), address="10.0.0.44:7000"), situation).needs_person
     assert "it expires 2 s after" in changes.ask(_add("n4"), situation).reason
@@ -848,13 +874,13 @@ def test_steps_that_need_an_operator_are_flagged(
     change: Change, more: dict[str, Any], needs_person: bool
 ) -> None:
     """A closed blob port, an old release or an absent node would make the command wait forever."""
-    answer = judge(change, _situation("n1", "n2", "n3", **_newcomer("n4") | more)).answer
+    answer = evaluate_change(change, _situation("n1", "n2", "n3", **_newcomer("n4") | more)).answer
     assert (answer.state, answer.needs_person) == (ChangeState.WORKING, needs_person)
 
 
 def test_repeated_change_is_reported_as_already_done() -> None:
     """The client that drove the change gets DONE, and a later repetition gets ALREADY."""
-    changes = Changes(clock=_Clock())
+    changes = PendingChange(clock=_Clock())
     lagging = _situation("n1", "n2", "n3", in_sync=frozenset())
     assert changes.ask(_add("n3"), lagging).state is ChangeState.WORKING
     situation = _situation("n1", "n2", "n3")
@@ -868,16 +894,19 @@ def test_move_does_not_advise_starting_a_running_member() -> None:
     move = Change(action=Action.MOVE, name="n3", address=_member("n3").address)
     says = replace(_newcomer("n3")["newcomers"][_node("n3")], address="10.0.9.3:7000")
     elsewhere = _situation("n1", "n2", "n3", relocated={says.node: says})
-    assert judge(move, _situation("n1", "n2", "n3")).answer.reason == "n3 is at 10.0.0.3:7000"
-    assert "start it with --listen" in judge(move, _away("n3", 0)).answer.reason
-    assert "start it with --listen" in judge(move, elsewhere).answer.reason
+    assert (
+        evaluate_change(move, _situation("n1", "n2", "n3")).answer.reason
+        == "n3 is at 10.0.0.3:7000"
+    )
+    assert "start it with --listen" in evaluate_change(move, _away("n3", 0)).answer.reason
+    assert "start it with --listen" in evaluate_change(move, elsewhere).answer.reason
 
 
 def test_finished_change_does_not_block_the_next() -> None:
     """The removed node may have sent the final response, so the client never asks the leader
     again.
     """
-    changes = Changes(clock=_Clock())
+    changes = PendingChange(clock=_Clock())
     assert changes.ask(_remove("n3"), _situation("n1", "n2", "n3")).state is ChangeState.WORKING
     gone = _situation("n1", "n2", removals=(Removal(node=_node("n3"), leaving=True),))
     assert changes.ask(_remove("n2"), gone).state is ChangeState.WORKING
@@ -885,7 +914,7 @@ def test_finished_change_does_not_block_the_next() -> None:
 
 def test_finished_removal_does_not_affect_a_new_member_of_that_name() -> None:
     """After Ctrl-C, no client collects the result. A new n3 must still be able to join and stay."""
-    changes = Changes(clock=_Clock())
+    changes = PendingChange(clock=_Clock())
     assert changes.ask(_remove("n3"), _situation("n1", "n2", "n3")).state is ChangeState.WORKING
     removals = (Removal(node=NodeId(f"n3@{1:016x}"), leaving=True),)
     assert changes.next_step(_situation("n1", "n2", removals=removals)) is None
@@ -921,11 +950,11 @@ def test_removed_node_reports_its_removal_to_a_waiting_client(
 
     requests = ChangeRequests(
         Follower(),
-        Changes(clock=_Clock()),
+        PendingChange(clock=_Clock()),
         barrier=lambda _: None,
         situation=lambda: _situation("n1", "n2", "n3"),
         running=_list,
-        who_answers=_nobody,
+        probe_identity=_nobody,
         removed=lambda: removed[0] if removed else None,
     )
 
@@ -942,7 +971,7 @@ def test_removed_node_reports_its_removal_to_a_waiting_client(
 @pytest.mark.parametrize(
     ("host", "state"), [("nosuchhost.invalid", "refused"), ("host2", "unknown")]
 )
-def test_nobody_moves_to_a_host_without_an_address(
+def test_move_to_an_unresolvable_host_is_refused(
     host: str, state: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A move to a mistyped host would make the member unreachable after the next restart."""
@@ -963,7 +992,7 @@ def test_nobody_moves_to_a_host_without_an_address(
 def test_a_member_moves_to_loopback_only_once_it_runs_there() -> None:
     """A leader on a wildcard address can reach itself at 127.0.0.1, but no other machine can."""
     move = Change(action=Action.MOVE, name="n1", address="127.0.0.1:7000")
-    answer = judge(move, _situation("n1", "n2", "n3")).answer
+    answer = evaluate_change(move, _situation("n1", "n2", "n3")).answer
     assert answer.state is ChangeState.REFUSED
     assert "only its own machine reaches" in answer.reason
     says = replace(_newcomer("n1")["newcomers"][_node("n1")], address=move.address)
@@ -984,11 +1013,11 @@ def _requests_without_leader() -> ChangeRequests:
 
     return ChangeRequests(
         Alone(),
-        Changes(clock=_Clock()),
+        PendingChange(clock=_Clock()),
         barrier=lambda _: None,
         situation=lambda: _situation("n1", "n2", "n3"),
         running=_list,
-        who_answers=_nobody,
+        probe_identity=_nobody,
         removed=lambda: None,
     )
 
@@ -996,7 +1025,7 @@ def _requests_without_leader() -> ChangeRequests:
 def test_marked_removal_continues_without_its_client() -> None:
     """The next leader continues the removal without the client, and `add` can cancel it."""
     clock = _Clock()
-    changes = Changes(clock=clock)
+    changes = PendingChange(clock=clock)
     marked = _situation("n1", "n2", "n3", leaving="n3", whole=frozenset({_node("n1"), _node("n2")}))
     step = changes.next_step(marked)
     assert isinstance(step, ProposeList)
@@ -1013,9 +1042,12 @@ def test_marked_removal_continues_without_its_client() -> None:
 def test_no_removal_begins_after_its_command_was_interrupted(change: Change) -> None:
     """P16: the member stays even if the awaited condition arrives seconds after Ctrl-C."""
     clock = _Clock()
-    changes = Changes(clock=clock)
+    changes = PendingChange(clock=clock)
     ready = _situation("n1", "n2", "n3", "n4")
-    assert changes.ask(change, replace(ready, look=Look(is_due=True))).state is ChangeState.WORKING
+    assert (
+        changes.ask(change, replace(ready, look=RemovalCheckState(is_due=True))).state
+        is ChangeState.WORKING
+    )
 
     clock.now = 3.0
 
@@ -1027,7 +1059,7 @@ def test_no_removal_begins_after_its_command_was_interrupted(change: Change) -> 
 def test_awaited_removal_cannot_be_cancelled() -> None:
     """While one client waits for the removal, a cancellation by another is refused."""
     clock = _Clock()
-    changes = Changes(clock=clock)
+    changes = PendingChange(clock=clock)
     marked = _situation("n1", "n2", "n3", leaving="n3")
     assert changes.ask(_remove("n3"), marked).state is ChangeState.WORKING
     assert changes.ask(_add("n3"), marked).state is ChangeState.REFUSED
@@ -1038,7 +1070,7 @@ def test_awaited_removal_cannot_be_cancelled() -> None:
 def test_list_adopts_the_ports_that_a_member_announces() -> None:
     """After a move, blobs and requests must reach the member where it listens."""
     member = _member("n2")
-    says = Newcomer(
+    says = JoinCandidate(
         node=_node("n2"),
         address=member.address,
         blob_address="10.0.0.2:7777",
@@ -1047,7 +1079,7 @@ def test_list_adopts_the_ports_that_a_member_announces() -> None:
         version="1",
     )
     situation = _situation("n1", "n2", "n3", relocated={_node("n2"): says})
-    step = Changes(clock=_Clock()).next_step(situation)
+    step = PendingChange(clock=_Clock()).next_step(situation)
     assert isinstance(step, ProposeList)
     assert step.members == situation.members.with_member(
         replace(member, blob_address="10.0.0.2:7777")
@@ -1081,12 +1113,12 @@ def test_advice_for_a_relocated_leaving_member_works() -> None:
     says = replace(_newcomer("n3")["newcomers"][_node("n3")], address="10.0.9.3:7000")
     situation = _situation("n1", "n2", "n3", leaving="n3", relocated={_node("n3"): says})
     (warning,) = misplaced(situation)
-    refusal = judge(replace(_add("n3"), address=says.address), situation).answer.reason
+    refusal = evaluate_change(replace(_add("n3"), address=says.address), situation).answer.reason
     advice = "`sos member add n3=10.0.0.3:7000`, then `sos member move n3 10.0.9.3:7000`"
     assert advice in warning
     assert advice in refusal
 
-    changes = Changes(clock=_Clock())
+    changes = PendingChange(clock=_Clock())
     for change in (_add("n3"), Change(action=Action.MOVE, name="n3", address=says.address)):
         assert changes.ask(change, situation).state is ChangeState.WORKING
         step = changes.next_step(situation)
@@ -1100,13 +1132,13 @@ def test_only_member_updates_its_own_address() -> None:
     member = _member("n1")
     says = replace(_newcomer("n1")["newcomers"][_node("n1")], address="10.0.9.1:7000")
     situation = _situation("n1", relocated={_node("n1"): says})
-    changes = Changes(clock=_Clock())
+    changes = PendingChange(clock=_Clock())
     assert changes.ask(_add("n2"), situation).state is ChangeState.WORKING
     step = changes.next_step(situation)
     assert isinstance(step, ProposeList)
     assert step.members.members == (replace(member, address="10.0.9.1:7000"),)
     group = _situation("n1", "n2", relocated={_node("n1"): says})
-    assert Changes(clock=_Clock()).next_step(group) is None
+    assert PendingChange(clock=_Clock()).next_step(group) is None
 
 
 # --- Blobs of a leaving member --------------------------------------------------------------------
@@ -1136,8 +1168,8 @@ class _FakeView:
     def __init__(self, holders: dict[BlobId, tuple[NodeId, ...]]) -> None:
         self._holders = holders
 
-    def owed(self, node: NodeId, after: bytes = b"", limit: int = 1000) -> list[OwedBlob]:
-        rows = [OwedBlob(blob=blob, size_bytes=1) for blob in sorted(self._holders)]
+    def owed(self, node: NodeId, after: bytes = b"", limit: int = 1000) -> list[MissingReplica]:
+        rows = [MissingReplica(blob=blob, size_bytes=1) for blob in sorted(self._holders)]
         return rows[:limit]
 
     def holders(self, blob: BlobId) -> tuple[NodeId, ...]:

@@ -7,10 +7,10 @@ from typing import cast
 from sos.base.clock import ManualClock
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import BlobId, NodeId
-from sos.catalog.schema.results import OwedBlob
+from sos.catalog.schema.results import MissingReplica
 from sos.catalog.store.views import View
-from sos.cluster.membership.decommission import TooFew, holds_all_before, owes_only_lost
-from sos.raft.members import Member, MemberList
+from sos.cluster.membership.decommission import ShortfallCache, holds_all_before, misses_only_lost
+from sos.raft.member_list import MemberList, RaftMember
 
 NODE = NodeId("n2@0000000000000002")
 OTHER = NodeId("n3@0000000000000003")
@@ -28,10 +28,10 @@ class FakeView:
     def __init__(self, owed: dict[BlobId, frozenset[NodeId]]) -> None:
         self._owed = owed
 
-    def owed(self, node: NodeId, after: bytes = b"", limit: int = 1000) -> list[OwedBlob]:
+    def owed(self, node: NodeId, after: bytes = b"", limit: int = 1000) -> list[MissingReplica]:
         assert node == NODE
         ids = sorted(blob for blob in self._owed if blob > after)
-        return [OwedBlob(blob=blob, size_bytes=1) for blob in ids[:limit]]
+        return [MissingReplica(blob=blob, size_bytes=1) for blob in ids[:limit]]
 
     def holders(self, blob: BlobId) -> frozenset[NodeId]:
         return self._owed[blob]
@@ -56,7 +56,7 @@ def test_lost_blobs_are_distinguished_from_missing_replicas() -> None:
     def is_lost(owed: dict[BlobId, frozenset[NodeId]], counted: int | None = None) -> bool:
         others = frozenset({OTHER})
         view = cast(View, FakeView(owed))
-        return owes_only_lost(view, NODE, len(owed), others=others, lost=counted)
+        return misses_only_lost(view, NODE, len(owed), others=others, lost=counted)
 
     assert not is_lost({})
     few = {_blob(5, number): frozenset[NodeId]() for number in range(255)}
@@ -81,9 +81,11 @@ def test_lost_blobs_never_block_a_removal() -> None:
 
 def test_only_negative_scan_results_are_cached() -> None:
     """Scanning many lost blobs is slow, and blocks the event loop that sends heartbeats."""
-    rows = (Member(node=one, address="", blob_address="", s3_address="") for one in (NODE, OTHER))
+    rows = (
+        RaftMember(node=one, address="", blob_address="", s3_address="") for one in (NODE, OTHER)
+    )
     rest, clock = MemberList(members=tuple(rows)), ManualClock()
-    too_few = TooFew(clock)
+    too_few = ShortfallCache(clock)
 
     def whole(*found: NodeId, of: MemberList = rest) -> frozenset[NodeId]:
         def look() -> frozenset[NodeId]:

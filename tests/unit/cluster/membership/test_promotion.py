@@ -9,32 +9,32 @@ import pytest
 from sos.base.clock import ManualClock
 from sos.catalog.schema.model import NodeId, Removal
 from sos.cluster import messages
-from sos.cluster.membership.join_candidates import Newcomer, Newcomers
+from sos.cluster.membership.join_candidates import JoinCandidate, JoinCandidates
 from sos.cluster.membership.promotion import (
+    LeaderView,
     ProposeList,
-    Situation,
     Wait,
     learners,
     next_step,
     warnings,
 )
-from sos.raft.members import Member, MemberList
+from sos.raft.member_list import MemberList, RaftMember
 
 
 def _node(name: str, incarnation: int = 0) -> NodeId:
     return NodeId(f"{name}@{incarnation:016x}")
 
 
-def _member(name: str, incarnation: int = 0, *, leaving: bool = False) -> Member:
-    return Member(node=_node(name, incarnation), address=f"{name}:9300", leaving=leaving)
+def _member(name: str, incarnation: int = 0, *, leaving: bool = False) -> RaftMember:
+    return RaftMember(node=_node(name, incarnation), address=f"{name}:9300", leaving=leaving)
 
 
-def _list(*members: Member) -> MemberList:
+def _list(*members: RaftMember) -> MemberList:
     return MemberList(members=tuple(sorted(members, key=lambda member: member.node)))
 
 
-def _newcomer(name: str, *, address: str | None = None, asks: bool = False) -> Newcomer:
-    return Newcomer(
+def _newcomer(name: str, *, address: str | None = None, asks: bool = False) -> JoinCandidate:
+    return JoinCandidate(
         node=_node(name, 1),
         address=f"{name}:9300" if address is None else address,
         blob_address=f"{name}:9301",
@@ -53,20 +53,20 @@ LEFT = Removal(node=_node("c"), leaving=True)
 
 def _situation(
     members: MemberList = THREE,
-    *newcomers: Newcomer,
+    *newcomers: JoinCandidate,
     connected: str = "ab",
     away_s: float = 60.0,
     match: int = 100,
     removals: tuple[Removal, ...] = (),
     may_change: bool = True,
-) -> Situation:
+) -> LeaderView:
     """Build a situation in which ``a`` is the leader.
 
     ``connected`` names members. Every candidate is a learner that holds ``match`` of 100 entries.
     """
     up = {_node(name) for name in connected}
     candidates = {newcomer.node: newcomer for newcomer in newcomers}
-    return Situation(
+    return LeaderView(
         leader=_node("a"),
         members=members,
         may_change=may_change,
@@ -115,7 +115,7 @@ SECOND = "with the candidate"
     ],
     ids=range(25),
 )
-def test_next_promotion_step_matches_the_table(situation: Situation, expected: str | None) -> None:
+def test_next_promotion_step_matches_the_table(situation: LeaderView, expected: str | None) -> None:
     """P8, P16: readmission takes two entries, a majority, a 10 s absence and a caught-up log."""
     step = next_step(situation)
     before = situation.members
@@ -159,7 +159,7 @@ def test_only_eligible_candidates_become_learners() -> None:
 def test_silent_and_disconnected_candidates_expire() -> None:
     """A candidate must be connected and have announced itself within 3 s. The table is bounded."""
     clock = ManualClock()
-    newcomers = Newcomers(clock=clock)
+    newcomers = JoinCandidates(clock=clock)
     newcomers.take(WIPED)
     newcomers.take(_newcomer("d"))
     assert list(newcomers.known()) == [WIPED.node, _node("d", 1)]
@@ -176,15 +176,15 @@ def test_join_messages_are_validated() -> None:
     """P20: a message that does not match the schema is refused as a whole."""
     kind, fields = messages.decode_app(messages.encode_join(WIPED))
     assert kind is messages.AppKind.JOIN
-    assert messages.check_join(WIPED.node, fields) == WIPED
+    assert messages.decode_join(WIPED.node, fields) == WIPED
     kind, rows = messages.decode_app(messages.encode_members(THREE.members))
     assert kind is messages.AppKind.MEMBERS
     assert messages.check_members(rows) == THREE.members
     for bad in ([], [1, "", "", True, ""], ["x" * 1000, "", "", True, ""]):
-        with pytest.raises(messages.AppRefused):
-            messages.check_join(WIPED.node, bad)
+        with pytest.raises(messages.InvalidMessage):
+            messages.decode_join(WIPED.node, bad)
     for wrong in ([], ["x"], [[["a@1", "", "", "", False]]], [[[_node("a"), "", "", ""]]]):
-        with pytest.raises(messages.AppRefused):
+        with pytest.raises(messages.InvalidMessage):
             messages.check_members(wrong)
 
 

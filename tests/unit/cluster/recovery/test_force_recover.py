@@ -14,12 +14,12 @@ from sos.cli import recover
 from sos.cli.options import CommandFailed
 from sos.cli.recover import next_steps
 from sos.cluster.recovery.force_recover import Survey, plan
-from sos.cluster.recovery.salvage import Salvage, Use
+from sos.cluster.recovery.salvage import Salvage, SalvageMode
 from sos.raft.epochs import next_epoch
-from sos.raft.members import ChangeRefusal, ListHistory, Member, MemberList, check_change
+from sos.raft.member_list import ChangeRefusal, ListHistory, MemberList, RaftMember, check_change
 from sos.raft.messages import MessageRefused, decode_members, encode_members
 
-MEMBERS = tuple(Member(node=f"{name}@{0:016x}", address=f"{name}:1") for name in "abcde")
+MEMBERS = tuple(RaftMember(node=f"{name}@{0:016x}", address=f"{name}:1") for name in "abcde")
 A, B, C, D, E = MEMBERS
 ALL = MemberList(members=MEMBERS)
 
@@ -36,7 +36,9 @@ def _survey(members: MemberList = ALL, *counted: MemberList) -> Survey:
 
 
 def _damaged(survey: Survey) -> Survey:
-    return replace(survey, salvage=Salvage(damage="corrupt", use=Use.CATALOG, applied=(7, 1)))
+    return replace(
+        survey, salvage=Salvage(damage="corrupt", use=SalvageMode.CATALOG, applied=(7, 1))
+    )
 
 
 def test_survivors_continue_in_a_new_epoch() -> None:
@@ -59,7 +61,7 @@ def test_paused_member_is_not_reported_as_responding(monkeypatch: pytest.MonkeyP
         survey = _survey(MemberList(members=(A, paused)))
 
         with pytest.raises(CommandFailed, match=f"b at {paused.address} .* does not answer"):
-            recover._refuse_living(survey, plan(survey, ["a"]))
+            recover.refuse_running_members(survey, plan(survey, ["a"]))
 
 
 def test_member_whose_connection_times_out_is_named(
@@ -74,7 +76,7 @@ def test_member_whose_connection_times_out_is_named(
         paused = replace(B, address=f"127.0.0.1:{still.getsockname()[1]}")
         survey = _survey(MemberList(members=(A, paused)))
 
-        recover._refuse_living(survey, plan(survey, ["a"]))
+        recover.refuse_running_members(survey, plan(survey, ["a"]))
 
     assert f"no sign from b at {paused.address}" in capsys.readouterr().out
 
@@ -126,7 +128,7 @@ def test_damaged_members_can_recover_without_excluding_any_member() -> None:
     assert (followed.survivors, followed.is_done) == (made.survivors, False)
 
 
-def test_an_epoch_begins_only_while_nobody_else_runs() -> None:
+def test_epoch_begins_only_while_all_other_members_are_stopped() -> None:
     """A running member could rebuild this one, and would be fenced. Later survivors only follow."""
     assert plan(_damaged(_survey()), "abcde").idle == (B, C, D, E)
     assert plan(_survey(), "abc").idle == (B, C, D, E)
@@ -158,7 +160,7 @@ def test_outdated_command_names_the_members_that_joined_since() -> None:
     assert "repeat this without --epoch" in line
 
 
-def test_a_damaged_directory_never_goes_on_in_its_epoch() -> None:
+def test_damaged_directory_never_stays_in_its_epoch() -> None:
     """The node may have voted in that epoch, and lacks entries that it acknowledged."""
     first = plan(_survey(), "ab").survivors
     for begun in (0, 1):
@@ -187,11 +189,11 @@ def test_survivor_list_overrides_older_lists_until_it_is_in_the_log() -> None:
     lists = ListHistory(base_index=5, base=ALL, recovered=survivors)
 
     def stand() -> tuple[MemberList, MemberList | None]:
-        return lists.in_force, lists.unrecorded
+        return lists.effective, lists.unrecorded
 
     assert stand() == (survivors, survivors)
     lists.append(6, ALL.without(E.node))
-    assert lists.in_force == survivors
+    assert lists.effective == survivors
     assert lists.recorded == (ALL, ALL.without(E.node))
 
     lists.append(8, survivors)

@@ -14,7 +14,7 @@ from sos.base.clock import ManualIds
 from sos.base.errors import EXIT_DAMAGE, EXIT_REMOVED, StartRefused
 from sos.cluster.bootstrap.identity import DataDirectory, Empty, Formed, read_identity
 from sos.cluster.recovery import quarantine
-from sos.cluster.recovery.quarantine import Note
+from sos.cluster.recovery.quarantine import DamageNote
 from sos.host.atomic_file import write_file
 from sos.host.disk import SystemDisk
 from tests.support.faults.calls import failing
@@ -75,7 +75,7 @@ def test_renewed_member_keeps_only_its_blobs() -> None:
     assert new.wiped_parts() == ()
     assert disk.listing("/n1/journal") == disk.listing("/n1/catalog") == ["incarnation"]
     assert disk.listing("/n1/blobs") == ["blob", "incarnation"]
-    (aside,) = quarantine.list_aside(disk, "/n1")
+    (aside,) = quarantine.list_entries(disk, "/n1")
     assert aside.path.endswith(old.identity.incarnation)
     assert aside.why == "journal is damaged"
     assert disk.exists(f"{aside.path}/journal/vote")
@@ -103,7 +103,7 @@ def test_crash_never_leaves_the_old_incarnation_without_its_data() -> None:
                 renewed += 1
                 assert not state.exists("/n1/journal/vote")
                 assert not state.exists("/n1/catalog/current")
-                (aside,) = quarantine.list_aside(state, "/n1")
+                (aside,) = quarantine.list_entries(state, "/n1")
                 assert state.exists(f"{aside.path}/journal/vote")
                 assert state.exists(f"{aside.path}/catalog/current")
     assert renewed > 20
@@ -114,7 +114,7 @@ def test_only_blobs_of_this_incarnation_are_kept() -> None:
     disk, _ = _member()
     disk.lose_file("/n1/blobs/incarnation")
     _renew(disk)
-    (aside,) = quarantine.list_aside(disk, "/n1")
+    (aside,) = quarantine.list_entries(disk, "/n1")
     assert disk.exists(f"{aside.path}/blobs/blob")
     assert disk.listing("/n1/blobs") == ["incarnation"]
 
@@ -191,7 +191,7 @@ def test_successor_inherits_the_cluster_of_a_reconstructed_identity() -> None:
     disk, old = _member()
     disk.flip_bit("/n1/identity", 80)
     successor = DataDirectory.successor(disk, "/n1", name="n1", ids=_Other(0xA0), why="damage")
-    successor.take_after(old.identity)
+    successor.inherit_cluster(old.identity)
     points: list[SimDisk] = []
     disk.on_change = lambda: points.append(disk.clone())
     successor.take_place(wall_ms=WALL_MS)
@@ -209,13 +209,13 @@ def test_quarantine_keeps_the_newest_two_directories() -> None:
     disk, _ = _member()
     for at in range(4):
         _renew(disk, first=0xA0 + at, wall_ms=WALL_MS + 5000 * at)
-    names = [os.path.basename(aside.path) for aside in quarantine.list_aside(disk, "/n1")]
+    names = [os.path.basename(aside.path) for aside in quarantine.list_entries(disk, "/n1")]
     assert len(names) == 4
     write_file(disk, f"/n1/quarantine/{names[0]}", "why", f"{quarantine.ONLY_COPY} of k".encode())
 
     quarantine.drop_oldest(disk, "/n1")
 
-    kept = [os.path.basename(aside.path) for aside in quarantine.list_aside(disk, "/n1")]
+    kept = [os.path.basename(aside.path) for aside in quarantine.list_entries(disk, "/n1")]
     assert kept == [names[0], *names[-2:]]
 
 
@@ -229,7 +229,7 @@ def test_the_newest_two_are_kept_though_the_clock_was_set_back() -> None:
 
     quarantine.drop_oldest(disk, "/n1")
 
-    kept = {quarantine.made_by(aside) for aside in quarantine.list_aside(disk, "/n1")}
+    kept = {quarantine.made_by(aside) for aside in quarantine.list_entries(disk, "/n1")}
     assert kept == set(incarnations[1:3])
 
 
@@ -240,7 +240,7 @@ def test_renamed_quarantine_or_one_with_blobs_is_kept() -> None:
     disk, _ = _member()
     disk.lose_file("/n1/blobs/incarnation")
     _renew(disk)
-    (with_blobs,) = quarantine.list_aside(disk, "/n1")
+    (with_blobs,) = quarantine.list_entries(disk, "/n1")
     disk.mkdir("/n1/quarantine/mine")
     for at in range(1, 4):
         _renew(disk, first=0xA0 + at, wall_ms=WALL_MS + 5000 * at)
@@ -249,7 +249,7 @@ def test_renamed_quarantine_or_one_with_blobs_is_kept() -> None:
 
     assert disk.exists(f"{with_blobs.path}/blobs/blob")
     assert disk.exists("/n1/quarantine/mine")
-    assert len(quarantine.list_aside(disk, "/n1")) == 4
+    assert len(quarantine.list_entries(disk, "/n1")) == 4
 
 
 @pytest.mark.parametrize("lost", ["a bit of why", "why", "only-copy"])
@@ -260,7 +260,7 @@ def test_the_only_copy_is_known_by_either_of_two_files(lost: str) -> None:
     disk, _ = _member()
     why = f"{quarantine.ONLY_COPY} of k"
     DataDirectory.renew(disk, "/n1", name="n1", ids=_Other(0xA0), wall_ms=WALL_MS, why=why)
-    (aside,) = quarantine.list_aside(disk, "/n1")
+    (aside,) = quarantine.list_entries(disk, "/n1")
 
     if lost == "a bit of why":
         disk.flip_bit(f"{aside.path}/why", 9)
@@ -295,7 +295,7 @@ def test_quarantine_behind_a_dangling_link_is_not_empty(tmp_path: Path) -> None:
 def test_damage_note_is_durable_and_applies_to_one_incarnation() -> None:
     """P11: diverged catalogs each pass their checks, so only the note triggers the rebuild."""
     disk, directory = _member()
-    note = Note(incarnation=directory.identity.incarnation, why="catalogs differ at 1024")
+    note = DamageNote(incarnation=directory.identity.incarnation, why="catalogs differ at 1024")
     quarantine.leave_note(disk, "/n1", note)
     for state in disk.power_loss_states():
         assert quarantine.read_note(state, "/n1") == note

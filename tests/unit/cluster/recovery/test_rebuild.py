@@ -24,19 +24,22 @@ from sos.catalog.schema.codec import encode_formation
 from sos.catalog.schema.model import NodeId
 from sos.cluster.bootstrap.identity import PARTS, DataDirectory, Formed, lock_stopped, read_identity
 from sos.cluster.recovery.only_member import OnlyMember
-from sos.cluster.recovery.quarantine import Note, leave_note
+from sos.cluster.recovery.quarantine import DamageNote, leave_note
 from sos.cluster.recovery.rebuild import (
-    load_or_return,
+    load_or_rebuild,
     note_damage,
     rejoin_empty,
     take_place,
     warnings,
 )
-from sos.config.loader import Config, load
+from sos.config.loader import load
+from sos.config.model import Config
 from sos.host.disk import SystemDisk, SystemFile
 from sos.node.launcher import SystemLauncher
-from sos.node.startup import open_directory, remove_unpromised
-from sos.node.supervisor import Node, Supervision, _Reviver
+from sos.node.processes import NodeProcesses
+from sos.node.startup import open_directory, undo_first_start
+from sos.node.supervisor import RestartPolicy
+from sos.node.supervisor_loop import SupervisorLoop
 from sos.raft.transport.boot_numbers import PeerBoots
 from tests.support.samples.catalog import formation
 
@@ -60,7 +63,7 @@ def _member(path: Path, *, count: int) -> DataDirectory:
 
 def _start(config: Config, clock: ManualClock) -> DataDirectory:
     """Return the directory that a start ends up with while the other members are running."""
-    directory = load_or_return(config, disk=DISK, ids=SystemIds(), clock=clock)
+    directory = load_or_rebuild(config, disk=DISK, ids=SystemIds(), clock=clock)
     assert directory is not None
     if directory.damage is not None:
         take_place(directory, disk=DISK, path=config.node.data, clock=clock)
@@ -129,7 +132,7 @@ def _damaged(path: Path, *, epoch: int = 0) -> DataDirectory:
         directory.write_recovered(epoch=epoch, members=b"list")
     identity, config = directory.identity, _config(path)
     assert note_damage(config, disk=DISK, identity=identity, listed=None, why="rot")
-    successor = load_or_return(config, disk=DISK, ids=SystemIds(), clock=ManualClock())
+    successor = load_or_rebuild(config, disk=DISK, ids=SystemIds(), clock=ManualClock())
     assert successor is not None
     return successor
 
@@ -178,7 +181,7 @@ def test_unformed_node_rebuilds_at_once(tmp_path: Path) -> None:
     old = DataDirectory.create(DISK, str(tmp_path), name="n1", ids=SystemIds()).identity
     config = _config(tmp_path)
     assert note_damage(config, disk=DISK, identity=old, listed=None, why="rot")
-    back = load_or_return(config, disk=DISK, ids=SystemIds(), clock=ManualClock())
+    back = load_or_rebuild(config, disk=DISK, ids=SystemIds(), clock=ManualClock())
     assert back is not None
     assert back.damage is None
     assert back.identity.node != old.node
@@ -271,7 +274,7 @@ def test_rejoin_rejects_a_wrong_name(tmp_path: Path, name: str, why: str) -> Non
     assert not (tmp_path / "quarantine").exists()
 
 
-def test_one_of_two_members_is_emptied_only_if_a_person_insists(tmp_path: Path) -> None:
+def test_rejoin_of_one_of_two_members_needs_force(tmp_path: Path) -> None:
     """The other member alone is not a majority, so it could not promote this node again."""
     directory = _member(tmp_path, count=2)
     two = frozenset({directory.identity.node, OTHER})
@@ -344,13 +347,13 @@ def test_the_supervisor_starts_a_noted_node_once(
     never in a loop.
     """
     config = _config(tmp_path)
-    node = Node(config, SystemLauncher(config), SystemClock())
-    supervision = Supervision.__new__(Supervision)
+    node = NodeProcesses(config, SystemLauncher(config), SystemClock())
+    supervision = SupervisorLoop.__new__(SupervisorLoop)
     starts: list[None] = []
     ends: list[int] = []
     monkeypatch.setattr(node, "start", lambda: starts.append(None))
     monkeypatch.setattr(supervision, "finish", ends.append)
-    reviver = _Reviver(supervision)
+    reviver = RestartPolicy(supervision)
     node.exit_code = EXIT_DAMAGE
     reviver.on_dead(node)
     assert (len(starts), ends) == (0, [EXIT_DAMAGE])
@@ -380,7 +383,7 @@ def test_a_refused_first_start_removes_only_what_it_made(tmp_path: Path, is_fill
     if is_filled:
         moved.touch()
 
-    remove_unpromised(opened, str(tmp_path))
+    undo_first_start(opened, str(tmp_path))
 
     opened.lock.close()
     assert moved.exists() if is_filled else not os.listdir(tmp_path)
@@ -393,7 +396,7 @@ def test_refused_first_start_keeps_what_it_cannot_list(tmp_path: Path) -> None:
     (tmp_path / "blobs").touch()
 
     with closing(opened.lock):
-        remove_unpromised(opened, str(tmp_path))
+        undo_first_start(opened, str(tmp_path))
 
     assert (tmp_path / "identity").exists()
 
@@ -402,7 +405,7 @@ def _quarantined(path: Path) -> list[str]:
     return sorted(aside.name for aside in (path / "quarantine").iterdir())
 
 
-def test_no_member_is_emptied_while_nobody_could_heal_it(tmp_path: Path) -> None:
+def test_rejoin_is_refused_while_no_other_member_serves(tmp_path: Path) -> None:
     """P1: if all three directories were copied or damaged, each could otherwise be wiped in
     turn.
     """
@@ -434,10 +437,10 @@ def test_quarantine_is_kept_until_the_node_is_a_member_again(tmp_path: Path) -> 
 def test_recover_does_not_delay_a_later_rebuild(tmp_path: Path) -> None:
     """A quarantine made by `sos recover`, even an interrupted one, does not count as a rebuild."""
     directory = _member(tmp_path, count=3)
-    directory.begin_part_anew("journal", wall_ms=ManualClock().wall_ms(), why="rot")
+    directory.reset_part("journal", wall_ms=ManualClock().wall_ms(), why="rot")
     config, identity = _config(tmp_path), directory.identity
     assert note_damage(config, disk=DISK, identity=identity, listed=None, why="more rot")
-    back = load_or_return(config, disk=DISK, ids=SystemIds(), clock=ManualClock())
+    back = load_or_rebuild(config, disk=DISK, ids=SystemIds(), clock=ManualClock())
     assert back is not None
     assert back.damage == "more rot"
 
@@ -446,7 +449,7 @@ def test_only_survivor_does_not_wait_after_an_interrupted_recover(tmp_path: Path
     """The node would wait forever, holding the lock that the repeated command needs."""
     identity = _member(tmp_path, count=1).identity
     OnlyMember(DISK, str(tmp_path)).mark(is_only=True)
-    note = Note(incarnation=identity.incarnation, why="rot", until_epoch=1)
+    note = DamageNote(incarnation=identity.incarnation, why="rot", until_epoch=1)
     leave_note(DISK, str(tmp_path), note)
 
     with pytest.raises(StartRefused, match="`sos recover` was cut short"):
@@ -484,7 +487,7 @@ def test_parts_that_may_not_be_read_are_no_empty_directory(tmp_path: Path) -> No
     disk = _DenyingDisk(*(tmp_path / part for part in PARTS))
 
     with pytest.raises(FatalStop, match="Permission denied"):
-        load_or_return(_config(tmp_path), disk=disk, ids=SystemIds(), clock=ManualClock())
+        load_or_rebuild(_config(tmp_path), disk=disk, ids=SystemIds(), clock=ManualClock())
 
 
 def test_the_wrong_user_is_not_told_that_a_survivor_has_no_identity(tmp_path: Path) -> None:

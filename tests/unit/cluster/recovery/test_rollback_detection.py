@@ -9,7 +9,7 @@ import pytest
 
 from sos.base.clock import ManualClock
 from sos.cluster.health.status_types import MemberStatus
-from sos.cluster.recovery.rollback_detection import OldDisk, Standing, can_spare
+from sos.cluster.recovery.rollback_detection import ClusterObservation, RollbackDetector, can_spare
 
 
 def _rows(*old: int, count: int = 3, **away: Any) -> list[MemberStatus]:
@@ -56,7 +56,7 @@ class Node:
 
     def __init__(self) -> None:
         self.clock = ManualClock()
-        self._disk = OldDisk("n3", self.clock)
+        self._disk = RollbackDetector("n3", self.clock)
 
     def ends(
         self,
@@ -74,7 +74,7 @@ class Node:
         for _ in range(round(seconds / 0.5)):
             self.clock.advance(0.5)
             ended = ended or self._disk.must_rebuild(
-                Standing(
+                ClusterObservation(
                     accusers=frozenset({"n1"} if accused else ()),
                     follows_majority=follows,
                     applied_index=applied,

@@ -11,10 +11,10 @@ import pytest
 from sos.base.clock import ManualClock
 from sos.base.limits import KIB, MIB
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cluster.health.disk_space import DiskWatch
+from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.schedulers.compaction import Compaction
+from sos.config.disk_sizes import sizes_for
 from sos.config.model import TestConfig as Settings
-from sos.host.disk_sizes import sizes_for
 from tests.support.samples.catalog import Log, create_bucket, delete, formation, inline_body, put
 
 
@@ -33,7 +33,7 @@ def test_catalog_is_compacted_near_the_reserve(
     them.
     """
     monkeypatch.setattr("sos.cluster.health.disk_space.free_bytes", lambda _: int(free_mib * MIB))
-    disk, log = DiskWatch(str(tmp_path), sizes=sizes_for(8 * MIB, Settings())), Log()
+    disk, log = DiskSpaceMonitor(str(tmp_path), sizes=sizes_for(8 * MIB, Settings())), Log()
     disk.look()
     with closing(CatalogStore.create(tmp_path / "catalog", formation())) as store:
         store.apply([log.entry(create_bucket())])

@@ -11,8 +11,8 @@ from sos.base.clock import ManualClock
 from sos.catalog.schema.model import NodeId
 from sos.cluster.clocks import time_of_majority
 from sos.cluster.messages import AppKind, decode_app, encode_clock
-from sos.cluster.peer_state import Peers
-from sos.cluster.schedulers.lifecycle import Expiry
+from sos.cluster.peer_state import PeerState
+from sos.cluster.schedulers.lifecycle import LifecycleScheduler
 
 
 @pytest.mark.parametrize(
@@ -26,7 +26,7 @@ def test_one_wrong_clock_expires_nothing(clocks: list[int], majority: int, now: 
 
 def test_clock_counts_only_while_its_node_reports() -> None:
     clock = ManualClock()
-    peers, node = Peers(clock=clock), NodeId("n1@0000000000000001")
+    peers, node = PeerState(clock=clock), NodeId("n1@0000000000000001")
     assert peers.clock_ms(node) is None
     kind, fields = decode_app(encode_clock(7_000))
     assert kind is AppKind.CLOCK
@@ -53,7 +53,7 @@ def test_one_lifecycle_scan_runs_at_a_time() -> None:
         return len(started)
 
     times: list[int | None] = [None]
-    expiry = Expiry(
+    expiry = LifecycleScheduler(
         clock=clock,
         now_ms=lambda: times[0],
         start_job=start,

@@ -12,7 +12,7 @@ from sos.base.clock import ManualClock
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.schedulers.log_holds import LogHolds
-from sos.cluster.schedulers.resync import CatchUp, MemberView
+from sos.cluster.schedulers.resync import MemberView, ResyncScheduler
 from sos.raft.node import RaftNode
 
 N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")
@@ -38,7 +38,7 @@ class Harness:
     ends: list[Callable[[bool, dict[str, Any]], None]] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.scheduler = CatchUp(
+        self.scheduler = ResyncScheduler(
             clock=self.clock, start_job=self._start, cancel_job=self.cancelled.append
         )
 
@@ -192,7 +192,7 @@ def test_member_missing_only_lost_blobs_is_in_sync() -> None:
     """A blob that is corrupt on every member must not block upgrades or membership changes."""
     harness = Harness()
     owing = replace(BACK, blobs_owed=1)
-    lost = replace(owing, owes_only_lost=True)
+    lost = replace(owing, misses_only_lost=True)
     harness.update(owing)
     harness.ends[0](True, {"failed": 1})
     harness.update(owing)
@@ -214,7 +214,7 @@ def test_lost_blob_is_retried_at_once_and_the_member_stays_in_sync() -> None:
     harness.ends[0](True, {"failed": 0})
 
     for count in (1, 2):
-        lost = replace(BACK, blobs_owed=count, owes_only_lost=True)
+        lost = replace(BACK, blobs_owed=count, misses_only_lost=True)
         harness.update(lost)
         harness.ends[count](True, {"failed": count})
         assert harness.scheduler.is_in_sync(lost)
@@ -225,7 +225,7 @@ def test_lost_blob_is_retried_at_once_and_the_member_stays_in_sync() -> None:
 
 def test_lost_blob_is_retried_with_back_off() -> None:
     """An attempt that hit a read error or a full disk is retried before the hourly comparison."""
-    harness, lost = Harness(), replace(BACK, blobs_owed=1, owes_only_lost=True)
+    harness, lost = Harness(), replace(BACK, blobs_owed=1, misses_only_lost=True)
     minutes = []
     for minute in range(150):
         harness.update(lost, after_s=60)
@@ -244,7 +244,7 @@ def test_job_that_fills_the_disk_does_not_trigger_another() -> None:
     harness = Harness()
     harness.update(BACK)
     harness.ends[0](True, {"failed": 0})
-    lost = replace(BACK, blobs_owed=1, owes_only_lost=True)
+    lost = replace(BACK, blobs_owed=1, misses_only_lost=True)
     harness.update(lost)
     harness.update(replace(lost, is_disk_low=True))
     harness.ends[1](True, {"failed": 1})
@@ -261,7 +261,7 @@ def test_a_new_loss_does_not_wait_for_the_failures_of_earlier_ones() -> None:
     harness.ends[0](True, {"failed": 0})
 
     for count in range(1, 7):
-        lost = replace(BACK, blobs_owed=count, owes_only_lost=True)
+        lost = replace(BACK, blobs_owed=count, misses_only_lost=True)
         harness.update(lost)
         harness.update(lost, after_s=1.5)
 

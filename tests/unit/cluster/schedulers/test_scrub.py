@@ -8,13 +8,13 @@ from typing import Any
 from sos.base.clock import ManualClock
 from sos.base.limits import MIB
 from sos.catalog.schema.model import NodeId
-from sos.cli.scrub import _problems
-from sos.cluster.membership.promotion import Look
-from sos.cluster.membership.removal_check import LastLook
+from sos.cli.scrub import scrub_problems
+from sos.cluster.membership.promotion import RemovalCheckState
+from sos.cluster.membership.removal_check import RemovalCheck
 from sos.cluster.messages import AppKind, decode_app
-from sos.cluster.schedulers.resync import CatchUp
-from sos.cluster.schedulers.scrub import Scrubs
-from sos.raft.members import MemberList
+from sos.cluster.schedulers.resync import ResyncScheduler
+from sos.cluster.schedulers.scrub import ScrubScheduler
+from sos.raft.member_list import MemberList
 
 N1, N2, N3 = (NodeId(f"n{n}@000000000000000{n}") for n in (1, 2, 3))
 Ended = Callable[[bool, dict[str, Any]], None]
@@ -37,7 +37,7 @@ class Harness:
         self.has_gateway = True
         self.jobs: list[tuple[str, Ended]] = []
         self.sent: list[tuple[AppKind, Any]] = []
-        self.scrubs = Scrubs(
+        self.scrubs = ScrubScheduler(
             node=N1,
             start_job=self.start,
             broadcast=self.broadcast,
@@ -112,7 +112,7 @@ def test_another_request_waits_for_the_running_pass() -> None:
     harness.scrubs.take_request(first)  # The request is resent.
     harness.jobs[-1][1](True, {})
     (row,) = harness.scrubs.states([N1])
-    assert _problems([row | {"name": "n1"}], first) == [], (
+    assert scrub_problems([row | {"name": "n1"}], first) == [], (
         "the first request was reported as unserved"
     )
 
@@ -184,15 +184,17 @@ def test_scrub_state_is_broadcast_on_change_and_periodically() -> None:
 def test_removal_check_reports_repairs_after_the_scrub() -> None:
     """During the repairs, the check reports their number instead of "MiB read 0"."""
     harness = Harness()
-    catch_up = CatchUp(clock=harness.clock, start_job=harness.start, cancel_job=lambda _: None)
-    look, members = LastLook(catch_up, harness.scrubs), MemberList(members=())
+    resync_scheduler = ResyncScheduler(
+        clock=harness.clock, start_job=harness.start, cancel_job=lambda _: None
+    )
+    look, members = RemovalCheck(resync_scheduler, harness.scrubs), MemberList(members=())
     look.state("n2", members)
     look.begin({N1})
     reading = {"reads": "blobs", "bytes_done": 7 * MIB, "unrepaired": 3}
     harness.scrubs.progress(len(harness.jobs), reading)
-    assert look.state("n2", members) == Look(read_mib=7)
+    assert look.state("n2", members) == RemovalCheckState(read_mib=7)
 
     read = {"reads": "nothing", "bytes_done": 0, "last_bytes": 9 * MIB, "unrepaired": 3}
     harness.scrubs.progress(len(harness.jobs), read)
 
-    assert look.state("n2", members) == Look(read_mib=9, unrepaired=3)
+    assert look.state("n2", members) == RemovalCheckState(read_mib=9, unrepaired=3)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from sos.s3.access.acl import (
+    ALL_USERS,
+    AUTHENTICATED_USERS,
     BUCKET_OWNER,
-    EVERYBODY,
-    SIGNED,
     accounts_in,
     acl_allows,
     is_public,
@@ -31,7 +31,7 @@ def named(**grants: str) -> str:
     ("acl", "expected"),
     [
         (named(full_control=f"id={ME}"), "private"),
-        (named(full_control=f'id="{ME}"', read=f'uri="{EVERYBODY}"'), "public-read"),
+        (named(full_control=f'id="{ME}"', read=f'uri="{ALL_USERS}"'), "public-read"),
         (named(full_control=f"id={ME}, id={BUCKETS}"), "bucket-owner-full-control"),
         (named(full_control=f"id={ME}", read=f"id={BUCKETS}"), "bucket-owner-read"),
     ],
@@ -72,14 +72,15 @@ def test_actions_allowed_by_each_permission(
             if acl_allows(acl, action, frozenset({OTHER}), of_object=of_object)
         }
         assert opened == expected
-        others = frozenset({ME, EVERYBODY, SIGNED, BUCKET_OWNER})
+        others = frozenset({ME, ALL_USERS, AUTHENTICATED_USERS, BUCKET_OWNER})
         assert not any(acl_allows(acl, action, others, of_object=of_object) for action in actions)
 
 
 def test_account_and_group_grantees() -> None:
     """Account grantees are reported for an existence check. A global group makes an ACL public."""
     acl = named(
-        read=f"id={OTHER}, uri={SIGNED}", write="uri=http://acs.amazonaws.com/groups/s3/LogDelivery"
+        read=f"id={OTHER}, uri={AUTHENTICATED_USERS}",
+        write="uri=http://acs.amazonaws.com/groups/s3/LogDelivery",
     )
     assert accounts_in(acl) == {OTHER}
     assert is_public(acl)

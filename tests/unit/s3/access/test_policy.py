@@ -10,9 +10,9 @@ import pytest
 
 from sos.base.errors import NotAllowed
 from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, account_number
-from sos.s3.access.actions import ACTIONS, Want, wants_of
+from sos.s3.access.actions import ACTIONS, Permission, required_permissions
 from sos.s3.access.bucket_settings import BLOCKED, OPEN, Ownership, PublicAccessBlock
-from sos.s3.access.permissions import BucketRules, asker, may, stored_acl
+from sos.s3.access.permissions import BucketRules, may, principal_of, stored_acl
 from sos.s3.access.policy import POLICY_BYTES_MAX, parse_bucket_policy
 from sos.s3.access.policy_conditions import SEPARATOR, TAG_KEYS, parse_conditions
 from sos.s3.errors import S3Error
@@ -145,28 +145,28 @@ def test_set_operators(operator: str, wanted: list[str], met_by: list[str]) -> N
 def test_every_operation_needs_actions_that_policies_can_name(kind: type) -> None:
     """A policy could neither allow nor deny an operation that has no action."""
     method, target, headers, *_ = REQUESTS[kind]
-    permissions = wants_of(find_operation(method, target, headers))
+    permissions = required_permissions(find_operation(method, target, headers))
     assert {permission.action for permission in permissions} <= ACTIONS.keys()
     assert permissions or kind.__name__ in ("ListBuckets", "CreateBucket", "DeleteObjects")
 
 
 # --- authorization --------------------------------------------------------------------------------
-GET, PUT = Want("s3:getobject", "buk", "k"), Want("s3:putobject", "buk", "k")
-LIST, SET_POLICY = Want("s3:listbucket", "buk"), Want("s3:putbucketpolicy", "buk")
+GET, PUT = Permission("s3:getobject", "buk", "k"), Permission("s3:putobject", "buk", "k")
+LIST, SET_POLICY = Permission("s3:listbucket", "buk"), Permission("s3:putbucketpolicy", "buk")
 RULES = BucketRules(
     name="buk", owner=ROOT, policy=None, ownership=Ownership.ENFORCED, block=BLOCKED, acl=""
 )
 WITH_ACLS = RULES._replace(ownership=Ownership.WRITER, block=OPEN)
 
 
-def allowed(rules: BucketRules, *permissions: Want, record: Any = None) -> dict[str, str]:
+def allowed(rules: BucketRules, *permissions: Permission, record: Any = None) -> dict[str, str]:
     """Map each caller to a string with one digit per permission, where 1 means allowed."""
     people = {"owner": ROOT, "alice": ALICE, "nobody": NOBODY}
     return {
         name: "".join(
             "01"[
                 may(
-                    asker(account, ROOT_ID),
+                    principal_of(account, ROOT_ID),
                     rules,
                     permission,
                     {},
@@ -234,7 +234,7 @@ def test_acls_of_buckets(acl: str, alice: str, nobody: str) -> None:
 
 def test_acls_of_objects() -> None:
     """With ACLs enabled, the writer owns the object. Even the bucket's owner needs a grant."""
-    acl = Want("s3:putobjectacl", "buk", "k")
+    acl = Permission("s3:putobjectacl", "buk", "k")
     cases = {
         ("", ""): "11 00 00",
         ("public-read", ""): "11 10 10",
@@ -284,7 +284,7 @@ def test_stored_acl_of_a_new_object(
     rules: BucketRules, account: AccountId, asked: str, stored: str
 ) -> None:
     """An ACL is stored, has no effect, or is rejected. It is never silently dropped."""
-    principal = asker(account, ROOT_ID)
+    principal = principal_of(account, ROOT_ID)
     if stored[:1].isupper():
         with pytest.raises(NotAllowed) as refused:
             stored_acl(principal, rules, asked)

@@ -8,11 +8,11 @@ from sos.catalog.schema.model import BucketSetting
 from sos.s3.documents.create_bucket import (
     BucketConfiguration,
     check_location,
-    first_settings,
+    initial_settings,
     parse_create_bucket,
 )
 from sos.s3.protocol.xml import NAMESPACE
-from sos.s3.routing.target import S3Settings
+from sos.s3.settings import S3Settings
 from tests.support.s3.requests import refusal
 
 
@@ -78,7 +78,7 @@ def test_initial_bucket_settings(
 ) -> None:
     """ACLs are off and public access is blocked, unless ``s3.new_bucket_acl`` is ``open``."""
     if isinstance(expected, str):
-        assert refusal(first_settings, acl, ownership, is_open=is_open).code == expected
+        assert refusal(initial_settings, acl, ownership, is_open=is_open).code == expected
     else:
-        found = first_settings(acl, ownership, is_open=is_open)
+        found = initial_settings(acl, ownership, is_open=is_open)
         assert [setting for setting, _ in found] == expected

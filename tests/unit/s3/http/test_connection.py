@@ -20,7 +20,7 @@ import uvloop
 
 from sos.base.clock import ManualClock, ManualIds
 from sos.base.limits import HEADERS_S_MAX, KIB, MIB
-from sos.base.telemetry import Metrics
+from sos.base.metrics import Metrics
 from sos.catalog.schema.model import ChecksumAlgorithm
 from sos.net.tls import tls_context
 from sos.s3.app import S3App
@@ -28,13 +28,13 @@ from sos.s3.auth.sigv4 import Payload, PayloadMode
 from sos.s3.exchange import Exchange
 from sos.s3.http.connection import Connection
 from sos.s3.http.parser import HEAD_BYTES_MAX, WireError, WireHead
-from sos.s3.http.request_body import BodyIdle, RequestBody
+from sos.s3.http.request_body import ClientTimeout, RequestBody
 from sos.s3.http.server import HttpServer
-from sos.s3.http.upload_admission import Intake
+from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.protocol.body import Upload
+from sos.s3.protocol.body_plan import BodyPlan
 from sos.s3.protocol.checksums import DigestPlan
-from sos.s3.routing.operations import BodyPlan
-from sos.s3.routing.target import S3Settings
+from sos.s3.settings import S3Settings
 from tests.support.s3.tls import make_certificate
 
 
@@ -51,7 +51,7 @@ class Handler:
         self.connection.connection_made(transport)
 
     async def handle(self, head: WireHead, body: RequestBody, connection: Connection) -> None:
-        connection.note_admitted()
+        connection.note_authenticated()
         plan = BodyPlan(
             payload=Payload(mode=PayloadMode.UNSIGNED, text=PayloadMode.UNSIGNED.value),
             digests=DigestPlan(ChecksumAlgorithm.CRC32),
@@ -60,13 +60,15 @@ class Handler:
             is_chunked=False,
         )
         exchange = cast(Exchange, SimpleNamespace(raw_body=body))
-        self.bodies.put_nowait(await Upload(exchange, plan, Intake(Executor())).read_whole())
+        self.bodies.put_nowait(
+            await Upload(exchange, plan, UploadAdmission(Executor())).read_whole()
+        )
 
-    def refuse(self, error: WireError | BodyIdle, connection: Connection) -> None:
+    def refuse(self, error: WireError | ClientTimeout, connection: Connection) -> None:
         self.refused.append(error)
 
 
-def test_a_compressed_body_stays_as_it_is() -> None:
+def test_compressed_body_is_not_decoded() -> None:
     """P7: Content-Encoding belongs to the object, not to the transfer (RFC 9110, 8.4)."""
     body = gzip.compress(bytes(1000))
     head = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Encoding: gzip\r\nContent-Length: %d\r\n\r\n"
@@ -144,7 +146,7 @@ def test_upload_is_not_read_ahead_during_the_cors_lookup(line: bytes) -> None:
 
 
 @pytest.mark.parametrize("is_awaited", [False, True])
-def test_a_head_has_its_time_from_the_first_byte(is_awaited: bool) -> None:
+def test_head_deadline_starts_at_the_first_byte(is_awaited: bool) -> None:
     """P18: later bytes do not extend the deadline."""
 
     async def trickle() -> None:
@@ -161,7 +163,7 @@ def test_a_head_has_its_time_from_the_first_byte(is_awaited: bool) -> None:
         assert connection.deadline is not None
         assert connection.deadline <= due
         connection.on_deadline(due)
-        assert [type(error) for error in handler.refused] == [BodyIdle]
+        assert [type(error) for error in handler.refused] == [ClientTimeout]
 
     asyncio.run(trickle())
 

@@ -10,7 +10,7 @@ import pytest
 from sos.base.limits import BLOCK_BYTES, KIB, MIB
 from sos.s3.http.connection import Connection
 from sos.s3.http.request_body import ClientGone
-from sos.s3.http.response import AnswerSender
+from sos.s3.http.response import ResponseSender
 
 
 class Client:
@@ -82,7 +82,7 @@ class Stream:
 DATA = b"".join(number.to_bytes(4, "big") for number in range(3 * MIB // 4)) + b"end"
 
 
-def send(sender: AnswerSender, *clients: Client) -> list[Stream]:
+def send(sender: ResponseSender, *clients: Client) -> list[Stream]:
     streams = [Stream(DATA) for _ in clients]
 
     async def run() -> None:
@@ -101,7 +101,7 @@ def test_with_budget_blocks_go_out_whole() -> None:
     """P7: a client that keeps up needs no copying and no second read."""
     client = Client(takes_bytes=0)
 
-    (stream,) = send(AnswerSender(), client)
+    (stream,) = send(ResponseSender(), client)
 
     assert client.received == DATA
     assert stream.restarts == 0
@@ -112,7 +112,7 @@ def test_without_budget_every_byte_comes_once_and_in_order(takes_bytes: int) -> 
     """P7, P18: sending resumes where the client stopped, and queues at most one extra piece."""
     client = Client(takes_bytes)
 
-    (stream,) = send(AnswerSender(budget_bytes=0), client)
+    (stream,) = send(ResponseSender(budget_bytes=0), client)
 
     assert client.received == DATA
     assert client.most_queued <= takes_bytes + 64 * KIB
@@ -123,7 +123,7 @@ def test_all_streams_finish_with_fewer_slots_than_streams() -> None:
     """P17: no stream waits forever behind a stream whose client does not read."""
     clients = [Client(takes_bytes=64 * KIB) for _ in range(50)]
 
-    send(AnswerSender(budget_bytes=0), *clients)
+    send(ResponseSender(budget_bytes=0), *clients)
 
     assert all(client.received == DATA for client in clients)
 
@@ -140,7 +140,7 @@ def test_memory_of_many_stalled_clients_is_bounded() -> None:
     clients = [Silent(takes_bytes=0) for _ in range(2000)]
 
     async def run() -> None:
-        sender = AnswerSender(budget_bytes=0)
+        sender = ResponseSender(budget_bytes=0)
         sending = [
             asyncio.create_task(sender.send(Stream(DATA), len(DATA), cast(Connection, client)))
             for client in clients
@@ -163,7 +163,7 @@ def test_memory_of_sequential_stalled_clients_is_bounded() -> None:
     clients = [Silent(takes_bytes=0) for _ in range(2000)]
 
     async def run() -> None:
-        sender = AnswerSender(budget_bytes=0)
+        sender = ResponseSender(budget_bytes=0)
         sending = []
         for client in clients:
             sending.append(
@@ -181,7 +181,7 @@ def test_memory_of_sequential_stalled_clients_is_bounded() -> None:
 
 def test_budget_is_released_when_a_client_disconnects() -> None:
     """P17, P18: lost clients leak no budget, so the next client runs at full speed."""
-    sender = AnswerSender(budget_bytes=5 * MIB)
+    sender = ResponseSender(budget_bytes=5 * MIB)
     gone = Client(takes_bytes=0)
     gone.is_gone = True
     for _ in range(10):

@@ -162,7 +162,7 @@ def test_trailers_and_modes() -> None:
     sdk = announced | {"x-amz-sdk-checksum-algorithm": "CRC64NVME"}
     plan = parse_digests(sdk, SIGNED_TRAILER)  # as on AWS, the trailer selects the algorithm
     assert (plan.algorithm, plan.trailer) == (ChecksumAlgorithm.CRC32, "x-amz-checksum-crc32")
-    assert plan.is_promised
+    assert plan.has_digest
 
 
 def test_malformed_trailer_value_is_rejected() -> None:
@@ -176,7 +176,7 @@ def test_checksum_option_headers_declare_no_digest() -> None:
     headers = {"x-amz-checksum-algorithm": "SHA1", "x-amz-checksum-type": "FULL_OBJECT"}
     plan = parse_digests(headers | {"x-amz-checksum-mode": "ENABLED"}, UNSIGNED)
     assert plan == DigestPlan(algorithm=ChecksumAlgorithm.CRC64NVME)
-    assert not plan.is_promised
+    assert not plan.has_digest
 
 
 def test_response_headers() -> None:

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from sos.catalog.schema.model import NULL_VERSION, VersionNumber
 from sos.s3.errors import InvalidArgument
 from sos.s3.protocol.version_ids import (
-    parse_place_id,
+    parse_position_marker,
     parse_version_id,
-    place_id,
+    position_marker,
     version_id,
     version_ids,
 )
@@ -27,12 +27,12 @@ def test_id_decodes_only_with_its_secret(number: int) -> None:
     text = version_id(SECRET, VersionNumber(number))
     assert re.fullmatch(r"[A-Za-z0-9_-]{32}", text)
     assert parse_version_id(SECRET, text) == number
-    assert parse_place_id(SECRET, text) is None
+    assert parse_position_marker(SECRET, text) is None
     with pytest.raises(InvalidArgument):
         parse_version_id(OTHER, text)
-    assert parse_place_id(SECRET, place_id(SECRET, number)) == number
+    assert parse_position_marker(SECRET, position_marker(SECRET, number)) == number
     with pytest.raises(InvalidArgument):
-        parse_version_id(SECRET, place_id(SECRET, number))
+        parse_version_id(SECRET, position_marker(SECRET, number))
 
 
 @given(text=st.text(max_size=40))

@@ -27,8 +27,8 @@ from sos.s3.documents.listing_xml import (
     render_list_objects_v2,
     render_list_versions,
 )
-from sos.s3.documents.multipart_xml import render_list_uploads
-from sos.s3.documents.subresources import is_in_force, render_subresource
+from sos.s3.documents.multipart import render_list_uploads
+from sos.s3.documents.subresources import render_subresource, states_default
 from sos.s3.errors import InvalidArgument, NoSuchKey, S3Error
 from sos.s3.protocol.xml import (
     DeleteRequest,
@@ -476,7 +476,7 @@ def test_put_of_the_default_configuration_is_recognized(
     selector: str, document: str, is_default: bool
 ) -> None:
     """Terraform and consoles clear a configuration with a PUT of its default value."""
-    assert is_in_force(selector, document.encode()) is is_default
+    assert states_default(selector, document.encode()) is is_default
 
 
 @pytest.mark.parametrize(
@@ -490,7 +490,7 @@ def test_put_of_the_default_configuration_is_recognized(
     ],
 )
 def test_logging_and_notifications_are_not_implemented(selector: str, document: str) -> None:
-    assert refusal(is_in_force, selector, document.encode()).status == 501
+    assert refusal(states_default, selector, document.encode()).status == 501
 
 
 def test_named_configuration_is_not_found() -> None:

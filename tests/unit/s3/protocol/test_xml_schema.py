@@ -8,7 +8,7 @@ import pytest
 from sos.s3.access.acl import parse_acl_document
 from sos.s3.access.bucket_settings import parse_block
 from sos.s3.documents.lifecycle import parse_lifecycle
-from sos.s3.documents.multipart_xml import parse_complete
+from sos.s3.documents.multipart import parse_complete
 from sos.s3.documents.object_lock import parse_legal_hold, parse_lock_configuration, parse_retention
 from sos.s3.protocol.xml import NAMESPACE, parse_delete, parse_document, parse_versioning
 from sos.s3.protocol.xml_schema import SCHEMAS

@@ -32,7 +32,7 @@ from sos.s3.routing.operations import (
     ListObjectVersions,
     PutObject,
 )
-from sos.s3.routing.target import S3Settings
+from sos.s3.settings import S3Settings
 from tests.support.s3.requests import find_operation, refusal
 
 SUPERSET = S3Settings(superset=True)

@@ -7,7 +7,7 @@ import pytest
 
 from sos.base.values import value
 from sos.catalog.schema.model import AccessKeyRecord
-from sos.s3.access.actions import wants_of
+from sos.s3.access.actions import required_permissions
 from sos.s3.access.limited_keys import check_limits
 from sos.s3.routing import operations as ops
 from sos.s3.routing.declaration import Declaration, KeyLevel
@@ -38,7 +38,7 @@ def test_undeclared_subclass_inherits_no_permissions():
     operation = Undeclared(bucket="buk")
     key = AccessKeyRecord(access_key="K", secret_key="s", root=False, enabled=True, created_ms=1)
     with pytest.raises(KeyError):
-        wants_of(operation)
+        required_permissions(operation)
     with pytest.raises(KeyError):
         check_limits(replace(key, read_only=True), operation)
 

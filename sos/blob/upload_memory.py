@@ -15,7 +15,7 @@ from typing import Final
 from sos.base.errors import QueueFull
 from sos.base.limits import BODY_IDLE_S_MAX, GIB, KIB, MIB
 from sos.blob.store.buffers import held_bytes
-from sos.host.memory_sizes import MemoryBudget
+from sos.host.memory_budget import MemoryBudget
 
 # The memory of an upload that waits for a slot (``sos.s3.http.upload_admission``): one socket read
 # plus a leftover.
@@ -24,7 +24,7 @@ _HELD_BYTES_MAX: Final = 48 * MIB  # Buffering more than this does not make a di
 _POLL_S: Final = 0.01
 
 
-class UploadRoom:
+class UploadMemory:
     """Shares ``budget_bytes`` among the uploads of a gateway. A sole upload is always admitted."""
 
     def __init__(self, budget_bytes: int = GIB, held: Callable[[], int] = held_bytes) -> None:

@@ -33,7 +33,7 @@ _CHALLENGES_MAX: Final = 8192  # more than the rate limit allows within one life
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Proof:
+class RequestSignature:
     """The signature of one request, and the key that seals its response."""
 
     challenge: str
@@ -44,7 +44,7 @@ class Proof:
     @classmethod
     def of(
         cls, secret: str, *, challenge: str, nonce: str, method: str, path: str, body: bytes
-    ) -> Proof:
+    ) -> RequestSignature:
         """Sign a request. ``challenge`` and ``nonce`` must not contain a line break."""
         text = "\n".join((challenge, nonce, method, path, hashlib.sha256(body).hexdigest()))
         signature, response_key = (
@@ -58,7 +58,7 @@ class Proof:
     @classmethod
     def verified(
         cls, secret: str, *, method: str, path: str, headers: Mapping[str, str], body: bytes
-    ) -> Proof | None:
+    ) -> RequestSignature | None:
         """Return the request's signature if ``secret`` made it. ``headers`` must be ASCII."""
         challenge, nonce = headers.get(CHALLENGE_HEADER, ""), headers.get(_NONCE_HEADER, "")
         proof = cls.of(

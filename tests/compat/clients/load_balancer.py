@@ -16,7 +16,7 @@ from collections.abc import Sequence
 _CHUNK = 256 * 1024
 
 
-class Turns:
+class LoadBalancer:
     """A context manager whose thread forwards connections round-robin to loopback ``ports``."""
 
     def __init__(self, ports: Sequence[int]) -> None:
@@ -27,7 +27,7 @@ class Turns:
         self.port = 0
         self.connections = 0
 
-    def __enter__(self) -> Turns:
+    def __enter__(self) -> LoadBalancer:
         self._thread.start()
         start = asyncio.start_server(self._accept, "127.0.0.1", 0)
         server = asyncio.run_coroutine_threadsafe(start, self._loop).result()

@@ -57,14 +57,14 @@ class MemoryBudget:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemorySizes:
-    """One gateway's budgets in bytes, for ``uploads`` and for responses (``answers``).
+    """One gateway's budgets in bytes, for ``uploads`` and for responses (``responses``).
 
     Above a resident size of ``short_at``, the gateway rejects new work. The memory beyond that is
     for requests in progress.
     """
 
     uploads: int
-    answers: int
+    responses: int
     short_at: int
 
 
@@ -73,7 +73,7 @@ def sizes_for(memory_bytes: int, gateways: int) -> MemorySizes:
     rest = max(memory_bytes - _CORE_BYTES - gateways * _GATEWAY_BYTES, 64 * MIB) // gateways
     return MemorySizes(
         uploads=rest // 2,
-        answers=min(STREAMED_BYTES_MAX, rest // 4),
+        responses=min(STREAMED_BYTES_MAX, rest // 4),
         short_at=_GATEWAY_BYTES + rest * 3 // 4,
     )
 

@@ -16,9 +16,9 @@ from tempfile import TemporaryFile
 from typing import Final
 
 from sos.base.errors import EXIT_DISK, StartRefused
+from sos.config.disk_sizes import disk_sizes
 from sos.config.model import Config
 from sos.host.disk import free_bytes, preallocate
-from sos.host.disk_sizes import disk_sizes
 from sos.host.io_errors import is_no_space
 
 SCRUB_NAME: Final = "scrub"  # The scrub's state file in blobs/. Removing it starts a new pass.
@@ -27,7 +27,7 @@ _VERSION: Final = 1
 _STARTUP_PATHS: Final = ("identity", "journal", "journal/*", "catalog", "catalog/**/*", "blobs/*")
 
 
-def note_disk_error(config: Config, now_ms: int) -> None:
+def record_disk_error(config: Config, now_ms: int) -> None:
     """Record an exit with ``EXIT_DISK``.
 
     A full disk, a quota or a file owned by another user causes the same exit code. These are not
@@ -35,7 +35,7 @@ def note_disk_error(config: Config, now_ms: int) -> None:
     """
     note = _path(config)
     with suppress(OSError):
-        is_inaccessible = shut_out_of(Path(config.node.data), os.R_OK | os.W_OK) is not None
+        is_inaccessible = inaccessible_path(Path(config.node.data), os.R_OK | os.W_OK) is not None
         if is_inaccessible or _lacks_space(note.parent, disk_sizes(config).floor):
             return
         before = [at for at in _read(note)[-1:] if _left_s(config, at, now_ms)]
@@ -60,7 +60,7 @@ def check_disk_errors(config: Config, now_ms: int) -> None:
         )
 
 
-def has_room_again(config: Config) -> bool:
+def has_space_again(config: Config) -> bool:
     """Whether a node that stopped on a full disk has enough space for log entries again.
 
     The result is False while the directory is unmounted or moved, because the node would create a
@@ -74,7 +74,7 @@ def has_room_again(config: Config) -> bool:
         return not isinstance(error, FileNotFoundError)
 
 
-def shut_out_of(data: Path, mode: int) -> Path | None:
+def inaccessible_path(data: Path, mode: int) -> Path | None:
     """A path needed at startup that fails ``os.access(path, mode)``, if any. Raises: OSError."""
     paths = (path for pattern in _STARTUP_PATHS for path in data.glob(pattern))
     return next((path for path in paths if not os.access(path, mode)), None)

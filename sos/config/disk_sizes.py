@@ -13,7 +13,6 @@ from sos.base.limits import (
     MIB,
 )
 from sos.config.model import Config, TestConfig
-from sos.host.disk import free_bytes as free_bytes  # moved
 
 _DEFAULTS: Final = TestConfig()
 _BESIDE_SEGMENT_BYTES: Final = 16 * MIB  # For catalog pages written while a segment fills.

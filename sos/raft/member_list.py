@@ -17,7 +17,7 @@ NODE_ID: Final = re.compile(r"[a-z0-9-]{1,32}@[0-9a-f]{16}")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Member:
+class RaftMember:
     """A voter. A member that is ``leaving`` no longer counts toward blob write quorums."""
 
     node: str
@@ -35,7 +35,7 @@ class Member:
 class MemberList:
     """All voters, sorted by node id. ``epoch`` is from the last `sos recover`, or 0."""
 
-    members: tuple[Member, ...]
+    members: tuple[RaftMember, ...]
     epoch: int = 0
 
     def __post_init__(self) -> None:
@@ -68,7 +68,7 @@ class MemberList:
         """Return the list without ``node``."""
         return replace(self, members=tuple(m for m in self.members if m.node != node))
 
-    def with_member(self, member: Member) -> MemberList:
+    def with_member(self, member: RaftMember) -> MemberList:
         """Return the list with ``member`` added, or replacing the member with the same node id."""
         others = [m for m in self.members if m.node != member.node]
         return replace(self, members=tuple(sorted([*others, member], key=lambda m: m.node)))
@@ -135,7 +135,7 @@ class ListHistory:
     _appended: list[tuple[int, MemberList]] = field(default_factory=list)
 
     @property
-    def in_force(self) -> MemberList:
+    def effective(self) -> MemberList:
         return self.unrecorded or self._newest
 
     @property

@@ -10,18 +10,18 @@ from pathlib import Path
 
 import pytest
 
+from sos.host.gateway_locks import GatewayLocks
 from sos.host.memory_file import new_memory_file
-from sos.host.shared_memory import Siblings
 from tests.unit.blob.test_files import Bed, blob
 from tests.unit.workers.test_snapshot_transfer import COPY, N2, FakeExchange, Served
 
-Pair = tuple[Siblings, Siblings]
+Pair = tuple[GatewayLocks, GatewayLocks]
 
 
 @pytest.fixture
 def pair() -> Iterator[Pair]:
     memory = new_memory_file("locks")
-    with closing(Siblings(memory)) as one, closing(Siblings(memory)) as two:
+    with closing(GatewayLocks(memory)) as one, closing(GatewayLocks(memory)) as two:
         os.close(memory)
         yield one, two
 

@@ -20,7 +20,7 @@ _POLL_S: Final = 0.02
 _FLOCK: Final = struct.Struct("hhqqi4x")
 
 
-class Siblings:
+class GatewayLocks:
     """One gateway's handle on the locks. Without ``memory``, it locks within the process only."""
 
     def __init__(self, memory: int | None = None) -> None:
@@ -38,7 +38,7 @@ class Siblings:
             self._descriptor = None
 
     @asynccontextmanager
-    async def alone(self, keys: Collection[bytes]) -> AsyncGenerator[None, None]:
+    async def lock(self, keys: Collection[bytes]) -> AsyncGenerator[None, None]:
         """Lock ``keys`` against all tasks and gateways of this node.
 
         All keys are acquired together, which rules out deadlock.

@@ -1,3 +1,0 @@
-"""These names have moved."""
-
-from sos.cli.demo_examples import presign as presign  # moved

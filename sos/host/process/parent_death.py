@@ -1,3 +1,0 @@
-"""These names have moved."""
-
-from sos.host.process.child import die_with_parent as die_with_parent  # moved

@@ -1,3 +1,0 @@
-"""These names have moved."""
-
-from sos.net.listener import adopt as adopt  # moved
