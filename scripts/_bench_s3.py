@@ -22,7 +22,13 @@ from sos.s3.http.parser import parse_head as parse_wire
 from sos.s3.protocol.checksums import BodyDigests, parse_digests
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, Endpoint, serve
-from tests.support.s3.load_client import UNSIGNED, Answer, Connection, Credentials, signed_head
+from tests.support.s3.load_client import (
+    UNSIGNED,
+    Connection,
+    Credentials,
+    HttpResponse,
+    signed_head,
+)
 
 MIB: Final = 1024 * 1024
 _KEYS: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
@@ -43,7 +49,7 @@ class _Clients:
         ports = [node.s3_port for node in cluster.nodes]
         self._all = [Connection("127.0.0.1", ports[n % len(ports)], _KEYS) for n in range(count)]
 
-    async def ask(self, n: int, method: str, path: str, **more: object) -> Answer:
+    async def ask(self, n: int, method: str, path: str, **more: object) -> HttpResponse:
         answer = await self._all[n % len(self._all)].request(method, path, **more)  # type: ignore[arg-type]
         assert answer.status in (200, 204), (method, path, answer)
         return answer

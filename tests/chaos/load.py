@@ -20,7 +20,7 @@ from urllib.parse import quote
 from xml.etree import ElementTree
 
 from tests.support.checkers.history import NONE, Kind, Op
-from tests.support.s3.load_client import Answer, Connection, ConnectionLost, Credentials
+from tests.support.s3.load_client import Connection, ConnectionLost, Credentials, HttpResponse
 
 NAMESPACE = "{http://s3.amazonaws.com/doc/2006-03-01/}"
 # Keys are replaced after this many operations, because the checker's cost grows with the pending
@@ -58,7 +58,7 @@ class Attempt(NamedTuple):
     outcome: str
     called: float
     returned: float
-    answer: Answer | None
+    answer: HttpResponse | None
 
 
 @dataclass(slots=True)
@@ -87,7 +87,7 @@ class Recorder:
         headers: tuple[tuple[str, str], ...] = (),
     ) -> Attempt:
         """Send one request and classify its outcome."""
-        answer: Answer | None = None
+        answer: HttpResponse | None = None
         called = time.monotonic()
         try:
             answer = await connection.request(
@@ -101,7 +101,7 @@ class Recorder:
         self.outcomes[outcome] += 1
         return Attempt(outcome, called, time.monotonic(), answer)
 
-    def _classify(self, answer: Answer) -> str:
+    def _classify(self, answer: HttpResponse) -> str:
         status = answer.status
         if status in (200, 204, 206, 304, 412, 416):
             start = answer.body[:200]
@@ -274,7 +274,7 @@ class MixedLoad:
         self.recorder.ops.append(op)
         return outcome
 
-    def _finish(self, op: Op, answer: Answer, group: Group) -> Op | None:
+    def _finish(self, op: Op, answer: HttpResponse, group: Group) -> Op | None:
         """Return the operation with its result, or None if the model cannot use the response."""
         seen: str | None = None
         listed: dict[str, str] | None = None
@@ -316,7 +316,7 @@ class MixedLoad:
             )
 
 
-def position_of(answer: Answer) -> tuple[int, int] | None:
+def position_of(answer: HttpResponse) -> tuple[int, int] | None:
     text = answer.headers.get("x-sos-index")
     if text is None:
         return None

@@ -16,7 +16,7 @@ from xml.etree import ElementTree
 from tests.chaos.load import NAMESPACE, SIZES, Recorder, body_of, etag_of, position_of
 from tests.support.checkers.history import Kind, Op
 from tests.support.checkers.walks import Page, disorder, reads
-from tests.support.s3.load_client import Answer, Connection, Credentials
+from tests.support.s3.load_client import Connection, Credentials, HttpResponse
 
 # These names are in UTF-8 order, which differs from their UTF-16 order.
 _NAMES: Final = ("a", "a/b", "a0", "z", "é", "\uffee", "\U0001f600")
@@ -196,7 +196,7 @@ def _document(ops: Sequence[Op]) -> bytes:
     return f"<Delete>{rows}</Delete>".encode()
 
 
-def _delete_results(answer: Answer) -> dict[str, str]:
+def _delete_results(answer: HttpResponse) -> dict[str, str]:
     """Return the result for each key of a DeleteObjects response.
 
     A key with an unexpected error is omitted, because its deletion may still take effect.

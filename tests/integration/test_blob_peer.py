@@ -1303,11 +1303,11 @@ def test_unverified_download_is_not_reported_as_corruption(tmp_path: Path, is_ta
 
         async with target.files.create(blob(1), is_resync=True) as sink:
             if is_taken:
-                await sink.go_on(SIZE, unthrottled)
+                await sink.resume(SIZE, unthrottled)
             with pytest.raises(Unavailable):
                 await target.read(written, [])
             if not is_taken:
-                await sink.go_on(SIZE, unthrottled)
+                await sink.resume(SIZE, unthrottled)
             await sink.commit()
 
         assert await target.read(written, []) == data
