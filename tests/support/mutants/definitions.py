@@ -100,7 +100,7 @@ MUTANTS: Final = (
         name="M4",
         bug="A blob copy counts when it is sent, before it is durable.",
         promises=("P12",),
-        edits=[Edit("Upload.holds", "return ANY_stored", "return lane.is_alive or ANY_stored")],
+        edits=[Edit("FanOut.holds", "return ANY_stored", "return stream.is_alive or ANY_stored")],
         tests={
             "crash": ["test_a_coordinator_loses_power_ahead_of_slow_replicas"],
             "sim": [_NODE_SIMULATION],
@@ -198,8 +198,8 @@ MUTANTS: Final = (
         edits=[
             Edit(
                 "BucketService.list_keys",
-                "await self._access.read(ANY_query)",
-                "self._access.peek(ANY_query)",
+                "await session.read(ANY_query)",
+                "session.peek(ANY_query)",
             )
         ],
         tests={
@@ -326,7 +326,7 @@ MUTANTS: Final = (
             Edit(
                 "VoteFile.load",
                 'raise damaged(..., "vote file")',
-                "vote = Vote(term=0, voted_for=None)",
+                "vote = StoredVote(term=0, voted_for=None)",
             )
         ],
         tests={
@@ -668,7 +668,7 @@ MUTANTS: Final = (
         promises=("P20",),
         edits=[
             insert_before(
-                "Authenticator.admit",
+                "Authenticator.authenticate",
                 "if isinstance(..., Anonymous): ...",
                 """
                 if isinstance(claim, Anonymous) and head.method == "DELETE" and self._records:
@@ -796,14 +796,14 @@ MUTANTS: Final = (
         edits=[
             Edit(
                 "BucketService.list_keys",
-                "return await self._access.read(query)",
+                "return await session.read(query)",
                 """
                 whole, limit = limit, limit // 2
-                one = await self._access.read(query)
+                one = await session.read(query)
                 if isinstance(one, Rejection) or not one.truncated or one.last is None:
                     return one
                 after, limit = one.last, whole - limit
-                two = await self._access.read(query)
+                two = await session.read(query)
                 if isinstance(two, Rejection):
                     return two
                 return type(one)(
