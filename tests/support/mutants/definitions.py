@@ -675,6 +675,7 @@ MUTANTS: Final = (
                     record = next(iter(self._records.values()))
                     return as_anonymous(head)._replace(access_key=record.access_key), record
                 """,
+                uses="Anonymous",
             )
         ],
         tests={"hostile": ["test_every_route_refuses_invalid_credentials"]},
