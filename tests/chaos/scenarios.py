@@ -41,7 +41,8 @@ ELSEWHERE: Final = {
         "test_full_disk_at_startup_gives_a_message_and_an_exit_code",
     45: "tests/integration/test_refusals.py::"
         "test_low_memory_refuses_new_uploads_and_finishes_running_ones",
-    49: "tests/integration/test_scrub.py::test_blob_corrupt_on_all_members_is_reported_and_never_served",
+    49: "tests/integration/test_scrub.py::"
+        "test_blob_corrupt_on_all_members_is_reported_and_never_served",
     50: "tests/integration/test_rebuild.py::test_damaged_part_is_quarantined_and_rebuilt",
     51: "tests/integration/test_rebuild.py::test_damaged_part_is_quarantined_and_rebuilt",
     52: "tests/integration/test_rebuild.py::test_damaged_part_is_quarantined_and_rebuilt",
@@ -72,7 +73,8 @@ ELSEWHERE: Final = {
     80: "tests/hostile/test_auth_matrix.py::test_every_route_refuses_invalid_credentials",
     81: "tests/hostile/test_auth_matrix.py::test_every_route_refuses_invalid_credentials",
     82: "tests/integration/test_limited_keys.py::test_rotation_keeps_the_limits",
-    83: "tests/integration/test_cross_account.py::test_write_grant_cannot_replace_objects_of_other_owners",
+    83: "tests/integration/test_cross_account.py::"
+        "test_write_grant_cannot_replace_objects_of_other_owners",
     84: "tests/hostile/test_auth_matrix.py::test_signature_is_valid_for_only_one_path",
     85: "tests/hostile/test_node_port.py::test_half_a_handshake_is_closed_in_time",
     86: "tests/hostile/test_node_port.py::test_msgpack_bombs_after_authentication",

@@ -90,7 +90,7 @@ def test_node_with_another_region_is_refused(tmp_path: Path) -> None:
         assert odd.process is not None
         assert odd.process.wait(timeout=60) == 2
         assert odd.log_tail(1) == (
-            "sos: --region eu-west-1: n1, which makes the cluster, has region us-east-1: "
+            "sos: --region eu-west-1: n1, which creates the cluster, has region us-east-1: "
             "start every node with the same --region"
         )
         assert not odd.data.exists()
@@ -131,4 +131,4 @@ def test_ctrl_c_during_installation_prints_no_traceback(tmp_path: Path) -> None:
     os.killpg(process.pid, signal.SIGINT)
     output, _ = process.communicate(timeout=30)
     assert process.returncode == 130
-    assert output == "stopped; run this again and it begins anew\n"
+    assert output == "stopped; run this again to start over\n"

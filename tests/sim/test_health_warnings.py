@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from collections.abc import AsyncGenerator
 from typing import Any
 
@@ -11,12 +12,10 @@ import pytest
 from sos.base.errors import Unavailable
 from sos.base.limits import MIB
 from sos.blob.replica_pull import ReplicaPuller
-from sos.blob.rpc.client import PeerClient
-from sos.blob.rpc.errors import PeerUnreachable
-from sos.blob.rpc.handshake import PeerAddress
 from sos.cli.doctor import Severity, diagnose
 from sos.workers.resync_pull import Puller
 from tests.support.crash.calls import Run
+from tests.support.node_sim.loop import SimLoop
 from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.status import status, warnings
 
@@ -67,13 +66,12 @@ def test_restarted_node_is_not_healthy_before_blob_ports_are_probed(
     """A new firewall rule takes effect at a restart. A rolling restart must stop there."""
     cluster, (_, other, restarted) = run.cluster, run.roles()
     caller, called = (restarted, other) if direction == "outbound" else (other, restarted)
-    connect = PeerClient._connect
+    connect, blocked = cluster.streams.connect, (caller.name, str(called.config.node.blob_listen))
 
-    async def filtered(client: PeerClient, peer: PeerAddress) -> Any:
-        ends = [node.partition("@")[0] for node in (client._identity.node, peer.node)]
-        if ends == [caller.name, called.name]:
-            raise PeerUnreachable("no answer")
-        return await connect(client, peer)
+    async def filtered(loop: SimLoop, address: str) -> Any:
+        if (loop.machine, address) == blocked:
+            raise OSError(errno.EHOSTUNREACH, "No route to host")
+        return await connect(loop, address)
 
     def is_warned() -> bool:
         if restarted.member is None:
@@ -82,7 +80,7 @@ def test_restarted_node_is_not_healthy_before_blob_ports_are_probed(
         return any(f"blob port of {called.name}" in text for text in warnings(restarted))
 
     with monkeypatch.context() as patch:
-        patch.setattr(PeerClient, "_connect", filtered)
+        patch.setattr(cluster.streams, "connect", filtered)
         restarted.kill()
         assert cluster.world.wait_for(is_warned, 20.0, step_s=0.05)
 
@@ -112,11 +110,11 @@ def test_hung_resync_causes_a_warning(run: Run, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr("sos.cluster.schedulers.resync.STALLED_S", 8.0)
     away, other = _miss_a_blob(run)
 
-    async def hang(*_: Any) -> None:
+    async def hang(*_: Any, **__: Any) -> None:
         await asyncio.Event().wait()
 
     with monkeypatch.context() as patch:
-        patch.setattr("sos.workers.resync.Resync._ask", hang)
+        patch.setattr("sos.workers.resync.Resync.run", hang)
         run.until(lambda: any(f"resync of {away.name} has not moved" in w for w in warnings(other)))
 
     away.kill()

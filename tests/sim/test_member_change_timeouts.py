@@ -10,9 +10,10 @@ from typing import Any, Final
 import pytest
 
 from sos.base.limits import KIB, MIB
+from sos.blob.rpc.exchange import PeerExchange
 from sos.catalog.schema.model import Stored
 from sos.workers.resync_pull import Outcomes, Puller
-from sos.workers.snapshot_transfer import SnapshotServer
+from sos.workers.snapshot_transfer import ROUTE as SNAPSHOT_ROUTE
 from tests.support.crash.calls import Run
 from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.status import warnings
@@ -80,13 +81,14 @@ def test_no_space_for_the_snapshot_ends_the_command_until_space_returns(
 
     assert "no room for a copy" in _command(run, _ADD, 15.0)["step"]
 
-    make = SnapshotServer._make
+    answer_body = PeerExchange.answer_body
 
-    async def slowly(*arguments: Any) -> None:
-        await asyncio.sleep(2 * _WAIT_S)
-        await make(*arguments)
+    async def slowly(exchange: PeerExchange, *arguments: Any, **options: Any) -> None:
+        if exchange.path.startswith(SNAPSHOT_ROUTE):
+            await asyncio.sleep(2 * _WAIT_S)  # A large snapshot takes long to write.
+        await answer_body(exchange, *arguments, **options)
 
-    monkeypatch.setattr(SnapshotServer, "_make", slowly)
+    monkeypatch.setattr(PeerExchange, "answer_body", slowly)
     free_bytes.clear()
     assert _command(run, _ADD, 40.0)["state"] == "done"
 
@@ -111,7 +113,7 @@ def test_add_gives_up_on_a_learner_too_small_for_a_blob(
     said = _command(run, _ADD, 60.0)
 
     assert said["needs_person"]
-    assert "no room" in said["step"]
+    assert "has no space" in said["step"]
 
     # The back-off between attempts is now 30 s, which is longer than the command waits.
     run.cluster.world.run_for(3.0)

@@ -11,16 +11,18 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+import lmdb
 import pytest
 
 from sos.base.errors import Corruption, Unavailable
 from sos.base.limits import KIB, MIB
-from sos.catalog.schema.model import NodeId
+from sos.blob.rpc.exchange import PeerExchange
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.environment import generation_directory
+from sos.catalog.store.reader import CatalogReader
 from sos.cli.doctor import diagnose
 from sos.service.services import Services
-from sos.workers.snapshot_transfer import SnapshotServer
+from sos.workers.snapshot_transfer import ROUTE as SNAPSHOT_ROUTE
 from tests.support.crash.calls import Run, _read, _target
 from tests.support.node_sim.clients import etag_of
 from tests.support.node_sim.status import status, warnings
@@ -139,15 +141,15 @@ def test_another_member_sends_the_snapshot_if_the_leader_cannot(
     """The leader's catalog has a corrupt page that only the snapshot reads."""
     cluster = run.cluster
     _leave_behind(run)
-    leader, make = cluster.leader(), SnapshotServer._make
+    leader, copy_snapshot = cluster.leader(), CatalogReader.copy_snapshot
     assert leader is not None
 
-    async def corrupt(server: SnapshotServer, path: Path, member: NodeId) -> None:
+    def corrupt(reader: CatalogReader, path: Path) -> None:
         if path.is_relative_to(leader.catalog.directory):
-            raise Unavailable("the copy failed: MDB_PAGE_NOTFOUND")
-        await make(server, path, member)
+            raise lmdb.PageNotFoundError("MDB_PAGE_NOTFOUND")
+        copy_snapshot(reader, path)
 
-    monkeypatch.setattr(SnapshotServer, "_make", corrupt)
+    monkeypatch.setattr(CatalogReader, "copy_snapshot", corrupt)
     cluster.heal()
     run.until(lambda: cluster.world.counts[_INSTALLED] == 1)
 
@@ -158,15 +160,19 @@ def test_another_member_sends_the_snapshot_if_the_leader_cannot(
 @pytest.fixture
 def slow_link(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make snapshots arrive in chunks of 4 KiB, ten per second."""
-    pieces = SnapshotServer._pieces
+    answer_body = PeerExchange.answer_body
 
-    async def slowly(*arguments: Any) -> AsyncIterator[tuple[bytes, int]]:
-        async for piece in pieces(*arguments):
+    async def delayed(pieces: AsyncIterator[tuple[bytes, int]]) -> AsyncIterator[tuple[bytes, int]]:
+        async for piece in pieces:
             await asyncio.sleep(0.1)
             yield piece
 
+    async def slowly(exchange: PeerExchange, pieces: Any, **options: Any) -> None:
+        is_snapshot = exchange.path.startswith(SNAPSHOT_ROUTE)
+        await answer_body(exchange, delayed(pieces) if is_snapshot else pieces, **options)
+
     monkeypatch.setattr("sos.workers.snapshot_transfer.BLOCK_BYTES", 4 * KIB)
-    monkeypatch.setattr(SnapshotServer, "_pieces", slowly)
+    monkeypatch.setattr(PeerExchange, "answer_body", slowly)
 
 
 @pytest.mark.usefixtures("slow_link")

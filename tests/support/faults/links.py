@@ -36,7 +36,7 @@ class NodePlacement:
 
 
 class Links(Protocol):
-    """The links between the nodes of a cluster. An unsupported fault raises ``UnsupportedFault``."""
+    """The links between the nodes. An unsupported fault raises ``UnsupportedFault``."""
 
     def cut(self, directions: Iterable[Direction]) -> NetworkFault:
         """Drop all traffic silently, like an unplugged cable. No connection is closed."""
