@@ -30,7 +30,7 @@ LEVEL: Final = LEVEL_IDEMPOTENT_WRITES  # The highest level that this build can 
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
 
-class StorageClassNotYet(FeatureNotEnabled):
+class StorageClassNotEnabled(FeatureNotEnabled):
     """A write names a storage class other than STANDARD, and a member is below level 7."""
 
     def __init__(self, message: str, storage_class: str) -> None:

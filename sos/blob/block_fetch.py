@@ -41,8 +41,8 @@ _READ_AHEAD_BLOCKS_MAX: Final = 32
 class BlobRead:
     """A read of one blob, with the size, checksum and holders that the catalog records.
 
-    ``is_resync`` marks a resync read, for which no client waits. ``allow_quarantined`` allows intact
-    blocks to come from quarantined replicas.
+    ``is_resync`` marks a resync read, for which no client waits. ``allow_quarantined`` allows
+    intact blocks to come from quarantined replicas.
     """
 
     __slots__ = (

@@ -150,8 +150,8 @@ def _not_a_member(status: ClusterStatus) -> Finding:
     name = _own_name(status)
     return Finding(
         severity=Severity.AT_RISK,
-        what=f"{name} is no member yet: it waits to be admitted, and does not know the state of "
-        "the cluster",
+        what=f"{name} is not a member yet: it waits to be admitted, and does not know the state "
+        "of the cluster",
         do=f"ask a member (`sos doctor --admin HOST:PORT`); if {name} is not admitted "
         f"automatically, run `sos member add {name}=HOST:PORT` there",
     )
@@ -444,7 +444,7 @@ def _check_disk_space(row: MemberStatus, status: ClusterStatus) -> Iterator[Find
     if not row.voter and row.is_short_of_space:
         yield Finding(
             severity=Severity.AT_RISK,
-            what=f"{row.name} is no member yet, and its disk is nearly full",
+            what=f"{row.name} is not a member yet, and its disk is nearly full",
             do="free space on that file system, or enlarge it. If its own files from before a "
             "`sos recover` use the space, deleting objects does not help: docs/operations.md, "
             '"A lost majority", says when it may be emptied',

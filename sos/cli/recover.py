@@ -16,7 +16,7 @@ from sos.base.text_input import split_list
 from sos.cli.options import DIRECTORY, UserPath, confirm, fail
 from sos.cluster.recovery.force_recover import RecoveryPlan, Survey
 from sos.cluster.recovery.force_recover import recover as recover_directory
-from sos.host.disk import OwnersDisk
+from sos.host.disk import OwnerPreservingDisk
 from sos.net.address import parse_address
 from sos.raft.epochs import count_of
 
@@ -80,7 +80,7 @@ def recover(
         raise click.UsageError("--bodies-from needs a single survivor: name one in --only")
     run = partial(
         recover_directory,
-        OwnersDisk(),
+        OwnerPreservingDisk(),
         directory,
         names,
         clock=SystemClock(),

@@ -17,7 +17,7 @@ from sos.cli.options import DIRECTORY, TRIMMED, confirm
 from sos.cluster.bootstrap.identity import lock_stopped
 from sos.cluster.recovery.force_recover import member_list
 from sos.cluster.recovery.rebuild import declare_moved, rejoin_empty
-from sos.host.disk import OwnersDisk
+from sos.host.disk import OwnerPreservingDisk
 from sos.net.address import parse_address, reachable_address
 from sos.raft.member_list import MemberList, RaftMember
 
@@ -60,7 +60,7 @@ def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool
             f"{directory}/quarantine, and its blobs stay. It then rebuilds from the other "
             "members, of which a majority must be running"
         )
-    disk, clock = OwnersDisk(), SystemClock()
+    disk, clock = OwnerPreservingDisk(), SystemClock()
     # Fail before prompting if the node runs or the directory is unusable.
     lock_stopped(disk, directory).close()
     if not yes:

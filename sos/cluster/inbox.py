@@ -41,7 +41,7 @@ class Inbox:
         self._peers = peers
         self._snapshots = snapshots
         self._scrubs = scrubs
-        self._contacts = contacts
+        self._discovery = contacts
         self._change_requests = change_requests
         self._log_holds = log_holds
         self._origins: dict[NodeId, RemoteOrigin] = {}
@@ -69,7 +69,7 @@ class Inbox:
         elif kind is AppKind.REPORT:
             report = messages.decode_report(fields)
             self._peers.take_report(peer, report, commit_index=self._raft.commit_index)
-            if self._contacts.is_listed:
+            if self._discovery.is_listed:
                 # An applied entry was durable in the peer's log first.
                 self._peers.record_durable_index(peer, report.applied_index)
         elif kind is AppKind.DISK:
@@ -98,9 +98,9 @@ class Inbox:
         elif kind is AppKind.SCRUB_STATE and type(fields[0]) is dict:
             self._scrubs.take_state(peer, fields[0])
         elif kind is AppKind.JOIN:
-            self._contacts.take_join(messages.decode_join(peer, fields))
+            self._discovery.take_join(messages.decode_join(peer, fields))
         elif kind is AppKind.MEMBERS:
-            self._contacts.take_members(messages.check_members(fields))
+            self._discovery.take_members(messages.check_members(fields))
         elif kind in (AppKind.MEMBER_REQUEST, AppKind.MEMBER_ANSWER):
             self._change_requests.take(peer, kind, fields)
         elif kind is AppKind.HOLD_LOG and type(fields[0]) is int:
@@ -120,8 +120,8 @@ class Inbox:
         if not self._peers.has_lost_entries(peer, index):
             return
         is_later = term > self._raft.log_end[1]
-        if not is_later and self._contacts.are_enough(self._peers.whole):
-            self._contacts.refuse_rolled_back(peer)
+        if not is_later and self._discovery.are_enough(self._peers.whole):
+            self._discovery.refuse_rolled_back(peer)
         else:
             self._raft.peer_rolled_back(peer, index)
 

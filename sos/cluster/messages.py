@@ -261,17 +261,17 @@ def encode_hold_log(fetch: int) -> bytes:
     return pack([int(AppKind.HOLD_LOG), fetch])
 
 
-def encode_join(newcomer: JoinCandidate) -> bytes:
+def encode_join(candidate: JoinCandidate) -> bytes:
     """Encode the announcement that a node outside the member list sends twice a second."""
     return pack(
         [
             int(AppKind.JOIN),
-            newcomer.address,
-            newcomer.blob_address,
-            newcomer.s3_address,
-            newcomer.asks,
-            newcomer.version,
-            *_encode_level(newcomer.level),
+            candidate.address,
+            candidate.blob_address,
+            candidate.s3_address,
+            candidate.asks,
+            candidate.version,
+            *_encode_level(candidate.level),
         ]
     )
 

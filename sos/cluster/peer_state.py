@@ -279,6 +279,6 @@ def check_leader(*, log_end: int, applied_index: int) -> None:
     if log_end < applied_index:
         raise MajorityLostWrites(
             f"the leader's log ends at entry {log_end}, and entry {applied_index} was "
-            "acknowledged: a majority forgot it, as happens when disks are put back to an "
+            "acknowledged: a majority forgot it, as happens when disks are rolled back to an "
             "older state"
         )

@@ -295,7 +295,7 @@ class SystemDisk(SystemDiskReader):
         return SystemLock(fd)
 
 
-class OwnersDisk(SystemDisk):
+class OwnerPreservingDisk(SystemDisk):
     """A ``Disk`` for offline commands. New files get the owner of their directory.
 
     Otherwise `sudo sos rejoin` would leave files that the unprivileged node cannot open.

@@ -67,14 +67,14 @@ def is_disk_fault(error: BaseException | None) -> bool:
 def start_refusal(path: str, error: OSError) -> StartRefused | None:
     """The startup error for data directory ``path`` if its disk is full or failing, else None."""
     if is_no_space(error):
-        told = "no space is left on its disk; free some, then start again: nothing is lost"
+        reason = "no space is left on its disk; free some, then start again: nothing is lost"
     elif is_disk_fault(error):
-        told = (
+        reason = (
             "its disk fails with I/O errors (see `dmesg`); repair or replace it, then start again"
         )
     else:
         return None
-    return StartRefused(f"--data {path}: {told}", exit_code=EXIT_DISK)
+    return StartRefused(f"--data {path}: {reason}", exit_code=EXIT_DISK)
 
 
 def misplaced_path_refusal(error: BaseException) -> StartRefused | None:

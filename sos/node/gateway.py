@@ -162,7 +162,7 @@ async def _run(inheritance: Inheritance) -> None:
         if state is None:
             _exit_if_removed(link)
             return
-        edges = GatewayPlatform(
+        platform = GatewayPlatform(
             clock=clock,
             ids=SystemIds(),
             disk=SystemDisk(),
@@ -171,7 +171,7 @@ async def _run(inheritance: Inheritance) -> None:
             scan_catalog=scan_running,
             die=_exit_on_disk_error,
         )
-        gateway = await open_gateway(inheritance, link, state, stack, edges, metrics)
+        gateway = await open_gateway(inheritance, link, state, stack, platform, metrics)
         run_in_background(gateway.files.retry_unlinks_forever, stack)
         if gateway.number == 0:
             open_jobs(gateway, stack)

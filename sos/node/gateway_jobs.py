@@ -42,7 +42,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
         peers=gateway.peers,
         puller=gateway.puller,
         self_id=gateway.self_id,
-        ids=gateway.edges.ids,
+        ids=gateway.platform.ids,
     )
     catalog = Path(gateway.config.node.data) / "catalog"
     fetcher = SnapshotFetcher(
@@ -50,9 +50,9 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
         floor_bytes=disk_sizes(gateway.config).floor,
         members=gateway.members,
         peers=gateway.peers,
-        ids=gateway.edges.ids,
-        verify=gateway.edges.verify_copy,
-        on_fatal=gateway.edges.die,
+        ids=gateway.platform.ids,
+        verify=gateway.platform.verify_copy,
+        on_fatal=gateway.platform.die,
     )
     collector = GarbageCollector(
         access=gateway.access,
@@ -62,7 +62,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
         unlink_delay_s=gateway.config.test.unlink_delay_s,
         sweep_period_s=gateway.config.test.sweep_period_s,
         remove_unread=gateway.snapshots.remove_unread,
-        has_only_copy=lambda: has_only_copy(gateway.edges.disk, gateway.config.node.data),
+        has_only_copy=lambda: has_only_copy(gateway.platform.disk, gateway.config.node.data),
     )
 
     scrub = _open_scrub(gateway, stack)
@@ -103,16 +103,16 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
 def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:
     blobs = Path(gateway.config.node.data) / "blobs"
     # The extra thread rechecks repaired replicas during a manual pass.
-    threads = DiskThreads(count=SCRUB_PARALLEL + 1, name="scrub", on_fatal=gateway.edges.die)
+    threads = DiskThreads(count=SCRUB_PARALLEL + 1, name="scrub", on_fatal=gateway.platform.die)
     stack.callback(threads.close)
     return Scrub(
         access=gateway.access,
         members=gateway.members,
         files=gateway.files,
-        checker=ReplicaChecker(str(blobs), threads, disk=gateway.edges.disk),
+        checker=ReplicaChecker(str(blobs), threads, disk=gateway.platform.disk),
         on_lost=gateway.notices.lost,
         pull=gateway.puller.pull,
-        scan_catalog=lambda: gateway.edges.scan_catalog(blobs.with_name("catalog")),
+        scan_catalog=lambda: gateway.platform.scan_catalog(blobs.with_name("catalog")),
         self_id=gateway.self_id,
         clock=gateway.clock,
         bytes_s=gateway.config.node.scrub_bytes_s,

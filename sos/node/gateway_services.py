@@ -78,7 +78,7 @@ class Gateway:
     """The components of a running gateway that its jobs and services share."""
 
     config: Config
-    edges: GatewayPlatform
+    platform: GatewayPlatform
     number: int
     link: CoreLink
     access: CatalogClient
@@ -95,7 +95,7 @@ class Gateway:
 
     @property
     def clock(self) -> Clock:
-        return self.edges.clock
+        return self.platform.clock
 
 
 def memory_sizes(config: Config) -> MemorySizes:
@@ -107,28 +107,28 @@ async def open_gateway(
     link: CoreLink,
     state: NodeState,
     stack: AsyncExitStack,
-    edges: GatewayPlatform,
+    platform: GatewayPlatform,
     metrics: Metrics,
 ) -> Gateway:
     """Build the catalog client and the blob components, and start serving the blob port."""
     config = inheritance.config
     data = Path(config.node.data)
-    reader = _open_reader(data / "catalog", link, edges)
+    reader = _open_reader(data / "catalog", link, platform)
     stack.callback(reader.close)
     siblings = GatewayLocks(inheritance.siblings)
     stack.callback(siblings.close)
     overrides = {entry.name: str(entry.address) for entry in config.test.blob_dial}
     members = MemberAddresses(link, overrides)
-    files = await _open_files(inheritance, f"{data}/blobs", edges, siblings)
+    files = await _open_files(inheritance, f"{data}/blobs", platform, siblings)
     stack.callback(files.close)
     throttle = resync_throttle(
-        TokenBucket(edges.clock, config.node.resync_bytes_s), files.is_behind
+        TokenBucket(platform.clock, config.node.resync_bytes_s), files.is_behind
     )
     link.is_disk_hung = lambda: files.is_behind(BLOB_DURABLE_S_MAX)
     # A single node may have no cluster key. A random key then admits no peer.
-    key = config.secrets.cluster_key.encode() or edges.ids.random_bytes(32)
+    key = config.secrets.cluster_key.encode() or platform.ids.random_bytes(32)
     identity = PeerIdentity(cluster_id=state.cluster_id, node=state.node, cluster_key=key)
-    peers = PeerClient(identity, ids=edges.ids, belongs=lambda node: members.has_any((node,)))
+    peers = PeerClient(identity, ids=platform.ids, belongs=lambda node: members.has_any((node,)))
     stack.push_async_callback(peers.close)
     elsewhere = PeerFallback(members=members, peers=peers, self_id=state.node)
     access = CatalogClient(link, reader, find_original=elsewhere.find_original)
@@ -154,8 +154,8 @@ async def open_gateway(
         on_lost=notices.lost,
         throttle=throttle,
         held_bytes_max=memory_sizes(config).uploads,
-        ids=edges.ids,
-        clock=edges.clock,
+        ids=platform.ids,
+        clock=platform.clock,
     )
     notices.serve(peer_server)
     elsewhere.serve_rows(peer_server, lambda key: access.peek(lambda view: view.stored(key)))
@@ -163,11 +163,11 @@ async def open_gateway(
         data / "catalog",
         floor_bytes=disk_sizes(config).floor,
         reader=reader,
-        clock=edges.clock,
+        clock=platform.clock,
         throttle=throttle,
         siblings=siblings,
         repair_inline_bodies=access.repair_inline_bodies,
-        on_fatal=edges.die,
+        on_fatal=platform.die,
     )
     snapshots.serve(peer_server)
     if inheritance.gateway == 0:
@@ -190,7 +190,7 @@ async def open_gateway(
     stack.push_async_callback(peer_server.close)
     return Gateway(
         config=config,
-        edges=edges,
+        platform=platform,
         number=inheritance.gateway,
         link=link,
         access=access,
@@ -207,31 +207,31 @@ async def open_gateway(
     )
 
 
-def _open_reader(directory: Path, link: CoreLink, edges: GatewayPlatform) -> CatalogReader:
+def _open_reader(directory: Path, link: CoreLink, platform: GatewayPlatform) -> CatalogReader:
     """Open the catalog. Corruption stops the node, as restarting the gateway would not fix it."""
     try:
-        return edges.open_reader(directory)
+        return platform.open_reader(directory)
     except Corruption as error:
         link.report_damage(str(error))
         raise FatalStop(str(error), exit_code=EXIT_DAMAGE) from error
 
 
 async def _open_files(
-    inheritance: Inheritance, directory: str, edges: GatewayPlatform, siblings: GatewayLocks
+    inheritance: Inheritance, directory: str, platform: GatewayPlatform, siblings: GatewayLocks
 ) -> BlobFiles:
     """Open the blob directory. Gateway 0 creates any missing subdirectories."""
     if inheritance.gateway == 0:
-        prepare_directories(directory, edges.disk)
-    while not edges.disk.is_directory(f"{directory}/{FAN_OUT[-1]}"):  # noqa: ASYNC110 - another process
+        prepare_directories(directory, platform.disk)
+    while not platform.disk.is_directory(f"{directory}/{FAN_OUT[-1]}"):  # noqa: ASYNC110 - another process
         await asyncio.sleep(_PREPARE_POLL_S)
     if inheritance.gateway != 0:
-        edges.disk.fsync_directory(directory)  # Gateway 0 may not have synced the directory yet.
+        platform.disk.fsync_directory(directory)  # Gateway 0 may not have synced the directory yet.
     files = BlobFiles(
         directory,
-        on_fatal=edges.die,
-        disk=edges.disk,
-        clock=edges.clock,
-        ids=edges.ids,
+        on_fatal=platform.die,
+        disk=platform.disk,
+        clock=platform.clock,
+        ids=platform.ids,
         reserve_bytes=disk_sizes(inheritance.config).reserve,
         siblings=siblings,
     )
@@ -260,7 +260,7 @@ def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExi
 
 def open_use_cases(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -> Services:
     """Build the bucket, object and multipart services. ``executor`` hashes server-side copies."""
-    clock, ids = gateway.clock, gateway.edges.ids
+    clock, ids = gateway.clock, gateway.platform.ids
     writer = BlobWriter(
         gateway.files,
         gateway.peers,

@@ -126,7 +126,7 @@ class Reporter:
         return DiskReport(
             sync_s=member.sync_times.typical_s(),
             is_full=member.disk.is_full,
-            is_old=bool(member.contacts.old_disk.accusers),
+            is_old=bool(member.contacts.rollback.accusers),
             takes_rows=member.disk_admission.is_low_but_accepts_rows(),
             is_hung=any(gateway.is_disk_hung for gateway in member.link.connections),
         )

@@ -97,7 +97,7 @@ class NodeProcesses:
                 child.process.terminate()
             self.launcher.refuse_clients()
 
-    def hurry(self) -> None:
+    def abort_drain(self) -> None:
         """Abort the requests that are draining. The core still shuts down cleanly."""
         if self.phase is NodePhase.DRAINING:
             self._deadline = self._clock.monotonic()

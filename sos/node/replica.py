@@ -97,7 +97,7 @@ class Replica:
             return
         member.link.applied_index = raft.applied_index
         member.barriers.release()
-        member.driver.turn()
+        member.driver.on_raft_tick()
         if self._backlog.has_just_cleared(
             applied_index=raft.applied_index, commit_index=raft.commit_index
         ):
@@ -142,7 +142,7 @@ class Replica:
             member.peers.record_durable_index(node, member.raft.durable_index_of(peer))
         member.raft.on_disconnected(peer)
         member.peers.forget(node)
-        member.contacts.newcomers.forget(node)
+        member.contacts.announcements.forget(node)
         member.contacts.relocated.forget(node)
         member.contacts.silent_since.pop(node, None)
         member.proposer.abandon_forwarded(lambda target: target == peer)

@@ -50,7 +50,7 @@ class SupervisorLoop:
 
     def _hurry(self) -> None:
         for node in self.nodes:
-            node.hurry()
+            node.abort_drain()
 
     def listen(self) -> None:
         """Install the signal handlers. Call this before starting a child, or its exit is missed."""

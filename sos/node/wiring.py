@@ -212,7 +212,7 @@ def build_replica(
         barrier=barriers.request,
         situation=driver.situation,
         removed=lambda: None if member_list.removal_reason is None else node,
-        told_leader=peers.table_sender,
+        claimed_leader=peers.table_sender,
         running=lambda: _reachable_members(member),
         probe_identity=transport.probe_identity,
         is_valid_root=lambda access_key: root_key.is_valid(access_key),

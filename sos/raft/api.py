@@ -243,9 +243,9 @@ class RaftSettings:
     held_bytes_max: int = 64 * MIB
     # How long applied entries may wait for later ones to share a transaction.
     apply_gather_s: float = 0.0
-    # Below ``entry_free_bytes_min`` of free space, a node accepts no entry except the first of a term.
-    # Below ``vote_free_bytes_min``, it neither votes nor adopts a new term. The node thus waits for
-    # space instead of stopping on a failed write. 0 disables the check.
+    # Below ``entry_free_bytes_min`` of free space, a node accepts no entry except the first of a
+    # term. Below ``vote_free_bytes_min``, it neither votes nor adopts a new term. The node thus
+    # waits for space instead of stopping on a failed write. 0 disables the check.
     entry_free_bytes_min: int = 0
     vote_free_bytes_min: int = 0
     # Keeps a leader without a quorum from filling the log.

@@ -142,7 +142,7 @@ class Follower:
                 # replica.
                 raise MajorityLostWrites(
                     f"{peer} would replace committed entry {verdict.index}: a majority forgot "
-                    "entries that it had acknowledged, for example because disks were put back "
+                    "entries that it had acknowledged, for example because disks were rolled back "
                     "to an older state"
                 )
             case _:

@@ -161,7 +161,7 @@ class ReadIndexRequests:
         """Switch to the leader of ``term``, without waiting for a reply from an earlier leader."""
         if term != self._term:
             self._term, self._not_before_s = term, float("-inf")
-            self.put_back()
+            self.requeue()
 
     def next_request(self, *, now_s: float) -> int | None:
         """Return the number of the request to send now, or None while a recent one is in flight."""
@@ -188,9 +188,9 @@ class ReadIndexRequests:
         """Retry after a pause, because the recipient of request ``seq`` is not the leader."""
         if seq == self.seq and self._asked:
             self._not_before_s = now_s + self.pause_s
-            self.put_back()
+            self.requeue()
 
-    def put_back(self) -> None:
+    def requeue(self) -> None:
         """Abandon the request in flight and queue its waiters for the next one."""
         self._waiting = self.take_all()
         self.seq += 1  # A late reply then matches no waiter.
@@ -326,7 +326,7 @@ class ReadIndex:
         self.tick()  # Barriers that arrived meanwhile share the next request.
 
     def leader_is_gone(self) -> None:
-        self._requests.put_back()
+        self._requests.requeue()
 
     def sweep(self, now: float) -> None:
         """Fail the barriers whose deadline has passed."""

@@ -365,7 +365,7 @@ class S3App:
         else:
             connection.write(head)
             try:
-                assert response.content_length is not None, "a stream tells its length"
+                assert response.content_length is not None, "a streamed response must have a length"
                 await self._sender.send(stream, response.content_length, connection)
             finally:
                 await stream.aclose()

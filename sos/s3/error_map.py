@@ -21,7 +21,7 @@ from sos.base.errors import (
     StorageFull,
     Unavailable,
 )
-from sos.base.features import StorageClassNotYet
+from sos.base.features import StorageClassNotEnabled
 from sos.base.limits import MULTIPART_BYTES_MAX
 from sos.catalog.schema.results import Rejection
 from sos.s3.errors import (
@@ -63,7 +63,7 @@ def unavailable_error(error: Unavailable, *, is_retry: bool = False) -> S3Error:
     """
     effect = _RETRY_NOT_APPLIED if is_retry else _NOT_APPLIED
     # Releases without storage classes give the same error.
-    if isinstance(error, StorageClassNotYet):
+    if isinstance(error, StorageClassNotEnabled):
         return InvalidStorageClass(
             error.storage_class,
             message=f"Not every node of the cluster stores this storage class: {error}.",

@@ -147,9 +147,9 @@ class UploadService:
     ) -> Result | FoundObject:
         """Store a range of an object as a part.
 
-        Returns the source's ``FoundObject`` if the range exceeds the source or the maximum part size. All
-        bytes come from one version. The source may change before the commit, which is harmless
-        because a part is not visible.
+        Returns the source's ``FoundObject`` if the range exceeds the source or the maximum part
+        size. All bytes come from one version. The source may change before the commit, which is
+        harmless because a part is not visible.
         """
         self._bodies.check_space()
         started = self._clock.monotonic()

@@ -125,7 +125,7 @@ class PeerFallback:
 
         def original(fields: list[Any]) -> bytes:
             (offered,) = fields
-            if offered is None or not is_original(bad.row_key, rotten=bad.value, offered=offered):
+            if offered is None or not is_original(bad.row_key, corrupt=bad.value, offered=offered):
                 raise Corruption("the peer has no matching row")
             return bytes(offered)
 

@@ -16,7 +16,7 @@ from weakref import WeakValueDictionary
 
 from sos.base.errors import ExcessiveClockSkew, FeatureNotEnabled, NotAllowed, QueueFull
 from sos.base.failpoints import hit
-from sos.base.features import LEVEL_IDEMPOTENT_WRITES, StorageClassNotYet
+from sos.base.features import LEVEL_IDEMPOTENT_WRITES, StorageClassNotEnabled
 from sos.base.limits import COMMIT_S_MAX
 from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.commands import (
@@ -222,7 +222,7 @@ class CatalogSession:
                 result = await self._propose_fenced(authorization, command, attempt)
         except FeatureNotEnabled as error:
             if (name := _storage_class(command)) != STANDARD_CLASS:
-                raise StorageClassNotYet(str(error), name) from error
+                raise StorageClassNotEnabled(str(error), name) from error
             raise
         except NotAllowed as denial:
             result = await self.saved_result(attempt, denial)
@@ -288,8 +288,8 @@ class CatalogSession:
     async def _send_once(self, write: ConditionalWrite, attempt: Attempt) -> Result:
         """Propose with deduplication, or without it while a member runs an older release.
 
-        Catching FeatureNotEnabled is not enough. After a leader change it arrives as an unknown outcome, and
-        the client would get a 500 during a rolling upgrade.
+        Catching FeatureNotEnabled is not enough. After a leader change it arrives as an unknown
+        outcome, and the client would get a 500 during a rolling upgrade.
         """
         link = self._catalog.link
         if (

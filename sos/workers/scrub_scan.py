@@ -15,7 +15,14 @@ from sos.base.limits import (
 from sos.base.telemetry import RateLimitedLog
 from sos.blob.rate_limit import TokenBucket
 from sos.blob.store.reader import Unreadable
-from sos.blob.store.verify import SLICE_BYTES, Checked, Expected, ReplicaState, groups, not_sound
+from sos.blob.store.verify import (
+    SLICE_BYTES,
+    Checked,
+    Expected,
+    ReplicaState,
+    groups,
+    result_of_error,
+)
 from sos.catalog.schema import keys
 from sos.catalog.schema.model import BlobRecord
 from sos.workers.scrub_state import Position
@@ -183,7 +190,7 @@ class ScrubScanner:
                     if bucket is not None:
                         await bucket.take(count)
         except (FileNotFoundError, Corruption, Unreadable) as error:
-            return not_sound(expected, error)
+            return result_of_error(expected, error)
         return Checked(expected=expected, state=ReplicaState.SOUND)
 
     async def _record_results(self, checked: Sequence[Checked], position: Position) -> None:

@@ -81,8 +81,8 @@ class SnapshotServer:
     ) -> None:
         """A snapshot must leave ``floor_bytes`` free, below which a node accepts no log entries.
 
-        ``repair_inline_bodies`` repairs corrupt inline bodies in the local catalog. ``on_fatal`` stops
-        the process after an I/O error.
+        ``repair_inline_bodies`` repairs corrupt inline bodies in the local catalog. ``on_fatal``
+        stops the process after an I/O error.
         """
         self._restore_bodies = repair_inline_bodies
         self._served: set[NodeId] = set()

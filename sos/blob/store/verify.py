@@ -92,11 +92,13 @@ def check_replica(disk: Disk, directory: str, expected: Expected) -> Checked:
         for _ in check_slices(disk, directory, expected):
             pass
     except (FileNotFoundError, Corruption, Unreadable) as error:
-        return not_sound(expected, error)
+        return result_of_error(expected, error)
     return Checked(expected=expected, state=ReplicaState.SOUND)
 
 
-def not_sound(expected: Expected, error: FileNotFoundError | Corruption | Unreadable) -> Checked:
+def result_of_error(
+    expected: Expected, error: FileNotFoundError | Corruption | Unreadable
+) -> Checked:
     """Convert an error from ``check_slices`` to a result."""
     if isinstance(error, FileNotFoundError):
         return Checked(expected=expected, state=ReplicaState.MISSING, why="the file is missing")

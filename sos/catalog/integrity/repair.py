@@ -5,8 +5,8 @@ body becomes a blob without holders. Its objects then remain, fail reads with an
 and are listed by the scrub.
 
 ``python -m sos.catalog.integrity.repair DIR [FILE...]`` writes the next generation without
-switching to it, and prints a ``CatalogRepairResult`` as JSON. As with ``probe``, LMDB can kill the process with
-a signal.
+switching to it, and prints a ``CatalogRepairResult`` as JSON. As with ``probe``, LMDB can kill the
+process with a signal.
 """
 
 from __future__ import annotations

@@ -25,17 +25,17 @@ def inline_body_error(error: Corruption) -> CorruptRow | None:
     )
 
 
-def is_original(row_key: bytes, *, rotten: bytes, offered: bytes) -> bool:
-    """Return whether ``offered`` is the original of ``rotten``, and the damage is confined to it.
+def is_original(row_key: bytes, *, corrupt: bytes, offered: bytes) -> bool:
+    """Return whether ``offered`` is the original of ``corrupt``, and the damage is confined to it.
 
     The other member can be at another index and have another reference count. Therefore either the
     checksum or all the other bytes must match.
     """
-    if len(offered) != len(rotten) or not is_sealed(row_key, offered):
+    if len(offered) != len(corrupt) or not is_sealed(row_key, offered):
         return False
-    if offered[:CHECKSUM_BYTES] != rotten[:CHECKSUM_BYTES]:
-        return offered[CHECKSUM_BYTES:] == rotten[CHECKSUM_BYTES:]
-    wrong = [byte for byte, original in zip(rotten, offered, strict=True) if byte != original]
+    if offered[:CHECKSUM_BYTES] != corrupt[:CHECKSUM_BYTES]:
+        return offered[CHECKSUM_BYTES:] == corrupt[CHECKSUM_BYTES:]
+    wrong = [byte for byte, original in zip(corrupt, offered, strict=True) if byte != original]
     return len(wrong) <= _CORRUPT_BYTES_MAX or not any(wrong)
 
 
@@ -47,7 +47,7 @@ def restore(transaction: Transaction, row_key: bytes, offered: bytes) -> bool:
     corrupt = transaction.get(row_key)
     if corrupt is None or is_sealed(row_key, corrupt):
         return False
-    if not is_original(row_key, rotten=corrupt, offered=offered):
+    if not is_original(row_key, corrupt=corrupt, offered=offered):
         raise bad_row(row_key, corrupt)
     transaction.put(row_key, offered)
     return True

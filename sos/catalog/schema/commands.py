@@ -323,7 +323,9 @@ class DeleteEntry:
     own_objects_only: bool = False
 
 
-_DELETE_ENTRY: Final = Layout(DeleteEntry, "key etag version_id v2: version v3: own_objects_only ...")
+_DELETE_ENTRY: Final = Layout(
+    DeleteEntry, "key etag version_id v2: version v3: own_objects_only ..."
+)
 
 
 @command(

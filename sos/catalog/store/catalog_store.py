@@ -34,11 +34,11 @@ from sos.catalog.store.environment import (
     COMPACTED_FILE,
     DATA_FILE,
     INCOMING,
-    GrowthRoom,
     LmdbError,
     LmdbMemoryError,
     MapFullError,
     MapResizer,
+    Preallocator,
     begin,
     checked_copy,
     copy_environment,
@@ -91,7 +91,7 @@ class CatalogStore:
         self._resizer = MapResizer()
         self._durable_index = 0
         self._environment = open_writer(generation_directory(directory, generation))
-        self._growth = GrowthRoom(self._environment, self.file)
+        self._growth = Preallocator(self._environment, self.file)
         with self.view() as view:
             self._state: CatalogState = view.state()
             check_format(view)
@@ -418,7 +418,7 @@ class CatalogStore:
             self._is_failed = True
             raise _write_failed(error) from error
         self._generation = generation
-        self._growth = GrowthRoom(self._environment, self.file)
+        self._growth = Preallocator(self._environment, self.file)
         with self.view() as view:
             self._state = view.state()
         self._durable_index = self._state.index

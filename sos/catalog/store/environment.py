@@ -264,7 +264,7 @@ def copy_environment(environment: Environment, file: Path) -> None:
 
 
 def used_bytes(environment: Environment) -> int:
-    """Return the size of all pages ever used, including free ones. ``GrowthRoom`` adds more."""
+    """Return the size of all pages ever used, including free ones. ``Preallocator`` adds more."""
     pages: int = environment.info()["last_pgno"] + 1
     page_bytes: int = environment.stat()["psize"]
     return pages * page_bytes
@@ -285,7 +285,7 @@ def check_length(environment: Environment, file: Path) -> None:
         raise Corruption(f"{file} has {file.stat().st_size} bytes of {needed}")
 
 
-class GrowthRoom:
+class Preallocator:
     """Preallocates blocks after the last page, so a commit succeeds even if the disk fills up."""
 
     def __init__(self, environment: Environment, file: Path) -> None:

@@ -79,7 +79,7 @@ class PeerDiscovery:
         clock: Clock,
         peers: PeerState,
     ) -> None:
-        self.newcomers = JoinCandidates(clock=clock)
+        self.announcements = JoinCandidates(clock=clock)
         # The addresses that members, including this node, announce. They may differ from the list.
         self.relocated = JoinCandidates(clock=clock)
         # The node that is being added. It is dialed so that a failure can be explained.
@@ -100,7 +100,7 @@ class PeerDiscovery:
         # Since when this node has refused a majority as rolled back.
         self._refuses_since = clock.monotonic()
         self._peers = peers
-        self.old_disk = RollbackDetector(config.node.name, clock)
+        self.rollback = RollbackDetector(config.node.name, clock)
         self._dialed: dict[str, str] = {}
         # The last failure at each member's listed address.
         self._listed_failures: dict[str, LinkStatus] = {}
@@ -124,10 +124,10 @@ class PeerDiscovery:
                 f"{self._config.node.data}`, which keeps its blobs; start it; `sos member add`"
             )
         names = {node.partition("@")[0] for node in nodes}
-        if self.old_disk.must_rebuild(self._standing(names)):
+        if self.rollback.must_rebuild(self._standing(names)):
             raise FatalStop(
-                f"{min(self.old_disk.accusers)} saw a later start of this node: its directory was "
-                "put back to an older state",
+                f"{min(self.rollback.accusers)} saw a later start of this node: its directory was "
+                "rolled back to an older state",
                 exit_code=EXIT_DAMAGE,
             )
         self._check_later_members(names)
@@ -157,7 +157,7 @@ class PeerDiscovery:
         healthy cluster.
         """
         members = self._raft.members
-        if not self.old_disk.has_all and self._accusers() & {one.name for one in members.members}:
+        if not self.rollback.has_all and self._accusers() & {one.name for one in members.members}:
             return False  # The next call of ``update`` stops this node.
         return not self._peers.have_applied_more(members.nodes, index=index, term=term)
 
@@ -225,7 +225,7 @@ class PeerDiscovery:
             return
         why = (
             f"{min(later)} became a member later, and serves without this node: its directory was "
-            "put back to an older state"
+            "rolled back to an older state"
         )
         if len(names) > 1:
             raise FatalStop(why, exit_code=EXIT_DAMAGE)
@@ -252,7 +252,7 @@ class PeerDiscovery:
         elif now - self._refuses_since > _OLDER_MAJORITY_S:
             listed = ", ".join(sorted(refused & names))
             raise MajorityLostWrites(
-                f"{listed} run on disks that were put back to an older state, and are a majority"
+                f"{listed} run on disks that were rolled back to an older state, and are a majority"
             )
 
     def _check_duplicate(self, names: Set[str]) -> None:
@@ -381,19 +381,19 @@ class PeerDiscovery:
         for peer in self._transport.connected():
             self._raft.send_app(peer, payload)
 
-    def take_join(self, newcomer: JoinCandidate) -> None:
+    def take_join(self, candidate: JoinCandidate) -> None:
         """Record a peer's announcement, and send a join candidate the current member list."""
-        if newcomer.node in self._raft.members.nodes:
-            self.relocated.take(newcomer)
+        if candidate.node in self._raft.members.nodes:
+            self.relocated.take(candidate)
             return
-        if newcomer.node in self.removed:
+        if candidate.node in self.removed:
             return
         if self._config.membership.admit != "auto":
-            newcomer = replace(newcomer, asks=False)
-        self.newcomers.take(newcomer)
+            candidate = replace(candidate, asks=False)
+        self.announcements.take(candidate)
         if self.is_listed:
             payload = messages.encode_members(self._raft.members.members)
-            self._raft.send_app(newcomer.node, payload)
+            self._raft.send_app(candidate.node, payload)
 
     def take_members(self, members: tuple[RaftMember, ...]) -> None:
         """Record the member list that a member sent."""
@@ -403,11 +403,11 @@ class PeerDiscovery:
 
     def candidates(self) -> dict[NodeId, JoinCandidate]:
         """Return the join candidates that are connected, and neither listed nor removed."""
-        known = self.newcomers.known()
+        known = self.announcements.known()
         listed = self._raft.members.nodes
         return {
-            node: newcomer
-            for node, newcomer in known.items()
+            node: candidate
+            for node, candidate in known.items()
             if node not in listed and node not in self.removed
         }
 
@@ -433,7 +433,7 @@ class PeerDiscovery:
         names = {node.partition("@")[0] for node in listed}
         before = self._clock.monotonic() - _FIRST_MESSAGE_S
         states = {peer: "damaged" for peer, since in self.silent_since.items() if since < before}
-        states |= dict.fromkeys(self.newcomers.known(), "empty")
+        states |= dict.fromkeys(self.announcements.known(), "empty")
         return {
             name: states[peer]
             for peer in sorted(states)
@@ -445,20 +445,18 @@ class PeerDiscovery:
         if not self.is_listed:
             name = self._node.partition("@")[0]
             return [
-                f"{name} is no member yet: it waits for a leader that admits it; `sos member add "
-                f"{name}=HOST:PORT`, asked "
-                "at a member, if that does not happen automatically"
+                f"{name} is not a member yet: it waits for a leader to add it; if that does not "
+                f"happen automatically, run `sos member add {name}=HOST:PORT` on a member"
             ]
         lost = [
-            f"{name} runs, but its directory is {how}, and no majority leads that could heal it: "
-            "bring the members that "
-            "are down with their data; if that is impossible: `sos recover`"
+            f"{name} runs, but its directory is {how}, and rebuilding it requires a leader: "
+            "bring the members that are down with their data; if that is impossible: `sos recover`"
             for name, how in self.without_data().items()
         ]
         newer = [
-            f"{name} runs, and is no member that this node knows: if it was admitted while this "
-            "one was away, it knows more: "
-            "look at `sos doctor` there, and begin a `sos recover` there"
+            f"{name} runs, and is not a member that this node knows: if it was added while this "
+            "node was down, it has newer data: run `sos doctor` there, and begin a `sos recover` "
+            "there"
             for name in self._unknown()
         ]
         return lost + newer
@@ -466,7 +464,7 @@ class PeerDiscovery:
     def _unknown(self) -> list[str]:
         """Return the connected peers that have an unknown name and are not join candidates."""
         names = {node.partition("@")[0] for node in self._raft.members.nodes}
-        peers = self._transport.connected() - self.newcomers.known().keys() - self.removed
+        peers = self._transport.connected() - self.announcements.known().keys() - self.removed
         return sorted({peer.partition("@")[0] for peer in peers} - names)
 
     def others(self, learners: Mapping[NodeId, JoinCandidate]) -> tuple[MemberState, ...]:

@@ -45,10 +45,10 @@ class JoinCandidates:
         self._clock = clock
         self._announcements: dict[NodeId, tuple[float, JoinCandidate]] = {}
 
-    def take(self, newcomer: JoinCandidate) -> None:
+    def take(self, candidate: JoinCandidate) -> None:
         """Record an announcement."""
-        if newcomer.node in self._announcements or len(self._announcements) < _KNOWN_MAX:
-            self._announcements[newcomer.node] = (self._clock.monotonic(), newcomer)
+        if candidate.node in self._announcements or len(self._announcements) < _KNOWN_MAX:
+            self._announcements[candidate.node] = (self._clock.monotonic(), candidate)
 
     def forget(self, node: NodeId) -> None:
         """Drop a candidate that has disconnected."""

@@ -73,8 +73,9 @@ class PendingChange:
         expected = self.expected(situation)
         return frozenset(
             node
-            for node, newcomer in situation.newcomers.items()
-            if expected.get(newcomer.name) == newcomer.address and newcomer.level >= situation.level
+            for node, candidate in situation.newcomers.items()
+            if expected.get(candidate.name) == candidate.address
+            and candidate.level >= situation.level
         )
 
     def expected(self, situation: LeaderView) -> dict[str, str]:

@@ -183,10 +183,10 @@ def learners(situation: LeaderView) -> frozenset[NodeId]:
     names = {member.name for member in members.members if not member.leaving}
     return frozenset(
         node
-        for node, newcomer in situation.newcomers.items()
-        if (newcomer.name in names or may_join(newcomer, situation))
+        for node, candidate in situation.newcomers.items()
+        if (candidate.name in names or may_join(candidate, situation))
         # An older build could not open the data that it would receive.
-        and newcomer.level >= situation.level
+        and candidate.level >= situation.level
     )
 
 
@@ -219,30 +219,30 @@ def warnings(situation: LeaderView) -> list[str]:
 
 def _steps(situation: LeaderView) -> Iterator[Step]:
     """Yield the next step for each candidate, except one that has a leaving member's name."""
-    for newcomer in situation.newcomers.values():
-        listed = _named(situation.members, newcomer.name)
+    for candidate in situation.newcomers.values():
+        listed = _named(situation.members, candidate.name)
         if listed is not None:
             if not listed.leaving:
-                yield remove_old_incarnation(listed, newcomer, situation)
-        elif may_join(newcomer, situation):
-            yield promote(newcomer, situation)
+                yield remove_old_incarnation(listed, candidate, situation)
+        elif may_join(candidate, situation):
+            yield promote(candidate, situation)
         else:
             yield Wait(
-                reason=f"{newcomer.name} at {newcomer.address} waits to be admitted: "
-                f"`sos member add {newcomer.name}={newcomer.address}`"
+                reason=f"{candidate.name} at {candidate.address} waits to be admitted: "
+                f"`sos member add {candidate.name}={candidate.address}`"
             )
 
 
-def may_join(newcomer: JoinCandidate, situation: LeaderView) -> bool:
+def may_join(candidate: JoinCandidate, situation: LeaderView) -> bool:
     """Return whether the candidate may join without an operator.
 
     It may if it requests automatic promotion, or if its name was removed only because of a wipe.
     """
-    if _named(situation.members, newcomer.name) is not None:
+    if _named(situation.members, candidate.name) is not None:
         return False
-    if newcomer.asks:
+    if candidate.asks:
         return True
-    return was_wiped(newcomer.name, situation)
+    return was_wiped(candidate.name, situation)
 
 
 def was_wiped(name: str, situation: LeaderView) -> bool:
@@ -251,25 +251,27 @@ def was_wiped(name: str, situation: LeaderView) -> bool:
     return last is not None and not last.leaving
 
 
-def remove_old_incarnation(old: RaftMember, newcomer: JoinCandidate, situation: LeaderView) -> Step:
+def remove_old_incarnation(
+    old: RaftMember, candidate: JoinCandidate, situation: LeaderView
+) -> Step:
     """Decide the first entry for a wiped member, which removes its old incarnation.
 
     The old incarnation must go because its votes and acknowledgements are lost. The candidate must
     have the listed address and the old incarnation must have been unreachable for a while, so that
     a second machine with the same name cannot evict a live member.
     """
-    name, node = newcomer.name, NodeId(old.node)
-    if newcomer.level < situation.level:
-        return _too_old(newcomer)
+    name, node = candidate.name, NodeId(old.node)
+    if candidate.level < situation.level:
+        return _too_old(candidate)
     away_s = situation.unreachable_s.get(node, 0.0)
-    if newcomer.address != old.address:
+    if candidate.address != old.address:
         return Wait(
             reason=f"two nodes carry the name {name}: the member at {old.address} "
             f"{'cannot be reached' if node not in situation.connected else 'is connected'}, and "
             "an empty one "
-            f"at {newcomer.address}. If the disk of {name} is lost and the empty one is to take "
+            f"at {candidate.address}. If the disk of {name} is lost and the empty one is to take "
             "its place: "
-            f"`sos member move {name} {newcomer.address}`, or start it with {old.address} in its "
+            f"`sos member move {name} {candidate.address}`, or start it with {old.address} in its "
             "--seeds or --listen if "
             "it runs there; else stop it"
         )
@@ -292,19 +294,19 @@ def remove_old_incarnation(old: RaftMember, newcomer: JoinCandidate, situation: 
         )
     if not situation.may_change:
         return _wait_for_previous_change(name)
-    return ProposeList(members=rest, why=f"{node} lost its data and came back as {newcomer.node}")
+    return ProposeList(members=rest, why=f"{node} lost its data and came back as {candidate.node}")
 
 
-def promote(newcomer: JoinCandidate, situation: LeaderView) -> Step:
+def promote(candidate: JoinCandidate, situation: LeaderView) -> Step:
     """Decide the entry that promotes a learner. For a wiped member, this is the second entry."""
-    name, node = newcomer.name, newcomer.node
+    name, node = candidate.name, candidate.node
     members = situation.members
-    if newcomer.level < situation.level:
-        return _too_old(newcomer)
-    taken = next((m.name for m in members.members if m.address == newcomer.address), None)
+    if candidate.level < situation.level:
+        return _too_old(candidate)
+    taken = next((m.name for m in members.members if m.address == candidate.address), None)
     if taken is not None:
         return Wait(
-            reason=f"{name} says that its address is {newcomer.address}, which is that of {taken}",
+            reason=f"{name} says that its address is {candidate.address}, which is that of {taken}",
             needs_person=True,
         )
     wildcard = next(
@@ -319,7 +321,7 @@ def promote(newcomer: JoinCandidate, situation: LeaderView) -> Step:
             ),
             needs_person=True,
         )
-    if not was_wiped(name, situation) and (mixed := _mixes_loopback(newcomer, members)):
+    if not was_wiped(name, situation) and (mixed := _mixes_loopback(candidate, members)):
         return Wait(reason=mixed, needs_person=True)
     match = situation.match_index.get(node, 0)
     behind = situation.commit_index - match
@@ -335,16 +337,16 @@ def promote(newcomer: JoinCandidate, situation: LeaderView) -> Step:
     proposed = members.with_member(
         RaftMember(
             node=node,
-            address=newcomer.address,
-            blob_address=newcomer.blob_address,
-            s3_address=newcomer.s3_address,
+            address=candidate.address,
+            blob_address=candidate.blob_address,
+            s3_address=candidate.s3_address,
         )
     )
     # A rebuilt member only restores the previous list, and every removal waits for it, so it skips
     # the next checks. The exception is a cluster of two, where every write needs both members.
     needs_checks = not was_wiped(name, situation) or len(members.members) == 1
     if node in situation.unreached and needs_checks:
-        return _unreached(newcomer, situation.unreached[node])
+        return _unreached(candidate, situation.unreached[node])
     stops_writes = needs_checks and situation.stops_writes(proposed)
     if stops_writes or not situation.can_commit(proposed):
         return Wait(
@@ -358,13 +360,13 @@ def promote(newcomer: JoinCandidate, situation: LeaderView) -> Step:
     return ProposeList(members=proposed, why=f"{node} has the log")
 
 
-def _mixes_loopback(newcomer: JoinCandidate, members: MemberList) -> str | None:
+def _mixes_loopback(candidate: JoinCandidate, members: MemberList) -> str | None:
     """Return why the candidate is refused if it would mix loopback and routable addresses.
 
     That the leader can reach the candidate does not prove that the other members can, or that the
     candidate can reach them. A list that is already mixed is accepted, so that it can be repaired.
     """
-    name, address = newcomer.name, newcomer.address
+    name, address = candidate.name, candidate.address
     if any(is_loopback(member.address) == is_loopback(address) for member in members.members):
         return None
     if is_loopback(address):
@@ -385,12 +387,14 @@ def _mixes_loopback(newcomer: JoinCandidate, members: MemberList) -> str | None:
     )
 
 
-def _unreached(newcomer: JoinCandidate, why: str) -> Wait:
+def _unreached(candidate: JoinCandidate, why: str) -> Wait:
     """Wait until the learner's blob port responds.
 
     Every member counts towards the size of the write quorum, even one that cannot receive blobs.
     """
-    asked = f"{newcomer.name} is admitted once it answers at its blob port, {newcomer.blob_address}"
+    asked = (
+        f"{candidate.name} is admitted once it answers at its blob port, {candidate.blob_address}"
+    )
     if not why:
         return Wait(reason=asked, is_near=True)
     return Wait(
@@ -398,10 +402,10 @@ def _unreached(newcomer: JoinCandidate, why: str) -> Wait:
     )
 
 
-def _too_old(newcomer: JoinCandidate) -> Wait:
+def _too_old(candidate: JoinCandidate) -> Wait:
     return Wait(
         reason=(
-            f"{newcomer.name} runs sos {newcomer.version}, which cannot apply what this cluster "
+            f"{candidate.name} runs sos {candidate.version}, which cannot apply what this cluster "
             "has stored: start "
             "it with the version of the other nodes"
         ),

@@ -90,12 +90,12 @@ class MembershipReconciler:
         self._node = node
         self._raft = raft
         self._store = store
-        self._contacts = contacts
+        self._discovery = contacts
         self._peers = peers
         self._resync = resync_scheduler
         self._changes = changes
         self._views = views
-        self._risks = risks
+        self._under_replication = risks
         self._reach = reach
         self._removal_check = removal_check
         self._is_proposing = False
@@ -116,7 +116,7 @@ class MembershipReconciler:
         self._logged_reason = ""
         self.learners = {}
         self.warnings = []
-        self._contacts.expected = {}
+        self._discovery.expected = {}
         self._raft.set_learners(())
         self._reach.update({})
         self._changes.reset()
@@ -132,18 +132,18 @@ class MembershipReconciler:
         out = {removal.node for removal in removals}
         etas = {view.node: self._resync.eta_s(view.node) for view in views}
         copies = {view.node: self._peers.catalog_copy(view.node) for view in views}
-        beyond = self._risks.beyond
+        beyond = self._under_replication.beyond
         return LeaderView(
             leader=self._node,
             members=raft.members,
             may_change=raft.may_change_members and not self._is_proposing,
             commit_index=raft.commit_index,
             connected=frozenset({self._node, *(view.node for view in views if view.is_connected)}),
-            unreachable_s=self._contacts.away_s(),
+            unreachable_s=self._discovery.away_s(),
             away_s_min=self._away_s_min,
             newcomers={
-                node: newcomer
-                for node, newcomer in self._contacts.candidates().items()
+                node: candidate
+                for node, candidate in self._discovery.candidates().items()
                 # A node's last announcement may be more recent than its removal.
                 if node not in out
             },
@@ -161,7 +161,7 @@ class MembershipReconciler:
                 view.node: view.blobs_owed for view in views if self._resync.is_compared(view)
             },
             blobs_lost={view.node: view.blobs_owed for view in views if view.misses_only_lost},
-            unreachable_blobs=self._risks.shown.unreachable_blobs,
+            unreachable_blobs=self._under_replication.shown.unreachable_blobs,
             sole_holder_blobs={} if beyond is None else beyond.held,
             since_index={
                 view.node: view.since_index for view in views if view.since_index is not None
@@ -170,8 +170,8 @@ class MembershipReconciler:
             failing=self._resync.failing(),
             snapshot_transfers={node: copy for node, copy in copies.items() if copy is not None},
             removals=removals,
-            relocated=self._contacts.relocated.known(),
-            absent=self._contacts.absent(),
+            relocated=self._discovery.relocated.known(),
+            absent=self._discovery.absent(),
             level=self._level(),
             disk_low=frozenset(view.node for view in views if view.is_disk_low),
             disk_full=frozenset(node for node, one in disks.items() if one and one.is_full),
@@ -228,9 +228,9 @@ class MembershipReconciler:
         self._advance(self.situation(views))
         self._reach.update(self.learners)
         if self._changes.is_waited_for:
-            self._resync.hurry()
+            self._resync.shorten_backoff()
 
-    def turn(self) -> None:
+    def on_raft_tick(self) -> None:
         """Retry an imminent step. This is called on every Raft tick.
 
         On a busy cluster, a learner is close to the end of the log only for moments.
@@ -249,7 +249,7 @@ class MembershipReconciler:
         # Correct the only member's address first, because a candidate must be able to dial it.
         if len(situation.members.members) == 1:
             step = follow(situation) or step
-        self._contacts.expected = self._changes.expected(situation)
+        self._discovery.expected = self._changes.expected(situation)
         self._replicate_to(
             situation, promotion.learners(situation) | self._changes.learners(situation)
         )
@@ -295,7 +295,7 @@ class MembershipReconciler:
         if not self._raft.has_committed_own_term:
             wanted = frozenset()
         learners = {
-            node: newcomer for node, newcomer in situation.newcomers.items() if node in wanted
+            node: candidate for node, candidate in situation.newcomers.items() if node in wanted
         }
         if learners.keys() != self.learners.keys():
             log.info("core.members.learners", nodes=sorted(learners))

@@ -67,7 +67,7 @@ class ChangeRequests:
         barrier: Barrier,
         situation: Callable[[], LeaderView],
         removed: Callable[[], NodeId | None],
-        told_leader: Callable[[], NodeId | None] = lambda: None,
+        claimed_leader: Callable[[], NodeId | None] = lambda: None,
         running: Callable[[], MemberList],
         probe_identity: Callable[[Resolved], Awaitable[str | None]],
         is_valid_root: Callable[[str], bool] = lambda _: True,
@@ -75,7 +75,7 @@ class ChangeRequests:
         """Create the handler.
 
         - ``removed``: this node's id once it was removed, when no leader can confirm that any more.
-        - ``told_leader``: the peer that claims to lead. A non-member needs this, because it
+        - ``claimed_leader``: the peer that claims to lead. A non-member needs this, because it
           receives no log.
         - ``running``: the members that are connected to this node.
         - ``probe_identity``: see ``NodeTransport.probe_identity``.
@@ -85,7 +85,7 @@ class ChangeRequests:
         self._barrier = barrier
         self._situation = situation
         self._removed = removed
-        self._told_leader = told_leader
+        self._claimed_leader = claimed_leader
         self._running = running
         self._who_answers = probe_identity
         self._waiting: dict[int, Answered] = {}
@@ -125,7 +125,7 @@ class ChangeRequests:
             return None
         if change.action not in (Action.REMOVE, Action.REPLACE):
             return None
-        return ChangeResponse(state=ChangeState.DONE, reason=f"{change.name} is no member")
+        return ChangeResponse(state=ChangeState.DONE, reason=f"{change.name} is not a member")
 
     async def _check_move_target(self, change: Change) -> ChangeResponse | None:
         """Return a refusal if ``change`` moves a member to an unusable address.
@@ -187,7 +187,7 @@ class ChangeRequests:
         else:
             self._waiting[number] = answered
             request = _encode_request(number, change, access_key)
-            leaders = (self._raft.leader, self._told_leader())
+            leaders = (self._raft.leader, self._claimed_leader())
             if not any(leader and self._raft.send_app(leader, request) for leader in leaders):
                 answered(_NO_LEADER)
         try:

@@ -71,19 +71,19 @@ def _judge_add(name: str, address: str, situation: LeaderView) -> Verdict:
     member = member_of(situation, name)
     if member is not None:
         return _judge_listed(member, address, situation)
-    newcomer = _newcomer_of(situation, name)
-    if newcomer is None:
+    candidate = _candidate_of(situation, name)
+    if candidate is None:
         return _judge_absent(name, address, situation)
-    if newcomer.address != address:
-        return _refused(f"{name} says that its address is {newcomer.address}, not {address}")
-    step = promote(newcomer, situation)
+    if candidate.address != address:
+        return _refused(f"{name} says that its address is {candidate.address}, not {address}")
+    step = promote(candidate, situation)
     if isinstance(step, ProposeList):
         return _working(f"{name} is to become a member", step)
     assert isinstance(step, Wait)
     if step.needs_person:
         return _stuck(step.reason, step)
-    copy = situation.snapshot_transfers.get(newcomer.node)
-    eta_s = situation.eta_s.get(newcomer.node) if copy is None else copy.eta_s
+    copy = situation.snapshot_transfers.get(candidate.node)
+    eta_s = situation.eta_s.get(candidate.node) if copy is None else copy.eta_s
     return _working(step.reason, step, eta_s=eta_s)
 
 
@@ -152,10 +152,10 @@ def _stopped_writes(new: RaftMember, situation: LeaderView) -> str:
 
 def _why_unreachable(member: RaftMember, situation: LeaderView) -> str:
     """Explain why ``member`` is not connected. An empty node may be running under its name."""
-    newcomer = _newcomer_of(situation, member.name)
-    if newcomer is None:
+    candidate = _candidate_of(situation, member.name)
+    if candidate is None:
         return f"{member.name} is a member; waiting for it to connect"
-    step = remove_old_incarnation(member, newcomer, situation)
+    step = remove_old_incarnation(member, candidate, situation)
     return step.reason if isinstance(step, Wait) else step.why
 
 
@@ -169,7 +169,7 @@ def _judge_remove(change: Change, situation: LeaderView) -> Verdict:
         if not situation.may_change:
             return _working(_BEING_APPLIED)
         if _was_removed(name, situation):
-            return _done(f"{name} is no member{_two_left(situation)}")
+            return _done(f"{name} is not a member{_two_left(situation)}")
         return _refused(_unknown(name, situation))
     rest = situation.members.without(member.node)
     if not rest.members:
@@ -290,7 +290,7 @@ def _sole_holder_verdict(member: RaftMember, lost: int, situation: LeaderView) -
     if count <= lost:
         return None
     others = [one for one, held in situation.sole_holder_blobs.items() if held and one != node]
-    here = _newcomer_of(situation, name)
+    here = _candidate_of(situation, name)
     do = "start it" + (", and its removal goes on" if member.leaving else "")
     if here is not None:  # The node runs under a new incarnation, and may have kept its blobs.
         do = (
@@ -389,8 +389,8 @@ def _judge_move(change: Change, situation: LeaderView) -> Verdict:
     if member.address == address:
         if not situation.may_change:
             return _working(f"{name} is at {address}; waiting for a majority to store that")
-        newcomer = _newcomer_of(situation, name)
-        if newcomer is not None and newcomer.address == address and not member.leaving:
+        candidate = _candidate_of(situation, name)
+        if candidate is not None and candidate.address == address and not member.leaving:
             return _done(f"{name} is at {address}, and the empty node there takes its place")
         announced = situation.relocated.get(NodeId(member.node))
         if member.node in situation.connected and (
@@ -420,12 +420,12 @@ def _move_unlisted(name: str, address: str, situation: LeaderView) -> Verdict:
     """
     if not was_wiped(name, situation):
         return _unlisted(name, situation)
-    newcomer = _newcomer_of(situation, name)
-    if newcomer is not None and newcomer.address == address:
+    candidate = _candidate_of(situation, name)
+    if candidate is not None and candidate.address == address:
         return _done(
             f"{name} runs at {address}; it lost its disk, and is being admitted again there"
         )
-    now = "is not connected" if newcomer is None else f"runs at {newcomer.address}"
+    now = "is not connected" if candidate is None else f"runs at {candidate.address}"
     return _refused(
         f"{name} lost its disk, is in no list now, and {now}: start it with --listen {address}, "
         "and it is admitted "
@@ -536,11 +536,11 @@ def _judge_removal(change: Change, situation: LeaderView) -> Verdict:
     verdict = _judge_remove(change, situation)
     if member_of(situation, name) is not None or not was_wiped(name, situation):
         return verdict
-    if _newcomer_of(situation, name) is not None:
+    if _candidate_of(situation, name) is not None:
         return _working(f"{name} is being admitted again; it is removed after that{_IF_STUCK}")
     if verdict.answer.state is not ChangeState.DONE:
         return verdict
-    return _done(f"{name} is no member; it {_REJOINS}")
+    return _done(f"{name} is not a member; it {_REJOINS}")
 
 
 # --- Lookups and messages -------------------------------------------------------------------------
@@ -548,7 +548,7 @@ def member_of(situation: LeaderView, name: str) -> RaftMember | None:
     return next((member for member in situation.members.members if member.name == name), None)
 
 
-def _newcomer_of(situation: LeaderView, name: str) -> JoinCandidate | None:
+def _candidate_of(situation: LeaderView, name: str) -> JoinCandidate | None:
     return next((one for one in situation.newcomers.values() if one.name == name), None)
 
 
@@ -605,11 +605,11 @@ def _lost(node: NodeId, situation: LeaderView) -> str:
 
 def _unknown(name: str, situation: LeaderView) -> str:
     """Return the reason for refusing a name that is not in the member list."""
-    newcomer = _newcomer_of(situation, name)
-    if newcomer is not None:
+    candidate = _candidate_of(situation, name)
+    if candidate is not None:
         return (
-            f"{name} at {newcomer.address} only waits to be admitted: `sos member add "
-            f"{name}={newcomer.address}` adds it; "
+            f"{name} at {candidate.address} only waits to be admitted: `sos member add "
+            f"{name}={candidate.address}` adds it; "
             "else stop it, or start it with another --listen"
         )
     names = ", ".join(member.name for member in situation.members.members)

@@ -88,7 +88,7 @@ class Survey:
     # Peers that connected under a name that no local list has, and so may be members of a newer
     # list. An unknown incarnation of a known name means nothing, because a damaged node waits under
     # a new incarnation at each start.
-    newcomers: tuple[NodeId, ...] = ()
+    unlisted: tuple[NodeId, ...] = ()
     knows_more: bool = False  # The node holds writes that a majority has lost.
     is_learner: bool = False  # The node has entries, but no local list ever named it.
 
@@ -152,13 +152,13 @@ def recover(
         heard = directory.identity.left_behind
         made = plan(survey, only, begun=max(begun, count_of(heard)))
         epoch = made.survivors.epoch
-        newcomers = [one for one in survey.newcomers if one.partition("@")[0] not in never_admitted]
-        if newcomers and not (made.follows or made.is_done):
-            names = ",".join(sorted({one.partition("@")[0] for one in newcomers}))
+        unlisted = [one for one in survey.unlisted if one.partition("@")[0] not in never_admitted]
+        if unlisted and not (made.follows or made.is_done):
+            names = ",".join(sorted({one.partition("@")[0] for one in unlisted}))
             raise StartRefused(
-                f"{', '.join(newcomers)} talked to this node, and is no member that it knows: if "
-                "it was admitted since, its "
-                f"directory knows more: begin there. If it only waited: `--never-admitted {names}`"
+                f"{', '.join(unlisted)} talked to this node, but is not a known member: if it "
+                "was added since, its directory knows more: "
+                f"begin there. If it only waited: `--never-admitted {names}`"
             )
         # The epoch was started without this node.
         if count_of(epoch) == count_of(heard) and epoch != heard:
@@ -236,7 +236,7 @@ def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> RecoveryPl
         raise StartRefused(
             f"--only does not name {survey.node}, whose directory this is: only survivors recover"
             if survey.node in members.nodes
-            else f"this directory belongs to {survey.node}, which is no member: "
+            else f"this directory belongs to {survey.node}, which is not a member: "
             "it has nothing that counts"
         )
     lost = tuple(NodeId(m.node) for m in members.members if m.node not in kept)
@@ -440,7 +440,7 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
         applied_index=applied,
         salvage=salvage,
         lacks_after=lacks_after,
-        newcomers=tuple(
+        unlisted=tuple(
             sorted(node for node in seen - known if node.partition("@")[0] not in names)
         ),
         knows_more=identity.knows_more,

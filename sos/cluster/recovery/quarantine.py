@@ -62,8 +62,8 @@ class DamageNote:
 
     def is_about(self, identity: Identity) -> bool:
         """Return whether the note still applies to the directory of ``identity``."""
-        is_mended = 0 < self.until_epoch <= identity.epoch
-        return self.incarnation == identity.incarnation and not is_mended
+        is_repaired = 0 < self.until_epoch <= identity.epoch
+        return self.incarnation == identity.incarnation and not is_repaired
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

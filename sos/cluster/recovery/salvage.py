@@ -63,7 +63,7 @@ class SalvageMode(Enum):
     """How a damaged directory is salvaged. The values are shown to the operator."""
 
     ALL = "journal and catalog pass their checks"
-    LOG = "its catalog is made again from its journal, which is whole"
+    LOG = "its catalog is rebuilt from its journal, which is intact"
     VOTE = "its log and its catalog pass their checks; its vote is recreated"
     CATALOG = "its journal is unusable, but its catalog passes its checks"
     MENDED = "its catalog is rewritten from the intact records"
@@ -154,9 +154,9 @@ def examine(
             if applied is not None and is_attached:
                 return Salvage(damage=damage, use=SalvageMode.ALL, applied=applied)
             if applied is None and is_alone and "catalog" not in wiped:
-                mended = _try_catalog_repair(directory, damage, bodies_from, problems)
-                if mended is not None and holds(journal, *mended.applied):
-                    return mended
+                repaired = _try_catalog_repair(directory, damage, bodies_from, problems)
+                if repaired is not None and holds(journal, *repaired.applied):
+                    return repaired
             problems.append(f"the journal begins at entry {journal.first_index}")
         finally:
             journal.close()
@@ -171,9 +171,8 @@ def examine(
         return Salvage(damage=damage, use=SalvageMode.CATALOG, applied=applied)
     last = "restore the directory from a backup" if is_alone else "try it with this node alone"
     advice = _catalog_advice(directory) or (
-        "nothing is left to go on with but copies of blobs, which `sos rejoin` keeps: leave this "
-        "node out of --only; "
-        f"if there is no other, {last}"
+        "only blob replicas can be salvaged, and `sos rejoin` keeps them: leave this "
+        f"node out of --only; if there is no other, {last}"
     )
     found = "; ".join(map(without_advice, problems))
     raise StartRefused(f"{found}: {advice}", exit_code=EXIT_DAMAGE)
@@ -286,7 +285,7 @@ def _try_catalog_repair(
     if not (generation_directory(path, generation) / DATA_FILE).exists():
         return None  # The pointer may be corrupt, and the next generation may be the one in use.
     try:
-        mended = _run_catalog_repair(path, bodies_from)
+        repaired = _run_catalog_repair(path, bodies_from)
     except StartRefused as error:
         if error.exit_code != EXIT_DAMAGE:
             raise
@@ -303,10 +302,10 @@ def _try_catalog_repair(
     return Salvage(
         damage=damage,
         use=SalvageMode.MENDED,
-        applied=(mended.last_index, mended.last_term),
+        applied=(repaired.last_index, repaired.last_term),
         is_whole=True,
-        bodies_lost=mended.bodies_lost,
-        adds_up=mended.adds_up,
+        bodies_lost=repaired.bodies_lost,
+        adds_up=repaired.adds_up,
         bodies_from=tuple(bodies_from),
     )
 
@@ -333,7 +332,7 @@ def _install_repaired_catalog(
         path.with_name(_DAMAGED_NAME).unlink(missing_ok=True)
         write_pointer(path, generation + 1)
     except OSError as error:
-        raise StartRefused(f"{path} cannot be mended: {error}", exit_code=EXIT_DISK) from error
+        raise StartRefused(f"{path} cannot be repaired: {error}", exit_code=EXIT_DISK) from error
 
 
 def _run_catalog_repair(path: Path, bodies_from: Sequence[str]) -> CatalogRepairResult:
@@ -344,7 +343,7 @@ def _run_catalog_repair(path: Path, bodies_from: Sequence[str]) -> CatalogRepair
     if code != 0:
         why = child.stdout.strip() or f"reading it ended with {code}"
         exit_code = EXIT_DAMAGE if code == EXIT_DAMAGE or code in CRASH_CODES else EXIT_DISK
-        raise StartRefused(f"it cannot be mended: {why}", exit_code=exit_code)
+        raise StartRefused(f"it cannot be repaired: {why}", exit_code=exit_code)
     return CatalogRepairResult(*json.loads(child.stdout))
 
 

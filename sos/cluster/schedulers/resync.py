@@ -255,7 +255,7 @@ class ResyncScheduler:
             state.compared_at, state.job_compares = None, False
             state.retry_soon(self._clock.monotonic())
 
-    def hurry(self) -> None:
+    def shorten_backoff(self) -> None:
         """Shorten the back-off of failed jobs, because a client is waiting."""
         for state in self._states.values():
             state.retry_at = min(state.retry_at, state.ended + _CLIENT_WAITING_RETRY_S)

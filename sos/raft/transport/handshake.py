@@ -129,7 +129,7 @@ _TEXTS: Final[Mapping[RefusalCode, str]] = {
     ),
     RefusalCode.REMOVED: "a node answers there that was removed from the cluster: stop it",
     RefusalCode.OLD_BOOT: (
-        "its disk was put back to an older state: it must rejoin as an empty member"
+        "its disk was rolled back to an older state: it must rejoin as an empty member"
     ),
     RefusalCode.STALE_CONNECTION: "a newer connection is open",
     RefusalCode.CROSSING_CONNECTION: "both sides dialed at once",
@@ -142,7 +142,7 @@ _TEXTS_FOR_REFUSED: Final = {
         "and `sos member add` then adds it again"
     ),
     RefusalCode.OLD_BOOT: (
-        "it has seen a newer state of this node: this node's disk was put back to an older "
+        "it has seen a newer state of this node: this node's disk was rolled back to an older "
         "state, and it rejoins as an empty member once the others run without it"
     ),
 }

@@ -55,8 +55,8 @@ async def probe_identity(
 ) -> str | None:
     """Return the id of the node at the first of ``addresses`` that accepts a connection.
 
-    Returns ``UNKNOWN_NODE`` if the node does not send its id, "" if it does not prove the cluster key,
-    and None if no address accepts a connection.
+    Returns ``UNKNOWN_NODE`` if the node does not send its id, "" if it does not prove the cluster
+    key, and None if no address accepts a connection.
     """
     loop = asyncio.get_running_loop()
     for family, address in addresses:

@@ -59,7 +59,9 @@ def with_token(command: Command, token: FencingToken) -> Command:
         case CreateUpload():
             return replace(command, access_epoch=epoch, acl=token.acl)
         case PutObject():
-            return replace(command, access_epoch=epoch, acl=token.acl, own_objects_only=own_objects_only)
+            return replace(
+                command, access_epoch=epoch, acl=token.acl, own_objects_only=own_objects_only
+            )
         case DeleteObject() | CompleteUpload():
             return replace(command, access_epoch=epoch, own_objects_only=own_objects_only)
         case CopyObject():

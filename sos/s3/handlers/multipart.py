@@ -77,7 +77,7 @@ class MultipartHandlers:
         self._checker = checker
         self._cluster = cluster
         self._settings = settings
-        self._intake = intake
+        self._admission = intake
 
     async def create(self, exchange: Exchange, operation: CreateMultipartUpload) -> Response:
         """CreateMultipartUpload (S3 API)."""
@@ -122,7 +122,7 @@ class MultipartHandlers:
             digests = digests._replace(algorithm=wanted)
         elif wanted is not None and wanted is not sent:
             digests = digests._replace(also=wanted)
-        body = Upload(exchange, plan._replace(digests=digests), self._intake)
+        body = Upload(exchange, plan._replace(digests=digests), self._admission)
         result = await self._uploads.put_part(
             exchange.session,
             target,

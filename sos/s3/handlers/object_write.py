@@ -67,7 +67,7 @@ class ObjectWriteHandlers:
         self._checker = checker
         self._cluster = cluster
         self._clock = clock
-        self._intake = intake
+        self._admission = intake
 
     async def put_object(self, exchange: Exchange, operation: PutObject) -> Response:
         """PutObject (S3 API). The response is sent after the write is committed."""
@@ -81,7 +81,7 @@ class ObjectWriteHandlers:
         )
         if rejection is not None:
             raise rejected(rejection, exchange, operation.bucket, operation.key)
-        upload = Upload(exchange, operation.body, self._intake)
+        upload = Upload(exchange, operation.body, self._admission)
         request = PutRequest(
             target=target,
             headers=operation.headers,
@@ -183,7 +183,7 @@ class ObjectWriteHandlers:
         if rejection is not None:
             raise rejected(rejection, exchange, bucket)
         document = await read_document(exchange, operation.body)
-        with self._intake.document(len(document)):
+        with self._admission.document(len(document)):
             return await self._delete_all(exchange, operation, parse_delete(document))
 
     async def _delete_all(

@@ -27,7 +27,7 @@ Row = tuple[str, str]  # a key, and the id of an upload or a version
 
 
 async def clean(
-    store: Store, pacer: RequestRateLimiter, prefix: str, *, is_own_bucket: bool
+    store: Store, limiter: RequestRateLimiter, prefix: str, *, is_own_bucket: bool
 ) -> bool:
     """Remove everything below ``prefix``, and the bucket if the run created it.
 
@@ -52,7 +52,7 @@ async def clean(
     )
     is_empty = True
     for query, elements, id_tag, remove in steps:
-        is_empty &= await _remove_all(store, pacer, prefix, query, elements, id_tag, remove)
+        is_empty &= await _remove_all(store, limiter, prefix, query, elements, id_tag, remove)
     if is_own_bucket:
         removed = await with_retries(store.delete_bucket)
         return removed.is_ok or removed.reason == NO_BUCKET  # only an empty bucket can be removed
@@ -60,8 +60,8 @@ async def clean(
 
 
 async def _remove_all(
-    store: Store, pacer: RequestRateLimiter, prefix: str, query: str, elements: tuple[str, ...], id_tag: str,
-    remove: Callable[[Row], Awaitable[Outcome]],
+    store: Store, limiter: RequestRateLimiter, prefix: str, query: str,
+    elements: tuple[str, ...], id_tag: str, remove: Callable[[Row], Awaitable[Outcome]],
 ) -> bool:  # fmt: skip
     """List and remove page by page. Returns False if listing fails or removal makes no progress.
 
@@ -70,7 +70,7 @@ async def _remove_all(
     before: set[Row] = set()
     useless = 0
     while True:
-        await pacer.turn()
+        await limiter.acquire()
         page = await with_retries(partial(store.look, query))
         if page.fate is OutcomeKind.UNSUPPORTED:
             return True  # a store without this feature has nothing to remove
@@ -85,7 +85,7 @@ async def _remove_all(
         if not rows:
             return xml_text(page.text, "IsTruncated") != "true"
         useless = useless + 1 if before and before <= rows else 0
-        if useless == _USELESS_MAX or not await _remove(pacer, rows, remove):
+        if useless == _USELESS_MAX or not await _remove(limiter, rows, remove):
             return False
         if useless:
             await asyncio.sleep(_LATE_S)
@@ -93,12 +93,12 @@ async def _remove_all(
 
 
 async def _remove(
-    pacer: RequestRateLimiter, rows: set[Row], remove: Callable[[Row], Awaitable[Outcome]]
+    limiter: RequestRateLimiter, rows: set[Row], remove: Callable[[Row], Awaitable[Outcome]]
 ) -> bool:
     """Remove ``rows``. Returns False if the store has stopped responding."""
     silent = 0
     for row in sorted(rows):
-        await pacer.turn()
+        await limiter.acquire()
         outcome = await remove(row)
         silent = silent + 1 if outcome.fate is OutcomeKind.UNKNOWN and not outcome.is_busy else 0
         if silent == _SILENT_MAX:

@@ -69,7 +69,7 @@ class _Valve:
         for fault in list(self._faults):
             fault.heal()
 
-    async def let_through(self, size_bytes: int) -> None:
+    async def wait_for_bandwidth(self, size_bytes: int) -> None:
         """Wait until ``size_bytes`` may be forwarded."""
         for fault in self._faults:
             fault.touched += 1
@@ -116,7 +116,7 @@ class LinkProxy:
             self._drop(writer)
             return
         self._open.add(writer)
-        await self.onward.let_through(0)
+        await self.onward.wait_for_bandwidth(0)
         try:
             target_reader, target_writer = await asyncio.open_connection(
                 "127.0.0.1", self.target_port, limit=_CHUNK
@@ -143,13 +143,13 @@ class LinkProxy:
     ) -> None:
         try:
             while data := await source.read(_CHUNK):
-                await valve.let_through(len(data))
+                await valve.wait_for_bandwidth(len(data))
                 sink.write(data)
                 await sink.drain()
         except OSError:
             pass  # one side has closed, so both are closed below
         finally:
-            await valve.let_through(0)  # a partition also hides the end of a connection
+            await valve.wait_for_bandwidth(0)  # a partition also hides the end of a connection
             for writer in pair:
                 self._drop(writer)
 

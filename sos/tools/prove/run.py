@@ -97,7 +97,7 @@ class Run:
         self.started = time.monotonic()
         self._ids: Iterator[int] = count(1)
         self._random = random.Random(secrets.randbits(64))  # noqa: S311 - no secret
-        self._pacer = RequestRateLimiter(plan.requests_s)
+        self._limiter = RequestRateLimiter(plan.requests_s)
         self._bucket = plan.bucket or f"sos-prove-{secrets.token_hex(6)}"
         self._is_own_bucket = not plan.bucket
         # Only keys below this prefix are deleted, because another run may be using the same bucket.
@@ -277,7 +277,7 @@ class Run:
         """Create a client for one endpoint, so that a silent node stalls only its own clients."""
         endpoint = self._endpoints[n % len(self._endpoints)]
         return Client(
-            f"client {n + 1}", self._store(endpoint), self._pacer, self._ids, self.tally,
+            f"client {n + 1}", self._store(endpoint), self._limiter, self._ids, self.tally,
             self._random.getrandbits(32), is_absent_ok=self.plan.is_absent_ok,
         )  # fmt: skip
 
@@ -329,7 +329,12 @@ class Run:
         await asyncio.sleep(self.plan.rest_s)
         readers = [
             Client(
-                f"final read {n + 1}", self._store(endpoint), self._pacer, self._ids, self.tally, n
+                f"final read {n + 1}",
+                self._store(endpoint),
+                self._limiter,
+                self._ids,
+                self.tally,
+                n,
             )
             for n, endpoint in enumerate(self._endpoints)
         ]
@@ -339,7 +344,7 @@ class Run:
         async with self._judging:
             await asyncio.to_thread(self.judge.take, cell)
         for key in sorted({op.key for op in cell.ops if op.key in cell.keys}):
-            await self._pacer.turn()
+            await self._limiter.acquire()
             if (await readers[0].store.delete(key)).fate is OutcomeKind.UNKNOWN:
                 break  # the final cleanup tries every endpoint
         for reader in readers:
@@ -370,7 +375,9 @@ class Run:
         for endpoint in self._endpoints or self.plan.endpoints:
             store = self._store(endpoint)
             try:
-                if await clean(store, self._pacer, self._prefix, is_own_bucket=self._is_own_bucket):
+                if await clean(
+                    store, self._limiter, self._prefix, is_own_bucket=self._is_own_bucket
+                ):
                     return True
             finally:
                 store.close()

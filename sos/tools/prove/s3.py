@@ -328,7 +328,8 @@ def classify_response(
     if 200 <= status < 300 and not code:
         length = _number(answer.headers.get("content-length", ""))
         return Outcome(
-            fate=OutcomeKind.DEFINITE, result="ok", etag=etag or _strong(xml_text(text[:4_000], "ETag")),
+            fate=OutcomeKind.DEFINITE, result="ok",
+            etag=etag or _strong(xml_text(text[:4_000], "ETag")),
             body=answer.body, size=answer.body_bytes if length is None else length, text=text,
         )  # fmt: skip
     reason = f"{status} {code}".strip()
@@ -372,8 +373,8 @@ def _listed(outcome: Outcome, document: str, element: str, key_tag: str) -> Outc
     counts = Counter(key for key, _ in rows)
     repeated = tuple(key for key, count in counts.items() if count > 1)
     return Outcome(
-        fate=OutcomeKind.DEFINITE, result="ok", text=outcome.text, entries=entries, repeated=repeated,
-        is_truncated=xml_text(outcome.text, "IsTruncated") == "true",
+        fate=OutcomeKind.DEFINITE, result="ok", text=outcome.text, entries=entries,
+        repeated=repeated, is_truncated=xml_text(outcome.text, "IsTruncated") == "true",
         next_token=xml_text(outcome.text, "NextContinuationToken"),
     )  # fmt: skip
 

@@ -26,7 +26,7 @@ class RequestRateLimiter:
         self._gap_s = 1.0 / per_s
         self._next = 0.0
 
-    async def turn(self) -> None:
+    async def acquire(self) -> None:
         now = time.monotonic()
         self._next = max(self._next + self._gap_s, now)
         if self._next > now:
@@ -53,7 +53,7 @@ class Client:
         self,
         name: str,
         store: Store,
-        pacer: RequestRateLimiter,
+        limiter: RequestRateLimiter,
         ids: Iterator[int],
         tally: Tally,
         seed: int,
@@ -63,7 +63,7 @@ class Client:
         self.name = name
         self.store = store
         self.random = random.Random(seed)  # noqa: S311 - no secret
-        self._pacer = pacer
+        self._limiter = limiter
         self._ids = ids
         self._tally = tally
         self._is_absent_ok = is_absent_ok
@@ -132,7 +132,7 @@ class Client:
         """Create an upload. This is not recorded, because no client can use the id before it
         returns.
         """
-        await self._pacer.turn()
+        await self._limiter.acquire()
         outcome = await self.store.create_upload(key)
         self._note(Kind.COMPLETE, "", outcome, 0)
         if not outcome.is_ok:
@@ -200,7 +200,7 @@ class Client:
 
         The operation is first recorded as unknown, so that it is not lost if the task is cancelled.
         """
-        await self._pacer.turn()
+        await self._limiter.acquire()
         place = len(cell.ops)
         op = replace(op, called=time.monotonic())
         cell.ops.append(op)
