@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogClient
 
-_ROWS_MAX: Final = 1000  # Rows per page, which take about 3 ms.
+PAGE_ROWS_MAX: Final = 1000  # Rows per page, which take about 3 ms.
 # The limit on rows times rules per page, which takes up to another 5 ms.
 _CHECKS_MAX: Final = 20_000
 _SLEEP_FACTOR: Final = 4  # The scan sleeps this many times as long as it has worked.
@@ -144,7 +144,7 @@ def _find_versions(
         bucket.bucket_id,
         prefix=prefix,
         after=cursor.after,
-        limit=max(1, min(_ROWS_MAX, _CHECKS_MAX // len(rules))),
+        limit=max(1, min(PAGE_ROWS_MAX, _CHECKS_MAX // len(rules))),
     )
     due = []
     _, key, written_ms, noncurrent = cursor

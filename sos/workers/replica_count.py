@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 _Found = TypeVar("_Found")
 _ROWS: Final = 256  # Rows per page. A page blocks the gateway for about a millisecond.
 # The pause between pages. The job uses a tenth of a core and reads a million blobs a minute.
-_PAUSE_S: Final = 0.01
+PAGE_PAUSE_S: Final = 0.01
 
 
 class Catalog(Protocol):
@@ -61,7 +61,7 @@ async def _all(catalog: Catalog) -> AsyncIterator[BlobRecord]:
         for record in page:
             yield record
         after = page[-1].blob
-        await asyncio.sleep(_PAUSE_S)
+        await asyncio.sleep(PAGE_PAUSE_S)
 
 
 def _rows_after(after: bytes) -> Callable[[View], list[BlobRecord]]:
@@ -80,7 +80,7 @@ async def _owed(catalog: Catalog, nodes: Sequence[NodeId]) -> AsyncIterator[Blob
             if last is None:
                 break
             after = last
-            await asyncio.sleep(_PAUSE_S)
+            await asyncio.sleep(PAGE_PAUSE_S)
 
 
 def _owed_after(

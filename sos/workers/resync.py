@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
 
-_PAGE: Final = 4096  # Ids per inventory page, which makes 64 KiB on the wire.
+INVENTORY_PAGE_IDS: Final = 4096  # Ids per inventory page, which makes 64 KiB on the wire.
 _HEARTBEAT_ROWS: Final = 4096
 _COMPARISON_BYTES: Final = 8
 # The pause after each page of rows leaves half of the gateway's time to clients.
@@ -302,15 +302,17 @@ class Resync:
         comparison = self._ids.random_bytes(_COMPARISON_BYTES).hex()
         while True:
             if member.node == self._self_id:
-                page = await self._files.inventory(after, _PAGE)
+                page = await self._files.inventory(after, INVENTORY_PAGE_IDS)
             else:
-                page = await self._peers.inventory(member, after, _PAGE, comparison=comparison)
+                page = await self._peers.inventory(
+                    member, after, INVENTORY_PAGE_IDS, comparison=comparison
+                )
             for blob in page:
                 if after is not None and blob <= after:  # The merge might otherwise never end.
                     raise Unavailable(f"the inventory of {member.node} is not in ascending order")
                 after = blob
                 yield blob
-            if len(page) < _PAGE:
+            if len(page) < INVENTORY_PAGE_IDS:
                 return
 
 

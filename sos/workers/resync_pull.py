@@ -52,7 +52,7 @@ ROWS: Final = 256
 _PROGRESS_S: Final = 1.0  # A large blob takes longer than an operator or a peer waits for progress.
 # Results within this time share a report. Each report costs every member two fsyncs and delays
 # reads.
-_GATHER_S: Final = 0.1
+GATHER_S: Final = 0.1
 
 
 class ReportingLink(Protocol):
@@ -176,7 +176,7 @@ class Puller:
                 if not pulling.done:
                     await _wait(pulling.changed, _PROGRESS_S)
                 if pulling.done and workers:
-                    await asyncio.wait(workers, timeout=_GATHER_S)
+                    await asyncio.wait(workers, timeout=GATHER_S)
                 workers = _running(workers)
                 finished = pulling.take()
                 reported = await self._report(finished) if finished else finished

@@ -436,7 +436,7 @@ def test_uploads_are_aborted(harness: Harness) -> None:
 
 def test_pages_that_end_within_a_key(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
     """Small pages give the same result, and the cost per version does not grow."""
-    monkeypatch.setattr("sos.workers.lifecycle._ROWS_MAX", 2)
+    monkeypatch.setattr("sos.workers.lifecycle.PAGE_ROWS_MAX", 2)
     harness.version(Versioning.ENABLED)
     for key in "abc":
         for _ in range(5):

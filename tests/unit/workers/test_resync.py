@@ -317,7 +317,7 @@ def test_the_full_comparison_is_set_difference(named: set[int], here: set[int]) 
     bed.catalog.name(*named)
     bed.disk.here = {blob(n) for n in here}
 
-    with patch.object(module, "_PAGE", 3), patch.object(module, "ROWS", 2):
+    with patch.object(module, "INVENTORY_PAGE_IDS", 3), patch.object(module, "ROWS", 2):
         bed.run()
 
     assert sorted(bed.disk.pulled) == [blob(n) for n in sorted(named - here)]
@@ -362,7 +362,7 @@ def test_all_pages_belong_to_one_comparison_and_to_no_other() -> None:
     bed.disk.here = {blob(n) for n in range(1, 6)}
     bed.catalog.name(*range(1, 6), holders=(N1, N2))
 
-    with patch.object(module, "_PAGE", 2):
+    with patch.object(module, "INVENTORY_PAGE_IDS", 2):
         bed.run()
         bed.run()
 
@@ -545,7 +545,7 @@ def test_results_share_a_report_and_the_last_are_not_delayed() -> None:
     """Each report is a log entry that every member must sync."""
     bed = Bed()
     bed.catalog.name(*range(1, 101))
-    with patch.object(puller_module, "_GATHER_S", 3600):
+    with patch.object(puller_module, "GATHER_S", 3600):
         bed.run()
     assert [len(gained) for gained, _ in bed.catalog.reports] == [100]
 
@@ -555,7 +555,7 @@ def test_truncated_response_fails_the_job_without_repeating_pulls() -> None:
     bed = Bed()
     bed.catalog.name(*range(1, 101))
     bed.peers.cut_after = 3
-    with pytest.raises(Unavailable), patch.object(puller_module, "_GATHER_S", 0):
+    with pytest.raises(Unavailable), patch.object(puller_module, "GATHER_S", 0):
         bed.run()
     assert 0 < len(bed.catalog.owes) < 100
     bed.peers.cut_after = None

@@ -173,7 +173,7 @@ def test_both_counting_methods_agree(
     }
     view = FakeView(holders)
     for is_compared in (False, True):
-        with patch.object(replica_count, "_PAUSE_S", 0):
+        with patch.object(replica_count, "PAGE_PAUSE_S", 0):
             found = asyncio.run(
                 count_replicas(
                     view,
