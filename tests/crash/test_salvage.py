@@ -305,7 +305,7 @@ def test_catalog_repair_reports_what_is_lost(
 
 @pytest.mark.parametrize(
     ("part", "only", "expected"),
-    [(b"the-key", ["n1"], "cannot be mended"), (BODY, ["n1", "n2"], "with this node alone")],
+    [(b"the-key", ["n1"], "cannot be repaired"), (BODY, ["n1", "n2"], "with this node alone")],
 )
 def test_repair_drops_only_bodies_and_only_for_a_sole_survivor(
     tmp_path: Path, part: bytes, only: list[str], expected: str
@@ -427,7 +427,7 @@ def test_unusable_directory_error_does_not_advise_recover(tmp_path: Path) -> Non
     _damage_journal(tmp_path)
     _damage_catalog(tmp_path)
 
-    with pytest.raises(StartRefused, match="nothing is left to go on with") as refused:
+    with pytest.raises(StartRefused, match="only blob replicas can be salvaged") as refused:
         _recover(tmp_path)
 
     assert "sos recover" not in str(refused.value)

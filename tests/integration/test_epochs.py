@@ -198,7 +198,9 @@ def test_recovery_cannot_start_on_a_node_that_missed_the_newest_member(tmp_path:
             shutil.rmtree(node.data)
 
         cluster.start_node(second)
-        cluster.wait(lambda: _has_warning(second, "n4 runs, and is no member"), "n2 warns about n4")
+        cluster.wait(
+            lambda: _has_warning(second, "n4 runs, and is not a member"), "n2 warns about n4"
+        )
         assert cluster.stop_node(second) == 0
         refused = run_sos("recover", str(second.data), "--only", "n2", "--yes")
         assert refused.returncode == EXIT_USAGE

@@ -287,7 +287,7 @@ def test_a_damaged_majority_waits_and_loses_nothing(tmp_path: Path) -> None:
         output = _recover(cluster.nodes)
         for text in output:
             assert "MAY BE LOST" not in text
-        assert ["made again from its journal" in text for text in output] == [True, True, False]
+        assert ["rebuilt from its journal" in text for text in output] == [True, True, False]
         for node in cluster.nodes:
             cluster.start_node(node)
         cluster.wait_ready()

@@ -209,7 +209,7 @@ def test_a_rolled_back_peer_is_refused_even_after_a_restart(run: Run) -> None:
         assert not one.transport.connected()
         (status,) = one.transport.status()
         assert status.trouble is not None
-        assert "put back to an older state" in status.trouble
+        assert "rolled back to an older state" in status.trouble
         await two.close()
 
         again = make_node("n2", boot=6)

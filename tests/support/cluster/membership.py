@@ -194,7 +194,7 @@ def join(cluster: Cluster, name: str) -> TestNode:
 
 def remove(cluster: Cluster, node: TestNode, *, asked: TestNode) -> None:
     """Remove ``node`` through the node ``asked``, and wait until it exits with ``EXIT_REMOVED``."""
-    assert "no member" in member_done(asked, "remove", node.name)
+    assert "not a member" in member_done(asked, "remove", node.name)
     wait_removed(cluster, node)
 
 

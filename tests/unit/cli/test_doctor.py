@@ -192,7 +192,7 @@ def test_healthy_cluster_has_no_findings() -> None:
         (
             _status(is_member=False, leader=None, ready=False, quorum_impossible=["n2"]),
             Severity.AT_RISK,
-            "n1 is no member yet",
+            "n1 is not a member yet",
             "member add n1=",
         ),
         (_status(blobs_at_risk=3), Severity.AT_RISK, "3 blobs have fewer copies", "wait"),
@@ -286,7 +286,7 @@ def test_never_advises_starting_a_node_that_runs_without_its_data() -> None:
         ready=False,
         quorum_impossible=["n2", "n3"],
         without_data={"n2": "damaged", "n3": "empty"},
-        warnings=["n3 runs, but its directory is empty, and no majority leads"],
+        warnings=["n3 runs, but its directory is empty, and rebuilding it requires a leader"],
     )
     first, *rows = diagnose(status)
     assert [one.what.partition(" (")[0] for one in rows] == [
