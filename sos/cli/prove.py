@@ -181,7 +181,7 @@ def prove(
         credentials = Credentials(
             access_key=access_key, secret_key=secret_key, region=region, session_token=session_token
         )
-        parsed = _parse(endpoints, _trust(ca, insecure))
+        parsed = _parse(endpoints, client_tls_context(ca, insecure))
         _truncate(files)
     extras = frozenset() if local else EXTRAS  # SOS guarantees the optional properties.
     plan = Plan(
@@ -248,7 +248,7 @@ def _parse(endpoints: tuple[str, ...], tls: ssl.SSLContext) -> tuple[Endpoint, .
         raise click.UsageError(str(error)) from error
 
 
-def _trust(ca: str | None, insecure: bool) -> ssl.SSLContext:
+def client_tls_context(ca: str | None, insecure: bool) -> ssl.SSLContext:
     try:
         context = ssl.create_default_context() if ca is None else _trusting(ca)
     except (ssl.SSLError, OSError) as error:

@@ -78,13 +78,13 @@ def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool
         clock=clock,
         name=name,
         listed=None if members is None else set(map(NodeId, members.nodes)),
-        is_served=lambda name: members is not None and _is_served(members, name),
+        is_served=lambda name: members is not None and is_served_by(members, name),
         is_forced=force,
     )
     click.echo(outcome)
 
 
-def _is_served(members: MemberList, name: str) -> bool:
+def is_served_by(members: MemberList, name: str) -> bool:
     """Whether the cluster has a quorum without node ``name``, judged by its S3 endpoints."""
     others = [one for one in members.members if one.s3_address and one.name != name]
     answers: SimpleQueue[bool] = SimpleQueue()

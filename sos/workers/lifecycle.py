@@ -83,7 +83,7 @@ class LifecycleScan:
     async def _walk_versions(self, bucket: BucketRecord, rules: Rules, now_ms: int) -> int:
         """Propose the expired versions of ``bucket``, and return their number."""
         count = 0
-        for prefix in _prefixes(rules):
+        for prefix in scan_prefixes(rules):
             cursor: _Cursor | None = _Cursor()
             while cursor is not None:
                 started_s = self._clock.monotonic()
@@ -127,7 +127,7 @@ def _buckets_with_rules(view: View) -> list[tuple[BucketRecord, Rules]]:
     ]
 
 
-def _prefixes(rules: Iterable[LifecycleRule]) -> list[str]:
+def scan_prefixes(rules: Iterable[LifecycleRule]) -> list[str]:
     """Return the smallest set of prefixes that covers all enabled rules."""
     found: list[str] = []
     for prefix in sorted({rule.prefix or "" for rule in rules if rule.is_enabled}):

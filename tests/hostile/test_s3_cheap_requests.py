@@ -10,7 +10,7 @@ import pytest
 
 from sos.base.clock import ManualClock
 from sos.s3.access.policy_conditions import parse_conditions
-from sos.s3.auth.sigv4 import _parse_signed_headers
+from sos.s3.auth.sigv4 import parse_signed_headers
 from sos.s3.documents import cors
 from sos.s3.documents.multipart import parse_complete
 from sos.s3.errors import MalformedXML, SignatureDoesNotMatch
@@ -38,12 +38,12 @@ def test_form_field_header_is_parsed_once() -> None:
         parser.feed(b"\r\n--b")
 
     assert parser.fields == {"a": "v" * 100}
-    assert _call_count(profile, form._parse_disposition) == 1
+    assert _call_count(profile, form.parse_disposition) == 1
 
 
 def test_signed_header_names_are_deduplicated() -> None:
     """Without deduplication, a 24 KB request takes 1.6 GiB of memory and gets a 253 MB response."""
-    assert _parse_signed_headers("host" + ";a" * 7900) == ("a", "host")
+    assert parse_signed_headers("host" + ";a" * 7900) == ("a", "host")
 
 
 def test_error_response_truncates_quoted_input() -> None:
@@ -102,7 +102,7 @@ def test_a_preflight_does_not_cost_rules_times_names(origin: str) -> None:
         headers = cors.preflight_headers([rule] * 100, origin=origin, method="GET", requested=names)
 
     assert headers is None
-    assert _call_count(profile, cors._matches) <= 100
+    assert _call_count(profile, cors.wildcard_matches) <= 100
 
 
 @pytest.mark.parametrize("shape", ["H{}", "H{}*", "*H{}"])

@@ -169,12 +169,12 @@ class CoreMetrics:
         gauge(
             "sos_catalog_file_bytes",
             "Bytes of the catalog's file",
-            lambda: _file_bytes(member.data / "catalog"),
+            lambda: directory_bytes(member.data / "catalog"),
         )
         gauge(
             "sos_journal_file_bytes",
             "Bytes of the journal's files",
-            lambda: _file_bytes(member.data / "journal"),
+            lambda: directory_bytes(member.data / "journal"),
         )
 
     async def scrape(self, gateways: Iterable[GatewayConnection]) -> bytes:
@@ -270,7 +270,7 @@ _MEMBER_GAUGES: Final[tuple[tuple[str, str, _Column], ...]] = (
 )
 
 
-def _file_bytes(directory: Path) -> float:
+def directory_bytes(directory: Path) -> float:
     """Return the disk usage of the files under ``directory``, or NaN if they cannot be listed."""
     total = 0
     try:

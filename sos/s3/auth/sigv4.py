@@ -298,7 +298,7 @@ def _known_credential(beginning: str) -> _Credential | None:
     scope = parse_scope(parts["Credential"])
     if isinstance(scope, str):
         return None
-    return _credential(scope, _parse_signed_headers(parts["SignedHeaders"]))
+    return _credential(scope, parse_signed_headers(parts["SignedHeaders"]))
 
 
 def _credential(parts: tuple[str, str, str], signed_headers: tuple[str, ...]) -> _Credential:
@@ -337,7 +337,7 @@ def _parse_credential(header: str) -> tuple[_Credential, str]:
     scope = parse_scope(parts["Credential"])
     if isinstance(scope, str):
         raise AuthorizationHeaderMalformed(message=_malformed(scope))
-    signed_headers = _parse_signed_headers(parts["SignedHeaders"])
+    signed_headers = parse_signed_headers(parts["SignedHeaders"])
     return _credential(scope, signed_headers), parts["Signature"]
 
 
@@ -381,7 +381,7 @@ def _parse_query(
             f' "{timestamp[:8]}".'
         )
     _check_expiry(start_s, params["X-Amz-Expires"], now_ms)
-    signed_headers = _parse_signed_headers(params["X-Amz-SignedHeaders"])
+    signed_headers = parse_signed_headers(params["X-Amz-SignedHeaders"])
     return Claim(
         access_key=access_key,
         date=date,
@@ -430,7 +430,7 @@ def wrong_region(claimed: str, region: str) -> str:
     )
 
 
-def _parse_signed_headers(text: str) -> tuple[str, ...]:
+def parse_signed_headers(text: str) -> tuple[str, ...]:
     """Return the sorted names. Long lists are not cached, because the input is unauthenticated."""
     if len(text) > _CACHED_CHARS_MAX:
         return _parse_signed_headers_once.__wrapped__(text)

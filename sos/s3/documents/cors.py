@@ -216,10 +216,10 @@ def _allows_all(patterns: Sequence[str], names: Sequence[str]) -> bool:
 
 
 def _matches_any(patterns: Sequence[str], text: str) -> bool:
-    return any(_matches(pattern, text) for pattern in patterns)
+    return any(wildcard_matches(pattern, text) for pattern in patterns)
 
 
-def _matches(pattern: str, text: str) -> bool:
+def wildcard_matches(pattern: str, text: str) -> bool:
     before, star, after = pattern.partition("*")
     if not star:
         return pattern == text

@@ -91,7 +91,7 @@ class FormParser:
         if self._taken + len(head) > FIELD_BYTES_MAX:
             raise MaxPostPreDataLengthExceededError
         if self._part is None:
-            self._part = _parse_disposition(head)
+            self._part = parse_disposition(head)
         name, file_name = self._part
         if name == "file":
             self.file_name = file_name or ""
@@ -157,12 +157,12 @@ def _not_one_file(count: str) -> InvalidArgument:
 
 def _is_file(head: bytes) -> bool:
     try:
-        return _parse_disposition(head)[0] == "file"
+        return parse_disposition(head)[0] == "file"
     except MalformedPOSTRequest:
         return False
 
 
-def _parse_disposition(head: bytes) -> tuple[str, str | None]:
+def parse_disposition(head: bytes) -> tuple[str, str | None]:
     """Return a part's lower-case name and its file name. Raises: MalformedPOSTRequest."""
     try:
         lines = head.decode().split("\r\n")

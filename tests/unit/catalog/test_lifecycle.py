@@ -45,7 +45,7 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.results import Done, Result, UploadCreated
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.service.catalog_client import CatalogClient
-from sos.workers.lifecycle import LifecycleScan, _prefixes
+from sos.workers.lifecycle import LifecycleScan, scan_prefixes
 from tests.support.s3.endpoint import DirectLink, StoreViews
 from tests.support.samples.catalog import ROOT, Log, create_bucket, formation, put, run, with_calls
 
@@ -457,8 +457,8 @@ def test_prefixes_walk_every_key_once() -> None:
         rule(prefix="", is_enabled=False),
         rule(prefix="c"),
     )
-    assert _prefixes(rules) == ["a/", "a0", "c"]
-    assert _prefixes((*rules, rule())) == [""]
+    assert scan_prefixes(rules) == ["a/", "a0", "c"]
+    assert scan_prefixes((*rules, rule())) == [""]
 
 
 def test_the_walk_reads_the_tags_of_a_version_once(tmp_path: Path) -> None:

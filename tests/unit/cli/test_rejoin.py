@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 import threading
 
-from sos.cli.rejoin import _is_served
+from sos.cli.rejoin import is_served_by
 from sos.raft.member_list import MemberList, RaftMember
 
 
@@ -30,7 +30,7 @@ def test_hung_member_is_not_waited_for() -> None:
         before = set(threading.enumerate())
         members = MemberList(members=(_member("n1", still), _member("n2", serving)))
 
-        assert _is_served(members, "n3")
+        assert is_served_by(members, "n3")
 
         asking = set(threading.enumerate()) - before
         assert {thread.daemon for thread in asking} == {True}

@@ -7,7 +7,7 @@ import click
 import pytest
 
 from sos.base.errors import StartRefused
-from sos.cli.prove import _trust
+from sos.cli.prove import client_tls_context
 from sos.host.disk import preallocate
 from sos.host.disk_interface import FileIdentity
 from sos.node.launcher import prepare_directory
@@ -48,8 +48,8 @@ def test_prove_reads_a_utf16_ca_file_and_refuses_an_empty_one(tmp_path):
     certificate, _ = make_certificate(tmp_path)
     ca = tmp_path / "ca.pem"
     ca.write_text(certificate.read_text(), encoding="utf-16")
-    assert _trust(str(ca), insecure=False).cert_store_stats()["x509"] == 1
+    assert client_tls_context(str(ca), insecure=False).cert_store_stats()["x509"] == 1
 
     ca.write_bytes(b"")
     with pytest.raises(click.UsageError, match="no certificates"):
-        _trust(str(ca), insecure=False)
+        client_tls_context(str(ca), insecure=False)

@@ -16,7 +16,7 @@ from sos.base.limits import ENTRY_BYTES_MAX, GIB, JOURNAL_KEPT_BYTES_MIN, JOURNA
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.disk_latency import SyncTimes, TimedDisk
 from sos.cluster.health.disk_space import DiskSpaceMonitor
-from sos.cluster.health.metrics import _file_bytes
+from sos.cluster.health.metrics import directory_bytes
 from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor
 from sos.cluster.messages import AppKind, InvalidMessage, decode_app, decode_disk, encode_disk
 from sos.config.disk_sizes import sizes_for
@@ -178,7 +178,7 @@ def test_unreadable_directory_size_does_not_fail_the_scrape(
 
     with monkeypatch.context() as patched:
         patched.setattr(Path, "rglob", refuse)
-        assert isnan(_file_bytes(tmp_path))
+        assert isnan(directory_bytes(tmp_path))
 
 
 def test_timed_disk_records_every_sync(tmp_path: Path) -> None:
