@@ -185,16 +185,16 @@ def test_a_pickle_is_never_loaded(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with _pair() as (one, _two):
             bomb = pickle.dumps(Bomb(tmp_path / "boom"))
-            stranger = await Raw.dial(one)
-            await stranger.send(bomb.ljust(4096, b"\0"))
-            await stranger.rest()
+            unauthenticated = await Raw.dial(one)
+            await unauthenticated.send(bomb.ljust(4096, b"\0"))
+            await unauthenticated.rest()
             one.handler.on_frame = lambda peer, frame: _check(frame)  # type: ignore[method-assign]
             member = await Raw.dial(one)
             keys = await member.shake_hands()
             await member.send(_frames(keys, CHANNEL_RAFT, bomb))
             await member.rest()
             assert not (tmp_path / "boom").exists()
-            await stranger.close()
+            await unauthenticated.close()
             await member.close()
 
     uvloop.run(scenario())
@@ -429,7 +429,10 @@ def test_a_flood_from_one_host_does_not_evict_a_peers_handshake() -> None:
                     stack.enter_context(socket.create_connection(address, 5, ("127.0.0.2", 0)))
                     for _ in range(70)
                 ]
-                await until(lambda: len(select.select(flood, [], [], 0)[0]) >= 6, "some give way")
+                await until(
+                    lambda: len(select.select(flood, [], [], 0)[0]) >= 6,
+                    "some connections are evicted",
+                )
 
                 await peer.shake_hands()
 

@@ -344,12 +344,12 @@ def test_foreign_key_and_cluster(tmp_path: Path, options: dict[str, bytes], reas
     """A different key or cluster is rejected, with the reason, before any body byte is read."""
 
     async def test(made: list[Node]) -> None:
-        stranger = _outsider(tmp_path, **options)
+        outsider = _outsider(tmp_path, **options)
         with pytest.raises(PeerRefused, match=reason):
-            async with stranger.peers.put(made[0].address, blob(1)):
+            async with outsider.peers.put(made[0].address, blob(1)):
                 pass
         assert made[0].stored() == []
-        await stranger.close()
+        await outsider.close()
 
     run(tmp_path, 1, test)
 
@@ -447,7 +447,7 @@ def test_replayed_connection(tmp_path: Path) -> None:
         struct.pack(">BI", 200, 1),
     ],
 )
-def test_garbage_from_strangers(tmp_path: Path, garbage: bytes) -> None:
+def test_garbage_before_the_handshake_is_rejected(tmp_path: Path, garbage: bytes) -> None:
     """Garbage, pickles, bombs and huge frames close the connection, and others are still served."""
 
     async def test(made: list[Node]) -> None:
@@ -539,7 +539,7 @@ def test_a_silent_address_does_not_hide_the_next_one(
     run(tmp_path, 2, test)
 
 
-def test_silent_strangers(tmp_path: Path) -> None:
+def test_silent_unauthenticated_connections_are_closed(tmp_path: Path) -> None:
     """200 silent connections are closed at the handshake deadline, while members can connect."""
 
     async def test(made: list[Node]) -> None:
@@ -1151,16 +1151,18 @@ def test_pull(tmp_path: Path) -> None:
         flip(made[0].file(blob(1)), 5)
         holders = [node.address for node in made[:2]]
         for wanted in (SIZE, 0):
-            told: list[int] = []
+            reported: list[int] = []
             copied = await made[2].puller.pull(
                 blob_id=blob(1),
                 size_bytes=SIZE,
                 crc64=written.crc64,
                 holders=holders,
-                progress=told.append,
+                progress=reported.append,
             )
             assert copied == wanted
-            assert told == [*range(MIB, SIZE, MIB), SIZE], "also of what is only read again"
+            assert reported == [*range(MIB, SIZE, MIB), SIZE], (
+                "progress includes bytes that are only reread"
+            )
             for node in made[:2]:
                 await node.stop_serving()
         assert len(await made[2].read(written, [made[2]])) == SIZE
@@ -1188,10 +1190,10 @@ def test_large_pull_resumes_after_an_interruption(tmp_path: Path) -> None:
                 crc64=stored.crc64,
                 holders=[source.address],
                 throttle=throttle,
-                progress=told.append,
+                progress=reported.append,
             )
 
-        told: list[int] = []
+        reported: list[int] = []
         with pytest.raises(Unavailable):
             await pull(_ends_after(9))
         (begun,) = (target.path / BEGUN).iterdir()
@@ -1206,7 +1208,7 @@ def test_large_pull_resumes_after_an_interruption(tmp_path: Path) -> None:
         await target.files.remove_leftovers()
 
         assert 0 < await pull() <= size - MIB
-        assert told[-1] == size, "what was here before counts, too"
+        assert reported[-1] == size, "progress includes the bytes already stored"
         assert target.file(blob(1)).read_bytes() == source.file(blob(1)).read_bytes()
         assert target.stored() == [blob(1).hex()]
 

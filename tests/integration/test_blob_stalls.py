@@ -339,7 +339,7 @@ def test_a_cancelled_call_keeps_no_connection(tmp_path: Path) -> None:
     """P18: a cancelled resync cancels sixteen calls at once."""
 
     async def test(made: list[Node]) -> None:
-        asker, holder = made
+        caller, holder = made
         asked = asyncio.Event()
 
         async def slow(_: PeerExchange) -> None:
@@ -347,12 +347,12 @@ def test_a_cancelled_call_keeps_no_connection(tmp_path: Path) -> None:
             await asyncio.Event().wait()
 
         async def call() -> None:
-            async with asker.peers.call(holder.address, "GET", "/slow"):
+            async with caller.peers.call(holder.address, "GET", "/slow"):
                 pass
 
         holder.server.add_route("GET", "/slow", slow)
         before = _opened()
-        await asker.peers.ping(holder.address)
+        await caller.peers.ping(holder.address)
         task = asyncio.ensure_future(call())
         await asked.wait()
         task.cancel()

@@ -493,7 +493,7 @@ def test_only_the_node_with_the_wrong_cluster_key_exits(tmp_path: Path) -> None:
         assert "SOS_CLUSTER_KEY" in await _refused(members[2])
         await until(
             lambda: any("n3" in line and "cluster key" in line for line in members[0].waiting),
-            "told",
+            "the obstacle is reported",
         )
         assert members[0].task is not None
         assert not members[0].task.done()
@@ -572,7 +572,10 @@ def test_formation_waits_if_the_proposer_lacks_the_root_keys(tmp_path: Path) -> 
         members[1].root_keys = ("root", "secret-of-root")
         for member in members:
             await member.start()
-        await until(lambda: any("root keys" in line for line in members[0].waiting), "told")
+        await until(
+            lambda: any("root keys" in line for line in members[0].waiting),
+            "the obstacle is reported",
+        )
         assert members[0].record is None
         await _stop(*members)
 

@@ -185,8 +185,8 @@ def test_once_unknown_no_refusal_makes_it_definite(tmp_path: Path) -> None:
                 break
             answer = answers.pop(0) if len(answers) > 1 else answers[0]
             script.connection.send(Kind.RESULTS, 0, [[waiter.result()[1][0][0], answer, b""]])
-        [told] = await asyncio.gather(call, return_exceptions=True)
-        assert isinstance(told, OutcomeUnknown)
+        [outcome] = await asyncio.gather(call, return_exceptions=True)
+        assert isinstance(outcome, OutcomeUnknown)
 
     _run(tmp_path, test)
 

@@ -157,16 +157,16 @@ def reports() -> dict[str, Report]:
     """Run several cases concurrently, because they mostly wait."""
 
     async def ask(case: Case) -> Report:
-        judged = set(Property) - case.unsupported - case.extras
+        checked = set(Property) - case.unsupported - case.extras
 
-        def has_seen_all(judge: HistoryChecker) -> bool:
-            is_judged = all(judge.answers[one] >= ANSWERS_MIN for one in judged)
-            is_judged &= bool(judge.joined) or Property.MULTIPART not in judged
-            return is_judged and (not case.extras or bool(judge.broken() & case.extras))
+        def has_seen_all(checker: HistoryChecker) -> bool:
+            is_checked = all(checker.answers[one] >= ANSWERS_MIN for one in checked)
+            is_checked &= bool(checker.joined) or Property.MULTIPART not in checked
+            return is_checked and (not case.extras or bool(checker.broken() & case.extras))
 
-        def has_seen_rare_status(judge: HistoryChecker) -> bool:
+        def has_seen_rare_status(checker: HistoryChecker) -> bool:
             return case.rare_status in statuses and all(
-                judge.answers[one] for one in case.inconclusive
+                checker.answers[one] for one in case.inconclusive
             )
 
         async def answer(request: Request) -> Response:
@@ -321,7 +321,7 @@ def test_unchecked_endpoint_makes_the_run_inconclusive(
             plan = Plan(
                 endpoints=endpoints, credentials=Credentials(access_key="a", secret_key="b"),
                 rest_s=0.1, seconds=_SECONDS_MAX, final_read_s_max=0.5,
-                is_enough=lambda judge: all(judge.answers[one] >= ANSWERS_MIN for one in Property),
+                is_enough=lambda checker: all(checker.answers[p] >= ANSWERS_MIN for p in Property),
             )  # fmt: skip
             return await Run(plan).run(), bad.url
 

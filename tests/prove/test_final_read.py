@@ -17,8 +17,8 @@ from tests.support.prove import faulty_stores
 from tests.support.prove.memory_store import Handler, MemoryStore, Server
 
 
-def _judge(handler: Handler, reread_pause_s: float = 0.1) -> Report:
-    async def judge() -> Report:
+def _report(handler: Handler, reread_pause_s: float = 0.1) -> Report:
+    async def prove_store() -> Report:
         async with Server(handler) as server:
             plan = Plan(
                 endpoints=(parse_endpoint(server.url, ssl.create_default_context()),),
@@ -27,7 +27,7 @@ def _judge(handler: Handler, reread_pause_s: float = 0.1) -> Report:
             )  # fmt: skip
             return await Run(plan).run()
 
-    return asyncio.run(judge())
+    return asyncio.run(prove_store())
 
 
 def _ruling(report: Report, one: Property) -> PropertyResult:
@@ -36,7 +36,7 @@ def _ruling(report: Report, one: Property) -> PropertyResult:
 
 def test_missing_bucket_counts_as_lost_writes() -> None:
     """If the whole final read gets 404 NoSuchBucket, the acknowledged writes are lost."""
-    report = _judge(faulty_stores.loses_its_bucket(MemoryStore()))
+    report = _report(faulty_stores.loses_its_bucket(MemoryStore()))
 
     violated = {one.property for one in report.rulings if one.verdict is Verdict.VIOLATED}
     assert violated == {Property.KEPT}, report.rulings
@@ -48,14 +48,14 @@ def test_missing_bucket_counts_as_lost_writes() -> None:
 
 def test_briefly_missing_bucket_is_not_a_violation() -> None:
     """S3 may return NoSuchBucket for a while after a bucket is created."""
-    report = _judge(faulty_stores.loses_its_bucket(MemoryStore(), seconds=1.0), reread_pause_s=1.5)
+    report = _report(faulty_stores.loses_its_bucket(MemoryStore(), seconds=1.0), reread_pause_s=1.5)
 
     assert Verdict.VIOLATED not in {one.verdict for one in report.rulings}, report.rulings
 
 
 def test_unreadable_objects_make_durability_inconclusive() -> None:
     """The readable objects do not show whether the unreadable ones were kept."""
-    report = _judge(faulty_stores.cannot_read_a_third(MemoryStore()))
+    report = _report(faulty_stores.cannot_read_a_third(MemoryStore()))
 
     kept = _ruling(report, Property.KEPT)
     assert kept.verdict is Verdict.INCONCLUSIVE, report.rulings

@@ -44,40 +44,40 @@ def _plan(url: str, is_enough: Callable[[HistoryChecker], bool], rest_s: float =
     )
 
 
-async def _judge(
+async def _prove_store(
     handler: Handler, is_enough: Callable[[HistoryChecker], bool], rest_s: float = 2.0
 ) -> Report:
     async with Server(handler) as server:
         return await Run(_plan(server.url, is_enough, rest_s)).run()
 
 
-def _has_seen_all(judge: HistoryChecker) -> bool:
-    return bool(judge.joined) and all(judge.answers[one] >= ANSWERS_MIN for one in Property)
+def _has_seen_all(checker: HistoryChecker) -> bool:
+    return bool(checker.joined) and all(checker.answers[one] >= ANSWERS_MIN for one in Property)
 
 
-def _has_caught(broken: Property, judge: HistoryChecker) -> bool:
+def _has_caught(broken: Property, checker: HistoryChecker) -> bool:
     """Return whether the violation was found several times.
 
     A run reports its simplest finding, and about 1% of histories cannot be reduced to a short one.
     """
     is_plain = broken is Property.MULTIPART  # a truncated object needs no history
-    return broken in judge.broken() and (is_plain or judge.unexplained >= 4)
+    return broken in checker.broken() and (is_plain or checker.unexplained >= 4)
 
 
 @pytest.fixture(scope="module")
 def reports() -> dict[Property | None, Report]:
     """Run all stores concurrently, because they mostly wait."""
 
-    async def judge_all() -> list[Report]:
+    async def prove_all() -> list[Report]:
         return await asyncio.gather(
-            _judge(MemoryStore(has_own_etags=True), _has_seen_all),
+            _prove_store(MemoryStore(has_own_etags=True), _has_seen_all),
             *(
-                _judge(store(MemoryStore()), partial(_has_caught, one))
+                _prove_store(store(MemoryStore()), partial(_has_caught, one))
                 for one, store in INCONSISTENT_STORES.items()
             ),
         )
 
-    return dict(zip([None, *INCONSISTENT_STORES], asyncio.run(judge_all()), strict=True))
+    return dict(zip([None, *INCONSISTENT_STORES], asyncio.run(prove_all()), strict=True))
 
 
 def _of(report: Report, verdict: Verdict) -> set[Property]:
@@ -109,7 +109,9 @@ def test_stale_final_read_is_not_a_lost_write() -> None:
     """A later read shows that a stale final GET came from a cache and that no write was lost."""
     store = inconsistent_stores.CachedGet(MemoryStore(), seconds=2.0)
 
-    report = asyncio.run(_judge(store, lambda judge: Property.GET in judge.broken(), rest_s=0.1))
+    report = asyncio.run(
+        _prove_store(store, lambda checker: Property.GET in checker.broken(), rest_s=0.1)
+    )
 
     assert _of(report, Verdict.VIOLATED) == {Property.GET}, report.rulings
 
@@ -117,11 +119,11 @@ def test_stale_final_read_is_not_a_lost_write() -> None:
 def test_applied_rejected_write_is_not_a_lost_write() -> None:
     """A DELETE gets a 403 and still takes effect. That does not count as a lost write."""
 
-    def is_enough(judge: HistoryChecker) -> bool:
-        return judge.unexplained >= 8
+    def is_enough(checker: HistoryChecker) -> bool:
+        return checker.unexplained >= 8
 
     report = asyncio.run(
-        _judge(inconsistent_stores.AppliesRejectedWrites(MemoryStore()), is_enough)
+        _prove_store(inconsistent_stores.AppliesRejectedWrites(MemoryStore()), is_enough)
     )
 
     assert _of(report, Verdict.VIOLATED) == {Property.REFUSED}, report.rulings
@@ -133,7 +135,9 @@ def test_dropped_copy_is_a_lost_write() -> None:
     """An acknowledged copy must change its destination, even if its ETag is unpredictable."""
     store = inconsistent_stores.DropsCopies(MemoryStore(has_own_etags=True))
 
-    report = asyncio.run(_judge(store, lambda judge: Property.KEPT in judge.broken(), 0.1))
+    report = asyncio.run(
+        _prove_store(store, lambda checker: Property.KEPT in checker.broken(), 0.1)
+    )
 
     assert _of(report, Verdict.VIOLATED) == {Property.KEPT}, report.rulings
 
@@ -158,7 +162,9 @@ def test_invalid_response_is_a_violation_by_itself(
     store: Callable[[Handler], Handler], broken: Property, expected: str
 ) -> None:
     """These violations do not depend on the order of operations."""
-    report = asyncio.run(_judge(store(MemoryStore()), lambda judge: broken in judge.broken()))
+    report = asyncio.run(
+        _prove_store(store(MemoryStore()), lambda checker: broken in checker.broken())
+    )
 
     assert _of(report, Verdict.VIOLATED) == {broken}, report.rulings
     finding = next(one.finding for one in report.rulings if one.finding is not None)
@@ -170,7 +176,7 @@ def test_strict_mode_requires_404_for_conditional_delete_of_a_missing_key() -> N
 
     async def ask() -> Report:
         async with Server(faulty_stores.deletes_what_is_absent(MemoryStore())) as server:
-            plan = _plan(server.url, lambda judge: bool(judge.broken()), 0.1)
+            plan = _plan(server.url, lambda checker: bool(checker.broken()), 0.1)
             return await Run(replace(plan, is_absent_ok=False)).run()
 
     assert asyncio.run(ask()).verdict is Verdict.VIOLATED

@@ -26,28 +26,28 @@ _GET = _op(Kind.GET, "w1")
 _SWAP = _op(Kind.CONDITIONAL_PUT, "ok", value="w2", condition="w1")
 
 
-def _take(judge: HistoryChecker, *ops: Op, times: int = 30) -> None:
+def _take(checker: HistoryChecker, *ops: Op, times: int = 30) -> None:
     """Give the checker ``times`` histories in which ``ops`` run sequentially."""
     for _ in range(times):
         cell = Cell("any", "", ("a",), started=0.0)
         cell.ops = [replace(op, id=n, called=n, returned=n + 0.5) for n, op in enumerate(ops)]
         for op in ops:
             cell.learn(op.value, op.value)  # the ETag that conditions refer to
-        judge.take(cell)
+        checker.take(cell)
 
 
-def _verdicts(judge: HistoryChecker, tally: Tally) -> dict[Property, Verdict]:
-    return {ruling.property: ruling.verdict for ruling in judge.rule(tally)}
+def _verdicts(checker: HistoryChecker, tally: Tally) -> dict[Property, Verdict]:
+    return {ruling.property: ruling.verdict for ruling in checker.rule(tally)}
 
 
 def test_frequent_violation_does_not_hide_a_later_one() -> None:
     """The frequent violation also leaves unrelated properties held."""
-    judge = HistoryChecker()
-    _take(judge, _PUT, _GET, _SWAP)
-    _take(judge, _PUT, _op(Kind.HEAD, None), times=100)
-    _take(judge, _PUT, _SWAP, replace(_SWAP, value="w3"), times=1)
+    checker = HistoryChecker()
+    _take(checker, _PUT, _GET, _SWAP)
+    _take(checker, _PUT, _op(Kind.HEAD, None), times=100)
+    _take(checker, _PUT, _SWAP, replace(_SWAP, value="w3"), times=1)
 
-    verdicts = _verdicts(judge, Tally())
+    verdicts = _verdicts(checker, Tally())
 
     assert verdicts[Property.HEAD] is verdicts[Property.SWAP] is Verdict.VIOLATED
     assert verdicts[Property.GET] is Verdict.HELD
@@ -63,11 +63,11 @@ def test_frequent_violation_does_not_hide_a_later_one() -> None:
 )
 def test_operation_that_never_succeeded_is_inconclusive(one: Property, op: Op) -> None:
     """The operation responds correctly for a missing key, and fails whenever the key exists."""
-    judge = HistoryChecker()
-    _take(judge, op, _PUT, _GET)
+    checker = HistoryChecker()
+    _take(checker, op, _PUT, _GET)
     tally = Tally(reasons=Counter({(op.kind, "etag" if op.condition else "", "500"): 30}))
 
-    assert _verdicts(judge, tally)[one] is Verdict.INCONCLUSIVE
+    assert _verdicts(checker, tally)[one] is Verdict.INCONCLUSIVE
 
 
 @pytest.mark.parametrize(("last", "undecided"), [("w4", 0), ("w5", 1)])
@@ -82,16 +82,16 @@ def test_single_order_is_tried_when_the_search_is_too_large(
     monkeypatch.setattr(
         "sos.tools.prove.verdict.find_culprit", partial(find_culprit, expansions_max=20)
     )
-    judge, cell = HistoryChecker(), Cell("any", "", ("a",), started=0.0)
+    checker, cell = HistoryChecker(), Cell("any", "", ("a",), started=0.0)
     cell.ops = [replace(_PUT, id=n, returned=9, value=f"w{n}") for n in range(9)]
     for n, answer in ((10, "w4"), (11, last)):
         cell.ops.append(replace(_GET, id=n, called=n, returned=n + 0.5, answer=answer))
 
-    judge.take(cell)
+    checker.take(cell)
 
-    assert (judge.undecided, bool(judge.answers[Property.GET])) == (undecided, not undecided)
-    _take(judge, _PUT, _GET, _SWAP)
-    verdicts = _verdicts(judge, Tally())
+    assert (checker.undecided, bool(checker.answers[Property.GET])) == (undecided, not undecided)
+    _take(checker, _PUT, _GET, _SWAP)
+    verdicts = _verdicts(checker, Tally())
     assert verdicts[Property.GET] is (Verdict.INCONCLUSIVE if undecided else Verdict.HELD)
     assert verdicts[Property.SWAP] is Verdict.HELD
 
@@ -105,22 +105,22 @@ def test_violation_stands_when_its_classification_is_undecided(
         raise Undecided
 
     monkeypatch.setattr("sos.tools.prove.verdict.breaks_only_extras", too_hard)
-    judge = HistoryChecker()
-    _take(judge, _PUT, replace(_GET, is_final_read=True))
-    _take(judge, _PUT, _op(Kind.GET, None, is_final_read=True), times=1)
+    checker = HistoryChecker()
+    _take(checker, _PUT, replace(_GET, is_final_read=True))
+    _take(checker, _PUT, _op(Kind.GET, None, is_final_read=True), times=1)
 
-    assert _verdicts(judge, Tally())[Property.KEPT] is Verdict.VIOLATED
+    assert _verdicts(checker, Tally())[Property.KEPT] is Verdict.VIOLATED
 
 
 @pytest.mark.parametrize("later", ["w1", None])
 def test_404_for_delete_of_an_existing_key_is_a_violation(later: str | None) -> None:
     """A 404 states that the key is absent, whatever a later read returns."""
-    judge = HistoryChecker()
-    _take(judge, _op(Kind.DELETE, "404"), _PUT, _GET)
-    assert not judge.broken()
+    checker = HistoryChecker()
+    _take(checker, _op(Kind.DELETE, "404"), _PUT, _GET)
+    assert not checker.broken()
 
     _take(
-        judge,
+        checker,
         _PUT,
         _GET,
         _op(Kind.DELETE, "404"),
@@ -128,4 +128,4 @@ def test_404_for_delete_of_an_existing_key_is_a_violation(later: str | None) -> 
         times=1,
     )
 
-    assert Verdict.VIOLATED in _verdicts(judge, Tally()).values()
+    assert Verdict.VIOLATED in _verdicts(checker, Tally()).values()

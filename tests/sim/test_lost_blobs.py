@@ -189,15 +189,16 @@ def test_source_overwritten_during_a_copy_is_not_called_damaged(
     upload_id = run.ask(_begin)
 
     async def copy(cases: Services) -> Any:
-        plain = cases.reader._find_segments
+        plain = cases.reader.open
 
-        async def late(*arguments: Any) -> Any:
-            await _put(cases)
-            # This read waits until the write is applied here.
-            await cases.reader.find(cases.sessions.internal(), _OBJECT, with_body=False)
-            return await plain(*arguments)
+        async def late(session: Any, found: Any, start: int, stop: int) -> Any:
+            if found.record.manifest is not None:  # The retry reads the new object undisturbed.
+                await _put(cases)
+                # This read waits until the write is applied here.
+                await cases.reader.find(cases.sessions.internal(), _OBJECT, with_body=False)
+            return await plain(session, found, start, stop)
 
-        monkeypatch.setattr(cases.reader, "_find_segments", late)
+        monkeypatch.setattr(cases.reader, "open", late)
         if into == "object":
             return await _copy(cases)
         record: Any = await cases.uploads.find(cases.sessions.internal(), _UPLOADED, upload_id)

@@ -50,9 +50,9 @@ from tests.support.models.raft import (
     elect,
     elections,
     explore,
+    join_candidate,
     listed_in,
     member_list,
-    newcomer,
     node_id,
     parse_node,
     replicate,
@@ -173,7 +173,7 @@ def _situation(
     is_beyond = owing == there
     away = listed - there if is_counted else _NOBODY
     new = {
-        node_id(who): newcomer(
+        node_id(who): join_candidate(
             who, asks=False, is_moved=who[1] > 0 and move(who[0]) in rules.requests
         )
         for who in sorted(there - listed)

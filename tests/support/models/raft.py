@@ -238,7 +238,7 @@ def member_list(
 
 
 @cache
-def newcomer(who: Who, *, asks: bool, is_moved: bool = False) -> JoinCandidate:
+def join_candidate(who: Who, *, asks: bool, is_moved: bool = False) -> JoinCandidate:
     return JoinCandidate(
         node=node_id(who),
         address=address_of(who[0], is_moved=is_moved),

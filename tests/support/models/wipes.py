@@ -33,10 +33,10 @@ from tests.support.models.raft import (
     elect,
     elections,
     explore,
+    join_candidate,
     listed_in,
     log_end,
     member_list,
-    newcomer,
     node_id,
     parse_node,
     replicate,
@@ -68,7 +68,7 @@ def _next_list(
     match: frozenset[tuple[Who, int]],
 ) -> Listed | None:
     """Return the list that a leader proposes if only ``there`` has been reachable for long."""
-    newcomers = {node_id(who): newcomer(who, asks=True) for who in sorted(there - listed)}
+    newcomers = {node_id(who): join_candidate(who, asks=True) for who in sorted(there - listed)}
     away: Mapping[NodeId, float] = {node_id(who): 60.0 for who in listed - there}
     step = next_step(
         LeaderView(

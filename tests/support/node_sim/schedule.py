@@ -239,7 +239,7 @@ def _phases(cluster: Cluster, clients: Clients, faults: Sequence[Fault], seconds
         world.at(fault.at, lambda fault=fault: injector.inject(fault))
     cluster.keep_up(lambda: world.process.uniform(0.1, _RESTART_S))
     world.run_until(begin + seconds)
-    _judge(cluster, clients)
+    _check_run(cluster, clients)
     _liveness(cluster, clients)
     cluster.heal()
     clients.is_on = False
@@ -253,7 +253,7 @@ def _phases(cluster: Cluster, clients: Clients, faults: Sequence[Fault], seconds
             )
         cluster.watch.check()
         read_all(cluster, clients)
-        _judge(cluster, clients)
+        _check_run(cluster, clients)
     check_repaired(cluster, injector.damaged)
     check_at_rest(cluster)
     cluster.watch.check()
@@ -300,7 +300,7 @@ def _majority(cluster: Cluster) -> list[str]:
     return cluster.world.schedule.sample(names, min(listed // 2 + 1, len(names)))
 
 
-def _judge(cluster: Cluster, clients: Clients) -> None:
+def _check_run(cluster: Cluster, clients: Clients) -> None:
     """Check the history so far, and raise the first violation."""
     watch = cluster.watch
     recorder = clients.recorder

@@ -80,7 +80,7 @@ class Rebuilder:
             unreachable_s=unreachable_s,
             away_s_min=_AWAY_S_MIN,
             newcomers={
-                node: self._newcomer(node) for node in sorted(connected - raft.members.nodes)
+                node: self._join_candidate(node) for node in sorted(connected - raft.members.nodes)
             },
             learners=frozenset(NodeId(peer.node) for peer in peers if peer.learner),
             match_index={NodeId(peer.node): peer.match_index or 0 for peer in peers},
@@ -91,7 +91,7 @@ class Rebuilder:
             ),
         )
 
-    def _newcomer(self, node: NodeId) -> JoinCandidate:
+    def _join_candidate(self, node: NodeId) -> JoinCandidate:
         return JoinCandidate(
             node=node,
             address=self._addresses[node.partition("@")[0]],

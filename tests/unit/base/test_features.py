@@ -413,7 +413,7 @@ def _report(level: int = LEVEL_BASE) -> NodeReport:
     )
 
 
-def _newcomer(level: int = LEVEL_BASE) -> JoinCandidate:
+def _join_candidate(level: int = LEVEL_BASE) -> JoinCandidate:
     return JoinCandidate(
         node=NodeId("c@0000000000000002"),
         address="c:9300",
@@ -447,10 +447,10 @@ def test_messages_of_another_release_are_understood() -> None:
     with pytest.raises(InvalidMessage):
         messages.decode_report([*fields[:-1], "no level"])
 
-    _, fields = messages.decode_app(messages.encode_join(_newcomer(2)))
-    node = _newcomer().node
-    assert messages.decode_join(node, [*fields, "more"]) == _newcomer(2)
-    assert messages.decode_join(node, fields[:-1]) == _newcomer(LEVEL_BASE)
+    _, fields = messages.decode_app(messages.encode_join(_join_candidate(2)))
+    node = _join_candidate().node
+    assert messages.decode_join(node, [*fields, "more"]) == _join_candidate(2)
+    assert messages.decode_join(node, fields[:-1]) == _join_candidate(LEVEL_BASE)
 
     members = [RaftMember(node=N1, address="a:1"), RaftMember(node=N2, address="b:1")]
     _, (rows,) = messages.decode_app(messages.encode_members(members))
@@ -466,7 +466,7 @@ def test_messages_of_another_release_are_understood() -> None:
 
 def test_outdated_node_cannot_join() -> None:
     """The node could not start on the catalog. The reason names its version, and it gets no log."""
-    old, new = _newcomer(1), _newcomer(2)
+    old, new = _join_candidate(1), _join_candidate(2)
     listed = tuple(RaftMember(node=f"{name}@{1:016x}", address=f"{name}:9300") for name in "ab")
     situation = LeaderView(
         leader=NodeId(listed[0].node),

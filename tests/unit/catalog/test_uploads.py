@@ -267,7 +267,7 @@ def test_finished_upload_repeats_its_result_for_a_day(catalog: Catalog) -> None:
         other = catalog.create()
         catalog.abort(other, now_ms=later + 1)
     with catalog.store.view() as view:
-        assert view.finished_upload(upload) is None, "it is forgotten by and by"
+        assert view.finished_upload(upload) is None, "the record eventually expires"
 
 
 def test_a_part_of_another_upload_or_key_changes_nothing(catalog: Catalog) -> None:

@@ -445,7 +445,7 @@ def test_replica_reports_continue_after_a_failed_catalog_read() -> None:
     """A shortage while reading the catalog must not end the task that sends the reports."""
 
     async def test() -> None:
-        troubles, told = [Unavailable("catalog: no memory")], asyncio.Queue[Command]()
+        troubles, submitted = [Unavailable("catalog: no memory")], asyncio.Queue[Command]()
 
         def last_sequence() -> int:
             if troubles:
@@ -453,12 +453,12 @@ def test_replica_reports_continue_after_a_failed_catalog_read() -> None:
             return 0
 
         async def propose(command: Command) -> Result:
-            told.put_nowait(command)
+            submitted.put_nowait(command)
             return Done()
 
         reports = _reports(propose, last_sequence=last_sequence)
         reports.add((), [BlobId(bytes(16))], lambda _: None)
-        assert isinstance(await asyncio.wait_for(told.get(), 5), ReportHolders)
+        assert isinstance(await asyncio.wait_for(submitted.get(), 5), ReportHolders)
 
     _with_loop(test)
 

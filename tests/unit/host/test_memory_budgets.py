@@ -169,12 +169,12 @@ def test_slow_clients_cost_little() -> None:
 
 def test_large_deletes_that_wait_share_a_budget() -> None:
     """Without a quorum, pending 1 MB DeleteObjects requests could exhaust a gateway's memory."""
-    intake = UploadAdmission(Executor(), 64 * MIB)
+    admission = UploadAdmission(Executor(), 64 * MIB)
 
-    with intake.document(7 * MIB):
-        with intake.document(MIB):
+    with admission.document(7 * MIB):
+        with admission.document(MIB):
             pass
-        with pytest.raises(QueueFull), intake.document(MIB + 1):
+        with pytest.raises(QueueFull), admission.document(MIB + 1):
             pass
-    with intake.document(9 * MIB):
+    with admission.document(9 * MIB):
         pass

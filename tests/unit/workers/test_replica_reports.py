@@ -257,33 +257,33 @@ def test_a_notice_that_cannot_be_delivered_is_dropped() -> None:
 def test_notified_member_reports_only_what_it_holds() -> None:
     """A notice is only a hint, and the disk decides."""
     link, peers, server = Link(), Peers(), Server()
-    told = Exchange(blob(1) + blob(2))
+    exchange = Exchange(blob(1) + blob(2))
 
     async def run() -> None:
         work = notices(link, peers, Files(present={blob(2)}))
         work.serve(cast("Any", server))
-        await server.handler(told)
+        await server.handler(exchange)
         await settled(work)
 
     asyncio.run(run())
 
-    assert told.status is Status.OK
+    assert exchange.status is Status.OK
     assert link.reports == [([blob(2)], [])]
 
 
 def test_malformed_formation_messages_are_refused() -> None:
     """A body that is not a list of ids changes nothing."""
     link, server = Link(), Server()
-    told = Exchange(b"x" * 17)
+    exchange = Exchange(b"x" * 17)
 
     async def run() -> None:
         work = notices(link, Peers())
         work.serve(cast("Any", server))
-        await server.handler(told)
+        await server.handler(exchange)
 
     asyncio.run(run())
 
-    assert told.status is Status.BAD_REQUEST
+    assert exchange.status is Status.BAD_REQUEST
     assert link.reports == []
 
 

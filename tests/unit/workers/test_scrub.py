@@ -403,11 +403,11 @@ def test_pass_lists_a_blob_that_a_read_just_found_lost(bed: Bed, is_reported: bo
 
 def test_lost_replicas_stay_in_the_total(bed: Bed) -> None:
     """A lost replica leaves the catalog's total, which would push the progress above 100%."""
-    told: list[str] = []
+    reported: list[str] = []
 
     def lost(name: BlobId) -> None:
         bed.drop_holder(name)
-        told.append(progress_of({"name": "n1", "age_s": 0, **bed.scrub.values()}).split()[1])
+        reported.append(progress_of({"name": "n1", "age_s": 0, **bed.scrub.values()}).split()[1])
 
     async def work() -> None:
         for number in range(1, 5):
@@ -418,7 +418,7 @@ def test_lost_replicas_stay_in_the_total(bed: Bed) -> None:
     bed.on_lost = lost
     bed.run(work())
 
-    assert told == ["25", "50", "75", "100"]
+    assert reported == ["25", "50", "75", "100"]
 
 
 @pytest.mark.parametrize("size", [20 * KIB, 9 * MIB])
@@ -548,14 +548,14 @@ def test_restarted_gateway_finds_lost_blobs(bed: Bed) -> None:
         await bed.store(1, 20 * KIB, holders=())
         for name in map(blob, range(2, 1200)):
             bed.catalog.rows[name] = replace(bed.catalog.rows[blob(1)], blob=name)
-        told = asyncio.Event()
+        reported = asyncio.Event()
 
         def report(values: dict[str, Any]) -> None:
             bed.reports.append(values)
-            told.set()
+            reported.set()
 
         task = asyncio.create_task(bed.make(start_s=1000.0).run_paced(report))
-        await told.wait()
+        await reported.wait()
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
 
@@ -572,15 +572,15 @@ def test_watch_loop_survives_an_error(bed: Bed, monkeypatch: pytest.MonkeyPatch)
     errors = [OSError(errno.ESTALE, "Stale file handle")]
 
     async def work() -> None:
-        told = asyncio.Event()
+        reported = asyncio.Event()
 
         def report(_: dict[str, Any]) -> None:
             if errors:
                 raise errors.pop()
-            told.set()
+            reported.set()
 
         task = asyncio.create_task(bed.make(start_s=1000.0).run_paced(report))
-        await asyncio.wait_for(told.wait(), 5.0)
+        await asyncio.wait_for(reported.wait(), 5.0)
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
 

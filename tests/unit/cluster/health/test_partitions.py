@@ -37,13 +37,13 @@ def test_only_failures_at_the_current_address_count(asked: str, count: int) -> N
 def test_member_that_is_down_is_not_a_partition() -> None:
     """A member that is down has a warning of its own."""
     clock = ManualClock()
-    cuts, told = (
+    cuts, reported = (
         PartitionDetector(clock),
         {N2: ConnectivityReport(cores=(N3,), blob_ports={"10.0.0.3:7001": "refused"})},
     )
 
     for _ in range(2):
-        cuts.update(_MEMBERS[:2], told)
+        cuts.update(_MEMBERS[:2], reported)
         clock.advance(60)
 
     assert not cuts.warnings

@@ -93,10 +93,10 @@ def test_stuck_addition_reports_that_writes_have_stopped() -> None:
     assert "writes are refused" not in alone.step
 
 
-def _newcomer(name: str, *, asks: bool = False) -> dict[str, Any]:
+def _candidate(name: str, *, asks: bool = False) -> dict[str, Any]:
     """Return a learner that has the whole log."""
     member = _member(name)
-    newcomer = JoinCandidate(
+    candidate = JoinCandidate(
         node=_node(name),
         address=member.address,
         blob_address=member.blob_address,
@@ -106,9 +106,9 @@ def _newcomer(name: str, *, asks: bool = False) -> dict[str, Any]:
     )
     connected = frozenset(map(_node, ("n1", "n2", "n3", name)))
     return {
-        "newcomers": {newcomer.node: newcomer},
-        "learners": frozenset({newcomer.node}),
-        "match_index": {newcomer.node: 100},
+        "newcomers": {candidate.node: candidate},
+        "learners": frozenset({candidate.node}),
+        "match_index": {candidate.node: 100},
         "connected": connected,
         "in_sync": connected,
     }
@@ -138,7 +138,7 @@ def _proposed(change: Change, situation: LeaderView) -> MemberList:
 
 # --- Request validation ---------------------------------------------------------------------------
 @pytest.mark.parametrize(
-    ("document", "told"),
+    ("document", "message"),
     [
         ({"action": "drop", "name": "n1"}, "add, remove, replace or move"),
         ({"action": "remove", "name": "N 1"}, "no node name"),
@@ -158,16 +158,16 @@ def _proposed(change: Change, situation: LeaderView) -> MemberList:
         (["remove"], "add, remove, replace or move"),
     ],
 )
-def test_invalid_request_is_refused_in_one_line(document: object, told: str) -> None:
+def test_invalid_request_is_refused_in_one_line(document: object, message: str) -> None:
     """Invalid input yields a one-line reason before any node is contacted."""
-    with pytest.raises(BadChange, match=told):
+    with pytest.raises(BadChange, match=message):
         parse_change(document)
 
 
 # --- Add ------------------------------------------------------------------------------------------
 def test_learner_catches_up_before_promotion() -> None:
     """A learner must have nearly caught up with the log before it votes."""
-    ready = _situation("n1", "n2", "n3", **_newcomer("n4"))
+    ready = _situation("n1", "n2", "n3", **_candidate("n4"))
     assert _proposed(_add("n4"), ready) == _list("n1", "n2", "n3", "n4")
     behind = replace(ready, match_index={_node("n4"): 35})
     assert isinstance(evaluate_change(_add("n4"), behind).step, Wait)
@@ -185,13 +185,13 @@ def test_pending_entry_is_not_reported_as_done() -> None:
         "n3 is to be marked as leaving": (_remove("n3"), three),
         "n3 is to be removed": (_remove("n3"), marked),
         "n3 is to stay: its removal is being cancelled": (_add("n3"), marked),
-        "n4 is to become a member": (_add("n4"), replace(three, **_newcomer("n4"))),
+        "n4 is to become a member": (_add("n4"), replace(three, **_candidate("n4"))),
         "n3 is to move to h:7000": (Change(action=Action.MOVE, name="n3", address="h:7000"), three),
     }
-    for told, (change, situation) in cases.items():
+    for message, (change, situation) in cases.items():
         verdict = evaluate_change(change, situation)
         assert isinstance(verdict.step, ProposeList)
-        assert verdict.answer.step == told
+        assert verdict.answer.step == message
 
 
 def test_an_added_member_is_done_when_it_is_in_sync() -> None:
@@ -227,7 +227,7 @@ def test_addition_reports_why_a_node_does_not_connect() -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "told"),
+    ("change", "message"),
     [
         (Change(action=Action.ADD, name="n4", address="10.0.0.2:7000"), "is the address of n2"),
         (Change(action=Action.ADD, name="n2", address="10.0.0.9:7000"), "sos member move n2"),
@@ -238,11 +238,11 @@ def test_addition_reports_why_a_node_does_not_connect() -> None:
         (_replace("n9", "n4"), "unknown member n9"),
     ],
 )
-def test_impossible_change_is_refused(change: Change, told: str) -> None:
+def test_impossible_change_is_refused(change: Change, message: str) -> None:
     """The refusal is one line, and nothing changes."""
     verdict = evaluate_change(change, _situation("n1", "n2", "n3"))
     assert verdict.answer.state is ChangeState.REFUSED
-    assert told in verdict.answer.reason
+    assert message in verdict.answer.reason
     assert verdict.step is None
 
 
@@ -381,9 +381,9 @@ def test_removal_waiting_for_its_member_blocks_other_changes() -> None:
 
 def test_new_incarnation_of_a_leaving_member_may_have_kept_its_blobs() -> None:
     """A leaving member is not readmitted automatically, and its old incarnation never returns."""
-    newcomer = replace(_newcomer("n3")["newcomers"][_node("n3")], node=NodeId(f"n3@{7:016x}"))
+    candidate = replace(_candidate("n3")["newcomers"][_node("n3")], node=NodeId(f"n3@{7:016x}"))
     marked = _list("n1", "n2", "n3", leaving="n3")
-    away = _away("n3", 5, for_s=61.0, members=marked, newcomers={newcomer.node: newcomer})
+    away = _away("n3", 5, for_s=61.0, members=marked, newcomers={candidate.node: candidate})
     assert "`sos member add n3=10.0.0.3:7000`" in evaluate_change(_remove("n3"), away).answer.reason
 
 
@@ -438,7 +438,7 @@ def test_wiped_member_is_removed_after_it_rejoins() -> None:
     wrong.
     """
     lost = (Removal(node=NodeId(f"n3@{1:016x}"), leaving=False),)
-    between = _situation("n1", "n2", removals=lost, **_newcomer("n3"))
+    between = _situation("n1", "n2", removals=lost, **_candidate("n3"))
     for change in (_remove("n3"), _replace("n3", "n2")):
         verdict = evaluate_change(change, between)
         assert verdict.answer.state is ChangeState.WORKING
@@ -482,21 +482,21 @@ def test_removal_waits_for_a_rebuilding_member() -> None:
     disk.
     """
     lost = (Removal(node=NodeId(f"n2@{1:016x}"), leaving=False),)
-    rebuilding = _situation("n1", "n3", removals=lost, **_newcomer("n2"))
+    rebuilding = _situation("n1", "n3", removals=lost, **_candidate("n2"))
 
     verdict = evaluate_change(_remove("n3"), rebuilding)
     assert verdict.answer.state is ChangeState.WORKING
     assert "n2 lost its disk" in verdict.answer.step
     assert isinstance(verdict.step, Wait)
 
-    healed = _situation("n1", "n2", "n3", removals=lost)
-    assert isinstance(evaluate_change(_remove("n3"), healed).step, ProposeList)
+    rebuilt = _situation("n1", "n2", "n3", removals=lost)
+    assert isinstance(evaluate_change(_remove("n3"), rebuilt).step, ProposeList)
 
 
 def test_leaving_member_does_not_wait_for_its_own_rebuild() -> None:
     """A member that is wiped while leaving is never readmitted, even if it was rebuilt before."""
     lost = (Removal(node=NodeId(f"n3@{1:016x}"), leaving=False),)
-    again = replace(_newcomer("n3")["newcomers"][_node("n3")], node=NodeId(f"n3@{7:016x}"))
+    again = replace(_candidate("n3")["newcomers"][_node("n3")], node=NodeId(f"n3@{7:016x}"))
     rest = frozenset(map(_node, ("n1", "n2")))
     marked = _list("n1", "n2", "n3", leaving="n3")
     situation = _away(
@@ -527,7 +527,7 @@ def test_rebuilding_member_is_promoted_despite_a_low_disk() -> None:
     """Removals wait for the readmission, which only restores the previous cluster."""
     lost = (Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),)
     low = frozenset(map(_node, ("n1", "n4")))
-    situation = _situation("n1", "n2", "n3", disk_low=low, **_newcomer("n4"))
+    situation = _situation("n1", "n2", "n3", disk_low=low, **_candidate("n4"))
     assert isinstance(evaluate_change(_add("n4"), situation).step, Wait)
     assert isinstance(
         evaluate_change(_add("n4"), replace(situation, removals=lost)).step, ProposeList
@@ -539,7 +539,7 @@ def test_second_member_always_needs_a_reachable_blob_port() -> None:
     port.
     """
     lost = (Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),)
-    situation = _situation("n1", removals=lost, **_newcomer("n4"))
+    situation = _situation("n1", removals=lost, **_candidate("n4"))
     assert isinstance(evaluate_change(_add("n4"), situation).step, ProposeList)
     unreached = dict.fromkeys(situation.newcomers, "no answer")
     assert isinstance(
@@ -554,7 +554,7 @@ def test_second_member_always_needs_disk_space() -> None:
     """
     lost = (Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),)
     low = frozenset({_node("n4")})
-    situation = _situation("n1", removals=lost, disk_low=low, **_newcomer("n4"))
+    situation = _situation("n1", removals=lost, disk_low=low, **_candidate("n4"))
     step = evaluate_change(_add("n4"), situation).step
     assert isinstance(step, Wait)
     assert "the disk of n4 is nearly full" in step.reason
@@ -623,7 +623,7 @@ def test_a_refusal_names_the_clocks_that_differ() -> None:
 def test_replace_adds_before_it_removes() -> None:
     """This order never reduces the number of replicas."""
     change = _replace("n3", "n4")
-    first = _situation("n1", "n2", "n3", **_newcomer("n4"))
+    first = _situation("n1", "n2", "n3", **_candidate("n4"))
     assert _proposed(change, first) == _list("n1", "n2", "n3", "n4")
     second = _situation("n1", "n2", "n3", "n4")
     assert _proposed(change, second) == _list("n1", "n2", "n3", "n4", leaving="n3")
@@ -647,7 +647,7 @@ def test_replacement_with_a_wrong_address_removes_no_member() -> None:
 def test_unlisted_wiped_member_can_be_replaced() -> None:
     """A member that was wiped and then died is in no list, but its name is still known."""
     lost = (Removal(node=_node("n3"), leaving=False),)
-    between = _situation("n1", "n2", removals=lost, **_newcomer("n4"))
+    between = _situation("n1", "n2", removals=lost, **_candidate("n4"))
     assert _proposed(_replace("n3", "n4"), between) == _list("n1", "n2", "n4")
     answer = evaluate_change(
         _replace("n3", "n4"), _situation("n1", "n2", "n4", removals=lost)
@@ -662,7 +662,7 @@ def test_move_of_an_unlisted_wiped_member_uses_its_announced_address() -> None:
     """
     lost = (Removal(node=_node("n3"), leaving=False),)
     there = Change(action=Action.MOVE, name="n3", address=_member("n3").address)
-    rebuilding = _situation("n1", "n2", removals=lost, newcomers=_newcomer("n3")["newcomers"])
+    rebuilding = _situation("n1", "n2", removals=lost, newcomers=_candidate("n3")["newcomers"])
     assert evaluate_change(there, rebuilding).answer.state is ChangeState.DONE
     unapplied = replace(rebuilding, removals=(), may_change=False)
     assert evaluate_change(there, unapplied).answer.state is ChangeState.WORKING
@@ -678,8 +678,8 @@ def test_move_of_an_unlisted_wiped_member_uses_its_announced_address() -> None:
 
 def test_running_empty_node_is_not_reported_as_stopped() -> None:
     """Before the first entry, the list has the old incarnation, which never connects again."""
-    (newcomer,) = _newcomer("n3")["newcomers"].values()
-    empty = replace(newcomer, node=NodeId(f"n3@{7:016x}"))
+    (candidate,) = _candidate("n3")["newcomers"].values()
+    empty = replace(candidate, node=NodeId(f"n3@{7:016x}"))
     rebuilding = _away("n3", 0, newcomers={empty.node: empty})
 
     added = evaluate_change(Change(action=Action.ADD, name="n3", address=empty.address), rebuilding)
@@ -696,7 +696,7 @@ def test_running_empty_node_is_not_reported_as_stopped() -> None:
 def test_candidates_and_removed_members_are_not_reported_as_unknown() -> None:
     """`sos member list` shows the candidate, and used to show the removed member."""
     gone = (Removal(node=_node("n5"), leaving=True),)
-    situation = _situation("n1", "n2", "n3", removals=gone, **_newcomer("n4"))
+    situation = _situation("n1", "n2", "n3", removals=gone, **_candidate("n4"))
     move = Change(action=Action.MOVE, name="n4", address="10.0.0.9:7000")
     for change in (move, _remove("n4"), _replace("n4", "n9")):
         answer = evaluate_change(change, situation).answer
@@ -735,7 +735,9 @@ def test_replacement_subtracts_a_rebuilding_member_only_once() -> None:
     change.
     """
     lost = (Removal(node=_node("n3"), leaving=False),)
-    rebuilding = _situation("n1", "n2", "n4", removals=lost, newcomers=_newcomer("n3")["newcomers"])
+    rebuilding = _situation(
+        "n1", "n2", "n4", removals=lost, newcomers=_candidate("n3")["newcomers"]
+    )
     assert (
         "there will be 3 members" in evaluate_change(_replace("n3", "n4"), rebuilding).answer.step
     )
@@ -749,7 +751,7 @@ def test_a_replacement_waits_for_a_new_member_that_lost_its_disk() -> None:
         Removal(node=_node("n3"), leaving=True),
         Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),
     )
-    rebuilding = _situation("n1", "n2", removals=removals, **_newcomer("n4"))
+    rebuilding = _situation("n1", "n2", removals=removals, **_candidate("n4"))
     assert _proposed(_replace("n3", "n4"), rebuilding) == _list("n1", "n2", "n4")
     down = evaluate_change(_replace("n3", "n4"), _situation("n1", "n2", removals=removals)).answer
     assert (down.needs_person, "waiting for n4" in down.step) == (True, True)
@@ -761,7 +763,7 @@ def test_a_replacement_is_not_refused_before_a_lost_disk_is_in_the_catalog() -> 
     gone = (Removal(node=_node("n3"), leaving=True),)
     for rebuilding, removals in (("n3", ()), ("n4", gone)):
         between = _situation(
-            "n1", "n2", removals=removals, may_change=False, **_newcomer(rebuilding)
+            "n1", "n2", removals=removals, may_change=False, **_candidate(rebuilding)
         )
         assert evaluate_change(_replace("n3", "n4"), between).answer.state is ChangeState.WORKING
 
@@ -838,7 +840,7 @@ def test_one_change_at_a_time() -> None:
     """
     clock = _Clock()
     changes = PendingChange(clock=clock)
-    situation = _situation("n1", "n2", "n3", **_newcomer("n4") | {"match_index": {}})
+    situation = _situation("n1", "n2", "n3", **_candidate("n4") | {"match_index": {}})
     assert changes.ask(_add("n4"), situation).state is ChangeState.WORKING
     clock.now = 14.0
     answer = changes.ask(_remove("n3"), situation)
@@ -874,7 +876,7 @@ def test_steps_that_need_an_operator_are_flagged(
     change: Change, more: dict[str, Any], needs_person: bool
 ) -> None:
     """A closed blob port, an old release or an absent node would make the command wait forever."""
-    answer = evaluate_change(change, _situation("n1", "n2", "n3", **_newcomer("n4") | more)).answer
+    answer = evaluate_change(change, _situation("n1", "n2", "n3", **_candidate("n4") | more)).answer
     assert (answer.state, answer.needs_person) == (ChangeState.WORKING, needs_person)
 
 
@@ -892,7 +894,7 @@ def test_repeated_change_is_reported_as_already_done() -> None:
 def test_move_does_not_advise_starting_a_running_member() -> None:
     """The node was started at the new address first, or the command is repeated."""
     move = Change(action=Action.MOVE, name="n3", address=_member("n3").address)
-    says = replace(_newcomer("n3")["newcomers"][_node("n3")], address="10.0.9.3:7000")
+    says = replace(_candidate("n3")["newcomers"][_node("n3")], address="10.0.9.3:7000")
     elsewhere = _situation("n1", "n2", "n3", relocated={says.node: says})
     assert (
         evaluate_change(move, _situation("n1", "n2", "n3")).answer.reason
@@ -995,7 +997,7 @@ def test_a_member_moves_to_loopback_only_once_it_runs_there() -> None:
     answer = evaluate_change(move, _situation("n1", "n2", "n3")).answer
     assert answer.state is ChangeState.REFUSED
     assert "only its own machine reaches" in answer.reason
-    says = replace(_newcomer("n1")["newcomers"][_node("n1")], address=move.address)
+    says = replace(_candidate("n1")["newcomers"][_node("n1")], address=move.address)
     first = _proposed(move, _situation("n1", "n2", "n3", relocated={says.node: says}))
     second = _proposed(
         replace(move, name="n2", address="127.0.0.1:7010"), _situation(members=first)
@@ -1090,8 +1092,8 @@ def test_member_at_an_unlisted_address_causes_a_warning() -> None:
     """The member is connected because it dials out, but two such members could not find each
     other.
     """
-    says = replace(_newcomer("n2")["newcomers"][_node("n2")], address="10.0.9.2:7000")
-    here = _newcomer("n3")["newcomers"][_node("n3")]
+    says = replace(_candidate("n2")["newcomers"][_node("n2")], address="10.0.9.2:7000")
+    here = _candidate("n3")["newcomers"][_node("n3")]
     situation = _situation("n1", "n2", "n3", relocated={_node("n2"): says, _node("n3"): here})
     (warning,) = misplaced(situation)
     assert warning == (
@@ -1103,14 +1105,14 @@ def test_member_at_an_unlisted_address_causes_a_warning() -> None:
 
 def test_move_to_loopback_is_never_advised() -> None:
     """A node listens on loopback if it was started without its --seeds."""
-    says = replace(_newcomer("n2")["newcomers"][_node("n2")], address="127.0.0.1:9300")
+    says = replace(_candidate("n2")["newcomers"][_node("n2")], address="127.0.0.1:9300")
     (warning,) = misplaced(_situation("n1", "n2", "n3", relocated={_node("n2"): says}))
     assert warning.endswith("at 10.0.0.2:7000: start it with --listen 10.0.0.2:7000")
 
 
 def test_advice_for_a_relocated_leaving_member_works() -> None:
     """`sos member move` alone would be refused while the member is marked as leaving."""
-    says = replace(_newcomer("n3")["newcomers"][_node("n3")], address="10.0.9.3:7000")
+    says = replace(_candidate("n3")["newcomers"][_node("n3")], address="10.0.9.3:7000")
     situation = _situation("n1", "n2", "n3", leaving="n3", relocated={_node("n3"): says})
     (warning,) = misplaced(situation)
     refusal = evaluate_change(replace(_add("n3"), address=says.address), situation).answer.reason
@@ -1130,7 +1132,7 @@ def test_advice_for_a_relocated_leaving_member_works() -> None:
 def test_only_member_updates_its_own_address() -> None:
     """In a larger cluster, `sos member move` is the authority. This also holds during a change."""
     member = _member("n1")
-    says = replace(_newcomer("n1")["newcomers"][_node("n1")], address="10.0.9.1:7000")
+    says = replace(_candidate("n1")["newcomers"][_node("n1")], address="10.0.9.1:7000")
     situation = _situation("n1", relocated={_node("n1"): says})
     changes = PendingChange(clock=_Clock())
     assert changes.ask(_add("n2"), situation).state is ChangeState.WORKING

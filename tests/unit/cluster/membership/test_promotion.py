@@ -33,7 +33,7 @@ def _list(*members: RaftMember) -> MemberList:
     return MemberList(members=tuple(sorted(members, key=lambda member: member.node)))
 
 
-def _newcomer(name: str, *, address: str | None = None, asks: bool = False) -> JoinCandidate:
+def _candidate(name: str, *, address: str | None = None, asks: bool = False) -> JoinCandidate:
     return JoinCandidate(
         node=_node(name, 1),
         address=f"{name}:9300" if address is None else address,
@@ -46,7 +46,7 @@ def _newcomer(name: str, *, address: str | None = None, asks: bool = False) -> J
 
 THREE = _list(_member("a"), _member("b"), _member("c"))
 TWO = _list(_member("a"), _member("b"))
-WIPED = _newcomer("c")
+WIPED = _candidate("c")
 GONE = Removal(node=_node("c"), leaving=False)
 LEFT = Removal(node=_node("c"), leaving=True)
 
@@ -65,7 +65,7 @@ def _situation(
     ``connected`` names members. Every candidate is a learner that holds ``match`` of 100 entries.
     """
     up = {_node(name) for name in connected}
-    candidates = {newcomer.node: newcomer for newcomer in newcomers}
+    candidates = {candidate.node: candidate for candidate in newcomers}
     return LeaderView(
         leader=_node("a"),
         members=members,
@@ -93,10 +93,10 @@ SECOND = "with the candidate"
         (_situation(THREE, WIPED, away_s=9.9), "away for 10 s"),
         (_situation(THREE, WIPED, connected="abc"), "away for 10 s"),
         (_situation(THREE, WIPED, may_change=False), "under way"),
-        (_situation(THREE, _newcomer("c", address="x:1")), "two nodes carry the name c"),
+        (_situation(THREE, _candidate("c", address="x:1")), "two nodes carry the name c"),
         (_situation(THREE, WIPED, connected="a"), "quorum_impossible"),
-        (_situation(TWO, _newcomer("b"), connected="a"), FIRST),
-        (_situation(_list(_member("a")), _newcomer("a"), connected=""), "quorum_impossible"),
+        (_situation(TWO, _candidate("b"), connected="a"), FIRST),
+        (_situation(_list(_member("a")), _candidate("a"), connected=""), "quorum_impossible"),
         (_situation(_list(_member("a"), _member("c", leaving=True)), WIPED, connected="a"), None),
         (_situation(TWO, WIPED, removals=(GONE,)), SECOND),
         (_situation(TWO, WIPED, removals=(GONE,), match=35), "35 of 100"),
@@ -108,10 +108,10 @@ SECOND = "with the candidate"
         (_situation(TWO, WIPED, removals=(LEFT, GONE)), SECOND),
         (_situation(TWO, WIPED, removals=(GONE, LEFT)), "sos member add c=c:9300"),
         (_situation(TWO, WIPED), "sos member add c=c:9300"),
-        (_situation(TWO, _newcomer("c", asks=True), removals=(LEFT,)), SECOND),
-        (_situation(TWO, _newcomer("d", asks=True), match=3), "3 of 100"),
-        (_situation(TWO, _newcomer("d", address="b:9300", asks=True)), "is that of b"),
-        (_situation(THREE, _newcomer("d", asks=True), connected="a"), "b, c cannot be reached"),
+        (_situation(TWO, _candidate("c", asks=True), removals=(LEFT,)), SECOND),
+        (_situation(TWO, _candidate("d", asks=True), match=3), "3 of 100"),
+        (_situation(TWO, _candidate("d", address="b:9300", asks=True)), "is that of b"),
+        (_situation(THREE, _candidate("d", asks=True), connected="a"), "b, c cannot be reached"),
     ],
     ids=range(25),
 )
@@ -120,13 +120,13 @@ def test_next_promotion_step_matches_the_table(situation: LeaderView, expected: 
     step = next_step(situation)
     before = situation.members
     if expected == FIRST:
-        (newcomer,) = situation.newcomers.values()
+        (candidate,) = situation.newcomers.values()
         assert isinstance(step, ProposeList)
-        assert step.members.nodes == before.nodes - {_node(newcomer.name)}
+        assert step.members.nodes == before.nodes - {_node(candidate.name)}
     elif expected == SECOND:
-        (newcomer,) = situation.newcomers.values()
+        (candidate,) = situation.newcomers.values()
         assert isinstance(step, ProposeList)
-        assert step.members.nodes == before.nodes | {newcomer.node}
+        assert step.members.nodes == before.nodes | {candidate.node}
     elif expected is None:
         assert step is None
     else:
@@ -137,7 +137,7 @@ def test_next_promotion_step_matches_the_table(situation: LeaderView, expected: 
 
 def test_waiting_candidate_does_not_block_another() -> None:
     """The leader takes the first step that is possible for any candidate."""
-    waits = _newcomer("b", address="x:1")
+    waits = _candidate("b", address="x:1")
     situation = _situation(THREE, waits, WIPED)
     step = next_step(situation)
     assert isinstance(step, ProposeList)
@@ -147,7 +147,7 @@ def test_waiting_candidate_does_not_block_another() -> None:
 
 def test_only_eligible_candidates_become_learners() -> None:
     """Only candidates that may become members receive the log. The others wait for an operator."""
-    asks, waits = _newcomer("d", asks=True), _newcomer("e")
+    asks, waits = _candidate("d", asks=True), _candidate("e")
     situation = _situation(THREE, WIPED, asks, waits)
     assert learners(situation) == {WIPED.node, asks.node}
     halfway = _situation(TWO, WIPED, removals=(GONE,))
@@ -161,7 +161,7 @@ def test_silent_and_disconnected_candidates_expire() -> None:
     clock = ManualClock()
     newcomers = JoinCandidates(clock=clock)
     newcomers.take(WIPED)
-    newcomers.take(_newcomer("d"))
+    newcomers.take(_candidate("d"))
     assert list(newcomers.known()) == [WIPED.node, _node("d", 1)]
     newcomers.forget(_node("d", 1))
     assert newcomers.known() == {WIPED.node: WIPED}
@@ -193,7 +193,7 @@ def test_no_promotion_while_a_member_advertises_a_wildcard_address() -> None:
     address.
     """
     everywhere = _list(replace(_member("a"), address="0.0.0.0:9300"))
-    step = next_step(_situation(everywhere, _newcomer("b", asks=True), connected="a"))
+    step = next_step(_situation(everywhere, _candidate("b", asks=True), connected="a"))
     assert isinstance(step, Wait)
     assert "a advertises 0.0.0.0:9300, which no other node can dial" in step.reason
 
@@ -214,9 +214,9 @@ def test_loopback_and_other_addresses_do_not_mix(
     blobs.
     """
     members = _list(replace(_member("a"), address=f"{first}:9300"))
-    newcomer = _newcomer("b", address=f"{new}:9400", asks=True)
+    candidate = _candidate("b", address=f"{new}:9400", asks=True)
 
-    step = next_step(_situation(members, newcomer, connected="a"))
+    step = next_step(_situation(members, candidate, connected="a"))
 
     if expected is None:
         assert isinstance(step, ProposeList)

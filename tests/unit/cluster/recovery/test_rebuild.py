@@ -490,7 +490,7 @@ def test_parts_that_may_not_be_read_are_no_empty_directory(tmp_path: Path) -> No
         load_or_rebuild(_config(tmp_path), disk=disk, ids=SystemIds(), clock=ManualClock())
 
 
-def test_the_wrong_user_is_not_told_that_a_survivor_has_no_identity(tmp_path: Path) -> None:
+def test_unreadable_identity_is_not_reported_as_missing(tmp_path: Path) -> None:
     """An operator who believed that would leave the node out of `sos recover`."""
     _member(tmp_path, count=3)
 
