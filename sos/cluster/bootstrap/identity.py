@@ -152,7 +152,7 @@ class DataDirectory:
     def successor(
         cls, disk: Disk, path: str, *, name: str, ids: IdSource, why: str
     ) -> DataDirectory:
-        """Create the new incarnation of ``renew`` in memory only, until ``take_place`` is called.
+        """Create the new incarnation of ``renew``. Only ``take_place`` writes it to disk.
 
         Raises: FatalStop.
         """

@@ -450,7 +450,8 @@ class PeerDiscovery:
             ]
         lost = [
             f"{name} runs, but its directory is {how}, and rebuilding it requires a leader: "
-            "bring the members that are down with their data; if that is impossible: `sos recover`"
+            "start the members that are down, with their data directories; if that is impossible: "
+            "`sos recover`"
             for name, how in self.without_data().items()
         ]
         newer = [
