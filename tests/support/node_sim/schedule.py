@@ -16,6 +16,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final
 from unittest import mock
+from unittest.mock import patch
 
 from sos.base.errors import SosError
 from sos.base.telemetry import log
@@ -167,7 +168,7 @@ def run_seed(
 def capturing_logs(cluster: Cluster) -> Iterator[None]:
     """Count the nodes' log events, and treat those in ``BUG_EVENTS`` as violations."""
 
-    def write(level: str, event: str, fields: dict[str, object]) -> None:
+    def write(event: str, /, **fields: object) -> None:
         loop = asyncio._get_running_loop()
         if isinstance(loop, SimLoop) and loop.is_dead:
             return  # a real process that was killed would not have logged this
@@ -181,11 +182,10 @@ def capturing_logs(cluster: Cluster) -> Iterator[None]:
 
     hook = sys.unraisablehook
     sys.unraisablehook = lambda _: None  # ignore errors from coroutines of dead processes
-    log._write = write  # type: ignore[method-assign]
     try:
-        yield
+        with patch.multiple(log, debug=write, info=write, warning=write, error=write):
+            yield
     finally:
-        del log._write
         gc.collect()
         sys.unraisablehook = hook
 
