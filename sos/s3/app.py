@@ -156,6 +156,7 @@ class S3App:
                 log.error("s3.request.failed", error=repr(error), operation=record.operation)
                 status, record.error_code = 500, InternalError.code
                 connection.abort()
+            record.session = None  # the session refers to the record, which would be a cycle
             if record.is_probe:  # a 503 from a probe must not count as a failed S3 request
                 return
             seconds = time.perf_counter() - started

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import socket
 import threading
 import time
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from sos.base.limits import DRAIN_BYTES_MAX
+from sos.s3.request_log import RequestRecord
 from tests.support.s3.endpoint import Endpoint, serve
 from tests.support.s3.raw_client import Mode, RawClient
 
@@ -284,3 +286,17 @@ def test_a_port_before_formation_answers_503(tmp_path: Path) -> None:
 
         assert (answer.status, answer.code) == (503, "ServiceUnavailable")
         assert answer.header("retry-after") == "1"
+
+
+def test_finished_requests_are_freed_without_the_garbage_collector(client: RawClient) -> None:
+    """A reference cycle per request would cost memory and collection time under load."""
+    gc.collect()
+    gc.disable()
+    try:
+        for _ in range(50):
+            assert client.request("GET", f"/{BUCKET}/there").status == 200
+            assert client.request("GET", f"/{BUCKET}/missing").status == 404
+        kept = sum(type(item) is RequestRecord for item in gc.get_objects())
+    finally:
+        gc.enable()
+    assert kept < 5
