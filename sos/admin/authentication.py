@@ -121,7 +121,7 @@ class RootKeySource(Protocol):
         """Wait for a read barrier. Returns False if no majority confirmed it."""
 
 
-class Authenticator:
+class AdminAuthenticator:
     """Authenticates the requests of one admin listener."""
 
     def __init__(self, challenges: Challenges, *, cluster_key: str, directory: str) -> None:

@@ -233,6 +233,8 @@ class _Connection(web.RequestHandler):
             self.abort()
 
     def data_received(self, data: bytes) -> None:
+        if not self._awaits_response:
+            data = _with_host_header(data)
         allowed_bytes = max(2 * _KEEP_ALIVE_BYTES_MAX - self._received_bytes, 0)
         self._received_bytes += len(data)
         self._awaits_response |= bool(data)
@@ -274,6 +276,18 @@ class _Connection(web.RequestHandler):
 
     def log_exception(self, *args: object, **kwargs: object) -> None:
         log.error("admin.request.bug", exc_info=True)
+
+
+def _with_host_header(data: bytes) -> bytes:
+    """Add ``Host`` to a complete HTTP/1.1 read request that has none, which aiohttp would refuse.
+
+    Health checks of load balancers and shell scripts often omit it.
+    """
+    request_line, _, rest = data.partition(b"\r\n")
+    is_read = request_line.startswith((b"GET ", b"HEAD ")) and request_line.endswith(b" HTTP/1.1")
+    if is_read and data.endswith(b"\r\n\r\n") and b"\r\nhost:" not in data.lower():
+        return request_line + b"\r\nHost: localhost\r\n" + rest
+    return data
 
 
 def _refusal_status(raw: web.BaseRequest) -> int | None:

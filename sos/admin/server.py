@@ -7,7 +7,7 @@ from collections.abc import Awaitable
 from typing import Final
 
 from sos.admin.audit import AuditLog
-from sos.admin.authentication import Authenticator, NotAuthenticated
+from sos.admin.authentication import AdminAuthenticator, NotAuthenticated
 from sos.admin.backend import AdminBackend
 from sos.admin.messages import READ_METHODS, Request, Response, error_response, json_response
 from sos.admin.routes import ROUTES
@@ -36,7 +36,7 @@ class AdminServer:
         self._backend = backend
         self._listener = listener
         self._challenges = Challenges(clock, ids)
-        self._authenticator = Authenticator(
+        self._authenticator = AdminAuthenticator(
             self._challenges, cluster_key=cluster_key, directory=directory
         )
         self._audit = AuditLog(clock)

@@ -108,6 +108,22 @@ def test_invalid_request_is_refused_quietly(
     assert capfd.readouterr().err == ""
 
 
+@pytest.mark.parametrize("headers", [b"", b"Connection: close\r\n", b"hOsT: n1\r\n"])
+def test_probe_needs_no_host_header(headers):
+    """Load balancers and shell scripts send such probes, and 0.2.0 answered them."""
+
+    async def scenario():
+        async with _served() as (port, _, _, release):
+            release.set()
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(b"GET /healthz HTTP/1.1\r\n" + headers + b"\r\n")
+            status_line = await asyncio.wait_for(reader.readline(), 10)
+            writer.close()
+        return status_line
+
+    assert asyncio.run(scenario()).split()[1] == b"200"
+
+
 def test_idle_connections_do_not_lock_out_a_probe() -> None:
     """Otherwise probes would report a healthy node as dead."""
 
