@@ -204,7 +204,7 @@ def test_a_rolled_back_peer_is_refused_even_after_a_restart(run: Run) -> None:
         await start_all(one, two)
         await until(
             lambda: _refused(one, RefusalCode.OLD_BOOT) and _refused(two, RefusalCode.OLD_BOOT),
-            "both are told",
+            "both report the refusal",
         )
         assert not one.transport.connected()
         (status,) = one.transport.status()
@@ -271,8 +271,8 @@ def test_refusals_are_reported_on_both_sides(changes: dict[str, object], code: R
         await other.transport.start()
         # Both sides dial, so the last reason changes between attempts. Each side must report it
         # once.
-        await until(lambda: _refused(one, code), "the one side knows why")
-        await until(lambda: _refused(other, code), "the other side knows why")
+        await until(lambda: _refused(one, code), "one side reports the cause")
+        await until(lambda: _refused(other, code), "the other side reports the cause")
         assert not one.transport.connected()
         assert all(link.trouble for link in one.transport.status())
         await close_all(one, other)
@@ -348,7 +348,7 @@ def test_only_a_later_recovery_of_the_own_cluster_leaves_a_node_behind(
 
 
 @pytest.mark.parametrize("dials", ["damaged", "recovered"])
-def test_a_node_that_knows_no_members_is_told_how_to_keep_its_blobs(dials: str) -> None:
+def test_node_without_member_list_gets_advice_on_keeping_its_blobs(dials: str) -> None:
     """Without its catalog and journal, it cannot tell if it was left out, and may have last
     replicas.
     """
@@ -417,7 +417,7 @@ def test_a_join_address_accepts_any_node_name(run: Run) -> None:
         four.transport.set_membership(members=[one.id], removed=[])
         four.transport.set_joins([address])
         await four.transport.start()
-        await until(lambda: bool(four.transport.status()[0].trouble), "said why")
+        await until(lambda: bool(four.transport.status()[0].trouble), "the cause is reported")
         assert [(link.name, link.address) for link in four.transport.status()] == [("", address)]
         four.transport.set_joins([address, one.address])
         await one.transport.start()
@@ -468,7 +468,7 @@ def test_two_joining_nodes_share_one_connection_and_keep_dialing(
             node.transport.set_membership(members=[node_id("n1")], removed=[])
             node.transport.set_joins([other.address, address])
             await node.transport.start()
-        await until(lambda: bool(four.transport.claims()), "they have met")
+        await until(lambda: bool(four.transport.claims()), "the nodes are connected")
         links: set[object] = set()
         end = asyncio.get_running_loop().time() + 1.0
 
@@ -491,15 +491,17 @@ def test_a_removed_incarnation_is_refused_and_an_unknown_one_is_not() -> None:
 
     async def scenario() -> None:
         one, two = await _pair()
-        stranger = make_node("n9", incarnation=5)
-        stranger.transport.set_peers({"n1": one.address})
-        await stranger.transport.start()
-        await until(lambda: stranger.id in one.transport.connected(), "the stranger is connected")
-        one.transport.set_membership(members=[one.id, two.id], removed=[stranger.id])
-        await until(lambda: stranger.id not in one.transport.connected(), "shut out")
-        await until(lambda: _refused(stranger, RefusalCode.REMOVED), "told so")
+        non_member = make_node("n9", incarnation=5)
+        non_member.transport.set_peers({"n1": one.address})
+        await non_member.transport.start()
+        await until(
+            lambda: non_member.id in one.transport.connected(), "the non-member is connected"
+        )
+        one.transport.set_membership(members=[one.id, two.id], removed=[non_member.id])
+        await until(lambda: non_member.id not in one.transport.connected(), "it is disconnected")
+        await until(lambda: _refused(non_member, RefusalCode.REMOVED), "the refusal arrives")
         assert two.id in one.transport.connected()
-        await close_all(one, two, stranger)
+        await close_all(one, two, non_member)
 
     asyncio.run(scenario())
 
@@ -513,7 +515,7 @@ def test_a_reused_name_starts_without_the_old_nodes_errors() -> None:
         one, two = await _pair()
         one.transport.set_peers({})
         one.transport.set_membership(members=[one.id], removed=[two.id])
-        await until(lambda: _refused(two, RefusalCode.REMOVED), "told so")
+        await until(lambda: _refused(two, RefusalCode.REMOVED), "the refusal arrives")
         await close_all(two)
 
         one.transport.set_peers({"n2": "127.0.0.1:1"})
@@ -577,7 +579,9 @@ def test_a_silent_peer_is_dropped_and_an_idle_one_is_not(run: Run) -> None:
         assert one.handler.events == [("+", two.id)]
         two.transport.connections.links[one.id].send = lambda *_: False  # No more pings.
         two.transport.set_peers({})
-        await until(lambda: one.handler.events[1:2] == [("-", two.id)], "the silent one is dropped")
+        await until(
+            lambda: one.handler.events[1:2] == [("-", two.id)], "the silent peer is dropped"
+        )
         assert "silent" in str(one.transport.status()[0].trouble)
         await close_all(one, two)
 
@@ -765,7 +769,10 @@ def test_dialing_resumes_when_threads_are_available(monkeypatch: pytest.MonkeyPa
         with monkeypatch.context() as patched:
             patched.setattr("threading.Thread.start", refuse)
             await one.transport.start()
-            await until(lambda: "no thread" in str(one.transport.status()[0].trouble), "told")
+            await until(
+                lambda: "no thread" in str(one.transport.status()[0].trouble),
+                "the error is reported",
+            )
         await connected(one, two)
         await close_all(one, two)
 
@@ -785,7 +792,9 @@ def test_an_unreachable_peer_is_reported() -> None:
             {"n2": nowhere, "n3": f"127.0.0.1:{silent.getsockname()[1]}", "n4": "no-such.invalid:9"}
         )
         await one.transport.start()
-        await until(lambda: all(link.trouble for link in one.transport.status()), "told")
+        await until(
+            lambda: all(link.trouble for link in one.transport.status()), "the error is reported"
+        )
         troubles = {link.name: str(link.trouble) for link in one.transport.status()}
         assert troubles["n2"] == "not reachable: Connection refused"
         assert "handshake" in troubles["n3"]

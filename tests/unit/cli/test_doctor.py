@@ -58,8 +58,8 @@ def test_advises_cancelling_a_removal_that_blocks_blob_writes() -> None:
 
 def test_joining_and_leaving_members_get_specific_findings() -> None:
     """A learner makes a third member unnecessary, and a leaving member is never compared again."""
-    healing = _row("n3", voter=False, in_sync=False, blobs_owed=None)
-    assert "third" not in str(diagnose(_status(_row("n1"), _row("n2"), healing)))
+    rebuilding = _row("n3", voter=False, in_sync=False, blobs_owed=None)
+    assert "third" not in str(diagnose(_status(_row("n1"), _row("n2"), rebuilding)))
     leaving = _row("n4", leaving=True, in_sync=False, blobs_owed=None)
     (finding,) = diagnose(_status(_row("n1"), _row("n2"), _row("n3"), leaving))
     assert "`sos member remove n4`" in finding.do
@@ -411,10 +411,12 @@ def test_never_advises_waiting_for_a_resync_to_a_low_disk() -> None:
     """A resync to a disk below its reserve never finishes without intervention."""
     behind = _row("n2", in_sync=False, blobs_owed=7, disk_low=True)
 
-    told = [one.do for one in diagnose(_status(_row("n1"), behind, _row("n3"), blobs_at_risk=7))]
+    advice_texts = [
+        one.do for one in diagnose(_status(_row("n1"), behind, _row("n3"), blobs_at_risk=7))
+    ]
 
-    assert not [do for do in told if do.startswith("wait")]
-    assert "make room on n2, then wait for the resync; stop no node meanwhile" in told
+    assert not [do for do in advice_texts if do.startswith("wait")]
+    assert "make room on n2, then wait for the resync; stop no node meanwhile" in advice_texts
 
 
 def test_learner_with_a_low_disk_is_only_at_risk() -> None:
