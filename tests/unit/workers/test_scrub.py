@@ -67,7 +67,7 @@ class Catalog:
         self.rows |= self.unapplied
         return self.peek(query)
 
-    async def look(self, query: Callable[[Any], Any], **_: object) -> Any:
+    async def peek_or_repair(self, query: Callable[[Any], Any], **_: object) -> Any:
         return self.peek(query)
 
     def blob_file(self, name: BlobId) -> BlobRecord | None:
