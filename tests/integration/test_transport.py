@@ -648,8 +648,10 @@ def test_a_fatal_stop_in_a_handler_reaches_the_loops_exception_handler(
 
         setattr(two.handler, method, fail)
         await start_all(one, two)
-        await until(lambda: bool(one.transport.connected()), "connected")
-        one.transport.send(two.id, b"x")
+        # A failing ``on_connected`` closes each connection at once, so polling could miss them all.
+        if method != "on_connected":
+            await until(lambda: bool(one.transport.connected()), "connected")
+            one.transport.send(two.id, b"x")
         if method == "on_disconnected":
             await until(lambda: bool(two.handler.frames), "a frame")
             await one.transport.close()
