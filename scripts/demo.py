@@ -108,7 +108,7 @@ class Walkthrough:
             raise StepFailed(f"node {node} lists {len(keys)} of {len(self._stored)} keys")
 
     def _restart(self, node: int) -> None:
-        self._control.bring_back(node)
+        self._control.restart_node(node)
         self._control.wait_ready(node)
 
     def _in_sync(self, name: str) -> None:

@@ -102,7 +102,7 @@ class AdminBackend(Protocol):
     def scrub_states(self) -> list[JsonObject]:
         """Return each member's scrub progress, or nothing until the node belongs to a cluster."""
 
-    def taken_out(self) -> list[str]:
+    def removed_incarnations(self) -> list[str]:
         """Return the incarnations that an operator has removed from the cluster."""
 
     async def change_members(self, document: object, access_key: str) -> JsonObject | None:

@@ -251,7 +251,7 @@ async def scrub_progress(call: PublicCall) -> Response:
         {field: value for field, value in row.items() if field != _DAMAGED_OBJECTS}
         for row in call.backend.scrub_states()
     ]
-    return json_response({"nodes": rows, "taken_out": call.backend.taken_out()})
+    return json_response({"nodes": rows, "taken_out": call.backend.removed_incarnations()})
 
 
 @ROUTES.route("POST", "/scrub", body=StartScrub, audit=Audit("scrub.start", result=("request",)))

@@ -69,7 +69,7 @@ class DemoControl:
         return read_file(self.nodes[0].config.node.data)
 
     def kill(self, number: int) -> None:
-        """Send SIGKILL to every process of the node. It stays down until ``bring_back``."""
+        """Send SIGKILL to every process of the node. It stays down until ``restart_node``."""
         node = self.nodes[number - 1]
         done = threading.Event()
 
@@ -87,7 +87,7 @@ class DemoControl:
                 raise StartRefused(f"{node.config.node.name} did not exit after SIGKILL")
             time.sleep(_DEAD_POLL_S)
 
-    def bring_back(self, number: int) -> None:
+    def restart_node(self, number: int) -> None:
         """Restart the node, without waiting until it is ready."""
         node = self.nodes[number - 1]
         done = threading.Event()

@@ -32,7 +32,7 @@ class Inbox:
         peers: PeerState,
         snapshots: SnapshotFetch,
         scrubs: ScrubScheduler,
-        contacts: PeerDiscovery,
+        discovery: PeerDiscovery,
         change_requests: ChangeRequests,
         log_holds: LogHolds,
     ) -> None:
@@ -41,7 +41,7 @@ class Inbox:
         self._peers = peers
         self._snapshots = snapshots
         self._scrubs = scrubs
-        self._discovery = contacts
+        self._discovery = discovery
         self._change_requests = change_requests
         self._log_holds = log_holds
         self._origins: dict[NodeId, RemoteOrigin] = {}

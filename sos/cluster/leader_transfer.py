@@ -31,14 +31,14 @@ class DiskReport:
     """A node's report on its disk.
 
     - ``sync_s``: the typical duration of a journal sync, or None if there are too few samples.
-    - ``is_old``: a member has seen a newer state of this disk, and rejects this node.
+    - ``is_rolled_back``: a member has seen a newer state of this disk, and rejects this node.
     - ``takes_rows``: the disk is low, but still accepts writes that need no blob.
     - ``is_hung``: a gateway's disk I/O has outlasted its deadline, whatever ``sync_s`` says.
     """
 
     sync_s: float | None
     is_full: bool
-    is_old: bool = False
+    is_rolled_back: bool = False
     takes_rows: bool = False
     is_hung: bool = False
 
@@ -73,7 +73,7 @@ class LeaderTransferPolicy:
         is_slow_for_long = (
             self._slow_since_s is not None and now - self._slow_since_s >= _SLOW_FOR_S
         )
-        if own.is_old:
+        if own.is_rolled_back:
             self._old_at_s = now
         if now - self._old_at_s > _ACCUSATION_KEPT_S:
             self._old_since_s = None
@@ -107,9 +107,9 @@ def fastest(successors: Sequence[Successor]) -> NodeId | None:
 
 
 def _is_better(other: DiskReport, own: DiskReport) -> bool:
-    if other.is_full or other.is_old:
+    if other.is_full or other.is_rolled_back:
         return False
-    if own.is_full or own.is_old:
+    if own.is_full or own.is_rolled_back:
         return True
     return (
         other.sync_s is not None

@@ -111,10 +111,10 @@ class LocalMember:
     jobs: Jobs
 
     # Membership.
-    contacts: PeerDiscovery
+    discovery: PeerDiscovery
     changes: PendingChange
     change_requests: ChangeRequests
-    driver: MembershipReconciler
+    reconciler: MembershipReconciler
 
     # Health.
     disk: DiskSpaceMonitor
@@ -124,7 +124,7 @@ class LocalMember:
     corrupt_bodies: CorruptBodiesMarker
     blob_probes: BlobProbes
     partitions: PartitionDetector
-    risks: UnderReplicationMonitor
+    under_replication: UnderReplicationMonitor
 
     # Background work.
     inventory_generation: InventoryGeneration

@@ -79,7 +79,7 @@ class NodeReport:
     free_bytes: int
     # The inventory generation. It rises whenever a replica may have been lost unreported, and the
     # leader then compares the node's blobs with the catalog again.
-    doubt: int
+    inventory_generation: int
     level: int = LEVEL_BASE  # The highest level that the release supports (``sos.base.features``).
     # The settings that should be equal on all members, by flag.
     settings: Mapping[str, str] = field(default_factory=dict)
@@ -103,7 +103,7 @@ def encode_report(report: NodeReport) -> bytes:
             report.is_fit,
             report.version,
             report.free_bytes,
-            report.doubt,
+            report.inventory_generation,
             *_encode_level(report.level),
             *_encode_settings(report),
         ]
@@ -113,7 +113,7 @@ def encode_report(report: NodeReport) -> bytes:
 def encode_disk(disk: DiskReport) -> bytes:
     """Encode the disk report, which is sent twice a second."""
     sync_us = -1 if disk.sync_s is None else round(disk.sync_s * 1e6)
-    flags = (disk.is_full, disk.is_old, disk.takes_rows, disk.is_hung)
+    flags = (disk.is_full, disk.is_rolled_back, disk.takes_rows, disk.is_hung)
     return pack([int(AppKind.DISK), sync_us, *flags])
 
 
@@ -121,11 +121,13 @@ def decode_disk(fields: Sequence[Any]) -> DiskReport:
     """Decode a DISK message. Raises: InvalidMessage."""
     sync_us, is_full = known_fields(fields, (int, bool), "DiskReport")
     # Early releases omit these fields.
-    is_old, takes_rows, is_hung = (len(fields) > at and fields[at] is True for at in (2, 3, 4))
+    is_rolled_back, takes_rows, is_hung = (
+        len(fields) > at and fields[at] is True for at in (2, 3, 4)
+    )
     return DiskReport(
         sync_s=None if sync_us < 0 else sync_us / 1e6,
         is_full=is_full,
-        is_old=is_old,
+        is_rolled_back=is_rolled_back,
         takes_rows=takes_rows,
         is_hung=is_hung,
     )
@@ -368,7 +370,7 @@ def decode_report(fields: Sequence[Any]) -> NodeReport:
     """Decode a REPORT message. Raises: InvalidMessage."""
     kinds = (int, list, bool, bool, str, int, int)
     known = known_fields(fields, kinds, "NodeReport")
-    applied, digests, disk_low, is_fit, version, free, doubt = known
+    applied, digests, disk_low, is_fit, version, free, inventory_generation = known
     if not all(
         type(row) is list and len(row) == 2 and type(row[0]) is int and type(row[1]) is bytes
         for row in digests
@@ -381,7 +383,7 @@ def decode_report(fields: Sequence[Any]) -> NodeReport:
         is_fit=is_fit,
         version=version,
         free_bytes=free,
-        doubt=doubt,
+        inventory_generation=inventory_generation,
         level=_decode_level(fields, len(kinds)),
         settings=_decode_settings(fields, len(kinds) + 1),
     )

@@ -85,7 +85,7 @@ class CoreAdminBackend:
         member = self._state.member
         return [] if member is None else member.scrub_states()
 
-    def taken_out(self) -> list[str]:
+    def removed_incarnations(self) -> list[str]:
         member = self._state.member
         return [] if member is None else member.decommissioned()
 
@@ -102,7 +102,7 @@ class CoreAdminBackend:
         Unreachable peers are not included, because they have metrics of their own.
         """
         replica = self._state.replica
-        is_member = replica is not None and replica.member.contacts.is_listed
+        is_member = replica is not None and replica.member.discovery.is_listed
         warnings = rebuild.warnings(self._disk, self._config.node.data, is_member=is_member)
         if self._certificate is not None:
             warnings += self._certificate.warnings()
@@ -129,9 +129,9 @@ class CoreAdminBackend:
             links = self._transport.status()
         else:
             links = self._transport.status(lambda peer: member.peers.clock_ms(NodeId(peer)))
-            links = tuple(map(member.contacts.as_listed, links))
+            links = tuple(map(member.discovery.as_listed, links))
         failing = [link for link in links if link.trouble is not None]
-        if member is not None and member.contacts.is_listed:
+        if member is not None and member.discovery.is_listed:
             # A member ignores an unanswered `--join` address, whose node may have been removed.
             failing = [link for link in failing if link.name or link.refusal is not None]
         return [f"{link.where}: {link.trouble}" for link in failing]

@@ -247,7 +247,7 @@ class CoreProcess:
         quorum = RebuildQuorum(config.node.name)
         self._transport.set_raft_handler(quorum)
         await quorum.reached.wait()
-        rebuild.take_place(
+        rebuild.replace_damaged(
             self._directory, disk=self._disk, path=config.node.data, clock=self._clock
         )
         self._transport.notify_unformed_peers()

@@ -84,7 +84,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
             case "count_copies":
                 return await count_replicas(gateway.access, **arguments)
             case "scrub":
-                return await scrub.run_paced(progress.report)
+                return await scrub.run_rate_limited(progress.report)
             case "scrub_now":
                 return await scrub.run_now(progress.report)
             case "expire":

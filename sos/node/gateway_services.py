@@ -245,20 +245,20 @@ def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExi
     """Connect the S3 handlers to ``app``, which then starts serving requests."""
     executor = ThreadPool(_HASH_THREADS, thread_name_prefix="hash")
     stack.callback(executor.shutdown)
-    services = open_use_cases(gateway, stack, executor)
+    services = open_services(gateway, stack, executor)
     gate = Authenticator(gateway.access, settings=settings, clock=gateway.clock)
     handlers = Handlers(
         services=services,
         gate=gate,
         settings=settings,
         clock=gateway.clock,
-        intake=UploadAdmission(executor, memory_sizes(gateway.config).uploads),
+        admission=UploadAdmission(executor, memory_sizes(gateway.config).uploads),
     )
     app.open(gate, handlers.dispatch, cors=handlers.settings, forms=handlers.forms)
     app.probes.open(gateway.access)
 
 
-def open_use_cases(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -> Services:
+def open_services(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -> Services:
     """Build the bucket, object and multipart services. ``executor`` hashes server-side copies."""
     clock, ids = gateway.clock, gateway.platform.ids
     writer = BlobWriter(

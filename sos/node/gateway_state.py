@@ -43,7 +43,7 @@ class GatewayState:
             write_quorum=members.blob_quorum,
             is_disk_low=not member.disk_admission.accepts_blobs(members),
             takes_rows=member.disk_admission.accepts_rows(members),
-            others=member.contacts.others(member.driver.learners),
+            others=member.discovery.others(member.reconciler.learners),
             is_removed=self._is_removed,
             is_disk_full=member.disk.is_full,
             is_clock_off=member.cluster_clock.is_own_clock_off,

@@ -43,8 +43,8 @@ class LeaderTasks:
         member = self._member
         member.resync_scheduler.reset()
         member.lifecycle.reset()
-        member.risks.reset()
-        member.driver.reset()
+        member.under_replication.reset()
+        member.reconciler.reset()
         member.partitions.reset()
 
     def run(self, own_disk: DiskReport, peers: Sequence[str]) -> None:
@@ -53,7 +53,7 @@ class LeaderTasks:
         self._record_recovery()
         if (level := member.feature_gate.level_to_adopt()) is not None:
             self._propose(RaiseLevel(level=level))
-        member.driver.update(member_views(member))
+        member.reconciler.update(member_views(member))
         views = member_views(member)  # Read again, because the reconciler may have added learners.
         self._transfer_if_disk_is_bad(own_disk, views)
         self._schedule_resyncs(views)
@@ -99,7 +99,7 @@ class LeaderTasks:
         if not member.raft.is_leader:
             return False
         views = [view for view in member_views(member) if not view.is_disk_low]
-        target = fastest([one for one in self._successors(views) if not one.disk.is_old])
+        target = fastest([one for one in self._successors(views) if not one.disk.is_rolled_back])
         if target is None or not member.raft.transfer_leadership(target):
             return False
         log.info("core.leader.hands_over", to=target, why="the leader is compacting its catalog")
@@ -114,7 +114,7 @@ class LeaderTasks:
                 to=target,
                 sync_s=own.sync_s,
                 is_full=own.is_full,
-                is_old=own.is_old,
+                is_rolled_back=own.is_rolled_back,
             )
 
     def _successors(self, views: list[MemberView]) -> list[Successor]:
@@ -160,7 +160,7 @@ class LeaderTasks:
         ]
         away = [view.node for view in views if not view.is_connected and view.node in listed]
         quorum = member.raft.members.blob_quorum
-        member.risks.update(connected, away=away, quorum=quorum, blobs=blob_count)
+        member.under_replication.update(connected, away=away, quorum=quorum, blobs=blob_count)
 
     def _record_recovery(self) -> None:
         """After `sos recover`, commit the list of survivors before any other member list.

@@ -47,8 +47,8 @@ class MemberListWatcher:
         self.last_seen = member.raft.members
         try:
             self._update_only_member_marker()
-            member.contacts.update()
-            if not self._has_been_listed and member.contacts.is_listed:
+            member.discovery.update()
+            if not self._has_been_listed and member.discovery.is_listed:
                 self._on_first_listed()
         except NodeRemoved as error:
             self._on_removed(error)

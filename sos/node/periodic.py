@@ -95,7 +95,7 @@ class Reporter:
                 member.raft.members, {*member.connected(), member.node}
             )
         )
-        member.contacts.announce()
+        member.discovery.announce()
         self._member_list.refresh()
         self._report_to_leader()
         if member.raft.is_leader:
@@ -116,7 +116,7 @@ class Reporter:
             is_fit=member.has_job_gateway and not member.corrupt_bodies.exists(),
             version=__version__,
             free_bytes=member.disk.free_bytes,
-            doubt=member.inventory_generation.value,
+            inventory_generation=member.inventory_generation.value,
             level=features.LEVEL,
             settings=self._settings,
         )
@@ -126,7 +126,7 @@ class Reporter:
         return DiskReport(
             sync_s=member.sync_times.typical_s(),
             is_full=member.disk.is_full,
-            is_old=bool(member.contacts.rollback.accusers),
+            is_rolled_back=bool(member.discovery.rollback.accusers),
             takes_rows=member.disk_admission.is_low_but_accepts_rows(),
             is_hung=any(gateway.is_disk_hung for gateway in member.link.connections),
         )
@@ -160,9 +160,9 @@ class Reporter:
             and report.is_fit
         ]
         probes = member.blob_probes
-        probes.probe_members(fit if member.contacts.is_listed and member.has_job_gateway else ())
+        probes.probe_members(fit if member.discovery.is_listed and member.has_job_gateway else ())
         unreached = ConnectivityReport(
-            cores=tuple(member.contacts.away_s()),
+            cores=tuple(member.discovery.away_s()),
             blob_ports=probes.failing_ports(),
             tried=probes.confirmed_members(),
         )

@@ -97,7 +97,7 @@ class Replica:
             return
         member.link.applied_index = raft.applied_index
         member.barriers.release()
-        member.driver.on_raft_tick()
+        member.reconciler.on_raft_tick()
         if self._backlog.has_just_cleared(
             applied_index=raft.applied_index, commit_index=raft.commit_index
         ):
@@ -131,20 +131,20 @@ class Replica:
         # The log end goes first, so that a rolled-back disk is detected before its node can vote.
         member.raft.send_app(peer, encode_log_end(member.raft.log_end, member.raft.last_applied))
         member.raft.on_connected(peer)
-        member.contacts.silent_since[NodeId(peer)] = self._clock.monotonic()
+        member.discovery.silent_since[NodeId(peer)] = self._clock.monotonic()
         self._gateway_state.publish()
 
     def on_disconnected(self, peer: str) -> None:
         member, node = self.member, NodeId(peer)
         if member.ticker.is_stopped:
             return
-        if member.contacts.is_listed:
+        if member.discovery.is_listed:
             member.peers.record_durable_index(node, member.raft.durable_index_of(peer))
         member.raft.on_disconnected(peer)
         member.peers.forget(node)
-        member.contacts.announcements.forget(node)
-        member.contacts.relocated.forget(node)
-        member.contacts.silent_since.pop(node, None)
+        member.discovery.announcements.forget(node)
+        member.discovery.relocated.forget(node)
+        member.discovery.silent_since.pop(node, None)
         member.proposer.abandon_forwarded(lambda target: target == peer)
         self._gateway_state.publish()
 
@@ -153,7 +153,7 @@ class Replica:
         member = self.member
         if member.ticker.is_stopped:
             return
-        member.contacts.silent_since.pop(NodeId(peer), None)
+        member.discovery.silent_since.pop(NodeId(peer), None)
         try:
             member.raft.on_frame(peer, frame)
         except FatalStop as error:

@@ -163,7 +163,7 @@ def build_replica(
     snapshots = SnapshotFetch(
         raft=raft,
         store=store,
-        sources=lambda: contacts.connected_members(),
+        sources=lambda: discovery.connected_members(),
         start_job=jobs.start,
         cancel_job=jobs.cancel,
         on_installed=lambda: gateway_state.switch_generation(),
@@ -177,7 +177,7 @@ def build_replica(
     log_holds = LogHolds(raft=raft, store=store, clock=clock)
 
     # Membership.
-    contacts = PeerDiscovery(
+    discovery = PeerDiscovery(
         node=node,
         config=config,
         raft=raft,
@@ -187,19 +187,19 @@ def build_replica(
         peers=peers,
     )
     changes = PendingChange(clock=clock)
-    risks = UnderReplicationMonitor(clock=clock, start_job=jobs.start)
+    under_replication = UnderReplicationMonitor(clock=clock, start_job=jobs.start)
     blob_probes = BlobProbes(jobs.start, clock)
-    driver = MembershipReconciler(
+    reconciler = MembershipReconciler(
         node=node,
         clock=clock,
         raft=raft,
         store=store,
-        contacts=contacts,
+        discovery=discovery,
         peers=peers,
         resync_scheduler=resync_scheduler,
         changes=changes,
         views=lambda: member_views(member),
-        risks=risks,
+        under_replication=under_replication,
         reach=blob_probes,
         removal_check=RemovalCheck(resync_scheduler, scrubs),
         away_s_min=config.test.wiped_away_s,
@@ -210,7 +210,7 @@ def build_replica(
         raft,
         changes,
         barrier=barriers.request,
-        situation=driver.situation,
+        situation=reconciler.situation,
         removed=lambda: None if member_list.removal_reason is None else node,
         claimed_leader=peers.table_sender,
         running=lambda: _reachable_members(member),
@@ -238,7 +238,7 @@ def build_replica(
             peers=peers,
             snapshots=snapshots,
             scrubs=scrubs,
-            contacts=contacts,
+            discovery=discovery,
             change_requests=change_requests,
             log_holds=log_holds,
         ),
@@ -246,10 +246,10 @@ def build_replica(
         cluster_clock=cluster_clock,
         link=link,
         jobs=jobs,
-        contacts=contacts,
+        discovery=discovery,
         changes=changes,
         change_requests=change_requests,
-        driver=driver,
+        reconciler=reconciler,
         disk=disk_space,
         disk_admission=DiskAdmission(
             disk=disk_space, store=store, peers=peers, compaction=compaction
@@ -259,7 +259,7 @@ def build_replica(
         corrupt_bodies=CorruptBodiesMarker(data / "catalog"),
         blob_probes=blob_probes,
         partitions=PartitionDetector(clock),
-        risks=risks,
+        under_replication=under_replication,
         inventory_generation=inventory_generation,
         replica_reports=replica_reports,
         resync_scheduler=resync_scheduler,
@@ -333,7 +333,7 @@ class _RaftEvents(RaftListener):
         member.link.flush()
 
     def may_elect(self, last_index: int, last_term: int) -> bool:
-        return self._member().contacts.may_elect(last_index, last_term)
+        return self._member().discovery.may_elect(last_index, last_term)
 
     def free_bytes(self) -> int:
         return self._member().disk.room_bytes()

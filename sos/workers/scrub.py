@@ -107,7 +107,7 @@ class Scrub:
             clock=clock,
         )
 
-    async def run_paced(self, report: Report) -> dict[str, Any]:
+    async def run_rate_limited(self, report: Report) -> dict[str, Any]:
         """Run rate-limited passes until cancelled."""
         watch = asyncio.get_running_loop().create_task(self._watch(report))
         try:

@@ -30,7 +30,7 @@ import sys
 from sos.base import failpoints
 from sos.base.clock import SystemClock, SystemIds
 from sos.config.loader import load
-from sos.cluster.recovery.rebuild import load_or_rebuild, take_place
+from sos.cluster.recovery.rebuild import load_or_rebuild, replace_damaged
 from sos.host.disk import SystemDisk
 flags = {"data": sys.argv[1], "name": "n1", "seeds": "n1=127.0.0.1:9300,n2=127.0.0.1:9400"}
 config = load(flags, environment={"SOS_CLUSTER_KEY": "k" * 32})
@@ -38,7 +38,7 @@ failpoints.arm(sys.argv[2], test_mode=True)
 disk, clock = SystemDisk(), SystemClock()
 directory = load_or_rebuild(config, disk=disk, ids=SystemIds(), clock=clock)
 if directory.damage is not None:
-    take_place(directory, disk=disk, path=sys.argv[1], clock=clock)
+    replace_damaged(directory, disk=disk, path=sys.argv[1], clock=clock)
 """
 POINTS = [
     "wipe.before_identity=kill",

@@ -201,7 +201,7 @@ def _check_starts(path: Path, applied: int) -> None:
 CASES = [
     (_damage_catalog, 1, SalvageMode.LOG, True, 1, LAST),
     (_damage_body, 1, SalvageMode.LOG, True, 1, LAST),
-    (_damage_body, 3, SalvageMode.MENDED, True, APPLIED, LAST),
+    (_damage_body, 3, SalvageMode.REPAIRED, True, APPLIED, LAST),
     (_note, 1, SalvageMode.LOG, False, 1, LAST),
     (_damage_journal, 1, SalvageMode.CATALOG, False, APPLIED, APPLIED),
     (_damage_vote, 3, SalvageMode.VOTE, True, APPLIED, LAST),
@@ -298,7 +298,7 @@ def test_catalog_repair_reports_what_is_lost(
     survey, plan = recover(SystemDisk(), str(tmp_path), ["n1"], clock=ManualClock(), is_sure=True)
 
     assert survey.salvage is not None
-    assert survey.salvage.use is SalvageMode.MENDED
+    assert survey.salvage.use is SalvageMode.REPAIRED
     assert describe_plan(survey, replace(plan, may_lose=False))[-1].startswith(expected)
     probe(tmp_path / "catalog")
 

@@ -235,7 +235,7 @@ def test_demo_waits_for_disk_space(tmp_path: Path) -> None:
 def test_killing_a_demo_node_cancels_its_wait_for_disk_space(tmp_path: Path) -> None:
     """Killing a node cancels its wait for disk space.
 
-    Otherwise ``bring_back`` would find the admin port in use, or start a node that is already
+    Otherwise ``restart_node`` would find the admin port in use, or start a node that is already
     running. Either error would end the demo.
     """
     (node,) = nodes = demo_command._open(1, str(tmp_path), *free_demo_ports())

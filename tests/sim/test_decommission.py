@@ -62,7 +62,7 @@ class _Scenario:
     def unreachable(self) -> int | None:
         leader = self.cluster.leader()
         member = None if leader is None else leader.member
-        return None if member is None else member.risks.shown.unreachable_blobs
+        return None if member is None else member.under_replication.shown.unreachable_blobs
 
     def call(self, ask: Callable[[Services], Any]) -> Any:
         answers = self.cluster.call(ask)
@@ -217,7 +217,7 @@ def test_removal_sees_the_findings_of_a_comparison_that_just_ended() -> None:
 
         scenario.wait(lambda: not is_compared())
         assert scenario.cluster.world.wait_for(is_compared, _PATIENCE_S, step_s=0.001)
-        member.driver.update(member_views(member))
+        member.reconciler.update(member_views(member))
 
         scenario.wait(lambda: scenario.cluster.listed() == {remaining.name})
         scenario.check_read()

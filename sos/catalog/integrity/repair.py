@@ -27,7 +27,7 @@ from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.model import BlobId, BlobRecord, ObjectRecord, PartRecord
 from sos.catalog.schema.records import CHECKSUM_BYTES, SUM_MODULUS, bad_row, is_sealed, record_hash
 from sos.catalog.schema.results import CatalogRepairResult
-from sos.catalog.store.blob_writer import BlobWriter
+from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.catalog_store import check_format
 from sos.catalog.store.environment import (
     DATA_FILE,
@@ -118,7 +118,7 @@ def _is_damaged_body(row_key: bytes, value: bytes) -> bool:
 class _BodyRepair:
     def __init__(self, rows: RowWriter) -> None:
         self._rows = rows
-        self._blobs = BlobWriter(rows)
+        self._blobs = BlobRowWriter(rows)
 
     def repair_missing(self, others: Sequence[View]) -> tuple[int, int]:
         """Replace the missing inline bodies. Return how many were found and how many are lost."""

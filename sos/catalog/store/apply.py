@@ -32,7 +32,7 @@ from sos.catalog.schema.commands import Position
 from sos.catalog.schema.model import AccessKeyRecord, FormationRecord, Member, Removal, RequestId
 from sos.catalog.schema.records import CatalogState
 from sos.catalog.schema.results import Rejection, Result
-from sos.catalog.store.blob_writer import BlobWriter
+from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.upload_writer import UploadWriter
 from sos.catalog.store.writer import RowWriter
@@ -71,7 +71,7 @@ class Batch:
     ) -> None:
         self.state = state
         self._rows = RowWriter(transaction, state)
-        self._blobs = BlobWriter(self._rows)
+        self._blobs = BlobRowWriter(self._rows)
         self._uploads = UploadWriter(self._rows, self._blobs)
         self._handlers = self._rows.handlers() | self._blobs.handlers() | self._uploads.handlers()
         self._dedupe_entries = dedupe_entries

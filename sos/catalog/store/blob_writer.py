@@ -24,7 +24,7 @@ _DROPPED_PER_ENTRY: Final = 256  # This takes about a millisecond.
 _FLOOR: Final = struct.Struct(">Q")
 
 
-class BlobWriter:
+class BlobRowWriter:
     """Performs the writes that concern blobs and their replicas."""
 
     def __init__(self, rows: RowWriter) -> None:

@@ -19,7 +19,7 @@ from sos.catalog.rules.blob import References
 from sos.catalog.schema import keys, upload_records
 from sos.catalog.schema.keys import PIECE, UPLOADS
 from sos.catalog.schema.model import UploadId
-from sos.catalog.store.blob_writer import BlobWriter
+from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.writer import Handlers, RowWriter
 
 _PURGED_PER_WRITE: Final = 2  # More than one, so that the backlog of old rows shrinks.
@@ -28,7 +28,7 @@ _PURGED_PER_WRITE: Final = 2  # More than one, so that the backlog of old rows s
 class UploadWriter:
     """Performs the writes that concern multipart uploads. ``blobs`` releases the parts' bodies."""
 
-    def __init__(self, rows: RowWriter, blobs: BlobWriter) -> None:
+    def __init__(self, rows: RowWriter, blobs: BlobRowWriter) -> None:
         self._rows = rows
         self._blobs = blobs
         self._release_left = 0

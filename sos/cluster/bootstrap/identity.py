@@ -145,14 +145,14 @@ class DataDirectory:
         until the new incarnation reports them. Raises: StartRefused (no space), FatalStop.
         """
         directory = cls.successor(disk, path, name=name, ids=ids, why=why)
-        directory.take_place(wall_ms=wall_ms)
+        directory.replace_damaged(wall_ms=wall_ms)
         return directory
 
     @classmethod
     def successor(
         cls, disk: Disk, path: str, *, name: str, ids: IdSource, why: str
     ) -> DataDirectory:
-        """Create the new incarnation of ``renew``. Only ``take_place`` writes it to disk.
+        """Create the new incarnation of ``renew``. Only ``replace_damaged`` writes it to disk.
 
         Raises: FatalStop.
         """
@@ -214,7 +214,7 @@ class DataDirectory:
         self._pending = replace(self._pending, old=old)
         self._identity = replace(self._identity, formation=formed, epoch=old.epoch)
 
-    def take_place(self, *, wall_ms: int) -> None:
+    def replace_damaged(self, *, wall_ms: int) -> None:
         """Make a successor durable, and then quarantine the old parts.
 
         Raises: StartRefused (no space), FatalStop.

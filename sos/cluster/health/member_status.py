@@ -35,9 +35,9 @@ def member_views(member: LocalMember) -> list[MemberView]:
     connected = {*member.connected(), member.node}
     commit = member.raft.commit_index
     listed = [NodeId(row.node) for row in member.raft.members.members]
-    learners = [node for node in member.driver.learners if node not in listed]
+    learners = [node for node in member.reconciler.learners if node not in listed]
     others = frozenset((*listed, *learners))
-    unreachable = member.risks.beyond
+    unreachable = member.under_replication.beyond
     views = []
     with member.store.view() as view:
         # The catalog tracks a member's missing replicas once the entry that adds it is applied.
@@ -55,7 +55,7 @@ def member_views(member: LocalMember) -> list[MemberView]:
                     is_fit=report is not None and report.is_fit,
                     is_caught_up=applied >= 0 and commit - applied <= _CAUGHT_UP_ENTRIES,
                     is_up_to_date=member.peers.is_up_to_date(node),
-                    doubt=-1 if report is None else report.doubt,
+                    inventory_generation=-1 if report is None else report.inventory_generation,
                     blobs_owed=missing,
                     bytes_owed=0 if counts is None else counts.bytes_owed,
                     owed_from_index=first_index_of(oldest[0].blob) if oldest else 0,
@@ -81,13 +81,13 @@ def leader_table(member: LocalMember, views: list[MemberView]) -> LeaderTable:
         acknowledged_index=member.raft.acknowledged_index,
         waiting=waiting_nodes(member),
         warnings=leader_warnings(member),
-        risk=list(member.risks.shown),
+        risk=list(member.under_replication.shown),
     )
 
 
 def member_rows(member: LocalMember, views: list[MemberView]) -> list[MemberStatus]:
     """Return one status row for each of ``views``."""
-    by_node: dict[NodeId, JoinCandidate | RaftMember] = {**member.driver.learners}
+    by_node: dict[NodeId, JoinCandidate | RaftMember] = {**member.reconciler.learners}
     by_node |= {NodeId(listed.node): listed for listed in member.raft.members.members}
     return [_member_row(member, view, by_node[view.node]) for view in views]
 
@@ -118,7 +118,7 @@ def _member_row(
         disk_low=view.is_disk_low,
         free_bytes=None if report is None else report.free_bytes,
         disk_full=disk is not None and disk.is_full,
-        disk_old=disk is not None and disk.is_old,
+        disk_old=disk is not None and disk.is_rolled_back,
         sync_ms=None if disk is None or disk.sync_s is None else disk.sync_s * 1000,
         version=None if report is None else report.version,
         level=None if report is None else report.level,
@@ -147,6 +147,6 @@ def waiting_nodes(member: LocalMember) -> list[WaitingNode]:
             version=candidate.version,
             level=candidate.level,
         )
-        for node, candidate in member.contacts.candidates().items()
-        if node not in member.driver.learners
+        for node, candidate in member.discovery.candidates().items()
+        if node not in member.reconciler.learners
     ]

@@ -17,7 +17,7 @@ _WRITE_STALL_S: Final = 2.5 * COMMIT_S_MAX
 def leader_warnings(leader: LocalMember) -> list[str]:
     """Return the warnings about learners, partitions and stalls that all nodes show."""
     return [
-        *leader.driver.warnings,
+        *leader.reconciler.warnings,
         *leader.partitions.warnings,
         *leader.resync_scheduler.warnings(),
         *_write_stall_warnings(leader),

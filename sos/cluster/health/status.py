@@ -37,7 +37,7 @@ def formed_status(member: LocalMember, *, is_ready: bool, warnings: list[str]) -
     rows = _shown_rows(member)
     voters = [row for row in rows if row.voter]
     unreachable = [row.name for row in voters if not row.reachable]
-    is_member = member.contacts.is_listed
+    is_member = member.discovery.is_listed
     # After `sos recover`, an election needs all survivors until their list is in the log.
     needed = len(raft.members.members) if raft.is_recovering else raft.members.majority
     lacks_quorum = is_member and len(voters) - len(unreachable) < needed
@@ -63,7 +63,7 @@ def formed_status(member: LocalMember, *, is_ready: bool, warnings: list[str]) -
         blobs_at_risk=risk.blobs_at_risk,
         unreachable_blobs=risk.unreachable_blobs,
         quorum_impossible=unreachable if lacks_quorum and unreachable else None,
-        without_data=member.contacts.without_data(),
+        without_data=member.discovery.without_data(),
         version=__version__,
         level=member.feature_gate.applied_level(),
         disk=DiskStatus(
@@ -110,7 +110,7 @@ def leader_rows(member: LocalMember) -> list[MemberStatus] | None:
 def under_replication(member: LocalMember) -> UnderReplication:
     """Return the leader's counts of under-replicated blobs. Without a leader they are unknown."""
     if member.leader == member.node:
-        return member.risks.shown
+        return member.under_replication.shown
     match _table(member).risk:
         case [at_risk, unreachable]:
             return UnderReplication(at_risk, unreachable)
@@ -145,7 +145,7 @@ def _shown_rows(member: LocalMember) -> list[MemberStatus]:
     rows = leader_rows(member)
     if rows is not None:
         return rows
-    if not member.contacts.is_listed:
+    if not member.discovery.is_listed:
         return []
     # Only a leader knows the replication state, so these rows show little more than reachability.
     return [
@@ -176,7 +176,7 @@ def _cluster_warnings(member: LocalMember) -> list[str]:
     if member.leader == member.node:
         return leader_warnings(member)
     warnings = _table(member).warnings
-    return member.contacts.warnings_without_leader() if warnings is None else warnings
+    return member.discovery.warnings_without_leader() if warnings is None else warnings
 
 
 def _divergence_warnings(diverged: dict[NodeId, int]) -> list[str]:

@@ -177,7 +177,7 @@ class PeerDiscovery:
         raft, peers, connected = self._raft, self._peers, self._transport.connected()
         accusers = self._accusers()
         disks = {peer.partition("@")[0]: peers.disk(NodeId(peer)) for peer in connected}
-        sound = {name for name, disk in disks.items() if disk is None or not disk.is_old}
+        sound = {name for name, disk in disks.items() if disk is None or not disk.is_rolled_back}
         leader = None if raft.leader is None else NodeId(raft.leader)
         table = (peers.table(leader) if leader in connected else None) or LeaderTable()
         return ClusterObservation(

@@ -73,7 +73,7 @@ class PendingChange:
         expected = self.expected(situation)
         return frozenset(
             node
-            for node, candidate in situation.newcomers.items()
+            for node, candidate in situation.candidates.items()
             if expected.get(candidate.name) == candidate.address
             and candidate.level >= situation.level
         )

@@ -74,7 +74,7 @@ class LeaderView:
     # How long a member must be unreachable before a wiped node may replace it.
     away_s_min: float = 10.0
     # Join candidates, which are neither listed nor removed.
-    newcomers: Mapping[NodeId, JoinCandidate] = field(default_factory=dict)
+    candidates: Mapping[NodeId, JoinCandidate] = field(default_factory=dict)
     learners: frozenset[NodeId] = frozenset()  # The candidates that currently receive the log.
     # Learners whose blob port has not responded to a probe, with the reason.
     unreached: Mapping[NodeId, str] = field(default_factory=dict)
@@ -183,7 +183,7 @@ def learners(situation: LeaderView) -> frozenset[NodeId]:
     names = {member.name for member in members.members if not member.leaving}
     return frozenset(
         node
-        for node, candidate in situation.newcomers.items()
+        for node, candidate in situation.candidates.items()
         if (candidate.name in names or may_join(candidate, situation))
         # An older build could not open the data that it would receive.
         and candidate.level >= situation.level
@@ -219,7 +219,7 @@ def warnings(situation: LeaderView) -> list[str]:
 
 def _steps(situation: LeaderView) -> Iterator[Step]:
     """Yield the next step for each candidate, except one that has a leaving member's name."""
-    for candidate in situation.newcomers.values():
+    for candidate in situation.candidates.values():
         listed = _named(situation.members, candidate.name)
         if listed is not None:
             if not listed.leaving:

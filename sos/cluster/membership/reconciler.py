@@ -71,12 +71,12 @@ class MembershipReconciler:
         clock: Clock,
         raft: RaftNode,
         store: CatalogStore,
-        contacts: PeerDiscovery,
+        discovery: PeerDiscovery,
         peers: PeerState,
         resync_scheduler: ResyncScheduler,
         changes: RequestedChange,
         views: Callable[[], list[MemberView]],
-        risks: UnderReplicationMonitor,
+        under_replication: UnderReplicationMonitor,
         reach: BlobProbes,
         removal_check: RemovalCheck,
         away_s_min: float,
@@ -90,12 +90,12 @@ class MembershipReconciler:
         self._node = node
         self._raft = raft
         self._store = store
-        self._discovery = contacts
+        self._discovery = discovery
         self._peers = peers
         self._resync = resync_scheduler
         self._changes = changes
         self._views = views
-        self._under_replication = risks
+        self._under_replication = under_replication
         self._reach = reach
         self._removal_check = removal_check
         self._is_proposing = False
@@ -141,7 +141,7 @@ class MembershipReconciler:
             connected=frozenset({self._node, *(view.node for view in views if view.is_connected)}),
             unreachable_s=self._discovery.away_s(),
             away_s_min=self._away_s_min,
-            newcomers={
+            candidates={
                 node: candidate
                 for node, candidate in self._discovery.candidates().items()
                 # A node's last announcement may be more recent than its removal.
@@ -295,7 +295,7 @@ class MembershipReconciler:
         if not self._raft.has_committed_own_term:
             wanted = frozenset()
         learners = {
-            node: candidate for node, candidate in situation.newcomers.items() if node in wanted
+            node: candidate for node, candidate in situation.candidates.items() if node in wanted
         }
         if learners.keys() != self.learners.keys():
             log.info("core.members.learners", nodes=sorted(learners))

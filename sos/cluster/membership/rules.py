@@ -163,7 +163,7 @@ def _judge_remove(change: Change, situation: LeaderView) -> Verdict:
     name = change.name
     member = member_of(situation, name)
     if member is None:
-        if any(one.name == name and one.asks for one in situation.newcomers.values()):
+        if any(one.name == name and one.asks for one in situation.candidates.values()):
             return _working(f"{name} is being admitted again; it is removed after that{_IF_STUCK}")
         # A list without the member can take effect before the catalog records the removal.
         if not situation.may_change:
@@ -189,7 +189,7 @@ def _judge_remove(change: Change, situation: LeaderView) -> Verdict:
         return _working(text, Wait(reason=text)) if member.leaving else _refused(text)
     rebuilding = [
         one.name
-        for one in situation.newcomers.values()
+        for one in situation.candidates.values()
         if was_wiped(one.name, situation) and member_of(situation, one.name) is None
     ]
     # A rebuilding node is in no list, so this removal could leave the data on a single disk.
@@ -549,7 +549,7 @@ def member_of(situation: LeaderView, name: str) -> RaftMember | None:
 
 
 def _candidate_of(situation: LeaderView, name: str) -> JoinCandidate | None:
-    return next((one for one in situation.newcomers.values() if one.name == name), None)
+    return next((one for one in situation.candidates.values() if one.name == name), None)
 
 
 def _was_removed(name: str, situation: LeaderView) -> bool:

@@ -69,7 +69,7 @@ class EpochFence:
             self._refresh_member_list()
             if not member.transport.is_left_behind(epoch, peer):
                 log.info("core.epoch.ignored", epoch=count_of(epoch), by=peer)
-            elif member.contacts.is_listed or not is_journal_unused(member.journal):
+            elif member.discovery.is_listed or not is_journal_unused(member.journal):
                 stop_left_behind(self._directory, epoch, data=self._data, stop=member.stop)
             else:
                 self._adopt(epoch)

@@ -166,7 +166,7 @@ def recover(
         if made.lost and not is_sure:
             count = None
             use = SalvageMode.ALL if survey.salvage is None else survey.salvage.use
-            if use not in (SalvageMode.LOG, SalvageMode.MENDED):
+            if use not in (SalvageMode.LOG, SalvageMode.REPAIRED):
                 # The probe does not read every row of a large catalog, and a corrupt row must not
                 # block the last resort.
                 with suppress(Corruption, LmdbError):
@@ -408,7 +408,7 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
         applied, listed = 1, to_raft_list(decode_formation(identity.formation.record).members)
         removed = frozenset[str]()
     else:
-        applied, listed, removed = _catalog_state(directory, is_read=use is SalvageMode.MENDED)
+        applied, listed, removed = _catalog_state(directory, is_read=use is SalvageMode.REPAIRED)
     lists = ListHistory(
         base_index=applied,
         base=listed,

@@ -59,7 +59,7 @@ def load_or_rebuild(
     """Load the data directory, or return None if it has no identity yet.
 
     If the identity is damaged or a note reports damage, return a successor incarnation instead. The
-    caller must ``take_place`` before using it. Raises: StartRefused, FatalStop.
+    caller must ``replace_damaged`` before using it. Raises: StartRefused, FatalStop.
     """
     path, name = config.node.data, config.node.name
     try:
@@ -86,14 +86,14 @@ def load_or_rebuild(
     if isinstance(directory.identity.formation, Formed):
         successor.inherit_cluster(directory.identity)
     else:  # An unformed node holds nothing that others rely on, so it need not wait.
-        take_place(successor, disk=disk, path=path, clock=clock)
+        replace_damaged(successor, disk=disk, path=path, clock=clock)
     return successor
 
 
-def take_place(successor: DataDirectory, *, disk: Disk, path: str, clock: Clock) -> None:
+def replace_damaged(successor: DataDirectory, *, disk: Disk, path: str, clock: Clock) -> None:
     """Quarantine the damaged files and start empty. Raises: StartRefused, FatalStop."""
     why = successor.damage
-    successor.take_place(wall_ms=clock.wall_ms())
+    successor.replace_damaged(wall_ms=clock.wall_ms())
     log.error("core.came_back_wiped", new_node=successor.identity.node, why=why)
     failpoints.hit("wipe.before_note_removed")
     quarantine.remove_note(disk, path)

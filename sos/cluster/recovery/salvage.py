@@ -66,7 +66,7 @@ class SalvageMode(Enum):
     LOG = "its catalog is rebuilt from its journal, which is intact"
     VOTE = "its log and its catalog pass their checks; its vote is recreated"
     CATALOG = "its journal is unusable, but its catalog passes its checks"
-    MENDED = "its catalog is rewritten from the intact records"
+    REPAIRED = "its catalog is rewritten from the intact records"
 
 
 @value()
@@ -269,7 +269,7 @@ def repair(disk: Disk, directory: DataDirectory, salvage: Salvage, clock: Clock)
     elif salvage.use is SalvageMode.VOTE:
         with closing(journal_of(disk, directory, may_lack_vote=True)) as journal:
             journal.setCurrentTerm(journal.getCurrentTerm() + 1, None)
-    elif salvage.use is SalvageMode.MENDED:
+    elif salvage.use is SalvageMode.REPAIRED:
         _install_repaired_catalog(disk, directory, salvage, wall_ms)
 
 
@@ -301,7 +301,7 @@ def _try_catalog_repair(
         remove_generations(path, lambda other: other == generation + 1)
     return Salvage(
         damage=damage,
-        use=SalvageMode.MENDED,
+        use=SalvageMode.REPAIRED,
         applied=(repaired.last_index, repaired.last_term),
         is_whole=True,
         bodies_lost=repaired.bodies_lost,

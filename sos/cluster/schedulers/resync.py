@@ -6,7 +6,7 @@ shortcut. A member is compared in full:
 
 - after each connection or reconnection;
 - when it may have lost replicas without reporting them, which shows as a new inventory generation
-  (``doubt``) or a missing gateway;
+  (``inventory_generation``) or a missing gateway;
 - before another member is removed;
 - once an hour.
 """
@@ -71,7 +71,7 @@ class MemberView:
     is_fit: bool
     is_caught_up: bool  # The node is close enough to the end of the log to start a resync.
     is_up_to_date: bool
-    doubt: int  # The inventory generation. A change invalidates the last comparison.
+    inventory_generation: int  # The inventory generation. A change invalidates the last comparison.
     blobs_owed: int
     bytes_owed: int
     owed_from_index: int = 0  # No upload of a missing blob began before this log index was applied.
@@ -236,10 +236,10 @@ class ResyncScheduler:
             if state.compared_at is not None and not _is_comparison_valid(state, member):
                 state.compared_at = None
                 state.retry_soon(now)
-            if state.job_id is not None and member.doubt != state.job_generation:
+            if state.job_id is not None and member.inventory_generation != state.job_generation:
                 # The job's peer process may have died silently, and the job would wait until its
                 # deadline.
-                state.job_generation = member.doubt
+                state.job_generation = member.inventory_generation
                 self._cancel_job(state.job_id)
             state.record_missing(member, now, commit_index)
             state.is_explained = member.is_disk_low or member.misses_only_lost or is_one_away
@@ -282,7 +282,7 @@ class ResyncScheduler:
 
     def _start(self, member: MemberView, state: _ResyncState, now: float) -> None:
         is_full = _needs_comparison(state, now)
-        doubt, is_listed = member.doubt, member.is_listed
+        inventory_generation, is_listed = member.inventory_generation, member.is_listed
 
         def ended(is_done: bool, values: dict[str, Any]) -> None:
             failed = values.get("failed", 0) if is_done else 0
@@ -296,7 +296,10 @@ class ResyncScheduler:
             # Blobs that could not be copied are listed as missing, so another comparison would find
             # nothing new.
             if state.job_compares and is_done:
-                state.compared_at, state.compared_generation = self._clock.monotonic(), doubt
+                state.compared_at, state.compared_generation = (
+                    self._clock.monotonic(),
+                    inventory_generation,
+                )
                 state.compared_listed = is_listed
             if not is_done:
                 state.lost_pause_s = 0.0
@@ -312,7 +315,7 @@ class ResyncScheduler:
             state.pause_s = min(2 * state.pause_s, _RETRY_S_MAX)
             log.warning("core.resync.failed", member=member.node, why=why)
 
-        state.started, state.job_generation, state.job_compares = now, doubt, is_full
+        state.started, state.job_generation, state.job_compares = now, inventory_generation, is_full
         state.rate, state.reported_at, state.job_had_low_disk = (
             RecentRate(now),
             now,
@@ -404,7 +407,7 @@ class ResyncScheduler:
 def _is_comparison_valid(state: _ResyncState, member: MemberView) -> bool:
     """Return whether the member cannot have lost replicas silently since its last comparison."""
     is_same = member.is_listed == state.compared_listed
-    return is_same and member.is_fit and member.doubt == state.compared_generation
+    return is_same and member.is_fit and member.inventory_generation == state.compared_generation
 
 
 def _needs_comparison(state: _ResyncState, now: float) -> bool:

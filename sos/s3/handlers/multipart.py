@@ -71,13 +71,13 @@ class MultipartHandlers:
         checker: BucketChecker,
         cluster: ClusterInfo,
         settings: S3Settings,
-        intake: UploadAdmission,
+        admission: UploadAdmission,
     ) -> None:
         self._uploads = uploads
         self._checker = checker
         self._cluster = cluster
         self._settings = settings
-        self._admission = intake
+        self._admission = admission
 
     async def create(self, exchange: Exchange, operation: CreateMultipartUpload) -> Response:
         """CreateMultipartUpload (S3 API)."""

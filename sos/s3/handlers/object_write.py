@@ -60,14 +60,14 @@ class ObjectWriteHandlers:
         checker: BucketChecker,
         cluster: ClusterInfo,
         clock: Clock,
-        intake: UploadAdmission,
+        admission: UploadAdmission,
     ) -> None:
         self._objects = objects
         self._copies = copies
         self._checker = checker
         self._cluster = cluster
         self._clock = clock
-        self._admission = intake
+        self._admission = admission
 
     async def put_object(self, exchange: Exchange, operation: PutObject) -> Response:
         """PutObject (S3 API). The response is sent after the write is committed."""

@@ -56,7 +56,7 @@ class Handlers:
         gate: Authenticator,
         settings: S3Settings,
         clock: Clock,
-        intake: UploadAdmission,
+        admission: UploadAdmission,
     ) -> None:
         sessions, buckets = services.sessions, services.buckets
         reader, objects = services.reader, services.objects
@@ -69,11 +69,13 @@ class Handlers:
         self.buckets = BucketHandlers(buckets, checker, cluster, settings)
         self.listings = ListingHandlers(buckets, checker, cluster, settings)
         self.reads = ObjectReadHandlers(reader, checker, cluster, clock)
-        self.writes = ObjectWriteHandlers(objects, services.copies, checker, cluster, clock, intake)
+        self.writes = ObjectWriteHandlers(
+            objects, services.copies, checker, cluster, clock, admission
+        )
         self.settings = SettingHandlers(buckets, sessions, checker, settings)
         self.acls = AclHandlers(buckets, objects, reader, checker, cluster, settings)
         self.locks = LockHandlers(objects, reader, checker, cluster, clock)
-        self.multipart = MultipartHandlers(services.uploads, checker, cluster, settings, intake)
+        self.multipart = MultipartHandlers(services.uploads, checker, cluster, settings, admission)
         self._handlers = {
             each.operation: each.handler(self) for each in DECLARATIONS if each.handler is not None
         }

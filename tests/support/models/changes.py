@@ -185,7 +185,7 @@ def _situation(
         commit_index=1,
         connected=_ids(there),
         unreachable_s=dict.fromkeys(_ids(listed - there), _AWAY_S),
-        newcomers=new,
+        candidates=new,
         learners=frozenset(new),
         match_index=dict.fromkeys(_ids(there - {me}), 1),
         in_sync=_ids(there - owing),
@@ -426,7 +426,7 @@ def _request_completes(
         else:
             empty = {place for place, _ in listed - present}
             unmoved = {place for place in empty if move(place) in {*rules.requests} - {request}}
-            is_out = any(was_wiped(one.name, situation) for one in situation.newcomers.values())
+            is_out = any(was_wiped(one.name, situation) for one in situation.candidates.values())
             return not (waits or leaving or empty - unmoved or is_out)
     return False
 

@@ -68,7 +68,7 @@ def _next_list(
     match: frozenset[tuple[Who, int]],
 ) -> Listed | None:
     """Return the list that a leader proposes if only ``there`` has been reachable for long."""
-    newcomers = {node_id(who): join_candidate(who, asks=True) for who in sorted(there - listed)}
+    candidates = {node_id(who): join_candidate(who, asks=True) for who in sorted(there - listed)}
     away: Mapping[NodeId, float] = {node_id(who): 60.0 for who in listed - there}
     step = next_step(
         LeaderView(
@@ -78,8 +78,8 @@ def _next_list(
             commit_index=commit,
             connected=frozenset(node_id(who) for who in there),
             unreachable_s=MappingProxyType(dict(away)),
-            newcomers=newcomers,
-            learners=frozenset(newcomers),
+            candidates=candidates,
+            learners=frozenset(candidates),
             match_index={node_id(who): index for who, index in match},
         )
     )

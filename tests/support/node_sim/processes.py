@@ -28,7 +28,7 @@ from sos.node import startup
 from sos.node.core import CoreProcess
 from sos.node.core_state import CoreState
 from sos.node.gateway_jobs import open_jobs
-from sos.node.gateway_services import Gateway, GatewayPlatform, open_gateway, open_use_cases
+from sos.node.gateway_services import Gateway, GatewayPlatform, open_gateway, open_services
 from sos.raft.api import NodeId
 from sos.service.services import Services
 from tests.support.node_sim.catalog import SharedReader
@@ -205,7 +205,7 @@ class SimGateway:
             machine.exits(self.loop, EXIT_GATEWAY, str(error))
         if self.number == 0:
             open_jobs(gateway, stack)
-        self.cases = open_use_cases(gateway, stack, ThreadPoolExecutor(2))
+        self.cases = open_services(gateway, stack, ThreadPoolExecutor(2))
         self.parts = gateway
         link.set_serving()
         machine.world.note(f"{machine.name} gateway {self.number} serves")

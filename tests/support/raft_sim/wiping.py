@@ -79,7 +79,7 @@ class Rebuilder:
             connected=connected,
             unreachable_s=unreachable_s,
             away_s_min=_AWAY_S_MIN,
-            newcomers={
+            candidates={
                 node: self._join_candidate(node) for node in sorted(connected - raft.members.nodes)
             },
             learners=frozenset(NodeId(peer.node) for peer in peers if peer.learner),

@@ -312,7 +312,7 @@ class _Parts:
             gate=gate,
             settings=self._settings,
             clock=clock,
-            intake=UploadAdmission(self._executor),
+            admission=UploadAdmission(self._executor),
         )
         if self._is_open:
             app.open(gate, handlers.dispatch, cors=handlers.settings, forms=handlers.forms)

@@ -80,7 +80,7 @@ class Core:
         self.stops.append(error)
         raise ConnectionError  # simulates the death of the process
 
-    def taken_out(self) -> list[str]:
+    def removed_incarnations(self) -> list[str]:
         return []
 
     def scrub_states(self) -> list[dict[str, Any]]:

@@ -408,7 +408,7 @@ def _report(level: int = LEVEL_BASE) -> NodeReport:
         is_fit=True,
         version="1",
         free_bytes=1,
-        doubt=1,
+        inventory_generation=1,
         level=level,
     )
 
@@ -474,7 +474,7 @@ def test_outdated_node_cannot_join() -> None:
         may_change=True,
         commit_index=9,
         connected=frozenset({old.node, *(NodeId(member.node) for member in listed)}),
-        newcomers={old.node: old},
+        candidates={old.node: old},
         learners=frozenset({old.node}),
         match_index={old.node: 9},
         level=2,
@@ -491,7 +491,7 @@ def test_outdated_node_cannot_join() -> None:
     assert isinstance(step, Wait)
     assert "c runs sos 0.0.9" in step.reason
     assert learners(wiped) == frozenset()
-    upgraded = replace(situation, newcomers={new.node: new})
+    upgraded = replace(situation, candidates={new.node: new})
     assert not isinstance(next_step(upgraded), Wait)
     assert learners(upgraded) == {new.node}
 

@@ -34,7 +34,7 @@ from sos.catalog.schema.commands import Command, CreateBucket, Operation, Report
 from sos.catalog.schema.model import BucketRecord, NodeId, Removal, Stored
 from sos.catalog.schema.records import decode_inline, encode_inline, seal
 from sos.catalog.schema.results import ForgottenBlob, MemberList, MissingReplica, Rejection
-from sos.catalog.store.blob_writer import BlobWriter
+from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.catalog_store import (
     CatalogStore,
     check_snapshot,
@@ -190,7 +190,7 @@ def test_a_blob_that_is_added_twice_is_a_bug_and_no_damage(path: Path) -> None:
 
         writer = RowWriter(begin(store._environment, write=True), state)
         with pytest.raises(AssertionError):
-            BlobWriter(writer).perform(AddBlob(record))
+            BlobRowWriter(writer).perform(AddBlob(record))
         writer.transaction.abort()
 
 

@@ -528,7 +528,7 @@ def _member(
         is_fit=True,
         is_caught_up=caught_up,
         is_up_to_date=caught_up,
-        doubt=0,
+        inventory_generation=0,
         blobs_owed=owed,
         bytes_owed=owed,
     )
@@ -720,7 +720,7 @@ def _report(digests: dict[int, bytes] | None = None, applied: int = 9) -> NodeRe
         is_fit=False,
         version="1",
         free_bytes=7,
-        doubt=(3 << 32) + 1,
+        inventory_generation=(3 << 32) + 1,
     )
 
 

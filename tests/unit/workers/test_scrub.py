@@ -472,7 +472,7 @@ def test_pass_allows_other_members_time_to_rebuild_a_blob(bed: Bed) -> None:
         loop = asyncio.get_running_loop()
         bed.drop_holder(name)
         # The paced job lists the blob at once.
-        watching.append(loop.create_task(scrub.run_paced(bed.reports.append)))
+        watching.append(loop.create_task(scrub.run_rate_limited(bed.reports.append)))
         loop.call_later(0.2, bed.repair, name)
 
     async def work() -> dict[str, Any]:
@@ -554,7 +554,7 @@ def test_restarted_gateway_finds_lost_blobs(bed: Bed) -> None:
             bed.reports.append(values)
             reported.set()
 
-        task = asyncio.create_task(bed.make(start_s=1000.0).run_paced(report))
+        task = asyncio.create_task(bed.make(start_s=1000.0).run_rate_limited(report))
         await reported.wait()
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
@@ -579,7 +579,7 @@ def test_watch_loop_survives_an_error(bed: Bed, monkeypatch: pytest.MonkeyPatch)
                 raise errors.pop()
             reported.set()
 
-        task = asyncio.create_task(bed.make(start_s=1000.0).run_paced(report))
+        task = asyncio.create_task(bed.make(start_s=1000.0).run_rate_limited(report))
         await asyncio.wait_for(reported.wait(), 5.0)
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
@@ -617,7 +617,7 @@ def test_paced_pass_resumes_and_then_waits_for_its_period(bed: Bed) -> None:
         memory.save(Position(after=blob(2), blobs_done=2, bytes_done=40 * KIB), None)
         _flip(bed.path(1), 5)  # This blob is behind the position, so the next pass finds it.
         _flip(bed.path(3), 5)
-        task = asyncio.create_task(bed.make().run_paced(bed.reports.append))
+        task = asyncio.create_task(bed.make().run_rate_limited(bed.reports.append))
         while memory.load()[1] is None:  # noqa: ASYNC110 - the file is what is waited for
             await asyncio.sleep(0)
         position, last_pass_ms, _ = memory.load()

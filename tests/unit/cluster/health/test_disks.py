@@ -89,7 +89,7 @@ def test_rolled_back_leader_transfers_to_a_healthy_member() -> None:
     """The next leader may reach both this node and its accuser. The transfer waits, because the
     accuser may stop first.
     """
-    clock, old = ManualClock(), replace(FAST, is_old=True)
+    clock, old = ManualClock(), replace(FAST, is_rolled_back=True)
     others = [Successor(node=N2, disk=FULL), Successor(node=N3, disk=old)]
     assert not _choices(LeaderTransferPolicy(clock), clock, old, *others, seconds=30.0)
     unknown = Successor(node=N3, disk=DiskReport(sync_s=None, is_full=False))
@@ -101,7 +101,7 @@ def test_rolled_back_leader_transfers_to_a_healthy_member() -> None:
 
 def test_intermittent_rollback_accusation_counts() -> None:
     """An accusation pauses every few seconds, while the accuser is dialed at another address."""
-    clock, old = ManualClock(), replace(FAST, is_old=True)
+    clock, old = ManualClock(), replace(FAST, is_rolled_back=True)
     policy, other = LeaderTransferPolicy(clock), Successor(node=N2, disk=FAST)
     targets = []
     for number in range(8):

@@ -66,56 +66,61 @@ class Jobs:
 def test_stale_count_is_not_shown() -> None:
     """When the same member is down again, `sos member remove` needs a current count."""
     clock, jobs = ManualClock(), Jobs()
-    risks = UnderReplicationMonitor(clock=clock, start_job=jobs.start)
+    under_replication = UnderReplicationMonitor(clock=clock, start_job=jobs.start)
     two, away = [ReplicaSummary(node=node, blobs_owed=3) for node in NODES[:2]], NODES[2:3]
-    risks.update(two, away=away, quorum=2, blobs=9)
+    under_replication.update(two, away=away, quorum=2, blobs=9)
     jobs.end(True, {"at_risk": 2, "unreachable": 0, "lost": 0, "held": {away[0]: 0}})
-    risks.update(
+    under_replication.update(
         [ReplicaSummary(node=node, blobs_owed=0) for node in NODES[:3]], away=(), quorum=2, blobs=9
     )
     clock.advance(86_400.0)
 
-    risks.update(two, away=away, quorum=2, blobs=9)
+    under_replication.update(two, away=away, quorum=2, blobs=9)
 
-    assert (risks.shown, risks.beyond) == (UnderReplication(None, None), None)
+    assert (under_replication.shown, under_replication.beyond) == (
+        UnderReplication(None, None),
+        None,
+    )
 
 
 def test_ambiguous_cases_are_counted_periodically() -> None:
     """One job runs at a time. It repeats after a delay, and at once when the members change."""
     clock, jobs = ManualClock(), Jobs()
-    risks = UnderReplicationMonitor(clock=clock, start_job=jobs.start)
+    under_replication = UnderReplicationMonitor(clock=clock, start_job=jobs.start)
     two = [ReplicaSummary(node=node, blobs_owed=3) for node in NODES[:2]]
     away = NODES[2:3]
 
-    risks.update(two, away=away, quorum=2, blobs=9)
-    risks.update(two, away=away, quorum=2, blobs=9)
-    assert (risks.shown, len(jobs.asked)) == (UnderReplication(None, None), 1)
+    under_replication.update(two, away=away, quorum=2, blobs=9)
+    under_replication.update(two, away=away, quorum=2, blobs=9)
+    assert (under_replication.shown, len(jobs.asked)) == (UnderReplication(None, None), 1)
 
     clock.advance(1.0)
-    assert risks.beyond is None
+    assert under_replication.beyond is None
     held = {away[0]: 1}
     jobs.end(True, {"at_risk": 5, "unreachable": 1, "lost": 0, "held": held})
-    risks.update(two, away=away, quorum=2, blobs=9)
-    assert (risks.shown, len(jobs.asked)) == (UnderReplication(5, 1), 1)
-    assert risks.beyond == UnreachableBlobs(0, held)
+    under_replication.update(two, away=away, quorum=2, blobs=9)
+    assert (under_replication.shown, len(jobs.asked)) == (UnderReplication(5, 1), 1)
+    assert under_replication.beyond == UnreachableBlobs(0, held)
 
     clock.advance(10.0)
-    risks.update(two, away=away, quorum=2, blobs=9)
-    assert (risks.shown, len(jobs.asked)) == (UnderReplication(5, 1), 2)
+    under_replication.update(two, away=away, quorum=2, blobs=9)
+    assert (under_replication.shown, len(jobs.asked)) == (UnderReplication(5, 1), 2)
     jobs.end(False, {"error": "gateway lost"})
 
     three = [*two, ReplicaSummary(node=NODES[2], blobs_owed=None)]
-    risks.update(three, away=(), quorum=2, blobs=9)
-    assert (risks.shown, len(jobs.asked)) == (UnderReplication(None, None), 3)
+    under_replication.update(three, away=(), quorum=2, blobs=9)
+    assert (under_replication.shown, len(jobs.asked)) == (UnderReplication(None, None), 3)
     jobs.end(True, {"at_risk": 2, "unreachable": 0, "lost": 0, "held": {}})
-    risks.update(three, away=(), quorum=2, blobs=9)
-    assert risks.shown == UnderReplication(2, None), "none found among copies that nobody compared"
-    assert risks.beyond is None
+    under_replication.update(three, away=(), quorum=2, blobs=9)
+    assert under_replication.shown == UnderReplication(2, None), (
+        "none found among copies that nobody compared"
+    )
+    assert under_replication.beyond is None
 
     whole = [ReplicaSummary(node=node, blobs_owed=0) for node in NODES[:2]]
-    risks.update(whole, away=away, quorum=2, blobs=9)
-    assert (risks.shown, len(jobs.asked)) == (UnderReplication(0, 0), 3)
-    assert risks.beyond == UnreachableBlobs(0, {away[0]: 0})
+    under_replication.update(whole, away=away, quorum=2, blobs=9)
+    assert (under_replication.shown, len(jobs.asked)) == (UnderReplication(0, 0), 3)
+    assert under_replication.beyond == UnreachableBlobs(0, {away[0]: 0})
 
 
 class FakeView:

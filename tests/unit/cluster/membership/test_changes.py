@@ -106,7 +106,7 @@ def _candidate(name: str, *, asks: bool = False) -> dict[str, Any]:
     )
     connected = frozenset(map(_node, ("n1", "n2", "n3", name)))
     return {
-        "newcomers": {candidate.node: candidate},
+        "candidates": {candidate.node: candidate},
         "learners": frozenset({candidate.node}),
         "match_index": {candidate.node: 100},
         "connected": connected,
@@ -381,9 +381,9 @@ def test_removal_waiting_for_its_member_blocks_other_changes() -> None:
 
 def test_new_incarnation_of_a_leaving_member_may_have_kept_its_blobs() -> None:
     """A leaving member is not readmitted automatically, and its old incarnation never returns."""
-    candidate = replace(_candidate("n3")["newcomers"][_node("n3")], node=NodeId(f"n3@{7:016x}"))
+    candidate = replace(_candidate("n3")["candidates"][_node("n3")], node=NodeId(f"n3@{7:016x}"))
     marked = _list("n1", "n2", "n3", leaving="n3")
-    away = _away("n3", 5, for_s=61.0, members=marked, newcomers={candidate.node: candidate})
+    away = _away("n3", 5, for_s=61.0, members=marked, candidates={candidate.node: candidate})
     assert "`sos member add n3=10.0.0.3:7000`" in evaluate_change(_remove("n3"), away).answer.reason
 
 
@@ -496,11 +496,11 @@ def test_removal_waits_for_a_rebuilding_member() -> None:
 def test_leaving_member_does_not_wait_for_its_own_rebuild() -> None:
     """A member that is wiped while leaving is never readmitted, even if it was rebuilt before."""
     lost = (Removal(node=NodeId(f"n3@{1:016x}"), leaving=False),)
-    again = replace(_candidate("n3")["newcomers"][_node("n3")], node=NodeId(f"n3@{7:016x}"))
+    again = replace(_candidate("n3")["candidates"][_node("n3")], node=NodeId(f"n3@{7:016x}"))
     rest = frozenset(map(_node, ("n1", "n2")))
     marked = _list("n1", "n2", "n3", leaving="n3")
     situation = _away(
-        "n3", 0, members=marked, removals=lost, newcomers={again.node: again}, whole=rest
+        "n3", 0, members=marked, removals=lost, candidates={again.node: again}, whole=rest
     )
 
     assert _proposed(_remove("n3"), situation) == _list("n1", "n2")
@@ -541,7 +541,7 @@ def test_second_member_always_needs_a_reachable_blob_port() -> None:
     lost = (Removal(node=NodeId(f"n4@{1:016x}"), leaving=False),)
     situation = _situation("n1", removals=lost, **_candidate("n4"))
     assert isinstance(evaluate_change(_add("n4"), situation).step, ProposeList)
-    unreached = dict.fromkeys(situation.newcomers, "no answer")
+    unreached = dict.fromkeys(situation.candidates, "no answer")
     assert isinstance(
         evaluate_change(_add("n4"), replace(situation, unreached=unreached)).step, Wait
     )
@@ -662,12 +662,12 @@ def test_move_of_an_unlisted_wiped_member_uses_its_announced_address() -> None:
     """
     lost = (Removal(node=_node("n3"), leaving=False),)
     there = Change(action=Action.MOVE, name="n3", address=_member("n3").address)
-    rebuilding = _situation("n1", "n2", removals=lost, newcomers=_candidate("n3")["newcomers"])
+    rebuilding = _situation("n1", "n2", removals=lost, candidates=_candidate("n3")["candidates"])
     assert evaluate_change(there, rebuilding).answer.state is ChangeState.DONE
     unapplied = replace(rebuilding, removals=(), may_change=False)
     assert evaluate_change(there, unapplied).answer.state is ChangeState.WORKING
 
-    for situation in (rebuilding, replace(rebuilding, newcomers={})):
+    for situation in (rebuilding, replace(rebuilding, candidates={})):
         verdict = evaluate_change(replace(there, address="10.0.0.9:7000"), situation)
         assert (verdict.answer.state, verdict.step) == (ChangeState.REFUSED, None)
         assert "lost its disk" in verdict.answer.reason
@@ -678,9 +678,9 @@ def test_move_of_an_unlisted_wiped_member_uses_its_announced_address() -> None:
 
 def test_running_empty_node_is_not_reported_as_stopped() -> None:
     """Before the first entry, the list has the old incarnation, which never connects again."""
-    (candidate,) = _candidate("n3")["newcomers"].values()
+    (candidate,) = _candidate("n3")["candidates"].values()
     empty = replace(candidate, node=NodeId(f"n3@{7:016x}"))
-    rebuilding = _away("n3", 0, newcomers={empty.node: empty})
+    rebuilding = _away("n3", 0, candidates={empty.node: empty})
 
     added = evaluate_change(Change(action=Action.ADD, name="n3", address=empty.address), rebuilding)
     moved_there = evaluate_change(
@@ -736,7 +736,7 @@ def test_replacement_subtracts_a_rebuilding_member_only_once() -> None:
     """
     lost = (Removal(node=_node("n3"), leaving=False),)
     rebuilding = _situation(
-        "n1", "n2", "n4", removals=lost, newcomers=_candidate("n3")["newcomers"]
+        "n1", "n2", "n4", removals=lost, candidates=_candidate("n3")["candidates"]
     )
     assert (
         "there will be 3 members" in evaluate_change(_replace("n3", "n4"), rebuilding).answer.step
@@ -868,7 +868,7 @@ def test_mistyped_address_does_not_block_the_corrected_request() -> None:
         ({"unreached": {_node("n4"): ""}}, False),
         ({"unreached": {_node("n4"): "connection refused"}}, True),
         ({"level": 99}, True),
-        ({"newcomers": {}}, True),
+        ({"candidates": {}}, True),
     ],
 )
 @pytest.mark.parametrize("change", [_add("n4"), _replace("n3", "n4")], ids=str)
@@ -894,7 +894,7 @@ def test_repeated_change_is_reported_as_already_done() -> None:
 def test_move_does_not_advise_starting_a_running_member() -> None:
     """The node was started at the new address first, or the command is repeated."""
     move = Change(action=Action.MOVE, name="n3", address=_member("n3").address)
-    says = replace(_candidate("n3")["newcomers"][_node("n3")], address="10.0.9.3:7000")
+    says = replace(_candidate("n3")["candidates"][_node("n3")], address="10.0.9.3:7000")
     elsewhere = _situation("n1", "n2", "n3", relocated={says.node: says})
     assert (
         evaluate_change(move, _situation("n1", "n2", "n3")).answer.reason
@@ -997,7 +997,7 @@ def test_a_member_moves_to_loopback_only_once_it_runs_there() -> None:
     answer = evaluate_change(move, _situation("n1", "n2", "n3")).answer
     assert answer.state is ChangeState.REFUSED
     assert "only its own machine reaches" in answer.reason
-    says = replace(_candidate("n1")["newcomers"][_node("n1")], address=move.address)
+    says = replace(_candidate("n1")["candidates"][_node("n1")], address=move.address)
     first = _proposed(move, _situation("n1", "n2", "n3", relocated={says.node: says}))
     second = _proposed(
         replace(move, name="n2", address="127.0.0.1:7010"), _situation(members=first)
@@ -1092,8 +1092,8 @@ def test_member_at_an_unlisted_address_causes_a_warning() -> None:
     """The member is connected because it dials out, but two such members could not find each
     other.
     """
-    says = replace(_candidate("n2")["newcomers"][_node("n2")], address="10.0.9.2:7000")
-    here = _candidate("n3")["newcomers"][_node("n3")]
+    says = replace(_candidate("n2")["candidates"][_node("n2")], address="10.0.9.2:7000")
+    here = _candidate("n3")["candidates"][_node("n3")]
     situation = _situation("n1", "n2", "n3", relocated={_node("n2"): says, _node("n3"): here})
     (warning,) = misplaced(situation)
     assert warning == (
@@ -1105,14 +1105,14 @@ def test_member_at_an_unlisted_address_causes_a_warning() -> None:
 
 def test_move_to_loopback_is_never_advised() -> None:
     """A node listens on loopback if it was started without its --seeds."""
-    says = replace(_candidate("n2")["newcomers"][_node("n2")], address="127.0.0.1:9300")
+    says = replace(_candidate("n2")["candidates"][_node("n2")], address="127.0.0.1:9300")
     (warning,) = misplaced(_situation("n1", "n2", "n3", relocated={_node("n2"): says}))
     assert warning.endswith("at 10.0.0.2:7000: start it with --listen 10.0.0.2:7000")
 
 
 def test_advice_for_a_relocated_leaving_member_works() -> None:
     """`sos member move` alone would be refused while the member is marked as leaving."""
-    says = replace(_candidate("n3")["newcomers"][_node("n3")], address="10.0.9.3:7000")
+    says = replace(_candidate("n3")["candidates"][_node("n3")], address="10.0.9.3:7000")
     situation = _situation("n1", "n2", "n3", leaving="n3", relocated={_node("n3"): says})
     (warning,) = misplaced(situation)
     refusal = evaluate_change(replace(_add("n3"), address=says.address), situation).answer.reason
@@ -1132,7 +1132,7 @@ def test_advice_for_a_relocated_leaving_member_works() -> None:
 def test_only_member_updates_its_own_address() -> None:
     """In a larger cluster, `sos member move` is the authority. This also holds during a change."""
     member = _member("n1")
-    says = replace(_candidate("n1")["newcomers"][_node("n1")], address="10.0.9.1:7000")
+    says = replace(_candidate("n1")["candidates"][_node("n1")], address="10.0.9.1:7000")
     situation = _situation("n1", relocated={_node("n1"): says})
     changes = PendingChange(clock=_Clock())
     assert changes.ask(_add("n2"), situation).state is ChangeState.WORKING

@@ -53,7 +53,7 @@ LEFT = Removal(node=_node("c"), leaving=True)
 
 def _situation(
     members: MemberList = THREE,
-    *newcomers: JoinCandidate,
+    *candidates: JoinCandidate,
     connected: str = "ab",
     away_s: float = 60.0,
     match: int = 100,
@@ -65,7 +65,7 @@ def _situation(
     ``connected`` names members. Every candidate is a learner that holds ``match`` of 100 entries.
     """
     up = {_node(name) for name in connected}
-    candidates = {candidate.node: candidate for candidate in newcomers}
+    candidates = {candidate.node: candidate for candidate in candidates}
     return LeaderView(
         leader=_node("a"),
         members=members,
@@ -73,7 +73,7 @@ def _situation(
         commit_index=100,
         connected=frozenset({*up, *candidates}),
         unreachable_s={NodeId(node): away_s for node in members.nodes - up},
-        newcomers=candidates,
+        candidates=candidates,
         learners=frozenset(candidates),
         match_index=dict.fromkeys(candidates, match),
         removals=removals,
@@ -120,11 +120,11 @@ def test_next_promotion_step_matches_the_table(situation: LeaderView, expected: 
     step = next_step(situation)
     before = situation.members
     if expected == FIRST:
-        (candidate,) = situation.newcomers.values()
+        (candidate,) = situation.candidates.values()
         assert isinstance(step, ProposeList)
         assert step.members.nodes == before.nodes - {_node(candidate.name)}
     elif expected == SECOND:
-        (candidate,) = situation.newcomers.values()
+        (candidate,) = situation.candidates.values()
         assert isinstance(step, ProposeList)
         assert step.members.nodes == before.nodes | {candidate.node}
     elif expected is None:
@@ -159,17 +159,17 @@ def test_only_eligible_candidates_become_learners() -> None:
 def test_silent_and_disconnected_candidates_expire() -> None:
     """A candidate must be connected and have announced itself within 3 s. The table is bounded."""
     clock = ManualClock()
-    newcomers = JoinCandidates(clock=clock)
-    newcomers.take(WIPED)
-    newcomers.take(_candidate("d"))
-    assert list(newcomers.known()) == [WIPED.node, _node("d", 1)]
-    newcomers.forget(_node("d", 1))
-    assert newcomers.known() == {WIPED.node: WIPED}
+    candidates = JoinCandidates(clock=clock)
+    candidates.take(WIPED)
+    candidates.take(_candidate("d"))
+    assert list(candidates.known()) == [WIPED.node, _node("d", 1)]
+    candidates.forget(_node("d", 1))
+    assert candidates.known() == {WIPED.node: WIPED}
     clock.advance(3.1)
-    assert newcomers.known() == {}
+    assert candidates.known() == {}
     for number in range(1000):
-        newcomers.take(replace(WIPED, node=_node("x", number)))
-    assert len(newcomers.known()) < 100
+        candidates.take(replace(WIPED, node=_node("x", number)))
+    assert len(candidates.known()) < 100
 
 
 def test_join_messages_are_validated() -> None:

@@ -194,7 +194,7 @@ def test_successor_inherits_the_cluster_of_a_reconstructed_identity() -> None:
     successor.inherit_cluster(old.identity)
     points: list[SimDisk] = []
     disk.on_change = lambda: points.append(disk.clone())
-    successor.take_place(wall_ms=WALL_MS)
+    successor.replace_damaged(wall_ms=WALL_MS)
     killed = next(point for point in points if point.exists("/n1/quarantine"))
 
     _load(killed).write_formed(cluster_id=bytes(16), record=b"r")

@@ -29,7 +29,7 @@ from sos.cluster.recovery.rebuild import (
     load_or_rebuild,
     note_damage,
     rejoin_empty,
-    take_place,
+    replace_damaged,
     warnings,
 )
 from sos.config.loader import load
@@ -66,7 +66,7 @@ def _start(config: Config, clock: ManualClock) -> DataDirectory:
     directory = load_or_rebuild(config, disk=DISK, ids=SystemIds(), clock=clock)
     assert directory is not None
     if directory.damage is not None:
-        take_place(directory, disk=DISK, path=config.node.data, clock=clock)
+        replace_damaged(directory, disk=DISK, path=config.node.data, clock=clock)
     return directory
 
 
@@ -170,7 +170,7 @@ def test_a_damaged_directory_stays_as_it_is_while_its_successor_waits(tmp_path: 
 
     assert successor.damage == "rot"
     assert _content(tmp_path) == before
-    take_place(successor, disk=DISK, path=str(tmp_path), clock=ManualClock())
+    replace_damaged(successor, disk=DISK, path=str(tmp_path), clock=ManualClock())
     back = _start(_config(tmp_path), ManualClock()).identity
     assert back == successor.identity
     assert isinstance(back.formation, Formed)

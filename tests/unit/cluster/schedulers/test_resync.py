@@ -22,7 +22,7 @@ BACK = MemberView(
     is_fit=True,
     is_caught_up=True,
     is_up_to_date=True,
-    doubt=0,
+    inventory_generation=0,
     blobs_owed=0,
     bytes_owed=0,
 )
@@ -143,7 +143,7 @@ def test_a_member_whose_gateway_died_is_compared_again() -> None:
 def test_new_inventory_generation_invalidates_a_comparison() -> None:
     """A gateway that restarted between two status reports may have known of a lost replica."""
     harness = Harness()
-    doubted = replace(BACK, doubt=1)
+    doubted = replace(BACK, inventory_generation=1)
     harness.update(BACK)
     harness.update(doubted)  # The first comparison is still running.
     harness.ends[0](True, {"failed": 0})
@@ -164,7 +164,7 @@ def test_a_comparison_with_a_process_that_is_gone_ends_at_once() -> None:
     respond.
     """
     harness = Harness()
-    restarted = replace(BACK, doubt=1)
+    restarted = replace(BACK, inventory_generation=1)
     harness.update(BACK)
     harness.update(restarted)
     harness.update(restarted)
