@@ -1,4 +1,4 @@
-"""Types for membership change requests and their responses, and request validation."""
+"""Types for membership change requests and their responses, and request validation. Pure."""
 
 from __future__ import annotations
 

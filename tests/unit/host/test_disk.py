@@ -249,7 +249,7 @@ def test_crash_keeps_the_page_cache_and_closes_files() -> None:
 
     assert disk.content("/d/a") == b"x"
     disk.lock("/d/lock").close()
-    with pytest.raises(OSError, match="not open"):
+    with pytest.raises(OSError, match="file is closed"):
         file.pread(1, 0)
 
 
