@@ -261,8 +261,8 @@ async def _list_once(handler: Handler) -> Outcome:
 
 @pytest.mark.parametrize("refuses", [False, True])
 def test_503_is_definite_only_if_the_endpoint_promises_it(refuses: bool) -> None:
-    """SOS promises that a 503 has no effect (docs/consistency.md). For such an endpoint, a write
-    that takes effect after a 503 is a violation.
+    """SOS promises that a 503 has no effect (docs/reference/consistency.md). For such an endpoint,
+    a write that takes effect after a 503 is a violation.
     """
 
     async def put() -> Outcome:

@@ -85,6 +85,8 @@ def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, .
 def _check_all(view: View, path: Path, *, spares: bool = False) -> None:
     """Check everything. ``spares`` tolerates corrupt inline bodies. Raises: Corruption, OSError."""
 
+    # All members start at once after a power loss. If one corrupt body forced a rebuild, unnoticed
+    # bit rot on two of three members would leave no majority.
     def spare(bad: CorruptRow) -> bool:
         if not (spares and is_inline_body(bad.row_key, bad.value)):
             return False

@@ -4,6 +4,9 @@ Each corrupt body is taken from another member's catalog if an intact one is giv
 body becomes a blob without holders. Its objects then remain, fail reads with an integrity error,
 and are listed by the scrub.
 
+Only a sole survivor may do this. The result differs from every other survivor's catalog, and an
+intact catalog could lose the digest comparison against it.
+
 ``python -m sos.catalog.integrity.repair DIR [FILE...]`` writes the next generation without
 switching to it, and prints a ``CatalogRepairResult`` as JSON. As with ``probe``, LMDB can kill the
 process with a signal.

@@ -292,7 +292,8 @@ def _resolve_survivor(text: str, members: MemberList, *, may_be_new: bool) -> Ra
 def _learner_alone(node: NodeId, only: Collection[str]) -> RaftMember:
     """Return a learner as the sole survivor. Raises: StartRefused.
 
-    ``only`` must give its address, because its directory does not record one.
+    ``only`` must give its address, because its directory does not record one. If a member survives
+    too, that member can start the epoch and admit the learner afterwards.
     """
     name = node.partition("@")[0]
     who, _, address = next(iter(only), "").partition("=")

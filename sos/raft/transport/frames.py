@@ -56,6 +56,9 @@ def _polynomial_mac(key: bytes) -> _Mac:
 
     The nonce is the end of the header, whose counter never repeats under one key. The tag covers
     the payload length.
+
+    A VM that is cloned or restored with its memory does repeat nonces. With Poly1305 that allows
+    forging only the affected frames, whereas AES-GCM would expose the MAC key of all frames.
     """
     encrypt = ChaCha20Poly1305(key).encrypt
     return lambda header, payload: encrypt(header[-_NONCE_BYTES:], b"", payload)
