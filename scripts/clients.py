@@ -6,7 +6,7 @@
     python3 scripts/clients.py --virtual      virtual-hosted style, for clients that support it
     python3 scripts/clients.py --install      only install the clients that tests/compat runs
     python3 scripts/clients.py --list         list the clients
-    python3 scripts/clients.py --markdown     print the table of docs/clients.md
+    python3 scripts/clients.py --markdown     print the results as a Markdown table
 
 Each client gets one endpoint, which distributes connections round-robin over the nodes. Clients are
 installed in `.clients/` from the pins in `tests/compat/clients/` (PyPI, npm, conda-forge, Go and
@@ -482,7 +482,7 @@ def main() -> None:
     parser.add_argument("--virtual", action="store_true", help="use virtual-hosted style")
     parser.add_argument("--json", metavar="F", help="write the outcomes to F")
     parser.add_argument(
-        "--markdown", action="store_true", help="print the table of docs/clients.md"
+        "--markdown", action="store_true", help="print the results as a Markdown table"
     )
     arguments = parser.parse_args()
     if arguments.list:

@@ -1,7 +1,7 @@
-"""Real clients against one real node: four scenarios and the one-line examples of docs/clients.md.
+"""Real clients against one real node: four scenarios and the client page's one-line examples.
 
-``scripts/check.py`` and ``scripts/clients.py --install`` install the clients. Without them, the
-tests are skipped.
+The page is docs/guides/clients.md. ``scripts/check.py --full`` and ``scripts/clients.py --install``
+install the clients. Without them, the tests are skipped.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ with pytest.MonkeyPatch.context() as patch:
     import clients
 
 KEYS = (ROOT_ACCESS_KEY, ROOT_SECRET_KEY)
-PASTE_TABLE = (ROOT / "docs" / "clients.md").read_text().split("## A line to paste")[1]
+PASTE_TABLE = (ROOT / "docs/guides/clients.md").read_text().split("## Connection settings")[1]
 PASTE_LINES = dict(re.findall(r"^\| (.+?) \| `(.+?)`", PASTE_TABLE.split("\n## ")[0], re.MULTILINE))
 
 
@@ -119,17 +119,17 @@ def paste(s3, tmp_path):
     return run
 
 
-@pytest.mark.parametrize(
-    ("name", "group", "expected"),
-    [
-        ("AWS CLI", "small", "make_bucket: my-bucket"),
-        ("s3cmd", "small", "s3://my-bucket"),
-        ("rclone", "conda", "greeting"),
-        ("mc", "conda", "greeting"),
-        ("s5cmd", "conda", "greeting"),
-        ("restic", "conda", "created restic repository"),
-    ],
-)
+COMMANDS = [
+    ("AWS CLI", "small", "make_bucket: my-bucket"),
+    ("s3cmd", "small", "s3://my-bucket"),
+    ("rclone", "conda", "greeting"),
+    ("mc", "conda", "greeting"),
+    ("s5cmd", "conda", "greeting"),
+    ("restic", "conda", "created restic repository"),
+]
+
+
+@pytest.mark.parametrize(("name", "group", "expected"), COMMANDS)
 def test_paste_line_of_a_command(paste, name, group, expected):
     assert expected in paste(name, group)
 
@@ -182,3 +182,16 @@ def test_every_paste_line_has_a_valid_bucket_name():
     names = re.findall(rf"(?:{before_name})([\w.-]+)", "\n".join(PASTE_LINES.values()))
     assert len(names) >= 8
     assert [name for name in names if not is_bucket_name(name)] == []
+
+
+# The checks do not install these clients. ``scripts/clients.py`` has a scenario for each.
+NOT_INSTALLED = {
+    *("s3fs, pandas", "pyarrow", "deltalake", "lancedb", "pyiceberg", "smart_open", "DuckDB"),
+    *("litestream", "AWS SDK for Go v2", "AWS SDK for Java v2"),
+}
+
+
+def test_every_paste_line_is_run_or_has_a_reason():
+    commands = {name for name, _, _ in COMMANDS}
+    run = {*commands, *PYTHON_PROGRAMS, "curl", "boto3", "AWS SDK for JavaScript"}
+    assert set(PASTE_LINES) == run | NOT_INSTALLED
