@@ -9,7 +9,7 @@
 
 The script starts its own nodes, as root in temporary network, mount and PID namespaces. It exits
 with 0 if every promise held. Otherwise it prints the violations and exits with 1. ``--help`` lists
-the options, and docs/testing.md describes the faults.
+the options, and ``--list`` the faults. See docs/contributing/testing.md.
 """
 
 from __future__ import annotations

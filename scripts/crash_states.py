@@ -27,7 +27,6 @@ def main() -> int:
     arguments = parser.parse_args()
     run_inside("dev")
     sys.path.insert(0, str(ROOT))
-    from tests.support import ledger
     from tests.support.crash import calls, replay
 
     known = list(calls.PATHS if arguments.calls else replay.PATHS)
@@ -42,8 +41,6 @@ def main() -> int:
     say(", ".join(f"{name}: {value}" for name, value in figures.items()))
     if not figures["whole"]:
         say(f"some cases did not run within --minutes {arguments.minutes:g}")
-    if arguments.ledger:
-        ledger.append(f"scripts/crash_states.py {' '.join(sys.argv[1:])}", figures)
     return 1 if figures["problems"] else 0
 
 
@@ -132,7 +129,6 @@ def _parser() -> argparse.ArgumentParser:
         help="instead, fail each disk call in turn; in loops over the 256 blob directories, "
         "only every N-th iteration",
     )
-    parser.add_argument("--ledger", action="store_true", help="add the run to docs/ledger.jsonl")
     return parser
 
 

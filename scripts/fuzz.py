@@ -20,7 +20,6 @@ FINDINGS_MAX = 10  # per parser, because one bug is found many times
 def main() -> int:
     run_inside("dev")
     sys.path.insert(0, str(ROOT))
-    from tests.support import ledger
     from tests.support.fuzz.mutation import keep, load, search
     from tests.support.fuzz.parsers import PARSERS
 
@@ -29,12 +28,11 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=1.0, help="total CPU time")
     parser.add_argument("--seed", type=int, default=None, help="default: a new seed each run")
     parser.add_argument("--keep", action="store_true", help="add new inputs to the corpus")
-    parser.add_argument("--ledger", action="store_true", help="add the run to docs/ledger.jsonl")
     arguments = parser.parse_args()
     names = arguments.parser or sorted(PARSERS)
     seed = time.time_ns() if arguments.seed is None else arguments.seed
     print(f"seed {seed}")
-    bad = inputs = kinds = 0
+    bad = 0
     for name in names:
         corpus = load(name)
         known, count = len(corpus), 0
@@ -52,15 +50,9 @@ def main() -> int:
             if findings == FINDINGS_MAX:
                 break
         bad += findings
-        inputs += count
-        kinds += len(corpus) - known
         print(f"{name}: {count} inputs, {findings} bad, {len(corpus) - known} new kinds")
         if arguments.keep and len(corpus) > known:
             keep(name, corpus)
-    if arguments.ledger:
-        figures = {"seed": seed, "minutes": arguments.minutes, "parsers": len(names)}
-        figures |= {"inputs": inputs, "new_kinds": kinds, "problems": bad}
-        ledger.append(f"scripts/fuzz.py {' '.join(sys.argv[1:])}", figures)
     return 1 if bad else 0
 
 

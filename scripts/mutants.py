@@ -55,7 +55,6 @@ def _parser() -> argparse.ArgumentParser:
     add("--jobs", type=_positive, default=1, metavar="N", help="run N mutants at a time")
     add("--minutes", type=float, default=90.0, help="start no mutant after this time (default: 90)")
     add("--list", action="store_true", help="describe the mutants and exit")
-    add("--ledger", action="store_true", help="append the result to docs/ledger.jsonl")
     return parser
 
 
@@ -127,8 +126,6 @@ def _print_outcome(mutant: Mutant, outcome: Outcome) -> None:
 
 
 def _check(mutants: list[Mutant], arguments: argparse.Namespace) -> int:
-    from tests.support import ledger
-
     survivors, not_started, total = [], 0, 0
     for mutant, outcomes in _run_all(mutants, arguments):
         for outcome in outcomes:
@@ -140,9 +137,6 @@ def _check(mutants: list[Mutant], arguments: argparse.Namespace) -> int:
     if not_started:
         say(f"{not_started} mutants were not started within {arguments.minutes:g} minutes")
     say(f"{total - len(survivors)} of {total} caught; survivors: {', '.join(survivors) or 'none'}")
-    if arguments.ledger:
-        figures = {"mutants": total, "survivors": survivors, "not_begun": not_started}
-        ledger.append(f"scripts/mutants.py {' '.join(sys.argv[1:])}", figures)
     return 1 if survivors or not total else 0
 
 

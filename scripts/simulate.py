@@ -30,7 +30,6 @@ def main() -> int:
         environment = {**os.environ, "PYTHONHASHSEED": "0"}
         os.execve(sys.executable, [sys.executable, *sys.argv], environment)
     sys.path.insert(0, str(ROOT))
-    from tests.support import ledger
     from tests.support.node_sim.sometimes import missing
     from tests.support.progress import Progress
 
@@ -67,8 +66,6 @@ def main() -> int:
         "virtual_s": round(virtual_s),
         "cpu_s": round(cpu_s),
     }
-    if arguments.ledger:
-        ledger.append(f"scripts/simulate.py {' '.join(sys.argv[1:])}", summary)
     if arguments.json:
         print(json.dumps({**summary, "wall_s": wall_s, "counts": counts}, sort_keys=True))
     else:
@@ -123,7 +120,6 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--engines", action="store_true", help="Raft alone, over a small map")
     parser.add_argument("--catalog", action="store_true", help="Raft alone, over the real catalog")
     parser.add_argument("--members", action="store_true", help="Raft alone, with member changes")
-    parser.add_argument("--ledger", action="store_true", help="add the run to docs/ledger.jsonl")
     parser.add_argument("--json", action="store_true", help="one JSON line instead of text")
     return parser
 

@@ -5,7 +5,7 @@ introduced it. All members must apply the log identically, so the leader propose
 when every member supports its level. The first such command raises the catalog's level. From then
 on, an older build can neither start on the catalog nor join. Until then, the cluster can be
 downgraded. Likewise, a new file or record format is written only once its level is active. See
-docs/on-disk-format.md, "Versions".
+docs/internals/formats.md, "Versions".
 """
 
 from __future__ import annotations

@@ -18,7 +18,6 @@ from tests.chaos.formation import form_clusters
 from tests.chaos.nemeses import NEMESES
 from tests.chaos.soak import Soak
 from tests.chaos.verdict import contradictions
-from tests.support import ledger
 from tests.support.faults.capabilities import CAPABILITIES, JAIL, missing, table
 
 _JAILED: Final = "CHAOS_RUN_IS_JAILED"
@@ -54,7 +53,6 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--brief", action="store_true", help="verify the disks once, not twice")
     parser.add_argument("--keep", type=Path, metavar="DIR", help="keep logs and history in DIR")
     parser.add_argument("--json", type=Path, metavar="FILE", help="also write the figures to FILE")
-    parser.add_argument("--ledger", action="store_true", help="add the run to docs/ledger.jsonl")
     return parser
 
 
@@ -83,11 +81,8 @@ def main() -> int:
     if isinstance(run, Soak):
         _say("\n".join(map(str, run.drifts)))
     _print_report(report)
-    figures = report.figures()
     if arguments.json:
-        arguments.json.write_text(json.dumps({**figures, "found": report.problems}))
-    if arguments.ledger:
-        ledger.append(f"scripts/chaos.py {' '.join(sys.argv[1:])}", figures)
+        arguments.json.write_text(json.dumps({**report.figures(), "found": report.problems}))
     if arguments.control:
         lost = contradictions(report.problems)
         _say(f"control: {len(lost)} contradictions found: {'as expected' if lost else 'FAILED'}")

@@ -75,7 +75,7 @@ class ChaosReport:
         return {n for s in effective for n in (*NEMESES[s.fault.kind].scenarios, *s.scenarios)}
 
     def figures(self) -> dict[str, object]:
-        """Return the figures that the ledger records."""
+        """Return the figures that ``--json`` writes."""
         gaps = self.gaps_s.get("kill-leader", [])
         return {
             "seed": self.seed,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import re
 
 import pytest
 
@@ -51,9 +50,3 @@ def test_named_tests_exist_once_and_cover_the_required_layers(mutant):
     number = int(mutant.name[1:])
     (required,) = [groups for numbers, groups in _REQUIRED_LAYERS.items() if number in numbers]
     assert [group for group in required if group.isdisjoint(mutant.layers)] == []
-
-
-def test_the_documentation_lists_every_mutant():
-    page = (ROOT / "docs" / "mutants.md").read_text(encoding="utf-8")
-    rows = re.findall(r"^\| (M\d+) \| (.+) \| (.+) \|$", page, re.MULTILINE)
-    assert rows == [(mutant.name, mutant.bug, " ".join(mutant.promises)) for mutant in MUTANTS]
