@@ -1,4 +1,4 @@
-"""The tests and commands that the documentation names exist."""
+"""The files, tests and scripts that the documentation names exist."""
 
 from __future__ import annotations
 
@@ -11,35 +11,43 @@ from pathlib import Path
 from tests.support.mutants.definitions import MUTANTS
 
 ROOT = Path(__file__).parents[3]
-_FOLDERS = ("", "tests", "tests/integration")
+PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]
+SOURCES = [file for top in ("sos", "tests", "scripts") for file in (ROOT / top).rglob("*.py")]
 
 
-def test_every_test_that_the_documents_name_exists() -> None:
-    """A file is named by path or by name, and a test must be in a file of the same table row."""
-    missing = []
-    for line in (ROOT / "docs" / "testing.md").read_text().splitlines():
-        names = re.findall(r"`(?:python3 )?(\w+/[\w/]+\.py|test_\w+\.py)\b", line)
-        files = [file for name in names if (file := _find(name)) is not None]
-        missing += [name for name in names if _find(name) is None]
-        text = "".join(file.read_text() for file in files)
-        missing += [
-            name for name in re.findall(r"`(test_\w+)`", line) if f"def {name}(" not in text
-        ]
+def test_every_file_that_a_page_names_exists() -> None:
+    """A module may be named by the end of its path. Other paths start at the repository's root."""
+    paths = [file.as_posix() for file in SOURCES]
+    missing = [
+        (page, name)
+        for page, name in _matches(r"`((?:[\w/]+/|test_)\w+\.py)\b")
+        if not any(path.endswith(f"/{name}") for path in paths)
+    ]
+    missing += [
+        (page, name)
+        for page, name in _matches(r"[` ]((?:sos|tests|scripts|docs)/[\w/.-]*[\w/])(?=[`\s:])")
+        if not (ROOT / name).exists()
+    ]
 
     assert missing == []
 
 
-def test_every_promise_has_tests() -> None:
-    """Each test in the table of consistency.md exists and names its promise, as each mutant
-    does.
-    """
-    text = (ROOT / "docs" / "consistency.md").read_text()
-    promises, checks = text.split("\n## What checks them\n")
-    rows = re.findall(r"^\| (.+?) \| (P\d+|-) \| (.+) \| (.+) \|$", checks, re.MULTILINE)
+def test_every_test_that_a_page_names_exists() -> None:
+    text = "".join(file.read_text() for file in SOURCES if file.name.startswith("test_"))
+    defined = set(re.findall(r"def (test_\w+)\(", text))
+    named = _matches(r'(?:[`"]|::)(test_\w+)[`"\[]')
 
-    assert {f"P{number}" for number in range(1, 23)} == {row[1] for row in rows} - {"-"}
-    assert set(re.findall(r"^\| (\w+) \| [A-Z]", promises, re.MULTILINE)) <= {r[0] for r in rows}
-    for _, number, tests, bugs in rows:
+    assert named
+    assert [(page, name) for page, name in named if name not in defined] == []
+
+
+def test_every_promise_has_tests() -> None:
+    """Each test in the table of promises names its promise, and the table lists its mutants."""
+    text = (ROOT / "docs" / "contributing" / "promises.md").read_text()
+    rows = re.findall(r"^\| (P\d+|-) \| .+? \| (.+) \| (.+) \|$", text, re.MULTILINE)
+
+    assert {f"P{number}" for number in range(1, 23)} == {row[0] for row in rows} - {"-"}
+    for number, tests, bugs in rows:
         named = re.findall(r"`([\w/.]+)::(\w+)`", tests)
         assert named
         for file, name in named:
@@ -53,13 +61,21 @@ def test_every_promise_has_tests() -> None:
 def test_documented_scripts_run_with_a_bare_python() -> None:
     """Each documented script starts with a bare Python, and installs its own packages."""
     bare = Path(sys.base_prefix) / "bin" / "python3"
-    text = "".join(file.read_text() for file in [ROOT / "README.md", *ROOT.glob("docs/*.md")])
-    scripts = sorted(set(re.findall(r"python3 (scripts/\w+\.py)", text)))
+    scripts = sorted({script for _, script in _matches(r"python3 (scripts/\w+\.py)")})
 
     assert "scripts/simulate.py" in scripts
     for script in scripts:
         done = subprocess.run([bare, ROOT / script, "--help"], capture_output=True, text=True)
         assert (done.returncode, done.stderr) == (0, ""), script
+
+
+def _matches(pattern: str) -> list[tuple[str, str]]:
+    """Each match of ``pattern`` in the documentation, with the path of its page."""
+    return [
+        (str(page.relative_to(ROOT)), match)
+        for page in PAGES
+        for match in re.findall(pattern, page.read_text())
+    ]
 
 
 def _promises_of(file: str, name: str) -> set[int]:
@@ -68,9 +84,3 @@ def _promises_of(file: str, name: str) -> set[int]:
     (test,) = (n for n in tree.body if isinstance(n, ast.FunctionDef) and n.name == name)
     ranges = re.findall(r"\bP(\d+)(?:-P(\d+))?\b", ast.get_docstring(test) or "")
     return {n for first, last in ranges for n in range(int(first), int(last or first) + 1)}
-
-
-def _find(name: str) -> Path | None:
-    places = [ROOT / folder / name for folder in _FOLDERS]
-    beside = sorted(ROOT.glob(f"tests/**/{name}")) if "/" not in name else []
-    return next((place for place in [*places, *beside] if place.exists()), None)
