@@ -1,4 +1,4 @@
-# An image of one node. Build it from the root of the repository:
+# The container image for an SOS node. Build it from the root of the repository:
 #   docker build -f docs/deploy/Dockerfile -t sos .
 #   docker run --detach --name sos -p 127.0.0.1:9000:9000 -v sos:/var/lib/sos sos
 #   docker exec sos cat /var/lib/sos/root-keys

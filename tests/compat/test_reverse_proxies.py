@@ -1,4 +1,4 @@
-"""Real nginx and HAProxy, with the configurations of `docs/reverse-proxy.md`.
+"""Real nginx and HAProxy, with the configurations of `docs/operating/tls-and-proxies.md`.
 
 Clients connect from other loopback addresses than the proxy, which is 127.0.0.1.
 """
@@ -26,7 +26,7 @@ from sos.s3.settings import S3Settings
 from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, Endpoint, serve
 from tests.support.s3.tls import make_certificate
 
-PAGE = Path(__file__).parents[2] / "docs" / "reverse-proxy.md"
+PAGE = Path(__file__).parents[2] / "docs" / "operating" / "tls-and-proxies.md"
 # `scripts/check.py` puts the programs beside the interpreter.
 SEARCHED = os.pathsep.join([*os.get_exec_path(), "/usr/sbin", str(Path(sys.executable).parent)])
 INSIDE, OUTSIDE = "127.0.0.8", "127.0.0.9"
