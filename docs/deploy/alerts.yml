@@ -1,4 +1,4 @@
-# Prometheus alert rules for SOS. Each rule names the operator's next step, as `sos doctor` does.
+# Prometheus alert rules for SOS. Each rule names the operator's next step and its runbook.
 # tests/integration/test_monitoring.py checks that a real node exports every metric used here.
 # If one Prometheus scrapes several clusters, give their targets a `cluster` label.
 groups:
@@ -12,6 +12,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not respond on its admin port"
           action: "Restart the node with its data directory. Run sos doctor before any other step."
+          runbook: docs/operating/runbooks.md#node-is-down
       - alert: SosNoLeader
         # The series is absent if all nodes are waiting with corrupt or empty data directories.
         expr: >
@@ -22,6 +23,7 @@ groups:
         annotations:
           summary: "The cluster has no leader: all reads and writes fail"
           action: "Restore a majority of the nodes, with network and free disk space. Never wipe a data directory."
+          runbook: docs/operating/runbooks.md#no-leader
       - alert: SosMemberUnreachable
         expr: min by (cluster, member) (sos_member_reachable) == 0
         for: 1m
@@ -29,6 +31,7 @@ groups:
         annotations:
           summary: "{{ $labels.member }} is unreachable: a three-node cluster cannot survive another failure"
           action: "Start the node. If the machine is permanently lost, run sos member replace."
+          runbook: docs/operating/runbooks.md#member-is-unreachable
       - alert: SosMemberNotInSync
         expr: min by (cluster, member) (sos_member_in_sync) == 0
         for: 15m
@@ -36,6 +39,7 @@ groups:
         annotations:
           summary: "{{ $labels.member }} has been out of sync for 15 minutes: it lacks acknowledged writes or is being decommissioned"
           action: "sos status shows the missing replicas. Look for resync.blob.failed in the logs of the leader and that node."
+          runbook: docs/operating/runbooks.md#member-is-not-in-sync
       # Use each node's own report, because full disks can leave the cluster without a leader.
       - alert: SosDiskLow
         expr: sos_disk_low == 1
@@ -44,19 +48,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is below its disk reserve: new writes are refused"
           action: "Delete objects (or versions, in a versioned bucket) or enlarge the disk. Writes resume automatically."
+          runbook: docs/operating/runbooks.md#disk-is-low
       - alert: SosDiskFull
         expr: sos_disk_full == 1
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} has a full disk and cannot append log entries"
-          action: "Free space on that file system. See docs/operations.md, Disks."
+          action: "Free space on that file system."
+          runbook: docs/operating/runbooks.md#disk-is-full
       - alert: SosDiskSlow
         expr: histogram_quantile(0.5, sum by (cluster, le, instance) (rate(sos_journal_sync_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "Half of the syncs of {{ $labels.instance }} take over 0.1 s: this delays the node's clients"
-          action: "Find out what else uses that disk, or replace it. See docs/operations.md, Disks."
+          action: "Find out what else uses that disk, or replace it."
+          runbook: docs/operating/runbooks.md#disk-is-slow
       - alert: SosDiskFillsUp
         expr: predict_linear(sos_disk_free_bytes{process="core"}[6h], 3 * 86400) < 0
         for: 1h
@@ -64,18 +71,21 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within three days at this rate"
           action: "Plan to add disk capacity."
+          runbook: docs/operating/runbooks.md#disk-is-filling-up
       - alert: SosDamagedBlobs
         expr: max by (cluster) (sos_damaged_blobs{process="core"}) > 0
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} blobs are corrupt on all members: reads of their objects return 500"
-          action: "sos scrub lists them. See docs/operations.md, Damage."
+          action: "Run sos scrub with the root secret key to list the objects, then restore or delete them."
+          runbook: docs/operating/runbooks.md#blobs-are-damaged
       - alert: SosReplicasRot
         expr: sum by (cluster, instance) (increase(sos_replicas_lost_total[1d])) > 3
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} repeatedly finds corrupt or missing local replicas"
-          action: "SOS repairs the replicas, but the disk may be failing: check dmesg and SMART. See docs/operations.md, Damage."
+          action: "SOS repairs the replicas, but the disk may be failing: check dmesg and SMART."
+          runbook: docs/operating/runbooks.md#replicas-keep-failing
       - alert: SosUnreachableBlobs
         # Blobs that are corrupt on all members also count as unreachable, so they are subtracted.
         # sos_damaged_blobs has no sample until a gateway has checked.
@@ -89,6 +99,7 @@ groups:
         annotations:
           summary: "{{ $value }} blobs have no replica on a reachable member: their objects cannot be read"
           action: "Start the unreachable members with their data directories, never with empty ones. Run sos doctor."
+          runbook: docs/operating/runbooks.md#blobs-are-unreachable
       - alert: SosWarnings
         # Examples: diverged catalogs, a file deleted under a running node, unreadable replicas, or
         # quarantined data.
@@ -98,18 +109,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a warning that needs an operator, such as quarantined data to delete"
           action: "Run sos doctor on that node for the next step."
+          runbook: docs/operating/runbooks.md#other-warnings
       - alert: SosGatewaysDie
         expr: increase(sos_gateways_lost_total[1h]) > 2
         labels: {severity: ticket}
         annotations:
           summary: "Gateways of {{ $labels.instance }} exit repeatedly, which fails their requests"
           action: "The node's log gives the cause. If the gateways were killed, check dmesg and give the node more memory."
+          runbook: docs/operating/runbooks.md#gateways-exit
       - alert: SosElections
         expr: delta(max by (cluster) (sos_raft_term{process="core"})[10m:15s]) > 5
         labels: {severity: ticket}
         annotations:
           summary: "More than five elections in ten minutes"
           action: "A node or its network stalls: compare sos_barrier_seconds and the disks of the nodes."
+          runbook: docs/operating/runbooks.md#frequent-elections
       - alert: SosRequestErrors
         # 501 answers a request for a feature that SOS does not have; the cluster is healthy.
         expr: >
@@ -120,6 +134,7 @@ groups:
         annotations:
           summary: "More than 1 % of the requests fail"
           action: "Run sos doctor. The message of a 503 names the node that rejected the request and the cause."
+          runbook: docs/operating/runbooks.md#requests-fail
       - alert: SosSlowRequests
         expr: >
           histogram_quantile(0.99, sum by (cluster, le) (rate(sos_s3_request_seconds_bucket{operation=~"GetObject|HeadObject|PutObject"}[5m]))) > 1
@@ -128,3 +143,4 @@ groups:
         annotations:
           summary: "p99 of object requests is over one second (large objects count too)"
           action: "If sos_barrier_seconds is high too, check the network and the leader. Otherwise, check the disks."
+          runbook: docs/operating/runbooks.md#requests-are-slow

@@ -24,11 +24,13 @@ OTHER_REPLICAS_ADVICE: Final = (
 # For a node that holds acknowledged writes which a majority has lost.
 KEEP_ADVICE: Final = (
     "keep this directory, it may have the only copy of acknowledged writes. What to do: "
-    'docs/operations.md, "Disks that were put back"'
+    "docs/operating/recovery.md#rolled-back-disks"
 )
 
 # `sos doctor` recognizes the stalled-leader warning by this text, also from older nodes.
 STALLED_LEADER_TEXT: Final = "takes writes, and has completed none"
+# `sos doctor` selects the runbook for the damaged-blobs warning by this text.
+DAMAGED_BLOBS_TEXT: Final = "blobs are damaged or missing on all members"
 
 
 def without_advice(why: str) -> str:

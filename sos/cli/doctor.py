@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Final
 
@@ -15,9 +15,10 @@ from rich.console import Console
 from sos import __version__
 from sos.admin.authentication import ROOT_REVOKED_WORDS
 from sos.admin.client import AdminUnreachable, WaitingForDiskSpace
-from sos.base.advice import STALLED_LEADER_TEXT
+from sos.base.advice import DAMAGED_BLOBS_TEXT, STALLED_LEADER_TEXT
 from sos.base.limits import DISK_RESERVE_BYTES
 from sos.cli.options import admin_option
+from sos.cli.runbooks import Runbook
 from sos.cli.status import fetch
 from sos.cluster.health.status_types import (
     ClusterStatus,
@@ -69,11 +70,21 @@ class Severity(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finding:
-    """One problem (``what``) and the recommended action (``do``)."""
+    """One problem (``what``), the recommended action (``do``), and the runbook for it."""
 
     severity: Severity
     what: str
     do: str
+    runbook: Runbook
+
+    def as_json(self) -> dict[str, str]:
+        """Return the object that `sos doctor --json` prints."""
+        return {
+            "severity": self.severity.value,
+            "what": self.what,
+            "do": self.do,
+            "runbook": self.runbook.location,
+        }
 
 
 @click.command(short_help="Say what is wrong, and what to do about it.")
@@ -89,16 +100,19 @@ def doctor(admin: Address, as_json: bool) -> None:
             "the node then starts by itself, and nothing is lost; give --admin HOST:PORT of "
             "another node to see the rest of the cluster"
         )
-        findings = [Finding(severity=Severity.BROKEN, what=str(error), do=do)]
+        findings = [
+            Finding(severity=Severity.BROKEN, runbook=Runbook.DISK_FULL, what=str(error), do=do)
+        ]
     except AdminUnreachable as error:
         do = (
             "is the node running there? Look at its log; give --admin HOST:PORT of another node "
             "to see the rest of the cluster"
         )
-        findings = [Finding(severity=Severity.BROKEN, what=str(error), do=do)]
+        findings = [
+            Finding(severity=Severity.BROKEN, runbook=Runbook.NODE_DOWN, what=str(error), do=do)
+        ]
     if as_json:
-        rows = [asdict(finding) | {"severity": finding.severity.value} for finding in findings]
-        click.echo(json.dumps(rows, indent=2))
+        click.echo(json.dumps([finding.as_json() for finding in findings], indent=2))
     else:
         _show(findings)
     if any(finding.severity is not Severity.NOTE for finding in findings):
@@ -112,6 +126,7 @@ def _show(findings: list[Finding]) -> None:
     for finding in findings:
         console.print(f"{finding.severity.value}: {finding.what}", markup=False, soft_wrap=True)
         console.print(f"    {finding.do}", markup=False, soft_wrap=True)
+        console.print(f"    runbook: {finding.runbook.location}", markup=False, soft_wrap=True)
 
 
 def diagnose(document: dict[str, Any]) -> list[Finding]:
@@ -123,7 +138,7 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
     if removed:  # A removed node is about to exit, and its view of the others is outdated.
         rejoin = "if the node is to come back, run the command in the warning when it has ended"
         do = _SPLIT_CLUSTER_ADVICE if status.ready else rejoin
-        return [Finding(severity=Severity.BROKEN, what=removed[0], do=do)]
+        return [Finding(severity=Severity.BROKEN, runbook=Runbook.REMOVED, what=removed[0], do=do)]
     if isinstance(status, UnformedStatus):
         return [_unformed(status), *_check_versions(status)]
     findings = [
@@ -150,6 +165,7 @@ def _not_a_member(status: ClusterStatus) -> Finding:
     name = _own_name(status)
     return Finding(
         severity=Severity.AT_RISK,
+        runbook=Runbook.NOT_A_MEMBER,
         what=f"{name} is not a member yet: it waits to be admitted, and does not know the state "
         "of the cluster",
         do=f"ask a member (`sos doctor --admin HOST:PORT`); if {name} is not admitted "
@@ -161,9 +177,15 @@ def _unformed(status: UnformedStatus) -> Finding:
     waiting = "; ".join(status.waiting) or "no reason is known yet"
     if status.is_damaged:
         what = f"{_own_name(status)}: {waiting}"
-        return Finding(severity=Severity.BROKEN, what=what, do=_DAMAGED_NODE_ADVICE)
+        return Finding(
+            severity=Severity.BROKEN,
+            runbook=Runbook.DAMAGED_DIRECTORY,
+            what=what,
+            do=_DAMAGED_NODE_ADVICE,
+        )
     return Finding(
         severity=Severity.BROKEN,
+        runbook=Runbook.NOT_FORMED,
         what=f"the cluster is not formed: {waiting}",
         do="start the nodes named above; all nodes of a seed list need the same list and the "
         "same cluster key",
@@ -178,12 +200,14 @@ def _check_availability(status: ClusterStatus) -> Iterator[Finding]:
     if status.quorum_impossible:
         yield Finding(
             severity=Severity.BROKEN,
+            runbook=Runbook.NO_LEADER,
             what=f"no majority is possible without: {', '.join(status.quorum_impossible)}",
             do=_lost_quorum_advice(status.quorum_impossible, status),
         )
     elif status.leader is None:
         yield Finding(
             severity=Severity.BROKEN,
+            runbook=Runbook.NO_LEADER,
             what="there is no leader",
             do=f"{make_room}an election takes about a second; if this lasts, the nodes cannot "
             "reach each other's node ports: look at their logs for transport.dial.failed",
@@ -191,6 +215,7 @@ def _check_availability(status: ClusterStatus) -> Iterator[Finding]:
     elif not status.ready:
         yield Finding(
             severity=Severity.BROKEN,
+            runbook=Runbook.NOT_READY,
             what=f"{status.node} does not serve requests, although the cluster has a leader",
             do=f"{make_room}it is starting, catching up, or its gateway died: look at its log; "
             "clients can use another node",
@@ -244,15 +269,18 @@ def _check_warnings(status: ClusterStatus) -> Iterator[Finding]:
 def _finding_for_warning(warning: str) -> Finding:
     if ROOT_REVOKED_WORDS in warning:
         do = "run `sos key rotate-root --data DIR` on a node, or give it the cluster key"
-        return Finding(severity=Severity.AT_RISK, what=warning, do=do)
+        return Finding(
+            severity=Severity.AT_RISK, runbook=Runbook.ROOT_KEY_REVOKED, what=warning, do=do
+        )
     if KEPT_WORDS in warning:
         do = "delete it when nobody needs it any more"
-        return Finding(severity=Severity.NOTE, what=warning, do=do)
+        return Finding(severity=Severity.NOTE, runbook=Runbook.QUARANTINE, what=warning, do=do)
     if STALLED_LEADER_TEXT in warning:
         do = "unless another finding names a cause, restart that node and report it with its log"
-        return Finding(severity=Severity.BROKEN, what=warning, do=do)
+        return Finding(severity=Severity.BROKEN, runbook=Runbook.WRITES_STALL, what=warning, do=do)
     do = "correct what the warning names; if it describes work in progress, wait"
-    return Finding(severity=Severity.AT_RISK, what=warning, do=do)
+    runbook = Runbook.DAMAGED_BLOBS if DAMAGED_BLOBS_TEXT in warning else Runbook.OTHER_WARNINGS
+    return Finding(severity=Severity.AT_RISK, runbook=runbook, what=warning, do=do)
 
 
 def _is_covered_by_member_finding(warning: str, status: ClusterStatus) -> bool:
@@ -278,12 +306,14 @@ def _check_members(status: ClusterStatus) -> Iterator[Finding]:
             state = "runs without its data" if _directory_state(row, status) else "is not reachable"
             yield Finding(
                 severity=Severity.AT_RISK,
+                runbook=Runbook.MEMBER_UNREACHABLE,
                 what=f"{row.name} at {row.address} {state} ({margin})",
                 do=_unreachable_advice(row, status),
             )
         elif row.leaving and status.ready and _is_needed_for_blobs(row, rows):
             yield Finding(
                 severity=Severity.BROKEN,
+                runbook=Runbook.LEAVING,
                 what=f"{row.name} is leaving, and too few of the others accept blobs: new objects "
                 "above 16 KiB get 503",
                 do="repair the others, or cancel the removal and repeat it later: "
@@ -292,6 +322,7 @@ def _check_members(status: ClusterStatus) -> Iterator[Finding]:
         elif row.leaving:
             yield Finding(
                 severity=Severity.AT_RISK,
+                runbook=Runbook.LEAVING,
                 what=f"{row.name} is leaving",
                 do=f"`sos member remove {row.name}` shows what the removal waits for; stop no "
                 "node meanwhile",
@@ -299,6 +330,7 @@ def _check_members(status: ClusterStatus) -> Iterator[Finding]:
         elif not row.in_sync and status.leader is not None:  # Only a leader knows who is in sync.
             yield Finding(
                 severity=Severity.AT_RISK,
+                runbook=Runbook.NOT_IN_SYNC,
                 what=f"{row.name} is not in sync: {_describe_lag(row)}",
                 do=f"{_out_of_sync_advice(row)}; stop no other node meanwhile",
             )
@@ -317,12 +349,14 @@ def _check_cluster_size(status: ClusterStatus) -> Iterator[Finding]:
     if voters == len(rows) == 2 and all(row.reachable for row in rows):
         yield Finding(
             severity=Severity.AT_RISK,
+            runbook=Runbook.TOO_FEW_MEMBERS,
             what="there are two members: if either fails, all reads and writes stop",
             do=f"{restart if absent else ''}add a third one: `sos member add NAME=HOST:PORT`",
         )
     elif absent:
         yield Finding(
             severity=Severity.NOTE,
+            runbook=Runbook.TOO_FEW_MEMBERS,
             what=f"{absent} is in no list, and there are {voters} members",
             do=f"{restart}add another one: `sos member add NAME=HOST:PORT`",
         )
@@ -365,8 +399,8 @@ def _unreachable_advice(row: MemberStatus, status: ClusterStatus) -> str:
     if state is not None:
         return f"it runs, and waits for a majority of the others, because its directory is {state}"
     start = (
-        "if it exited by itself, the last `error` in its log says why, and docs/operations.md says "
-        "what to do for its exit code; otherwise start it again with its data directory"
+        "if it exited by itself, the last `error` in its log says why, and the runbook says what "
+        "to do for its exit code; otherwise start it again with its data directory"
     )
     if status.quorum_impossible:
         return f"{start}, never with an empty one: no majority is left to rebuild it"
@@ -424,6 +458,7 @@ def _check_disk_health(row: MemberStatus) -> Iterator[Finding]:
     if row.disk_old:
         yield Finding(
             severity=Severity.AT_RISK,
+            runbook=Runbook.DISK_ROLLED_BACK,
             what=f"{row.name} runs on an older state of its disk, and a member that detected "
             "this rejects its connections",
             do="it rebuilds as an empty member automatically once the others have a quorum "
@@ -432,6 +467,7 @@ def _check_disk_health(row: MemberStatus) -> Iterator[Finding]:
     if row.sync_ms is not None and row.sync_ms >= _SLOW_SYNC_MS:
         yield Finding(
             severity=Severity.AT_RISK,
+            runbook=Runbook.DISK_SLOW,
             what=f"{row.name} has a slow disk: {row.sync_ms:.0f} ms a sync, which delays its own "
             "clients",
             do="find out what else uses that disk, or replace it; send clients to other nodes "
@@ -444,31 +480,34 @@ def _check_disk_space(row: MemberStatus, status: ClusterStatus) -> Iterator[Find
     if not row.voter and row.is_short_of_space:
         yield Finding(
             severity=Severity.AT_RISK,
+            runbook=Runbook.DISK_LOW,
             what=f"{row.name} is not a member yet, and its disk is nearly full",
             do="free space on that file system, or enlarge it. If its own files from before a "
-            "`sos recover` use the space, deleting objects does not help: docs/operations.md, "
-            '"A lost majority", says when it may be emptied',
+            "`sos recover` use the space, deleting objects does not help: "
+            "docs/operating/recovery.md#lost-majority says when it may be emptied",
         )
     elif row.disk_full:
         yield Finding(
             severity=Severity.BROKEN,
+            runbook=Runbook.DISK_FULL,
             what=f"{row.name} has no room left: it accepts no log entries until there is space",
             do="free space on that file system by hand, or enlarge it; the node then continues by "
-            "itself. Deletes do not reach it. If all files there are its own, see "
-            'docs/operations.md, "Disks"',
+            "itself. Deletes do not reach it. If all files there are its own, see the runbook",
         )
     elif row.disk_low:
         yield Finding(
             severity=Severity.BROKEN,
+            runbook=Runbook.DISK_LOW,
             what=f"{row.name} is below its disk reserve: it refuses new writes, and so does every "
             "node unless a majority has room; deletes and reads go on",
             do="delete objects or enlarge the disk; writes resume automatically (while many "
             "objects up to 16 KiB remain, deleting some of them frees space only for objects of "
-            'that size: docs/operations.md, "Disks")',
+            "that size)",
         )
     elif own_disk is not None and own_disk.free_bytes < _FREE_SHARE_MIN * own_disk.total_bytes:
         yield Finding(
             severity=Severity.NOTE,
+            runbook=Runbook.DISK_FILLING,
             what=f"{row.name} has {own_disk.free_bytes / 1e9:.1f} GB free of "
             f"{own_disk.total_bytes / 1e9:.1f} GB",
             do="plan for more room before the reserve is reached",
@@ -485,12 +524,14 @@ def _check_replicas(status: ClusterStatus) -> Iterator[Finding]:
     if lost and not status.damaged_blobs:  # The leader has counted them before this node's scrub.
         yield Finding(
             severity=Severity.AT_RISK,
+            runbook=Runbook.DAMAGED_BLOBS,
             what=f"{lost} blobs have no good copy on any member, by the leader's last count",
             do="ask again in a few seconds; `sos scrub` lists them",
         )
     if on_absent_members := unreachable - lost:
         yield Finding(
             severity=Severity.BROKEN,
+            runbook=Runbook.UNREACHABLE_BLOBS,
             what=f"{on_absent_members} blobs have no reachable copy: their objects answer 503",
             do="start the nodes that hold them",
         )
@@ -499,6 +540,7 @@ def _check_replicas(status: ClusterStatus) -> Iterator[Finding]:
         first = f"make room on {', '.join(full)}, then wait" if full else "wait"
         yield Finding(
             severity=Severity.AT_RISK,
+            runbook=Runbook.NOT_IN_SYNC,
             what=f"{at_risk} blobs have fewer copies than a write quorum",
             do=f"{first} for the resync; stop no node meanwhile",
         )
@@ -516,12 +558,14 @@ def _pending_checks(status: ClusterStatus) -> Iterator[Finding]:
     if untested:
         yield Finding(
             severity=Severity.AT_RISK,
+            runbook=Runbook.CHECKS_PENDING,
             what=f"it is not known yet whether {'; '.join(untested)}",
             do="ask again in a few seconds",
         )
     if status.unreachable_blobs is None and all(row.blobs_owed for row in status.members):
         yield Finding(
             severity=Severity.AT_RISK,
+            runbook=Runbook.CHECKS_PENDING,
             what="every member lacks some blobs, and it is not counted yet whether any has no "
             "good copy at all",
             do="ask again in a few seconds",
@@ -540,12 +584,14 @@ def _check_versions(status: ClusterStatus | UnformedStatus) -> Iterator[Finding]
     if listed := _list_if_different(versions):
         yield Finding(
             severity=Severity.NOTE,
+            runbook=Runbook.MEMBERS_DIFFER,
             what=f"the members run different versions: {listed}",
             do="finish the rolling upgrade: one node at a time, waiting for in_sync",
         )
     if _version_key(status.version) > _version_key(__version__):
         yield Finding(
             severity=Severity.NOTE,
+            runbook=Runbook.MEMBERS_DIFFER,
             what=f"this command is version {__version__}, but the node runs {status.version}",
             do="use the node's version of the command",
         )
@@ -564,6 +610,7 @@ def _check_settings(status: ClusterStatus) -> Iterator[Finding]:
         if listed := _list_if_different(texts):
             yield Finding(
                 severity=Severity.NOTE,
+                runbook=Runbook.MEMBERS_DIFFER,
                 what=f"the members differ in {flag}: {listed}",
                 do="restart all with the same value, one node at a time; until then, nodes answer "
                 "the same request differently",

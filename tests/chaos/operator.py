@@ -2,7 +2,7 @@
 
 At most one member at a time is without its data, which is what SOS promises to survive
 (docs/internals/membership.md). Every step waits until all members are in sync, as
-docs/operations.md instructs operators to do.
+docs/operating/membership.md instructs operators to do.
 """
 
 from __future__ import annotations

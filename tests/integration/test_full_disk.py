@@ -39,7 +39,7 @@ from tests.support.faults.capabilities import needs
 
 pytestmark = needs("tmpfs")
 _DISK_BYTES = 96 * MIB
-_RESUME_S = 5.0  # Writes resume within this time (docs/operations.md, "Disks").
+_RESUME_S = 5.0  # Writes resume within this time (docs/operating/runbooks.md#disk-is-low).
 _SLACK_S = 5.0  # Up to eight test runs may share two cores.
 _ENVIRONMENT = {
     "SOS_TEST_UNLINK_DELAY_S": "0.2",

@@ -18,6 +18,7 @@ from tests.support.cluster.nodes import REPOSITORY, Cluster, TestNode
 from tests.support.cluster.objects import get, make_bucket, put_ok
 
 DEPLOY = REPOSITORY / "docs" / "deploy"
+RUNBOOKS = REPOSITORY / "docs" / "operating" / "runbooks.md"
 _NAME = re.compile(r"\bsos_[a-z0-9_]*[a-z0-9]\b(?!_\*)")
 
 
@@ -37,9 +38,8 @@ def _exported(node: TestNode) -> set[str]:
 
 
 @pytest.mark.parametrize(
-    "path", [DEPLOY / "alerts.yml", DEPLOY / "grafana.json", REPOSITORY / "docs" / "operations.md"],
-    ids=lambda path: path.name,
-)  # fmt: skip
+    "path", [DEPLOY / "alerts.yml", DEPLOY / "grafana.json", RUNBOOKS], ids=lambda path: path.name
+)
 def test_every_metric_that_the_documents_name_is_exported(cluster: Cluster, path: Path) -> None:
     """An alert on a metric that no node exports never fires."""
     exported = _exported(cluster.leader())
@@ -131,10 +131,12 @@ def test_doctor_reports_a_healthy_cluster_and_then_a_dead_node(cluster: Cluster)
     assert finding["severity"] == "at risk"
     assert "no further node may fail" in finding["what"]
     assert "start it again" in finding["do"]
+    assert finding["runbook"] == "docs/operating/runbooks.md#member-is-unreachable"
 
     unreachable = _sos("doctor", "--admin", f"127.0.0.1:{victim.admin_port}")
     assert unreachable.returncode == 1
     assert "no answer from the admin listener" in unreachable.stdout
+    assert "    runbook: docs/operating/runbooks.md#node-is-down\n" in unreachable.stdout
 
     cluster.start_node(victim)
     cluster.wait_in_sync()

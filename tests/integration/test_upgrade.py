@@ -95,7 +95,7 @@ class Load:
 
 
 class Rolling:
-    """Replaces nodes one at a time, following the procedure in docs/operations.md."""
+    """Replaces nodes one at a time, following the procedure in docs/operating/upgrades.md."""
 
     def __init__(self, cluster: Cluster, load: Load) -> None:
         self._cluster = cluster

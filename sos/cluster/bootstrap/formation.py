@@ -405,8 +405,8 @@ class FormationDriver:
         if self._was_member():
             return (
                 "this node came back as an empty member of its cluster: it is waiting for a "
-                "member that still has its data directory (if none does, see docs/operations.md, "
-                "Damage)",
+                "member that still has its data directory (if none does, see "
+                "docs/operating/recovery.md#damaged-data-directory)",
             )
         if self._founder.only_joins:
             return self._join_obstacles()

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from sos import __version__
-from sos.base.advice import OTHER_REPLICAS_ADVICE
+from sos.base.advice import DAMAGED_BLOBS_TEXT, OTHER_REPLICAS_ADVICE
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.member_status import member_rows, member_views, waiting_nodes
 from sos.cluster.health.stalls import leader_warnings
@@ -195,7 +195,7 @@ def _damaged_blob_warnings(damaged_blobs: int | None) -> list[str]:
     if not damaged_blobs:
         return []
     return [
-        f"{damaged_blobs} blobs are damaged or missing on all members, and their objects cannot "
+        f"{damaged_blobs} {DAMAGED_BLOBS_TEXT}, and their objects cannot "
         f"be read: `sos scrub` lists them; {OTHER_REPLICAS_ADVICE}; otherwise write those objects "
         "again from your copy"
     ]

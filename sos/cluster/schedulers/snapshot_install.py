@@ -159,7 +159,7 @@ class SnapshotFetch:
         return [
             "this node needs a copy of the catalog, and got none from "
             f"{failure.source.partition('@')[0]} ({failure.why}): "
-            'if disk space is short, see docs/operations.md, "Disks"'
+            "if disk space is short, see docs/operating/runbooks.md#member-is-not-in-sync"
         ]
 
     def _recent_failure(self) -> _Failure | None:

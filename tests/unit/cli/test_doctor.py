@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from sos.base.advice import DAMAGED_BLOBS_TEXT, STALLED_LEADER_TEXT
 from sos.cli.doctor import Severity, diagnose
 from sos.cluster.recovery.quarantine import KEPT_WORDS
 from sos.raft.transport.handshake import Refusal, RefusalCode
@@ -82,6 +83,20 @@ def test_full_node_without_a_leader_is_advised_to_free_space() -> None:
 
     assert no_leader.do.startswith("first make room on n1")
     assert "n1 has no room left" in full.what
+
+
+@pytest.mark.parametrize(
+    ("warning", "anchor"),
+    [
+        (f"2 {DAMAGED_BLOBS_TEXT}", "blobs-are-damaged"),
+        (f"n1 {STALLED_LEADER_TEXT}", "writes-stall"),
+        ("a warning of a newer release", "other-warnings"),
+    ],
+)
+def test_warning_names_its_runbook(warning, anchor):
+    (finding,) = diagnose(_status(warnings=[warning]))
+
+    assert finding.as_json()["runbook"] == f"docs/operating/runbooks.md#{anchor}"
 
 
 def test_healthy_cluster_has_no_findings() -> None:

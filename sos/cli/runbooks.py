@@ -1,0 +1,42 @@
+"""The runbooks that the findings of `sos doctor` refer to."""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import Final
+
+_PAGE: Final = "docs/operating/runbooks.md"
+
+
+class Runbook(Enum):
+    """A section of the runbook page. The value is the anchor of its heading."""
+
+    NODE_DOWN = "node-is-down"
+    MEMBER_UNREACHABLE = "member-is-unreachable"
+    NO_LEADER = "no-leader"
+    NOT_FORMED = "cluster-is-not-formed"
+    NOT_READY = "node-is-not-ready"
+    WRITES_STALL = "writes-stall"
+    NOT_A_MEMBER = "node-is-not-a-member"
+    REMOVED = "node-was-removed"
+    NOT_IN_SYNC = "member-is-not-in-sync"
+    LEAVING = "member-is-leaving"
+    TOO_FEW_MEMBERS = "too-few-members"
+    DISK_FILLING = "disk-is-filling-up"
+    DISK_LOW = "disk-is-low"
+    DISK_FULL = "disk-is-full"
+    DISK_SLOW = "disk-is-slow"
+    DISK_ROLLED_BACK = "disk-was-rolled-back"
+    DAMAGED_DIRECTORY = "data-directory-is-damaged"
+    QUARANTINE = "data-is-in-quarantine"
+    DAMAGED_BLOBS = "blobs-are-damaged"
+    UNREACHABLE_BLOBS = "blobs-are-unreachable"
+    ROOT_KEY_REVOKED = "root-key-is-revoked"
+    MEMBERS_DIFFER = "versions-or-settings-differ"
+    CHECKS_PENDING = "checks-are-pending"
+    OTHER_WARNINGS = "other-warnings"
+
+    @property
+    def location(self) -> str:
+        """The path of the page in the source tree, with the anchor."""
+        return f"{_PAGE}#{self.value}"
