@@ -1,0 +1,81 @@
+# Build with `.venv/bin/mkdocs build --strict`, or preview with `.venv/bin/mkdocs serve`.
+site_name: SOS
+site_description: A self-hosted S3 whose compare-and-swap you can trust
+docs_dir: docs
+site_dir: build/site
+
+theme:
+  name: material
+  font: false # Use the reader's system fonts instead of downloading any.
+  features:
+    - content.code.copy
+    - navigation.footer
+    - navigation.sections
+
+markdown_extensions:
+  - toc:
+      permalink: true
+  - pymdownx.highlight
+  - pymdownx.superfences:
+      custom_fences:
+        - name: mermaid
+          class: mermaid
+          format: !!python/name:pymdownx.superfences.fence_code_format
+
+# --strict turns each of these warnings into a failure.
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+# decisions/index.md links to each record.
+not_in_nav: |
+  /decisions/*.md
+
+nav:
+  - Home: index.md
+  - Guides:
+      - Quick start: guides/quick-start.md
+      - Clients: guides/clients.md
+      - Coming from MinIO: guides/minio.md
+      - Conditional writes and retries: guides/conditional-writes.md
+      - Keys and access control: guides/access-control.md
+      - Versioning, lifecycle and locks: guides/versioning.md
+      - Checking a store with sos prove: guides/prove.md
+  - Operating:
+      - Deploying: operating/deploying.md
+      - Sizing: operating/sizing.md
+      - TLS and reverse proxies: operating/tls-and-proxies.md
+      - Monitoring: operating/monitoring.md
+      - Membership: operating/membership.md
+      - Upgrades: operating/upgrades.md
+      - Backup: operating/backup.md
+      - Recovery: operating/recovery.md
+      - Runbooks: operating/runbooks.md
+  - Reference:
+      - Configuration: reference/configuration.md
+      - Command line: reference/command-line.md
+      - Admin API: reference/admin-api.md
+      - Metrics: reference/metrics.md
+      - Exit codes: reference/exit-codes.md
+      - S3 compatibility: reference/s3-compatibility.md
+      - Consistency: reference/consistency.md
+      - Limits: reference/limits.md
+      - Benchmarks: reference/benchmarks.md
+      - Glossary: reference/glossary.md
+  - Internals:
+      - internals/architecture.md
+      - internals/request-paths.md
+      - internals/s3-rules.md
+      - internals/catalog.md
+      - internals/raft.md
+      - internals/blob-lifecycle.md
+      - internals/formation.md
+      - internals/membership.md
+      - internals/recovery.md
+      - internals/formats.md
+      - Decisions: decisions/index.md
+  - Contributing:
+      - contributing/testing.md
+      - contributing/changing.md
