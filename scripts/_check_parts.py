@@ -83,6 +83,14 @@ PARTS = (
         purpose="mypy --strict on the source",
         sample=(_python("-m", "mypy", "--strict", "sos"),),
     ),
+    Part(
+        name="docs",
+        purpose="the manual builds without broken links, and its reference is current",
+        sample=(
+            _python("scripts/reference.py", "--check"),
+            _python("-m", "mkdocs", "build", "--strict"),
+        ),
+    ),
     _layer("unit", "single modules", shards=(2, 0)),
     _layer(
         "sim",

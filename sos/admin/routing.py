@@ -135,6 +135,13 @@ class RouteTable:
 
         return declare
 
+    def declared(self) -> list[tuple[str, str, Route[Any] | PublicRoute]]:
+        """Return the method, path and declaration of every route. Public routes come first."""
+        return [
+            *(("GET", path, route) for path, route in self._public.items()),
+            *((method, path, route) for (method, path), route in self._routes.items()),
+        ]
+
     def public_paths(self, scheduling: Scheduling) -> list[str]:
         return [path for path, route in self._public.items() if route.scheduling is scheduling]
 

@@ -7,17 +7,35 @@ from typing import Final
 
 from sos.base import advice
 
-EXIT_USAGE: Final = 2  # Invalid flags, configuration, seed list or key. Nothing was written.
-# EX_CANTCREAT: a write (not a sync) of the core found the disk full. The supervisor waits for
-# space.
-EXIT_FULL: Final = 73
-EXIT_DISK: Final = 74  # EX_IOERR: an I/O error on the journal, vote or catalog, or in a blob sync.
-EXIT_SHORT: Final = 75  # EX_TEMPFAIL: a required write failed for lack of descriptors or memory.
-EXIT_DAMAGE: Final = 76  # The node's own state failed a check, at start or while running.
-# EX_NOPERM: a committed member list removed this node, so restarting it does not help.
-EXIT_REMOVED: Final = 77
-# EX_SOFTWARE: an invariant is broken. Stopping prevents replicas from diverging.
-EXIT_BUG: Final = 70
+# scripts/reference.py copies the docstring of each exit code to docs/reference/exit-codes.md.
+EXIT_USAGE: Final = 2
+"""A flag, a setting, the seed list or a key is invalid, or a newer release wrote the data. The
+command changed nothing."""
+
+EXIT_BUG: Final = 70  # EX_SOFTWARE
+"""An internal invariant is broken. The node stops so that replicas cannot diverge."""
+
+EXIT_FULL: Final = 73  # EX_CANTCREAT
+"""A write (not a sync) of the core found the disk full. A running node waits for free space and
+restarts itself, so this code appears only if the node was being stopped."""
+
+EXIT_DISK: Final = 74  # EX_IOERR
+"""An I/O error occurred on the journal, the vote file or the catalog, or in the sync of a blob. The
+next start checks the data. After a second error within ten minutes, the node refuses to start for
+ten minutes. A full disk also gives this code at start, or when it makes a catalog commit fail."""
+
+EXIT_SHORT: Final = 75  # EX_TEMPFAIL
+"""The core ran out of file descriptors, threads or memory. The node restarts itself once, and exits
+if that happens again within a minute."""
+
+EXIT_DAMAGE: Final = 76
+"""The node's own state failed a check, at start or while running, and the node could not rebuild
+itself from its peers."""
+
+EXIT_REMOVED: Final = 77  # EX_NOPERM
+"""The node was removed from the cluster, or it has acknowledged writes that the majority lacks. A
+restart does not help."""
+
 # The resource that each errno reports as exhausted.
 SHORTAGE_ERRNOS: Final = {
     errno.EMFILE: "file descriptors",

@@ -19,7 +19,7 @@ def account() -> None:
 @account.command("list")
 @admin_option
 @data_option
-@click.option("--json", "as_json", is_flag=True, help="print a JSON list")
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
 def list_accounts(admin: Address, data: str | None, as_json: bool) -> None:
     """Show every account, with the identifiers that policies and clients use for it."""
     root, *others = list_as_root(admin, data, "accounts", by="number")
@@ -37,7 +37,7 @@ def list_accounts(admin: Address, data: str | None, as_json: bool) -> None:
 @account.command()
 @admin_option
 @data_option
-@click.option("--json", "as_json", is_flag=True, help="print a JSON object")
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 @click.argument("name", type=TRIMMED)
 def create(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """Create the account NAME. An existing account is left unchanged."""

@@ -67,7 +67,8 @@ def sos() -> None:
 def serve(config_file: str | None, **flags: tuple[str, ...]) -> None:
     """Run one node.
 
-    Each flag can also be set as an SOS_* variable or in the TOML file. See docs/configuration.md.
+    Each flag can also be set as an SOS_* variable or in the TOML file. See
+    docs/reference/configuration.md.
     """
     config = load(given_flags(flags), file=config_file)
     from sos.node.supervisor import serve as serve_node

@@ -30,7 +30,7 @@ def data_option(function: Function) -> Function:
         "--data",
         metavar="DIR",
         type=DIRECTORY,
-        help="a node's data directory, to read the root keys from (or set SOS_ROOT_SECRET_KEY)",
+        help="Read the root keys from this data directory instead of SOS_ROOT_SECRET_KEY.",
     )(function)
 
 

@@ -26,7 +26,7 @@ def key() -> None:
 @key.command("list")
 @admin_option
 @data_option
-@click.option("--json", "as_json", is_flag=True, help="print a JSON list")
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
 def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
     """Show every access key, without secrets."""
     rows = list_as_root(admin, data, "keys", by="access_key")
@@ -52,30 +52,30 @@ def _cells(row: JsonObject) -> tuple[str, ...]:
 @key.command()
 @admin_option
 @data_option
-@click.option("--name", default="", help="a label that `sos key list` shows")
+@click.option("--name", default="", help="A label that `sos key list` shows.")
 @click.option(
-    "--account", type=TRIMMED, default="", help="the key's account (default: the root account)"
+    "--account", type=TRIMMED, default="", help="The key's account (default: the root account)."
 )
 @click.option(
     "--bucket",
     "buckets",
     type=TRIMMED,
     multiple=True,
-    help="limit the key to this bucket (repeatable)",
+    help="Limit the key to this bucket (repeatable).",
 )
 @click.option(
     "--prefix",
     "prefixes",
     multiple=True,
-    help="limit the key to objects with this prefix (repeatable)",
+    help="Limit the key to objects with this prefix (repeatable).",
 )
 @click.option(
     "--access",
     type=click.Choice(ACCESS_LEVELS, case_sensitive=False),
-    help="read; write: also change objects; admin (default): also manage the key's buckets",
+    help="`write` can also change objects, and `admin` (the default) can also manage buckets.",
 )
-@click.option("--read-only", is_flag=True, help="the same as --access read")
-@click.option("--json", "as_json", is_flag=True, help="print a JSON object")
+@click.option("--read-only", is_flag=True, help="The same as `--access read`.")
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 def create(
     admin: Address,
     data: str | None,
@@ -114,8 +114,8 @@ def create(
 @key.command()
 @admin_option
 @data_option
-@click.option("--revoke", is_flag=True, help="also revoke ACCESS_KEY")
-@click.option("--json", "as_json", is_flag=True, help="print a JSON object")
+@click.option("--revoke", is_flag=True, help="Also revoke ACCESS_KEY.")
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 @click.argument("access_key", type=TRIMMED)
 def rotate(admin: Address, data: str | None, revoke: bool, as_json: bool, access_key: str) -> None:
     """Create a key with the limits of ACCESS_KEY, which stays valid until it is revoked."""
@@ -140,9 +140,9 @@ def rotate(admin: Address, data: str | None, revoke: bool, as_json: bool, access
     metavar="FILE",
     type=UserPath(readable=False),
     envvar="SOS_CLUSTER_KEY_FILE",
-    help="file with the cluster key (or set SOS_CLUSTER_KEY)",
+    help="Read the cluster key from this file instead of SOS_CLUSTER_KEY.",
 )
-@click.option("--json", "as_json", is_flag=True, help="print a JSON object")
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 def rotate_root(
     admin: Address, data: str | None, cluster_key_file: str | None, as_json: bool
 ) -> None:

@@ -65,7 +65,7 @@ lost_option = click.option(
     type=click.IntRange(min=0),
     default=0,
     metavar="COUNT",
-    help="accept the loss of up to COUNT blobs that only this member stored",
+    help="Accept the loss of up to COUNT blobs that only this member stored.",
 )
 wait_option = click.option(
     "--wait",
@@ -74,7 +74,7 @@ wait_option = click.option(
     default=_WAIT_S,
     show_default=True,
     metavar="SECONDS",
-    help="how long to wait for a new node that is not running or cannot be added yet",
+    help="How long to wait for a new node that is not running or cannot be added yet.",
 )
 
 
@@ -85,7 +85,7 @@ def member() -> None:
 
 @member.command("list")
 @admin_option
-@click.option("--json", "as_json", is_flag=True, help="print a JSON list")
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
 def list_members(admin: Address, as_json: bool) -> None:
     """Show the members, and the nodes that are waiting to join."""
     body = fetch(admin)

@@ -50,9 +50,9 @@ _NAMES_ADVICE: Final = (
 @admin_option
 @data_option
 @click.option(
-    "--now", is_flag=True, help="read every replica of every node now; needs the root secret key"
+    "--now", is_flag=True, help="Read every replica of every node now. Needs the root secret key."
 )
-@click.option("--json", "as_json", is_flag=True, help="print a JSON object")
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 def scrub(admin: Address, data: str | None, now: bool, as_json: bool) -> None:
     """Show the progress of the scrub, which verifies every replica, or run a scrub now.
 

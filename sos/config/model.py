@@ -1,7 +1,7 @@
 """Every setting of a node, each declared once as an annotated field. Pure.
 
 To add a setting, add a field with an ``Option`` and a default to its section, and read it where it
-is needed. Then run scripts/settings_reference.py to update docs/configuration.md. A field without
+is needed. Then run scripts/reference.py to update docs/reference/configuration.md. A field without
 a default is either required or computed in ``sos.config.assembly``.
 
 Only the code that wires a process together receives the whole ``Config``. Components receive the

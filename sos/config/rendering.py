@@ -1,4 +1,4 @@
-"""Renders settings for people: `sos config check`, ``--help`` and the reference table. Pure."""
+"""Renders settings for people: `sos config check` and ``--help``. Pure."""
 
 from __future__ import annotations
 
@@ -41,28 +41,14 @@ def toml_value(value: object) -> str:
 
 def flag_help(setting: Setting) -> str:
     """The help text of a flag, followed by its default."""
-    default = setting.option.default_text or _literal_default(setting)
+    default = setting.option.default_text or literal_default(setting)
     if not default:
         return setting.option.help
     note = default if default == "required" else f"default: {default}"
     return f"{setting.option.help} [{note}]"
 
 
-def reference_table() -> str:
-    """The Markdown table of settings in docs/configuration.md."""
-    rows = ["| flag | variable | TOML | default | meaning |", "|---|---|---|---|---|"]
-    for setting in SETTINGS:
-        if setting.is_documented:
-            option, literal = setting.option, _literal_default(setting)
-            flag = f" `{option.flag}`" if setting.is_on_command_line else ""
-            default = option.default_text or (f"`{literal}`" if literal else "none")
-            rows.append(
-                f"|{flag} | `{setting.variable}` | `{setting.key}` | {default} | {option.help} |"
-            )
-    return "\n".join(rows) + "\n"
-
-
-def _literal_default(setting: Setting) -> str:
+def literal_default(setting: Setting) -> str:
     """The default as a person would type it, or "" if it is empty."""
     default = setting.default
     if setting.option.format.is_size and isinstance(default, int):

@@ -107,10 +107,10 @@ class S3App:
         self._date_s = 0
         self._date_text = ""
         self._requests = metrics.counter(
-            "sos_s3_requests", "Answered S3 requests.", "operation", "status"
+            "sos_s3_requests", "S3 requests that were answered", "operation", "status"
         )
         self._seconds = metrics.histogram(
-            "sos_s3_request_seconds", "From request head to end of answer.", "operation"
+            "sos_s3_request_seconds", "Time from request head to end of response", "operation"
         )
 
     def open(

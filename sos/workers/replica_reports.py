@@ -73,7 +73,7 @@ class ReplicaReporter:
         self._files = files
         self._losses = metrics.counter(
             "sos_replicas_lost",
-            "Replicas of this node that a read, the scrub or a comparison found bad or missing.",
+            "Replicas of this node that a read, the scrub or a comparison found corrupt or missing",
         )
         self._late: dict[NodeId, list[BlobId]] = {}  # Late replicas of other members.
         # Whether each local replica is present. The latest event wins.

@@ -140,9 +140,11 @@ class Puller:
         self._bundles = bundles
         self._link = link
         self._pulled_blobs = metrics.counter(
-            "sos_resync_pulled_blobs", "Blobs that this node got from other holders to keep."
+            "sos_resync_pulled_blobs", "Replicas that resync downloaded to this node"
         )
-        self._pulled_bytes = metrics.counter("sos_resync_pulled_bytes", "Bytes of these blobs.")
+        self._pulled_bytes = metrics.counter(
+            "sos_resync_pulled_bytes", "Bytes that resync downloaded"
+        )
         self._throttle = throttle
         self._slots = asyncio.Semaphore(RESYNC_PARALLEL)
         self._large_slots = asyncio.Semaphore(RESYNC_PARALLEL_LARGE)

@@ -162,8 +162,8 @@ class CoreMetrics:
             "Duration of the last journal or vote sync",
             lambda: member.sync_times.last_s,
         )
-        gauge("sos_catalog_buckets", "Buckets", counter_of("bucket_count"))
-        gauge("sos_catalog_objects", "Objects", counter_of("object_count"))
+        gauge("sos_catalog_buckets", "Number of buckets", counter_of("bucket_count"))
+        gauge("sos_catalog_objects", "Number of objects", counter_of("object_count"))
         gauge("sos_catalog_object_bytes", "Bytes of all objects", counter_of("size_bytes"))
         gauge("sos_catalog_blobs", "Blobs that objects refer to", counter_of("blob_count"))
         gauge(

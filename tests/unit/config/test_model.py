@@ -1,18 +1,10 @@
 """Everything that is derived from the declaration of a setting agrees with it."""
 
-from pathlib import Path
-
 from click.testing import CliRunner
 
 from sos.cli.commands import sos
 from sos.config.loader import load
 from sos.config.model import SETTINGS, compared_settings
-from sos.config.rendering import reference_table
-
-
-def test_reference_table_is_current():
-    page = (Path(__file__).parents[3] / "docs/configuration.md").read_text()
-    assert f"-->\n\n{reference_table()}\n" in page, "run scripts/settings_reference.py"
 
 
 def test_no_two_settings_share_a_variable():

@@ -1,0 +1,74 @@
+"""Reads metrics and exit codes from the source text, because importing SOS does not reveal them.
+
+Only a running node registers its metrics, and Python discards the docstrings of constants.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import pairwise
+
+from _environment import ROOT, fail
+
+_METRIC_NAME = re.compile(r"sos_[a-z0-9_]+")
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Metric:
+    """A metric under the name that Prometheus sees."""
+
+    name: str
+    kind: str
+    labels: tuple[str, ...]
+    help: str
+
+
+def declared_metrics() -> list[Metric]:
+    """Find every call or tuple in ``sos`` that starts with a metric name and a help text."""
+    sources = (path.read_text(encoding="utf-8") for path in (ROOT / "sos").rglob("*.py"))
+    nodes = (node for text in sources if '"sos_' in text for node in ast.walk(ast.parse(text)))
+    return sorted(metric for node in nodes if (metric := _metric(node)))
+
+
+def _metric(node: ast.AST) -> Metric | None:
+    match node:
+        case ast.Call(args=[ast.Constant(str(name)), ast.Constant(str(text)), *rest]):
+            function = ast.unparse(node.func).rpartition(".")[2]
+            kind = function if function in ("counter", "histogram") else "gauge"
+            labels = tuple(_strings(rest))
+        case ast.Tuple(elts=[ast.Constant(str(name)), ast.Constant(str(text)), _]):
+            # A row of the per-member table in sos.cluster.health.metrics.
+            kind, labels = "gauge", ("member",)
+        case _:
+            return None
+    if not _METRIC_NAME.fullmatch(name):
+        return None
+    return Metric(f"{name}_total" if kind == "counter" else name, kind, labels, text)
+
+
+def _strings(nodes: list[ast.expr]) -> Iterator[str]:
+    """The string literals among ``nodes``, including those inside tuples."""
+    for node in nodes:
+        match node:
+            case ast.Constant(str(text)):
+                yield text
+            case ast.Tuple(elts=items):
+                yield from _strings(items)
+
+
+def declared_exit_codes() -> list[tuple[int, str]]:
+    """The value and the docstring of each ``EXIT_*`` constant in ``sos.base.errors``."""
+    module = ast.parse((ROOT / "sos/base/errors.py").read_text(encoding="utf-8"))
+    codes = []
+    for statement, following in pairwise([*module.body, None]):
+        match statement, following:
+            case ast.AnnAssign(target=ast.Name(name)), _ if not name.startswith("EXIT_"):
+                pass
+            case ast.AnnAssign(value=ast.Constant(int(code))), ast.Expr(ast.Constant(str(text))):
+                codes.append((code, text))
+            case ast.AnnAssign(target=ast.Name(name)), _:
+                fail(f"sos.base.errors.{name} needs an integer value, followed by a docstring")
+    return sorted(codes)

@@ -1,0 +1,60 @@
+"""The generated reference pages are current, and agree with what a running node exports."""
+
+import importlib
+import re
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.release.interface import pinned
+
+REPOSITORY = Path(__file__).parents[3]
+
+
+@pytest.fixture
+def reference(monkeypatch):
+    monkeypatch.syspath_prepend(REPOSITORY / "scripts")
+    module = importlib.import_module("reference")
+    monkeypatch.setattr(module, "run_inside", lambda kind: None)
+
+    def run(*arguments, root=REPOSITORY):
+        monkeypatch.setattr(module, "ROOT", root)
+        monkeypatch.setattr(sys, "argv", ["reference.py", *arguments])
+        return module.main()
+
+    return run
+
+
+def test_pages_are_current_in_any_environment(reference, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "40")
+    monkeypatch.setenv("SOS_ADMIN", "127.0.0.1:1")
+    assert reference("--check") == 0, "run python3 scripts/reference.py"
+
+
+def test_stale_page_is_named_and_then_rewritten(reference, tmp_path, capsys):
+    pages = shutil.copytree(REPOSITORY / "docs/reference", tmp_path / "docs/reference")
+    page = pages / "metrics.md"
+    current = page.read_text() + "\nA paragraph after the generated section.\n"
+    stale = current.replace("sos_raft_term", "sos_renamed")
+    page.write_text(stale)
+
+    assert reference("--check", root=tmp_path) == 1
+    assert re.findall(r"[\w-]+\.md", capsys.readouterr().out) == ["metrics.md"]
+    assert page.read_text() == stale
+    assert reference(root=tmp_path) == 0
+    assert page.read_text() == current
+
+
+def test_metrics_page_has_the_type_and_labels_of_every_released_metric():
+    """The generator finds metrics in the source text, so it could miss or misread a declaration."""
+    page = (REPOSITORY / "docs/reference/metrics.md").read_text()
+    facts = set()
+    for name, kind, cell in re.findall(r"^\| `(sos_\w+)` \| (\w+) \|(.*?)\|", page, re.MULTILINE):
+        labels = ",".join(sorted(["process", *re.findall(r"\w+", cell)]))
+        series = f"{name}_count" if kind == "histogram" else name
+        facts |= {f"metric {name} is a {kind}", f"metric {series} has labels {labels}"}
+    released = {fact for fact in pinned() if re.match(r"metric (?!\w+_(bucket|sum) )", fact)}
+    assert released
+    assert released - facts == set()
