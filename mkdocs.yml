@@ -79,3 +79,4 @@ nav:
   - Contributing:
       - contributing/testing.md
       - contributing/changing.md
+      - contributing/promises.md

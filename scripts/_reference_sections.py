@@ -13,9 +13,9 @@ from typing import Any
 
 import click
 import msgspec
-
 from _environment import fail
 from _reference_source import declared_exit_codes, declared_metrics
+
 from sos.admin.authentication import AuthPolicy, DirectoryAccess
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Route

@@ -116,7 +116,10 @@ class NodeConfig:
 
 @value()
 class S3Config:
-    """The S3 port, and the choices that change its responses (docs/s3-compatibility.md)."""
+    """The S3 port, and the choices that change its responses.
+
+    docs/reference/s3-compatibility.md describes their effects.
+    """
 
     listen: Annotated[
         Address, Option("--s3", parsers.HTTP_LISTENER, "The address of the S3 port.")
