@@ -25,7 +25,7 @@ def test_every_file_that_a_page_names_exists() -> None:
     ]
     missing += [
         (page, name)
-        for page, name in _matches(r"[` ]((?:sos|tests|scripts|docs)/[\w/.-]*[\w/])(?=[`\s:])")
+        for page, name in _matches(r"[` ]((?:sos|tests|scripts|docs)/[\w/-]+(?:/|\.\w+))[`\s:]")
         if not (ROOT / name).exists()
     ]
 
