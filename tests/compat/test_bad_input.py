@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
 
 from tests.compat.conftest import Site
-from tests.support.s3.bad_input import CONTENT, ELSEWHERE, KEY, ROWS, Case, Context, Row
+from tests.support.s3.bad_input import CONTENT, GROUPS, KEY, Case, Context
 
 CASES = [
-    pytest.param(row, case, id=f"{row.text[:40]}-{case.name}") for row in ROWS for case in row.cases
+    pytest.param(case, id=f"{group.topic}-{case.name}") for group in GROUPS for case in group.cases
 ]
 
 
@@ -23,9 +24,9 @@ def prepared(site: Site) -> str:
     return bucket
 
 
-@pytest.mark.parametrize(("row", "case"), CASES)
+@pytest.mark.parametrize("case", CASES)
 def test_bad_input_gets_the_documented_response(
-    site: Site, prepared: str, row: Row, case: Case, capfd: pytest.CaptureFixture[str]
+    site: Site, prepared: str, case: Case, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """Each case has the documented status, code and connection state, and logs nothing."""
     with site.client() as client:
@@ -59,15 +60,13 @@ def _assert_nothing_is_stored(site: Site, bucket: str, case: Case) -> None:
         client.request("DELETE", f"/{bucket}/new")
 
 
-def test_cases_cover_every_documented_row() -> None:
-    """Each row of the table in docs/s3-compatibility.md is tested or says why it is not."""
-    page = (Path(__file__).parents[2] / "docs" / "s3-compatibility.md").read_text()
-    table, _, _ = page[page.index("| input | answer | state |") :].partition("\n\n")
-    lines = table.splitlines()[2:]
-    texts = {line.removeprefix("| ").partition(" | ")[0]: line for line in lines}
+def test_documented_errors_are_the_tested_errors() -> None:
+    """The manual's table of errors has the same statuses and codes as the cases."""
+    page = (Path(__file__).parents[2] / "docs/reference/s3-compatibility.md").read_text()
+    rows = re.findall(r"^\| (\d{3}) \| ([^|]+) \|", page.partition("\n## Errors")[2], re.MULTILINE)
+    documented = {
+        (int(status), code) for status, codes in rows for code in re.findall(r"\w+", codes)
+    }
+    tested = {(case.status, case.code) for group in GROUPS for case in group.cases if case.code}
 
-    assert set(texts) == {row.text for row in ROWS} | set(ELSEWHERE)
-    for row in ROWS:
-        state = "tested" if row.cases else "later"
-        assert f"| {state}" in texts[row.text]
-        assert row.later in texts[row.text]
+    assert documented == tested

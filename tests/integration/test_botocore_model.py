@@ -318,6 +318,7 @@ def test_walk_finds_what_a_later_model_adds(client):
 
 
 def test_harmless_members_are_documented():
-    page = (Path(__file__).parents[2] / "docs" / "s3-requests.md").read_text()
-    section = page.partition("## Ignored request members")[2].partition("\n## ")[0]
-    assert set(re.findall(r"^\| `([^`]+)`", section, re.MULTILINE)) == set(HARMLESS)
+    page = (Path(__file__).parents[2] / "docs/reference/s3-compatibility.md").read_text()
+    section = page.partition("### Ignored request members")[2].partition("\n#")[0]
+    first_column = " ".join(re.findall(r"^\| ([^|]+)", section, re.MULTILINE))
+    assert set(re.findall(r"`([^`]+)`", first_column)) == set(HARMLESS)

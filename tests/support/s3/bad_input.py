@@ -1,7 +1,4 @@
-"""The requests and expected responses for the table of bad input in docs/s3-compatibility.md.
-
-Each ``Row`` is matched to the table by the text of its first column.
-"""
+"""Invalid requests and their responses, as docs/reference/s3-compatibility.md lists them."""
 
 from __future__ import annotations
 
@@ -19,7 +16,6 @@ from tests.support.s3.raw_client import (
 )
 
 Send = Callable[["Context"], RawResponse]
-LATER = "later"
 CONTENT = b"0123456789"
 KEY = "there"
 
@@ -54,12 +50,11 @@ class Case:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Row:
-    """A row of the table, identified by the text of its first column."""
+class Group:
+    """The cases for one kind of invalid input."""
 
-    text: str
-    cases: tuple[Case, ...] = ()
-    later: str = ""  # Explains the part of the row that is not tested here.
+    topic: str
+    cases: tuple[Case, ...]
 
 
 def md5_base64(data: bytes) -> str:
@@ -301,11 +296,9 @@ def _lifecycle(name: str, *rules: str, code: str = "InvalidArgument") -> Case:
     )
 
 
-ROWS: tuple[Row, ...] = (
-    Row(
-        text="not HTTP/1.x, broken request line or header line;"
-        " Content-Length and Transfer-Encoding together;"
-        " two different Content-Length; negative, empty or non-digit Content-Length",
+GROUPS: tuple[Group, ...] = (
+    Group(
+        topic="malformed HTTP",
         cases=(
             Case(name="version", send=raw("GET / HTTP/2.0\nHost: h"), status=400, closes=True),
             Case(name="request line", send=raw("GET /"), status=400, closes=True),
@@ -350,9 +343,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="headers over 8 KiB; path with bad percent-encoding or bytes not UTF-8;"
-        " key over 1,024 bytes",
+    Group(
+        topic="header and path limits",
         cases=(
             Case(
                 name="headers",
@@ -380,8 +372,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="empty bucket segment (`//k`); bucket name that cannot exist",
+    Group(
+        topic="bucket names",
         cases=(
             Case(
                 name="empty segment", send=path("GET", "//k"), status=400, code="InvalidBucketName"
@@ -396,8 +388,8 @@ ROWS: tuple[Row, ...] = (
             Case(name="others", send=path("GET", "/No_Such/k"), status=404, code="NoSuchBucket"),
         ),
     ),
-    Row(
-        text="unknown query parameter or header; bucket selector on a key path (`/b/k?location`)",
+    Group(
+        topic="unknown parameters",
         cases=(
             Case(
                 name="unknown",
@@ -411,10 +403,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="two selectors; a selector of 1.4 with PUT; HEAD with a selector; PATCH;"
-        " POST on an object without"
-        " a known selector; POST on a bucket, not a form",
+    Group(
+        topic="selectors and methods",
         cases=(
             Case(
                 name="two selectors",
@@ -443,8 +433,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="PUT without length; aws-chunked without or with a bad decoded length; plain chunked",
+    Group(
+        topic="missing length",
         cases=(
             Case(
                 name="no length",
@@ -484,8 +474,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="object, part or plain copy over 5 GiB",
+    Group(
+        topic="oversized objects",
         cases=(
             Case(
                 name="object",
@@ -509,12 +499,10 @@ ROWS: tuple[Row, ...] = (
                 closes=True,
             ),
         ),
-        later="a copy of a larger source needs more than 5 GiB in the test:"
-        " tests/unit/catalog/test_rules.py has it",
+        # tests/unit/catalog/test_rules.py covers a copy source over 5 GiB.
     ),
-    Row(
-        text="body shorter than its length, or cut; aws-chunked framing broken;"
-        " decoded length not met or exceeded",
+    Group(
+        topic="incomplete bodies",
         cases=(
             Case(
                 name="cut",
@@ -550,8 +538,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="a chunk under 8 KiB that is not the last; chunk-size line too long or not hex",
+    Group(
+        topic="chunk sizes",
         cases=(
             Case(
                 name="small chunk",
@@ -579,10 +567,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="trailer malformed, missing though announced, present though not announced, or"
-        " another name;"
-        " `x-amz-trailer` missing with the signed trailer token",
+    Group(
+        topic="malformed trailers",
         cases=(
             Case(
                 name="malformed",
@@ -626,13 +612,12 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="unsigned trailer token, no `x-amz-trailer`, no trailer",
+    Group(
+        topic="absent trailer",
         cases=(Case(name="accepted", send=stream(same), status=200),),
     ),
-    Row(
-        text="`x-amz-trailer` with an unknown name;"
-        " streaming token on a configuration PUT, Complete or DeleteObjects",
+    Group(
+        topic="unexpected trailers",
         cases=(
             Case(
                 name="unknown trailer",
@@ -666,9 +651,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="body and signed SHA-256 differ; Content-MD5 not base64 of 16 bytes, or empty;"
-        " right form, wrong value",
+    Group(
+        topic="body digests",
         cases=(
             Case(
                 name="SHA-256",
@@ -688,8 +672,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="`x-amz-checksum-*` not base64 or wrong length / wrong value",
+    Group(
+        topic="checksum values",
         cases=(
             Case(
                 name="not base64",
@@ -717,9 +701,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="two checksum headers (even empty), or one and a trailer; unknown checksum algorithm;"
-        " DeleteObjects without MD5 and checksum",
+    Group(
+        topic="checksum choice",
         cases=(
             Case(
                 name="two",
@@ -753,9 +736,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="DeleteObjects with 0 or over 1,000 objects, or an empty Key;"
-        " XML with a DOCTYPE, unclosed, or another root",
+    Group(
+        topic="malformed documents",
         cases=tuple(
             Case(name=name, send=delete_many(document), status=400, code="MalformedXML")
             for name, document in (
@@ -768,8 +750,8 @@ ROWS: tuple[Row, ...] = (
             )
         ),
     ),
-    Row(
-        text="XML larger than its cap; user metadata over 2 KiB",
+    Group(
+        topic="oversized documents and metadata",
         cases=(
             Case(
                 name="XML",
@@ -788,8 +770,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="metadata or header value with CR, LF or NUL",
+    Group(
+        topic="control characters in headers",
         cases=tuple(
             Case(
                 name=name,
@@ -800,8 +782,8 @@ ROWS: tuple[Row, ...] = (
             for name, character in (("CR", "\r"), ("NUL", "\0"))
         ),
     ),
-    Row(
-        text='`If-Match: *` or `If-None-Match: "x"` on a write; both; date conditions on a write',
+    Group(
+        topic="write conditions",
         cases=tuple(
             Case(name=name, send=put(headers), status=501, code="NotImplemented")
             for name, headers in (
@@ -812,9 +794,8 @@ ROWS: tuple[Row, ...] = (
             )
         ),
     ),
-    Row(
-        text="unreadable date in a read condition; `Range` of another form; unsatisfiable;"
-        " with partNumber",
+    Group(
+        topic="read conditions and ranges",
         cases=(
             Case(
                 name="date",
@@ -852,8 +833,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="`partNumber` 0, 10001, `x`",
+    Group(
+        topic="part numbers",
         cases=tuple(
             Case(
                 name=text,
@@ -864,9 +845,8 @@ ROWS: tuple[Row, ...] = (
             for text in ("0", "10001", "x")
         ),
     ),
-    Row(
-        text="`versionId` empty (unsure); not `null` on an unversioned bucket; not ours;"
-        " ours, gone",
+    Group(
+        topic="version ids",
         cases=(
             Case(
                 name="empty",
@@ -898,8 +878,8 @@ ROWS: tuple[Row, ...] = (
             Case(name="gone, deleted", send=gone_version("DELETE"), status=204),
         ),
     ),
-    Row(
-        text="copy source without `/`, without key, undecodable, bad version",
+    Group(
+        topic="copy sources",
         cases=tuple(
             Case(
                 name=name,
@@ -915,8 +895,8 @@ ROWS: tuple[Row, ...] = (
             )
         ),
     ),
-    Row(
-        text="copy source by version that is a delete marker / current marker",
+    Group(
+        topic="copies of delete markers",
         cases=(
             Case(
                 name="by version",
@@ -932,9 +912,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="copy onto itself, nothing changed; copy with a body (unsure) / unknown directive;"
-        " copy range malformed or beyond the source",
+    Group(
+        topic="copy options",
         cases=(
             Case(
                 name="onto itself",
@@ -975,9 +954,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="max-keys / max-uploads / max-parts not int32, negative;"
-        " encoding-type other than url; bad token",
+    Group(
+        topic="listing parameters",
         cases=tuple(
             Case(
                 name=f"{name}={value}",
@@ -1003,8 +981,8 @@ ROWS: tuple[Row, ...] = (
             for value in ("2147483648", "-1", "ten")
         ),
     ),
-    Row(
-        text="Complete; upload id of another key, or made up",
+    Group(
+        topic="completing uploads",
         cases=(
             Case(name="no body", send=in_upload("POST"), status=400, code="MalformedXML"),
             Case(
@@ -1045,8 +1023,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="`x-amz-object-attributes` missing or empty / unknown name",
+    Group(
+        topic="object attributes",
         cases=tuple(
             Case(
                 name=name,
@@ -1061,9 +1039,8 @@ ROWS: tuple[Row, ...] = (
             )
         ),
     ),
-    Row(
-        text="over 10 tags; key empty, over 128, `aws:`; bad character; duplicate;"
-        " `x-amz-tagging` not parseable",
+    Group(
+        topic="tags",
         cases=(
             *tuple(
                 Case(
@@ -1089,8 +1066,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="unknown canned ACL; unknown storage class; any SSE header",
+    Group(
+        topic="ACL, storage class and encryption",
         cases=(
             Case(name="ACL", send=put({"x-amz-acl": "secret"}), status=400, code="InvalidArgument"),
             Case(
@@ -1107,8 +1084,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="unknown `Status` in versioning, lifecycle, lock; both or no Status where one is due",
+    Group(
+        topic="status elements",
         cases=tuple(
             Case(
                 name=f"versioning: {name}",
@@ -1141,8 +1118,8 @@ ROWS: tuple[Row, ...] = (
             )
         ),
     ),
-    Row(
-        text="lifecycle: same id twice, id over 255, Days < 1, Date not at midnight UTC",
+    Group(
+        topic="lifecycle rules",
         cases=tuple(
             _lifecycle(name, *rules)
             for name, rules in (
@@ -1153,8 +1130,8 @@ ROWS: tuple[Row, ...] = (
             )
         ),
     ),
-    Row(
-        text="CORS: unsupported method, two `*` in an origin / no origin or no method element",
+    Group(
+        topic="CORS rules",
         cases=tuple(
             Case(
                 name=name,
@@ -1177,9 +1154,8 @@ ROWS: tuple[Row, ...] = (
             )
         ),
     ),
-    Row(
-        text="policy: not JSON, no `{` first, bad version, effect, action, resource, principal,"
-        " condition; over 20 KiB",
+    Group(
+        topic="policies",
         cases=(
             _policy("not JSON", "{"),
             _policy("no { first", "[]"),
@@ -1197,9 +1173,8 @@ ROWS: tuple[Row, ...] = (
             _policy("over 20 KiB", '{"Id": "%s"}' % ("x" * 20_480), code="PolicyTooLarge"),
         ),
     ),
-    Row(
-        text="lock header: unknown mode, hold not ON or OFF, date past, mode without date;"
-        " bypass header without lock / bucket has no lock",
+    Group(
+        topic="lock headers",
         cases=(
             *(
                 Case(
@@ -1224,9 +1199,8 @@ ROWS: tuple[Row, ...] = (
             ),
         ),
     ),
-    Row(
-        text="OPTIONS without Origin / no matching rule;"
-        " `x-amz-expected-bucket-owner` of another account",
+    Group(
+        topic="preflights and expected owner",
         cases=(
             Case(
                 name="no Origin",
@@ -1258,16 +1232,3 @@ def _send_other_body(context: Context) -> RawResponse:
     head, sent = context.client.build("PUT", context.url(), body=CONTENT)
     context.client.send(head + sent[::-1])
     return context.client.receive()
-
-
-# Rows that are tested in other files. Those that need cluster internals are in
-# tests/integration/test_s3_failures.py.
-ELSEWHERE = (
-    "bucket deleted while the body arrives; leader lost, no majority, disk full",
-    # tests/compat/test_post_form.py
-    "POST form: no `key`; policy without its signature fields, or the reverse;"
-    " no or two files (seen)"
-    " / fields over 20 KiB / form unreadable",
-    "POST policy: not base64 or JSON, no expiration, no conditions / expired, a condition fails,"
-    " an unlisted field / file too small, too large",
-)
