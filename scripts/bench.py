@@ -550,14 +550,13 @@ SCENARIOS = (
 )
 
 
-async def run_all(arguments: argparse.Namespace) -> Figures:
+async def run_all(arguments: argparse.Namespace, figures: Figures) -> None:
     import _bench_nodes
     import _bench_s3
 
     from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, free_ports
     from tests.support.s3.load_client import Credentials
 
-    figures = Figures()
     chosen = arguments.only or SCENARIOS
     with (
         tempfile.TemporaryDirectory(prefix="sos-bench-", dir=arguments.dir) as directory,
@@ -630,7 +629,6 @@ async def run_all(arguments: argparse.Namespace) -> Figures:
                 if node.process is not None:
                     await asyncio.to_thread(node.kill)
             await _bench_nodes.measure_resync(figures, cluster.directory, arguments.scale)
-    return figures
 
 
 def main() -> int:
@@ -661,11 +659,16 @@ def main() -> int:
     import uvloop
 
     gc.disable()  # A collection every 700 parsed elements would distort the client's timing.
-    figures = uvloop.run(run_all(arguments))
+    figures, exit_code = Figures(), 0
+    try:
+        uvloop.run(run_all(arguments, figures))
+    except KeyboardInterrupt:
+        say("interrupted; the table has the figures measured so far")
+        exit_code = 130
     print_table(figures)
     if arguments.json:
         Path(arguments.json).write_text(json.dumps(figures.samples, indent=1))
-    return 0
+    return exit_code
 
 
 if __name__ == "__main__":

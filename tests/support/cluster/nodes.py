@@ -12,6 +12,7 @@ import signal
 import subprocess
 import sys
 import time
+from asyncio import CancelledError
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -244,7 +245,7 @@ class Cluster:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        if error is not None:
+        if error is not None and not isinstance(error, (KeyboardInterrupt, CancelledError)):
             sys.stderr.write(self.describe())
         for node in self.nodes:
             if node.process is not None:
