@@ -61,9 +61,8 @@ def main() -> int:
     parser = _parser()
     arguments = parser.parse_args()
     if arguments.list:
-        for name, nemesis in NEMESES.items():
-            numbers = ", ".join(map(str, nemesis.scenarios)) or "-"
-            _say(f"{name:17} scenarios {numbers}: {_purpose(name)}")
+        for name in NEMESES:
+            _say(f"{name:17} {_purpose(name)}")
         return 0
     kinds = ["blackout"] if arguments.control else arguments.faults or list(NEMESES)
     if set(kinds) - set(NEMESES):
