@@ -1,7 +1,7 @@
 # Three nodes on one machine, for evaluation. A production cluster uses the same settings, with one
 # node per machine.
 #
-#   export COMPOSE_FILE=docs/deploy/compose.yaml SOS_CLUSTER_KEY=$(openssl rand -hex 16)    # Save this key.
+#   export COMPOSE_FILE=docs/deploy/compose.yaml SOS_CLUSTER_KEY=$(openssl rand -hex 32)    # Save this key.
 #   docker compose up --detach --wait                    # S3 at http://127.0.0.1:9000, 9001 and 9002
 #   docker compose exec n1 cat /var/lib/sos/root-keys    # Prints the S3 credentials.
 #   docker compose exec n1 sos doctor                    # Commands that make changes need
