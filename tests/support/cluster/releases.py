@@ -8,6 +8,7 @@ import pytest
 from tests.support.cluster.nodes import REPOSITORY
 
 RELEASE_0_2_0 = "2832716"
+RELEASE_0_3_0 = "be410d41"
 
 
 def checkout(commit, tree):

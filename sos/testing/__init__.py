@@ -1,0 +1,1 @@
+"""Runs real SOS clusters in tests."""
