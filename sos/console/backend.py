@@ -1,0 +1,34 @@
+"""What the admin process provides to the console."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from aiohttp import web
+
+from sos.admin.messages import RequestHandler
+from sos.config.model import Config
+
+# The Host of requests on the private S3 socket. A single label never names a bucket, so requests
+# are path-style whatever `--s3-domain` says.
+S3_HOST: Final = "localhost"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConsoleBackend:
+    """The console's access to its node.
+
+    - ``s3_socket`` is the path of a Unix socket on which the gateways serve S3 over plain HTTP.
+      They trust its ``X-Forwarded-For`` and ``X-Forwarded-Proto`` headers.
+    - ``admin`` sends a request to the core, under the admin port's rate limit. It raises
+      ConnectionError if the core does not answer, and the outcome is then unknown.
+    - ``mark_authenticated`` protects a request's connection from eviction until the response is
+      complete. Call it once the request has shown a valid session.
+    """
+
+    config: Config
+    s3_socket: str
+    admin: RequestHandler
+    mark_authenticated: Callable[[web.BaseRequest], None] = lambda _: None
