@@ -1,0 +1,47 @@
+"""The route that changes the membership of the cluster."""
+
+from __future__ import annotations
+
+from sos.admin.audit import Audit
+from sos.admin.authentication import (
+    DIRECTORY_SIGNER,
+    AuthPolicy,
+    Barrier,
+    DirectoryAccess,
+)
+from sos.admin.messages import JsonObject, Response, json_response
+from sos.admin.routes.table import ROUTES
+from sos.admin.routing import Call, NotInCluster
+
+
+@ROUTES.route(
+    "POST",
+    "/member",
+    # The membership code validates this body, because the leader also receives it from other nodes.
+    body=JsonObject,
+    audit=Audit(
+        "member.change",
+        arguments=("action", "name", "address", "new", "lost"),
+        result=("state",),
+        is_polled=True,
+    ),
+    # A lost member of an older release blocks the rotation of a revoked root key. Removing that
+    # member must therefore be possible without a valid root key.
+    auth=AuthPolicy(barrier=Barrier.ON_LEADER, directory=DirectoryAccess.IF_ROOT_REVOKED),
+)
+async def change_members(call: Call, change: JsonObject) -> Response:
+    """Start a membership change, or report its progress.
+
+    Repeat the request while the `state` of the response is `working` or `unknown`. The final states
+    are `done`, `already` and `refused`. The body has these fields:
+
+    - `action`: `add`, `remove`, `replace` or `move`.
+    - `name`: the node to add, remove, replace or move.
+    - `new`: for `replace`, the name of the new node.
+    - `address`: the node address of the new or moved node.
+    - `lost`: how many blobs may be lost because only the removed member stored them (default 0).
+    """
+    progress = await call.backend.change_members(change, call.caller.access_key or DIRECTORY_SIGNER)
+    if progress is None:
+        raise NotInCluster
+    return json_response(progress)

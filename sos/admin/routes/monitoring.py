@@ -1,0 +1,47 @@
+"""The public routes: probes, status, metrics and the challenge for signed requests."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sos.admin.messages import Response, json_response
+from sos.admin.routes.table import ROUTES
+from sos.admin.routing import PublicCall, Scheduling
+from sos.admin.signing import CHALLENGE_PATH
+
+_PROMETHEUS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
+
+
+@ROUTES.public_get("/healthz", Scheduling.IMMEDIATE)
+async def liveness(call: PublicCall) -> Response:
+    """Answer 200 while the process runs, even if the cluster has no majority."""
+    return Response(status=200, body=b"ok\n")
+
+
+@ROUTES.public_get("/readyz", Scheduling.COALESCED)
+async def readiness(call: PublicCall) -> Response:
+    """Answer 200 if a read barrier succeeds after the request has arrived, and 503 otherwise.
+
+    The probe does not try a write or read a blob.
+    """
+    if await call.backend.is_ready():
+        return Response(status=200, body=b"ready\n")
+    return Response(status=503, body=b"not ready\n")
+
+
+@ROUTES.public_get("/status", Scheduling.COALESCED)
+async def status(call: PublicCall) -> Response:
+    """Return the state of the cluster as this node sees it. `sos status` shows this document."""
+    return json_response(await call.backend.status())
+
+
+@ROUTES.public_get("/metrics", Scheduling.COALESCED)
+async def metrics(call: PublicCall) -> Response:
+    """Return the node's metrics in the Prometheus text format."""
+    return Response(status=200, body=await call.backend.scrape(), content_type=_PROMETHEUS_TYPE)
+
+
+@ROUTES.public_get(CHALLENGE_PATH)
+async def challenge(call: PublicCall) -> Response:
+    """Return a `challenge` with which to sign one request."""
+    return json_response({"challenge": call.challenges.new()})

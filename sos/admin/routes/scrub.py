@@ -1,0 +1,58 @@
+"""The routes that start a scrub and report its progress and findings."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from sos.admin.audit import Audit
+from sos.admin.authentication import (
+    AuthPolicy,
+    Barrier,
+)
+from sos.admin.messages import JsonObject, Response, json_response
+from sos.admin.routes.table import ROUTES
+from sos.admin.routing import Call, PublicCall, Scheduling
+from sos.base.errors import Unavailable
+
+_DAMAGED_OBJECTS: Final = "damaged_objects"
+
+
+class StartScrub(Struct, frozen=True):
+    request: Annotated[
+        Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")] | None,
+        Meta(description="The id of a running scrub, to announce it to members that missed it."),
+    ] = None
+
+
+@ROUTES.public_get("/scrub", Scheduling.COALESCED)
+async def scrub_progress(call: PublicCall) -> Response:
+    """Report each member's scrub progress. Object names are available only from `/damaged`."""
+    rows = [
+        {field: value for field, value in row.items() if field != _DAMAGED_OBJECTS}
+        for row in call.backend.scrub_states()
+    ]
+    return json_response({"nodes": rows, "taken_out": call.backend.removed_incarnations()})
+
+
+@ROUTES.route("POST", "/scrub", body=StartScrub, audit=Audit("scrub.start", result=("request",)))
+async def start_scrub(call: Call, scrub: StartScrub) -> Response:
+    """Start a scrub on every reachable member, and return its id as `request`."""
+    scrub_id = call.backend.start_scrub(scrub.request)
+    if scrub_id is None:
+        raise Unavailable("the cluster is not formed yet")
+    return json_response({"request": scrub_id})
+
+
+@ROUTES.route(
+    "GET",
+    "/damaged",
+    body=JsonObject,
+    audit=Audit("damaged.list"),
+    auth=AuthPolicy(barrier=Barrier.BEST_EFFORT),
+)
+async def damaged_objects(call: Call, _: JsonObject) -> Response:
+    """Return the damaged objects that each member has reported, by member name."""
+    rows = call.backend.scrub_states()
+    return json_response({row["name"]: row.get(_DAMAGED_OBJECTS, []) for row in rows})
