@@ -106,6 +106,7 @@ PARTS = (
         shards=(3, 12),
         mostly_waits=True,
     ),
+    _layer("console", "the web console, in Chromium", "test_harness.py", shards=(1, 2)),
     _layer(
         "crash",
         "the states that a crash can leave on disk",

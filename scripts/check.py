@@ -6,9 +6,10 @@
     python3 scripts/check.py --list        the parts and their purposes
 
 The script needs only Python 3.11+ and a package index. It creates `.venv` from
-`requirements-dev.lock`. As root on Debian it also installs the tools that inject faults. With
---full, the compat part installs nginx, HAProxy and real S3 clients (below `.clients/`, with pip,
-npm and micromamba). A test whose program or privilege is missing is skipped and named.
+`requirements-dev.lock`. As root on Debian it also installs the tools that inject faults, and
+Chromium. With --full, the compat part installs nginx, HAProxy and real S3 clients (below
+`.clients/`, with pip, npm and micromamba). A test whose program or privilege is missing is skipped
+and named.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from _check_parts import PARTS
 from _check_runner import run
 from _environment import (
     PYTHON,
+    fail,
     install_debian_libraries,
     install_debian_packages,
     is_root_on_debian,
@@ -81,6 +83,17 @@ def _install_proxies() -> None:
         say(f"missing here: {program}; tests that need it will be skipped")
 
 
+def _install_chromium() -> bool:
+    """Install Debian's Chromium for the console tests, and return whether a browser is present."""
+    names = (os.environ.get("SOS_TEST_CHROMIUM") or "chromium", "chromium-browser")
+    if any(map(shutil.which, names)):
+        return True
+    if not is_root_on_debian():
+        return False
+    say("installing Chromium for the console tests")
+    return install_debian_packages(["chromium", "fonts-liberation"])
+
+
 def _parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -105,6 +118,11 @@ def main() -> int:
     chosen = [part for part in PARTS if not arguments.parts or part.name in arguments.parts]
     _install_fault_tools()
     _install_promtool()
+    lacks_browser = any(part.name == "console" for part in chosen) and not _install_chromium()
+    if lacks_browser:
+        if os.environ.get("SOS_BROWSER_REQUIRE") == "1":
+            fail("Chromium could not be installed, and SOS_BROWSER_REQUIRE=1 forbids skipping")
+        chosen = [part for part in chosen if part.name != "console"]
     commands = [(part, command) for part in chosen for command in part.sample]
     if arguments.full:
         commands += [(part, command) for part in chosen for command in part.rest]
@@ -121,6 +139,8 @@ def main() -> int:
     say("--- summary" if arguments.full else "--- summary of the sample; --full runs every test")
     for name, outcome in outcomes.items():
         say(f"{'passed' if outcome.passed else 'FAILED'}  {name:12} {outcome.seconds:6.1f} s")
+    if lacks_browser:
+        say("SKIPPED console      install Chromium, or name it in SOS_TEST_CHROMIUM")
     used = os.times()
     say(f"        elapsed      {time.monotonic() - start:6.1f} s")
     say(

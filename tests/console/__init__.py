@@ -1,0 +1,1 @@
+"""The web console, end to end in Chromium against real nodes."""
