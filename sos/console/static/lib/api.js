@@ -1,0 +1,67 @@
+/** The client of the console's HTTP API, and the current login. */
+
+/** The login: {access_key, is_root, csrf_token, node, version, is_demo}. */
+export const session = {};
+
+/** A failed request. `status` is 0 if no answer came; `code` is S3's error code, if any. */
+export class ApiError extends Error {
+  constructor(message, status, code = "", details = {}) {
+    super(message);
+    Object.assign(this, { status, code, details });
+  }
+}
+
+export function unreachableError() {
+  return new ApiError("The node did not answer. Check that it is running, then try again.", 0);
+}
+
+/** Builds a query string from the parameters that have a value. A space becomes %20. */
+export function encodeQuery(parameters) {
+  return Object.entries(parameters)
+    .filter(([, value]) => value !== undefined && value !== null)
+    .map(([name, value]) => `${name}=${encodeURIComponent(value)}`)
+    .join("&");
+}
+
+/** Builds the error for an answer in JSON or in S3's XML. A 401 also ends the login. */
+export function answerError(status, text) {
+  if (status === 401 && session.csrf_token) window.dispatchEvent(new Event("session-ended"));
+  if (text.startsWith("<")) {
+    const xml = new DOMParser().parseFromString(text, "application/xml");
+    const code = xml.querySelector("Code")?.textContent ?? "";
+    const message = xml.querySelector("Message")?.textContent || code || `HTTP ${status}`;
+    return new ApiError(message, status, code);
+  }
+  try {
+    const details = JSON.parse(text);
+    return new ApiError(details.error ?? `HTTP ${status}`, status, "", details);
+  } catch {
+    return new ApiError(`The request failed with HTTP status ${status}.`, status);
+  }
+}
+
+/** Sends a request with the CSRF token, and returns the Response. Throws ApiError unless 2xx. */
+export async function send(method, url, { headers, ...options } = {}) {
+  let response;
+  try {
+    headers = { "X-CSRF-Token": session.csrf_token ?? "", ...headers };
+    response = await fetch(url, { method, headers, cache: "no-store", ...options });
+  } catch (error) {
+    throw error.name === "AbortError" ? error : unreachableError();
+  }
+  if (!response.ok) throw answerError(response.status, await response.text());
+  return response;
+}
+
+/** Calls a JSON route: `api("POST", "presign", {body, signal})`. */
+export async function api(method, route, { body, signal } = {}) {
+  const headers = body === undefined ? {} : { "Content-Type": "application/json" };
+  const options = { headers, signal, body: JSON.stringify(body) };
+  const text = await (await send(method, `api/${route}`, options)).text();
+  return text ? JSON.parse(text) : null;
+}
+
+/** Calls a route of the admin API as root: `admin("POST", "/keys", {body, signal})`. */
+export function admin(method, path, { body, signal } = {}) {
+  return api("POST", "admin", { body: { method, path, body }, signal });
+}

@@ -1,0 +1,34 @@
+/** Formats numbers, times and names for people. */
+
+const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+const TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+
+/** Formats a size in binary units: "1.5 MiB". */
+export function formatBytes(bytes) {
+  let unit = 0;
+  for (; bytes >= 1024 && unit < UNITS.length - 1; unit++) bytes /= 1024;
+  return `${Number(bytes.toFixed(bytes < 100 ? 1 : 0))} ${UNITS[unit]}`;
+}
+
+export function formatCount(count) {
+  return count.toLocaleString();
+}
+
+/** Formats a count with its noun: "1 object", "2 objects". */
+export function plural(count, noun) {
+  return `${formatCount(count)} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+/** Formats a Date, a date string or seconds since the epoch, in the browser's time zone. */
+export function formatTime(time) {
+  const date = new Date(typeof time === "number" ? time * 1000 : time);
+  return time && !Number.isNaN(date.getTime()) ? TIME.format(date) : "";
+}
+
+/** Shows control characters and direction overrides as escapes, so that no name hides them. */
+export function visible(text) {
+  return text.replace(/[\p{Cc}\u202a-\u202e\u2066-\u2069]/gu, (character) => {
+    const code = character.charCodeAt(0);
+    return code < 0x20 ? String.fromCharCode(0x2400 + code) : `\\u{${code.toString(16)}}`;
+  });
+}

@@ -1,0 +1,33 @@
+/** Hash routes. A page is a module in pages/ that exports `render(container, params, signal)`. */
+
+import { encodeQuery } from "./api.js";
+
+const ROUTES = [
+  { pattern: /^\/buckets$/, page: "buckets", section: "buckets" },
+  { pattern: /^\/buckets\/([^/]+)\/objects$/, page: "objects", section: "buckets" },
+  { pattern: /^\/buckets\/([^/]+)\/settings$/, page: "bucket-settings", section: "buckets" },
+  { pattern: /^\/keys$/, page: "keys", section: "keys" },
+  { pattern: /^\/cluster$/, page: "cluster", section: "cluster" },
+];
+
+/** Returns {page, section, params} for the address bar, or null. `params` includes `bucket`. */
+export function currentRoute() {
+  const [, path, query] = location.hash.match(/^#?([^?]*)\??(.*)$/);
+  for (const { pattern, page, section } of ROUTES) {
+    const match = (path.length > 1 ? path : "/buckets").match(pattern);
+    if (!match) continue;
+    const params = { ...Object.fromEntries(new URLSearchParams(query)), bucket: match[1] };
+    return { page, section, params };
+  }
+  return null;
+}
+
+/** Returns the link to a bucket's "objects" or "settings" page. Empty parameters are left out. */
+export function bucketHref(bucket, page = "objects", params = {}) {
+  const query = encodeQuery(Object.fromEntries(Object.entries(params).filter(([, v]) => v)));
+  return `#/buckets/${encodeURIComponent(bucket)}/${page}${query && "?"}${query}`;
+}
+
+export function navigate(href) {
+  location.hash = href;
+}

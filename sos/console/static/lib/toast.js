@@ -1,0 +1,20 @@
+/** Short messages that confirm an action or report its failure. */
+
+import { h } from "./dom.js";
+import { icon } from "./icons.js";
+
+const VISIBLE_MS = { ok: 4000, danger: 10000 };
+
+/** Shows a message; `tone` is "ok" or "danger". */
+export function toast(message, tone = "ok") {
+  const element = h(
+    "div",
+    { class: `toast ${tone}`, role: tone === "ok" ? "status" : "alert" },
+    icon(tone === "ok" ? "check" : "alert"),
+    h("span", {}, message),
+  );
+  // A modal dialog covers the page and hides it from screen readers.
+  const inDialog = [...document.querySelectorAll("dialog[open] > .toasts")].at(-1);
+  (inDialog ?? document.getElementById("toasts")).append(element);
+  setTimeout(() => element.remove(), VISIBLE_MS[tone]);
+}

@@ -1,0 +1,79 @@
+/** Starts the console: shows the sign-in page, or the page that the address names. */
+
+import { api, session } from "./lib/api.js";
+import { closeDialogs } from "./lib/dialog.js";
+import { fill, h } from "./lib/dom.js";
+import { currentRoute } from "./lib/router.js";
+import { toast } from "./lib/toast.js";
+import { button, emptyState, errorState, loadingState } from "./lib/ui.js";
+import { signInPage } from "./pages/sign-in.js";
+import { markSection, shell } from "./shell.js";
+
+const app = document.getElementById("app");
+const main = h("main", { tabindex: -1 });
+let pageLifetime = new AbortController();
+
+async function start() {
+  fill(app, loadingState());
+  try {
+    Object.assign(session, await api("GET", "session"));
+  } catch (error) {
+    if (error.status !== 401) fill(app, errorState(error, start));
+    else showSignIn({ canSignIn: error.details.can_sign_in !== false });
+    return;
+  }
+  fill(app, shell(main, signOut));
+  await showPage();
+}
+
+function leavePage() {
+  pageLifetime.abort();
+  pageLifetime = new AbortController();
+  closeDialogs();
+}
+
+async function showPage() {
+  if (!session.csrf_token) return;
+  leavePage();
+  const { signal } = pageLifetime;
+  const route = currentRoute();
+  const container = h("div", { class: "page stack" });
+  fill(main, container);
+  markSection(route?.section);
+  main.focus({ preventScroll: true });
+  window.scrollTo(0, 0);
+  if (!route) {
+    const home = button("Show buckets", { href: "#/buckets" });
+    fill(container, emptyState("search", "Page not found", "This address has no page.", home));
+    return;
+  }
+  try {
+    const page = await import(`./pages/${route.page}.js`);
+    if (!signal.aborted) await page.render(container, route.params, signal);
+  } catch (error) {
+    if (!signal.aborted) fill(container, errorState(error, showPage));
+  }
+}
+
+function showSignIn(options) {
+  leavePage();
+  for (const name of Object.keys(session)) delete session[name];
+  fill(main);
+  fill(app, signInPage({ canSignIn: true, onSignedIn: start, ...options }));
+  app.querySelector("input")?.focus();
+}
+
+async function signOut() {
+  try {
+    await api("DELETE", "session");
+    showSignIn();
+  } catch (error) {
+    if (error.status !== 401) toast(error.message, "danger");
+  }
+}
+
+window.addEventListener("hashchange", showPage);
+window.addEventListener("session-ended", () => {
+  showSignIn({ message: "Your login has ended. Sign in again to continue." });
+});
+start();

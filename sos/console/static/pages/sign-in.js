@@ -1,0 +1,61 @@
+/** The sign-in page. The secret key goes to the node once and is not kept in the browser. */
+
+import { api } from "../lib/api.js";
+import { fill, h } from "../lib/dom.js";
+import { button, field, notice } from "../lib/ui.js";
+import { brand, themeButton } from "../shell.js";
+
+export function signInPage({ canSignIn, message, onSignedIn }) {
+  document.title = "Sign in · SOS";
+  return h(
+    "main",
+    { class: "sign-in" },
+    themeButton(),
+    brand(),
+    h(
+      "div",
+      { class: "card stack" },
+      h("h1", {}, "Sign in"),
+      message && notice("info", message),
+      canSignIn ? signInForm(onSignedIn) : insecureNotice(),
+    ),
+    h("p", { class: "hint" }, "Any access key works. You can do exactly what that key can."),
+  );
+}
+
+function signInForm(onSignedIn) {
+  const common = { required: true, class: "mono", spellcheck: "false", autocapitalize: "off" };
+  const accessKey = h("input", { ...common, autocomplete: "username" });
+  const secretKey = h("input", { ...common, type: "password", autocomplete: "current-password" });
+  const failure = h("div", { class: "slot" });
+  const submit = button("Sign in", { kind: "primary", type: "submit" });
+
+  async function onsubmit(event) {
+    event.preventDefault();
+    if (submit.ariaBusy) return;
+    submit.ariaBusy = "true";
+    try {
+      const body = { access_key: accessKey.value.trim(), secret_key: secretKey.value };
+      await api("POST", "session", { body });
+      onSignedIn();
+    } catch (error) {
+      fill(failure, notice("danger", error.message));
+      secretKey.select();
+    } finally {
+      submit.ariaBusy = null;
+    }
+  }
+
+  const fields = [field("Access key", accessKey), field("Secret key", secretKey)];
+  return h("form", { class: "stack", onsubmit }, fields, failure, submit);
+}
+
+function insecureNotice() {
+  const port = location.port || 80;
+  return [
+    notice("warning", "Signing in needs HTTPS or loopback, so that your secret key stays private."),
+    h("p", {}, "Use an HTTPS proxy that the node trusts, or open a tunnel:"),
+    h("pre", {}, `ssh -L ${port}:localhost:${port} ${location.hostname}`),
+    h("p", {}, "Then open ", h("code", {}, `http://localhost:${port}/console/`), "."),
+  ];
+}

@@ -1,0 +1,75 @@
+/** The frame around every page: navigation, theme switch and sign-out. */
+
+import { session } from "./lib/api.js";
+import { h } from "./lib/dom.js";
+import { icon } from "./lib/icons.js";
+import { iconButton } from "./lib/ui.js";
+
+const SECTIONS = [
+  { name: "buckets", label: "Buckets", icon: "bucket" },
+  { name: "keys", label: "Keys", icon: "key", needsRoot: true },
+  { name: "cluster", label: "Cluster", icon: "cluster", needsRoot: true },
+];
+
+export function brand() {
+  const logo = h("img", { src: "logo.svg", alt: "", width: 28, height: 28 });
+  return h("div", { class: "brand" }, logo, h("b", {}, "SOS"), h("span", {}, "Console"));
+}
+
+/** Returns the button that switches between light and dark. */
+export function themeButton() {
+  const control = iconButton("moon", "Switch theme", { onclick: switchTheme });
+  control.classList.add("theme-switch");
+  control.append(icon("sun"));
+  return control;
+}
+
+/** Switching back to the system's theme forgets the choice, so the console follows it again. */
+function switchTheme() {
+  const { dataset } = document.documentElement;
+  const system = matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light";
+  const theme = (dataset.theme ?? system) === "dark" ? "light" : "dark";
+  if (theme === system) delete dataset.theme;
+  else dataset.theme = theme;
+  try {
+    if (dataset.theme) localStorage.setItem("theme", theme);
+    else localStorage.removeItem("theme");
+  } catch {
+    // The browser blocks storage, so the choice lasts until the page is reloaded.
+  }
+}
+
+/** Returns the frame, with `main` as its content area. */
+export function shell(main, signOut) {
+  const link = (section) =>
+    h("a", { href: `#/${section.name}` }, icon(section.icon), section.label);
+  const links = SECTIONS.filter((section) => session.is_root || !section.needsRoot).map(link);
+  const identity = h(
+    "div",
+    { class: "identity" },
+    h("span", { class: "mono", title: session.access_key }, session.access_key),
+    h("small", {}, session.is_root ? "Root key" : "Access key"),
+    h("small", {}, `Node ${session.node} · SOS ${session.version}`),
+  );
+  const leave = iconButton("sign-out", "Sign out", { onclick: signOut });
+  return h(
+    "div",
+    { class: "shell" },
+    h("button", { class: "skip button", onclick: () => main.focus() }, "Skip to content"),
+    h(
+      "header",
+      { class: "sidebar" },
+      brand(),
+      h("nav", { "aria-label": "Main" }, links),
+      h("div", { class: "account" }, identity, h("div", { class: "row" }, themeButton(), leave)),
+    ),
+    main,
+  );
+}
+
+/** Marks the navigation link of the current section. */
+export function markSection(name) {
+  for (const link of document.querySelectorAll(".sidebar nav a")) {
+    link.ariaCurrent = link.hash === `#/${name}` ? "page" : null;
+  }
+}
