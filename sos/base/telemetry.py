@@ -1,4 +1,4 @@
-"""Structured logging: one JSON object per line on stderr.
+"""Structured logging: one line per event on stderr, as JSON or as text for a person.
 
 A line has a stable dotted event name, and values appear only as fields, as in
 ``log.info("blob.write.done", blob=..., ms=...)``. Never log keys, signatures or bodies.
@@ -16,6 +16,7 @@ import atexit
 import io
 import json
 import logging
+import os
 import sys
 import time
 import traceback
@@ -25,6 +26,7 @@ from math import isfinite
 from typing import Any, Final, TextIO
 
 from sos.base.clock import Clock
+from sos.base.log_text import plain_value, text_line
 
 _LEVELS: Final = {"debug": 10, "info": 20, "warning": 30, "error": 40}
 _REQUEST_ID: ContextVar[str] = ContextVar("sos_request_id", default="")
@@ -36,17 +38,26 @@ _EVENTS_MAX: Final = 1000  # Bounds the prefix cache, because libraries log arbi
 
 
 class Log:
-    """Writes one JSON object per line. Each process uses the single instance ``log``."""
+    """Writes one line per event. Each process uses the single instance ``log``."""
 
     def __init__(self, *, stream: TextIO | None = None) -> None:
         self._stream = stream
         self._threshold = _LEVELS["info"]
         self._common: dict[str, object] = {}
-        self._encode = json.JSONEncoder(default=_plain).encode
+        self._encode = json.JSONEncoder(default=plain_value).encode
         self._prefixes: dict[tuple[str, str], str] = {}
         self._soon: list[str] = []
         self._second = -1
         self._second_text = ""
+        self._is_text = False
+        self._has_color = False
+
+    def set_format(self, log_format: str) -> None:
+        """Choose "json", "text", or "auto", which means text on a terminal and JSON elsewhere."""
+        is_terminal = (self._stream or sys.stderr).isatty()
+        self._is_text = log_format == "text" or (log_format == "auto" and is_terminal)
+        is_plain = bool(os.environ.get("NO_COLOR")) or os.environ.get("TERM") == "dumb"
+        self._has_color = is_terminal and not is_plain
 
     def configure(self, *, level: str, **common: object) -> None:
         """Set the lowest level to write and the fields that every line carries.
@@ -112,6 +123,10 @@ class Log:
             fields = {"traceback": traceback.format_exc(), **fields}
         if request_id := _REQUEST_ID.get():
             fields = {"request_id": request_id, **fields}
+        if self._is_text:
+            # The common fields are left out, because a person reads the log of one node.
+            clock = time.strftime("%H:%M:%S", time.localtime(second))
+            return text_line(clock, level, event, fields, has_color=self._has_color)
         prefix = self._prefixes.get((level, event)) or self._make_prefix(level, event)
         stamp = f"{self._second_text}.{int(now * 1000) % 1000:03d}Z"
         rest = "".join(
@@ -160,12 +175,6 @@ class _Bridge(logging.Handler):
             fields["traceback"] = "".join(traceback.format_exception(*record.exc_info))
         write = self._log.error if record.levelno >= logging.ERROR else self._log.warning
         write(record.getMessage(), source=record.name, **fields)
-
-
-def _plain(value: object) -> object:
-    if isinstance(value, bytes | bytearray | memoryview):
-        return bytes(value).hex()
-    return str(value)
 
 
 log: Final = Log()

@@ -275,6 +275,15 @@ class LogConfig:
             "The lowest level to log: `debug`, `info`, `warning` (or `warn`), or `error`.",
         ),
     ] = "info"
+    format: Annotated[
+        str,
+        Option(
+            "--log-format",
+            one_of("auto", "text", "json"),
+            "The format of log lines. With `auto`, a terminal gets `text`, and anything else "
+            "gets `json`.",
+        ),
+    ] = "auto"
 
 
 @value()
@@ -397,6 +406,7 @@ class Config:
     log: LogConfig
     test: TestConfig
     warnings: tuple[str, ...] = ()  # The supervisor logs these when the node starts.
+    demo_directory: str = ""  # Set only by `sos demo`, whose control socket is in it.
 
 
 SETTINGS: Final = tuple(declared_settings(Config))
