@@ -25,7 +25,7 @@ from sos.base.errors import (
     EXIT_SHORT,
     StartRefused,
 )
-from sos.base.telemetry import make_lossy
+from sos.base.telemetry import log, make_lossy
 from sos.catalog.store.address_space import limit_malloc_arenas
 from sos.config.model import Config
 from sos.host.disk import DirectoryMark
@@ -155,6 +155,7 @@ class RestartPolicy:
 def serve(config: Config) -> int:
     """Run one node until it stops, and return its exit code. Raises: StartRefused."""
     make_lossy()
+    log.set_format(config.log.format)
     clock = SystemClock()
     check_disk_errors(config, clock.wall_ms())
     raise_descriptor_limit()
