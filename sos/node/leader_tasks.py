@@ -80,14 +80,15 @@ class LeaderTasks:
         self._propose(RaiseSweepFloor(floor_index=watermark))
 
     def continue_deferred_releases(self) -> None:
-        """On the leader, propose an entry without effect while the catalog has rows to release.
+        """On the leader, propose an entry without effect while the catalog has deferred work.
 
-        Each applied entry releases another batch, and clients write none while disks are full.
+        Each applied entry releases or counts another batch of parts. An idle cluster has no other
+        entries, and clients write none while disks are full.
         """
         member = self._member
         if member.raft.is_leader:
             with member.store.view() as view:
-                if view.is_releasing():
+                if view.is_releasing() or view.backfill_position() is not None:
                     self._propose(RaiseSweepFloor(floor_index=view.sweep_floor()))
 
     def transfer_before_compaction(self) -> bool:

@@ -45,6 +45,7 @@ from sos.s3.errors import (
     NoSuchUpload,
     NoSuchVersion,
     PreconditionFailed,
+    QuotaExceeded,
     S3Error,
     ServiceUnavailable,
     SlowDown,
@@ -225,6 +226,8 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             )
         case Rejection.OBJECT_TOO_LARGE:
             return EntityTooLarge("", str(MULTIPART_BYTES_MAX))
+        case Rejection.QUOTA_EXCEEDED:
+            return QuotaExceeded(subject.bucket)
         case Rejection.SOURCE_CHANGED:
             return _try_again("The source of the copy was replaced again and again")
         case Rejection.ACCESS_CHANGED:
@@ -242,6 +245,7 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             | Rejection.ACCESS_KEY_EXISTS  # no S3 operation creates keys or accounts
             | Rejection.ACCOUNT_EXISTS
             | Rejection.NO_SUCH_ACCOUNT
+            | Rejection.USAGE_BEING_COUNTED  # no S3 operation sets a quota
             | Rejection.UNKNOWN_COMMAND
         ):
             return InternalError()

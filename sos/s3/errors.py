@@ -62,6 +62,16 @@ class AccessDenied(S3Error, status=403, message="Access Denied"):
     """The request has no credentials, or its principal lacks a permission."""
 
 
+class QuotaExceeded(
+    S3Error,
+    status=403,
+    message="The request would exceed the quota of this bucket. Delete objects, old versions or"
+    " unfinished uploads, or ask the operator to raise the quota.",
+    fields=("BucketName",),
+):
+    """A write would take the bucket past its quota. Amazon S3 has no such error."""
+
+
 class RequestExpired(
     S3Error,
     status=403,

@@ -19,6 +19,7 @@ from sos.catalog.rules import (  # noqa: F401
     lifecycle,
     multipart,
     object,  # noqa: A004
+    quota,
 )
 from sos.catalog.rules.registry import RULES, decide, rule_for
 from sos.catalog.rules.view import CatalogView, Decision

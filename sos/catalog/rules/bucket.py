@@ -194,5 +194,6 @@ def recounted(
             access_epoch=bucket.access_epoch,
             configured=bucket.configured,
             upload_count=upload_count,
+            quota=bucket.quota,
         )
     )

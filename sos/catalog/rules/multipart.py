@@ -28,11 +28,13 @@ from sos.catalog.rules.access_keys import account_in, ownership_refusal
 from sos.catalog.rules.blob import References, decide_body, size_of
 from sos.catalog.rules.bucket import authorized_bucket, recounted
 from sos.catalog.rules.conditions import write_refusal
+from sos.catalog.rules.quota import part_quota_refusal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange, lifecycle, lock_refusal, stored
 from sos.catalog.rules.view import (
     AddUpload,
     CatalogView,
+    CountPart,
     Decision,
     DeleteRow,
     FinishUpload,
@@ -136,6 +138,9 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
     naming = decide_body(view, body)
     if isinstance(naming, Rejection):
         return Decision(naming)
+    refusal = part_quota_refusal(view, bucket, upload.upload, command.number, size_of(body))
+    if refusal is not None:
+        return Decision(refusal)
     record = PartRecord(
         number=command.number,
         blob=None if body is None else body.blob,
@@ -148,8 +153,10 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
     )
     references = References(view)
     before = view.get(PARTS, (upload.upload, command.number))
+    change_bytes = record.size_bytes
     if before is not None:
         references.release(before.blob)
+        change_bytes -= before.size_bytes
     checksum = record.sent or record.whole
     assert checksum is not None, "the part has no checksum"
     result = Stored(
@@ -158,10 +165,13 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
         checksum=checksum,
         commit_index=position.index,
     )
-    return Decision(
-        result,
-        [*naming, *references.writes(), PutRow(PARTS, (upload.upload, record.number), record)],
-    )
+    writes: list[Write] = [
+        *naming,
+        *references.writes(),
+        PutRow(PARTS, (upload.upload, record.number), record),
+        CountPart(upload, record.number, change_bytes),
+    ]
+    return Decision(result, writes)
 
 
 def whole_algorithm(upload: UploadRecord) -> ChecksumAlgorithm | None:
@@ -256,6 +266,8 @@ def decide_complete_upload(
             lock=upload.lock,
         ),
     )
+    if (refusal := change.quota_refusal(charged_bytes=assembled.size_bytes)) is not None:
+        return Decision(refusal)
     result = stored(view, bucket, command.key, record)
     finished = FinishedUpload(
         bucket_id=bucket.bucket_id,

@@ -1,6 +1,7 @@
 """The rules for putting, copying and deleting objects. Pure.
 
-Checks run in S3's order: the access key, the bucket, the preconditions and then the blob.
+Checks run in S3's order: the access key, the bucket, the preconditions and then the blob. The quota
+is checked last.
 """
 
 from __future__ import annotations
@@ -82,6 +83,8 @@ def decide_put_object(view: CatalogView, command: PutObject, position: Position)
         lock=command.lock,
     )
     placed = change.place(command.key, record)
+    if (refusal := change.quota_refusal()) is not None:
+        return Decision(refusal)
     return Decision(stored(view, bucket, command.key, placed), change.writes(naming))
 
 
@@ -124,6 +127,8 @@ def decide_copy_object(view: CatalogView, command: CopyObject, position: Positio
         lock=command.lock,
     )
     placed = change.place(command.key, record)
+    if (refusal := change.quota_refusal()) is not None:
+        return Decision(refusal)
     result = stored(view, bucket, command.key, placed)
     if source_bucket.versioning is not Versioning.NEVER:
         result = replace(result, source_version=source.version)

@@ -14,6 +14,7 @@ from typing import Final
 
 from sos.catalog.rules.blob import References
 from sos.catalog.rules.bucket import recounted
+from sos.catalog.rules.quota import quota_refusal
 from sos.catalog.rules.view import (
     AddVersionRow,
     CatalogView,
@@ -83,6 +84,32 @@ def stored(view: CatalogView, bucket: BucketRecord, key: str, record: ObjectReco
         version=None if bucket.versioning is Versioning.NEVER else record.version,
         composite=record.composite,
         expiry=expiry,
+    )
+
+
+def put_quota_refusal(
+    view: CatalogView, bucket: BucketRecord, key: str, size_bytes: int
+) -> Rejection | None:
+    """Predict whether the quota rejects a new version of ``key`` that has this size."""
+    if bucket.quota is None:
+        return None
+    change = BucketChange(view, bucket, Position(index=0, ordinal=0))
+    change.place(key, replace(_marker(0, 0), is_marker=False, size_bytes=size_bytes))
+    return change.quota_refusal()
+
+
+def _marker(modified_ms: int, commit_index: int) -> ObjectRecord:
+    return ObjectRecord(
+        blob=None,
+        inline=False,
+        size_bytes=0,
+        etag="",
+        md5=b"",
+        modified_ms=modified_ms,
+        checksum=_NO_CHECKSUM,
+        headers=_NO_HEADERS,
+        commit_index=commit_index,
+        is_marker=True,
     )
 
 
@@ -185,7 +212,7 @@ class BucketChange:
             if already and current is not None and current.is_marker:
                 # The command names the key twice.
                 return Deleted(version=current.version, is_marker=True)
-            marker = self.place(key, self._marker(modified_ms))
+            marker = self.place(key, _marker(modified_ms, self._position.index))
             return Deleted(version=marker.version, is_marker=True)
         if current is not None:
             self._drop(current)
@@ -223,6 +250,20 @@ class BucketChange:
             return
         self._rows.append(RemoveVersionRow(self._bucket.bucket_id, key, record.order))
         self._rows.append(AddVersionRow(self._bucket.bucket_id, key, record))
+
+    def quota_refusal(self, *, charged_bytes: int = 0) -> Rejection | None:
+        """Return QUOTA_EXCEEDED if the changes so far do not fit the bucket's quota.
+
+        ``charged_bytes`` of the new bytes are already charged, as the parts of an upload.
+        """
+        if self._bucket.quota is None:
+            return None
+        return quota_refusal(
+            self._view,
+            self._bucket,
+            added_bytes=self._size_bytes - charged_bytes,
+            added_objects=self._objects + self._versions,
+        )
 
     def writes(self, naming: Sequence[Write] = (), *, uploads: int = 0) -> list[Write]:
         """Return all writes: ``naming`` for new blobs, references, rows and the bucket's counters.
@@ -306,20 +347,6 @@ class BucketChange:
         if key not in self._walks:
             self._walks[key] = self._view.older_versions(self._bucket.bucket_id, key)
         return next((one for one in self._walks[key] if (key, one.order) not in self._gone), None)
-
-    def _marker(self, modified_ms: int) -> ObjectRecord:
-        return ObjectRecord(
-            blob=None,
-            inline=False,
-            size_bytes=0,
-            etag="",
-            md5=b"",
-            modified_ms=modified_ms,
-            checksum=_NO_CHECKSUM,
-            headers=_NO_HEADERS,
-            commit_index=self._position.index,
-            is_marker=True,
-        )
 
     # --- counts and bytes -------------------------------------------------------------------------
     def _drop(self, current: ObjectRecord) -> None:

@@ -26,7 +26,7 @@ from sos.catalog.schema.model import (
     UploadRecord,
     VersionNumber,
 )
-from sos.catalog.schema.results import Result, SavedResult
+from sos.catalog.schema.results import BucketUsage, Result, SavedResult
 from sos.catalog.schema.tables import Key, Record, Table
 
 
@@ -38,6 +38,10 @@ class CatalogView(Protocol):
         ...
 
     def bucket(self, name: str) -> BucketRecord | None: ...
+
+    def usage(self, bucket: BucketRecord) -> BucketUsage:
+        """Return the counters and the quota of a bucket."""
+        ...
 
     def object(self, bucket_id: int, key: str) -> ObjectRecord | None: ...
 
@@ -190,6 +194,15 @@ class AddUpload:
 
 
 @value(kw_only=False)
+class CountPart:
+    """Record that part ``number`` of an unfinished upload grew by ``change_bytes``, or shrank."""
+
+    upload: UploadRecord
+    number: int
+    change_bytes: int
+
+
+@value(kw_only=False)
 class FinishUpload:
     """End an upload but keep its parts. This also deletes a few outcomes older than a day."""
 
@@ -320,6 +333,7 @@ Write = (
     | AddVersionRow
     | RemoveVersionRow
     | AddUpload
+    | CountPart
     | FinishUpload
     | DropUploads
     | AbandonUploads

@@ -26,6 +26,7 @@ from sos.base.features import (
     LEVEL_IDEMPOTENT_WRITES,
     LEVEL_MULTIPART,
     LEVEL_PAGED_INLINE,
+    LEVEL_QUOTAS,
     LEVEL_RECOVERY_EPOCH,
 )
 from sos.base.values import value
@@ -69,6 +70,7 @@ from sos.catalog.schema.model import (
     LockMode,
     NodeId,
     ObjectLock,
+    Quota,
     RequestId,
     StoredHeaders,
     UploadId,
@@ -160,6 +162,15 @@ class PutBucketSetting:
     setting: BucketSetting
     document: bytes | None
     access_epoch: int = 0
+
+
+@command(38, Version(1, LEVEL_QUOTAS))
+@value()
+class SetBucketQuota:
+    """Replace both limits of a bucket. A quota without limits removes the bucket's quota."""
+
+    bucket: BucketName
+    quota: Quota
 
 
 # --- objects --------------------------------------------------------------------------------------
@@ -583,6 +594,7 @@ class RaiseSweepFloor:
     Version(1, LEVEL_PAGED_INLINE, implies=("level", LEVEL_PAGED_INLINE)),
     Version(2, LEVEL_RECOVERY_EPOCH, implies=("level", LEVEL_RECOVERY_EPOCH)),
     Version(3, LEVEL_IDEMPOTENT_WRITES, implies=("level", LEVEL_IDEMPOTENT_WRITES)),
+    Version(4, LEVEL_QUOTAS, implies=("level", LEVEL_QUOTAS)),
     layout="",
 )
 @value()
@@ -750,6 +762,7 @@ Command = (
     | CreateAccount
     | SetVersioning
     | PutBucketSetting
+    | SetBucketQuota
     | PutObjectTags
     | PutObjectAcl
     | PutObjectLock

@@ -94,6 +94,8 @@ REMOVED_KEY: Final = META + b"removed"
 DROPPING_KEY: Final = META + b"dropping"
 LEVEL_KEY: Final = META + b"level"  # Absent at the first level.
 ROOT_KEY: Final = META + b"root"  # Names the root access key after a rotation.
+# Present while the parts from before level 8 are being counted. It names the last counted part.
+COUNTING_KEY: Final = META + b"counting"
 
 
 def describe(row_key: bytes) -> str:

@@ -176,6 +176,18 @@ class BucketSetting(Enum):
 
 
 @value()
+class Quota:
+    """The limits of a bucket. None means no limit.
+
+    ``size_bytes`` limits the bytes of all versions and of the parts of unfinished uploads.
+    ``object_count`` limits the number of all versions, including delete markers.
+    """
+
+    size_bytes: int | None = None
+    object_count: int | None = None
+
+
+@value()
 class BucketRecord:
     """A bucket and its counters, which every write updates in the same transaction.
 
@@ -197,6 +209,7 @@ class BucketRecord:
     access_epoch: int = 0
     configured: int = 0  # Bit ``1 << setting.value`` is set for each stored ``BucketSetting``.
     upload_count: int = 0  # Multipart uploads in progress.
+    quota: Quota | None = None  # If present, it has at least one limit.
 
 
 @value()

@@ -43,6 +43,7 @@ from sos.catalog.schema.model import (
     Checksum,
     NodeId,
     ObjectRecord,
+    Quota,
     Removal,
     Versioning,
 )
@@ -126,7 +127,7 @@ def _unknown_record_error(row_key: bytes, fields: object, tag: int, known: int) 
 
 
 # Record tags: 32-41 base records, 48-51 metadata, 60-64 versions, 65-69 multipart uploads, 70-72
-# settings, 73-75 keys and access control.
+# settings, 73-75 keys and access control, 76-77 usage counters.
 # --- records --------------------------------------------------------------------------------------
 def encode_bucket(record: BucketRecord) -> bytes:
     plain = (
@@ -137,6 +138,8 @@ def encode_bucket(record: BucketRecord) -> bytes:
         record.bucket_id,
     )
     more = bucket_details(record)
+    if (quota := record.quota) is not None:
+        return pack((32, 3, *plain, *more, quota.size_bytes, quota.object_count))
     return pack((32, 1, *plain) if more == PLAIN_BUCKET else (32, 2, *plain, *more))
 
 
@@ -157,9 +160,9 @@ def bucket_details(record: BucketRecord) -> tuple[int, int, str, int, int, int]:
 
 def decode_bucket(row_key: bytes, value: bytes) -> BucketRecord:
     _, _, name, created_ms, object_count, size_bytes, bucket_id, *more = unseal_fields(
-        row_key, value, 32, 5, 11
+        row_key, value, 32, 5, 11, 13
     )
-    versioning, versions, owner, access_epoch, configured, uploads = more or PLAIN_BUCKET
+    versioning, versions, owner, access_epoch, configured, uploads, *limits = more or PLAIN_BUCKET
     return BucketRecord(
         name=name,
         created_ms=created_ms,
@@ -172,6 +175,7 @@ def decode_bucket(row_key: bytes, value: bytes) -> BucketRecord:
         access_epoch=access_epoch,
         configured=configured,
         upload_count=uploads,
+        quota=Quota(size_bytes=limits[0], object_count=limits[1]) if limits else None,
     )
 
 

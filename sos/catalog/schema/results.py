@@ -16,6 +16,7 @@ from sos.catalog.schema.model import (
     Expiry,
     Member,
     NodeId,
+    Quota,
     Stored,
     UploadId,
     UploadRecord,
@@ -26,8 +27,8 @@ from sos.catalog.schema.model import (
 class Rejection(Enum):
     """The reason why the catalog rejected a valid command. Values are stored: never reuse one.
 
-    30-39 concern versions, 40-59 multipart uploads, 60-69 settings and tags, and 70-79 keys and
-    access control.
+    30-39 concern versions, 40-59 multipart uploads, 60-69 settings and tags, 70-79 keys and
+    access control, and 80-89 quotas.
     """
 
     NO_SUCH_BUCKET = 1
@@ -75,6 +76,8 @@ class Rejection(Enum):
     BUCKET_ALREADY_EXISTS = 70  # Another account owns the bucket.
     ACCOUNT_EXISTS = 71
     NO_SUCH_ACCOUNT = 72
+    QUOTA_EXCEEDED = 80
+    USAGE_BEING_COUNTED = 81  # A byte limit needs the bucket's part bytes, which are not known yet.
 
 
 @value()
@@ -268,6 +271,33 @@ class Counters:
     blob_bytes: int
     forgotten_count: int
     sweep_floor: int
+
+
+@value()
+class BucketUsage:
+    """The counters and the quota of one bucket.
+
+    After an upgrade, ``part_bytes`` is too low while ``is_counting`` is true. The other counters
+    are always exact.
+    """
+
+    object_count: int  # Current versions other than delete markers.
+    size_bytes: int  # The bytes of all versions, without ``part_bytes``.
+    version_count: int  # Noncurrent versions and delete markers.
+    upload_count: int  # Unfinished multipart uploads.
+    part_bytes: int  # The bytes of their parts.
+    is_counting: bool
+    quota: Quota
+
+    @property
+    def charged_bytes(self) -> int:
+        """The amount that ``quota.size_bytes`` limits."""
+        return self.size_bytes + self.part_bytes
+
+    @property
+    def charged_objects(self) -> int:
+        """The amount that ``quota.object_count`` limits."""
+        return self.object_count + self.version_count
 
 
 @value()

@@ -12,6 +12,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from sos.base.errors import Corruption
 from sos.base.packing import pack
+from sos.base.values import value
 from sos.catalog.schema import keys, upload_records
 from sos.catalog.schema.layout import Layout
 from sos.catalog.schema.model import AccountRecord, Manifest, PartRecord, UploadId
@@ -56,8 +57,8 @@ def declare_table(
     layout = Layout(record_type)
     encode = layout.encoder(1, tag, 1)
 
-    def decode(row_key: bytes, value: bytes) -> Record:
-        array = unseal_fields(row_key, value, tag, len(layout.added_in))
+    def decode(row_key: bytes, stored: bytes) -> Record:
+        array = unseal_fields(row_key, stored, tag, len(layout.added_in))
         try:
             return record_type(**layout.decode(array[2:]))
         except (ValueError, TypeError, LookupError) as error:
@@ -69,6 +70,22 @@ def declare_table(
 # The key is the 12-digit ``account_number``, so no two accounts can have the same number.
 ACCOUNTS: Final[Table[str, AccountRecord]] = declare_table(
     0x42, "accounts", AccountRecord, tag=73, key=str.encode
+)
+
+
+@value(kw_only=False)
+class PartBytes:
+    """The total size of some parts of unfinished uploads. A total of zero has no row."""
+
+    size_bytes: int
+
+
+# The counters of ``sos.catalog.store.part_counter``, by upload id and by bucket id.
+UPLOAD_PART_BYTES: Final[Table[UploadId, PartBytes]] = declare_table(
+    0x68, "upload_part_bytes", PartBytes, tag=76, key=bytes
+)
+BUCKET_PART_BYTES: Final[Table[int, PartBytes]] = declare_table(
+    0x69, "bucket_part_bytes", PartBytes, tag=77, key=lambda bucket_id: bucket_id.to_bytes(8, "big")
 )
 
 # These two tables have compact released encodings that cannot be derived from the record type.

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final, Protocol
 
 from sos.base.failpoints import hit
-from sos.base.features import LEVEL_RECOVERY_EPOCH, LEVEL_UNKNOWN, check_level
+from sos.base.features import LEVEL_QUOTAS, LEVEL_RECOVERY_EPOCH, LEVEL_UNKNOWN, check_level
 from sos.base.packing import PackingError
 from sos.catalog.rules import decide
 from sos.catalog.rules.view import PutAccessKey
@@ -34,6 +34,7 @@ from sos.catalog.schema.records import CatalogState
 from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.environment import Transaction
+from sos.catalog.store.part_counter import PartCounter
 from sos.catalog.store.upload_writer import UploadWriter
 from sos.catalog.store.writer import RowWriter
 
@@ -72,8 +73,10 @@ class Batch:
         self.state = state
         self._rows = RowWriter(transaction, state)
         self._blobs = BlobRowWriter(self._rows)
-        self._uploads = UploadWriter(self._rows, self._blobs)
+        self._part_counter = PartCounter(self._rows)
+        self._uploads = UploadWriter(self._rows, self._blobs, self._part_counter)
         self._handlers = self._rows.handlers() | self._blobs.handlers() | self._uploads.handlers()
+        self._handlers |= self._part_counter.handlers()
         self._dedupe_entries = dedupe_entries
         self._epoch: int | None = None  # The recovery epoch, loaded on first use.
         self.held_bytes = 0  # An estimate of how much the commit will write.
@@ -101,6 +104,7 @@ class Batch:
         self._forget_requests(index - self._dedupe_entries - 1)
         self._blobs.continue_dropping()
         self._uploads.continue_releasing()
+        self._part_counter.continue_backfill()
         payload = entry.payload
         results: list[bytes] | None = None
         if payload:
@@ -169,8 +173,10 @@ class Batch:
         would make this replica diverge from the nodes that apply it.
         """
         check_level(f"log entry {index}", level)
-        self._rows.feature_level = level
+        before, self._rows.feature_level = self._rows.feature_level, level
         self._rows.replace(keys.LEVEL_KEY, records.encode_level(level))
+        if before < LEVEL_QUOTAS <= level:
+            self._part_counter.start_backfill()
 
     def _forget_requests(self, index: int) -> None:
         """Delete the results of an old entry. Expiry goes by index, so all nodes delete the

@@ -7,7 +7,7 @@ from functools import partial
 from typing import TypeVar
 
 from sos.base.errors import Corruption
-from sos.base.features import LEVEL_BASE
+from sos.base.features import LEVEL_BASE, LEVEL_QUOTAS
 from sos.base.limits import PARTS_MAX
 from sos.base.packing import PackingError
 from sos.catalog.schema import keys, records, upload_records
@@ -27,6 +27,7 @@ from sos.catalog.schema.model import (
     NodeId,
     ObjectRecord,
     PartRecord,
+    Quota,
     Removal,
     RequestId,
     UploadId,
@@ -34,8 +35,16 @@ from sos.catalog.schema.model import (
     VersionNumber,
 )
 from sos.catalog.schema.records import unseal
-from sos.catalog.schema.results import MemberList, MemberReplicas, SavedResult
-from sos.catalog.schema.tables import ACCOUNTS, MANIFESTS, PARTS, Key, Record, Table
+from sos.catalog.schema.results import BucketUsage, MemberList, MemberReplicas, SavedResult
+from sos.catalog.schema.tables import (
+    ACCOUNTS,
+    BUCKET_PART_BYTES,
+    MANIFESTS,
+    PARTS,
+    Key,
+    Record,
+    Table,
+)
 from sos.catalog.store.environment import (
     Transaction,
 )
@@ -97,6 +106,30 @@ class RowReader:
     def bucket(self, name: str) -> BucketRecord | None:
         """Return the bucket with this name."""
         return self.read_row(keys.bucket_key(name), records.decode_bucket)
+
+    def usage(self, bucket: BucketRecord) -> BucketUsage:
+        """Return the counters and the quota of a bucket, with at most three lookups."""
+        has_uploads = bucket.upload_count > 0
+        parts = self.get(BUCKET_PART_BYTES, bucket.bucket_id) if has_uploads else None
+        return BucketUsage(
+            object_count=bucket.object_count,
+            size_bytes=bucket.size_bytes,
+            version_count=bucket.version_count,
+            upload_count=bucket.upload_count,
+            part_bytes=0 if parts is None else parts.size_bytes,
+            is_counting=has_uploads
+            and (self.level() < LEVEL_QUOTAS or self.backfill_position() is not None),
+            quota=bucket.quota or Quota(),
+        )
+
+    def backfill_position(self) -> tuple[UploadId, int] | None:
+        """Return the upload and number of the last counted part, or None if no backfill runs."""
+        row = self.read_row(keys.COUNTING_KEY, records.decode_number_and_bytes)
+        return None if row is None else (UploadId(row[1]), row[0])
+
+    def has_uploads(self) -> bool:
+        """Return whether any multipart upload is unfinished."""
+        return next(self.scan_rows(keys.UPLOAD, keys.UPLOAD), None) is not None
 
     def object(self, bucket_id: int, key: str) -> ObjectRecord | None:
         """Return the current version of ``key``."""

@@ -20,6 +20,7 @@ from sos.catalog.schema import keys, upload_records
 from sos.catalog.schema.keys import PIECE, UPLOADS
 from sos.catalog.schema.model import UploadId
 from sos.catalog.store.blob_writer import BlobRowWriter
+from sos.catalog.store.part_counter import PartCounter
 from sos.catalog.store.writer import Handlers, RowWriter
 
 _PURGED_PER_WRITE: Final = 2  # More than one, so that the backlog of old rows shrinks.
@@ -28,9 +29,10 @@ _PURGED_PER_WRITE: Final = 2  # More than one, so that the backlog of old rows s
 class UploadWriter:
     """Performs the writes that concern multipart uploads. ``blobs`` releases the parts' bodies."""
 
-    def __init__(self, rows: RowWriter, blobs: BlobRowWriter) -> None:
+    def __init__(self, rows: RowWriter, blobs: BlobRowWriter, counter: PartCounter) -> None:
         self._rows = rows
         self._blobs = blobs
+        self._counter = counter
         self._release_left = 0
         self._is_releasing = self._rows.first_key(keys.RELEASING) is not None
         self._has_abandoned = (
@@ -111,6 +113,7 @@ class UploadWriter:
     def _remove_upload(self, bucket_id: int, key: bytes, upload: UploadId) -> None:
         removed = self._rows.take(keys.upload_key(upload))
         assert removed is not None, "the upload to remove has no row"
+        self._counter.remove_upload(bucket_id, upload)
         row_key = keys.tree_key(UPLOADS, bucket_id, key)
         all_of_key = self._rows.read_row(row_key, upload_records.decode_joined_uploads) or b""
         left = upload_records.uploads_around(all_of_key, upload)
@@ -164,6 +167,7 @@ class UploadWriter:
         for upload in uploads:
             removed = self._rows.take(keys.upload_key(upload))
             assert removed is not None, "the upload to remove has no row"
+            self._counter.remove_upload(bucket_id, upload)
             self._release_parts(writes.ReleaseParts(upload))
         _, left = upload_records.uploads_around(all_of_key, uploads[-1])
         if left:

@@ -205,6 +205,8 @@ class RowWriter(RowReader):
         self.trail.append(counts)
         if (details := records.bucket_details(record)) != records.PLAIN_BUCKET:
             self.trail.append(pack(details))
+        if (quota := record.quota) is not None:
+            self.trail.append(pack((quota.size_bytes, quota.object_count)))
 
     def _remove_bucket(self, write: writes.RemoveBucket) -> None:
         self.state.bucket_count -= 1

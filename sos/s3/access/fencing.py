@@ -25,6 +25,7 @@ from sos.catalog.schema.commands import (
     ReportHolders,
     RevokeAccessKey,
     RotateRootKey,
+    SetBucketQuota,
 )
 
 if TYPE_CHECKING:
@@ -53,6 +54,8 @@ def with_token(command: Command, token: FencingToken) -> Command:
         case CreateBucket() | CreateAccount() | CreateAccessKey() | RevokeAccessKey():
             return command
         case ReportHolders() | RaiseSweepFloor() | RaiseLevel() | Expire() | RotateRootKey():
+            return command
+        case SetBucketQuota():
             return command
         case Idempotent():
             raise AssertionError("a write is fenced before it is wrapped")
