@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Awaitable
 from typing import Final
 
@@ -11,7 +10,7 @@ from sos.admin.authentication import AdminAuthenticator, NotAuthenticated
 from sos.admin.backend import AdminBackend
 from sos.admin.messages import READ_METHODS, Request, Response, error_response, json_response
 from sos.admin.routes import ROUTES
-from sos.admin.routing import Body, Call, NotInCluster, PublicCall, PublicRoute, Route, Scheduling
+from sos.admin.routing import Body, Call, NotInCluster, PublicCall, PublicRoute, Route
 from sos.admin.signing import Challenges
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import FatalStop, OutcomeUnknown, Unavailable, shortage_of
@@ -21,42 +20,23 @@ _SEALED_TYPE: Final = "application/octet-stream"
 
 
 class AdminServer:
-    """Serves ``ROUTES`` on an inherited socket, in the event loop of the core process."""
+    """Serves ``ROUTES`` in the event loop of the core process."""
 
     def __init__(
         self,
         backend: AdminBackend,
         *,
-        listener: socket.socket,
         clock: Clock,
         ids: IdSource,
         cluster_key: str,
         directory: str,
     ) -> None:
         self._backend = backend
-        self._listener = listener
         self._challenges = Challenges(clock, ids)
         self._authenticator = AdminAuthenticator(
             self._challenges, cluster_key=cluster_key, directory=directory
         )
         self._audit = AuditLog(clock)
-
-    async def start(self) -> None:
-        """Accept connections. Call this before Raft starts: importing aiohttp blocks the loop."""
-        # The supervisor imports this module and then forks, so every gateway would inherit an
-        # import at the top of the file.
-        from sos.admin.http_server import HttpServer
-
-        self._http = HttpServer(
-            self.handle,
-            listener=self._listener,
-            immediate=ROUTES.public_paths(Scheduling.IMMEDIATE),
-            coalesced=ROUTES.public_paths(Scheduling.COALESCED),
-        )
-        await self._http.start()
-
-    async def close(self) -> None:
-        await self._http.close()
 
     async def handle(self, request: Request) -> Response:
         route = ROUTES.find(request.method, request.path)

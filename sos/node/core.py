@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
+from sos.admin.channel import ChannelServer
 from sos.admin.server import AdminServer
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import (
@@ -111,15 +112,15 @@ class CoreProcess:
             self._journal = startup.open_log(config, self._directory, disk=self._disk)
         self._make_transport()
         self._make_admin_backend()
-        admin = AdminServer(
+        routes = AdminServer(
             self._admin_backend,
-            listener=self._inheritance.sockets["admin"],
             clock=self._clock,
             ids=self._ids,
             cluster_key=config.secrets.cluster_key,
             directory=config.node.data,
         )
-        await admin.start()
+        admin = ChannelServer(routes.handle, listener=self._inheritance.sockets["private-admin"])
+        admin.start()
         starting = loop.create_task(self._become_member())
         stopping = loop.create_task(self._stopped.wait())
         await asyncio.wait({starting, stopping}, return_when=asyncio.FIRST_COMPLETED)
@@ -283,7 +284,7 @@ class CoreProcess:
     def _on_waiting(self, reasons: tuple[str, ...]) -> None:
         self._state.waiting_for = reasons
 
-    async def _shut_down(self, admin: AdminServer) -> None:
+    async def _shut_down(self, admin: ChannelServer) -> None:
         """Transfer leadership, then close the parts in an order that acknowledges nothing too
         early.
         """

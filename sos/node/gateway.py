@@ -154,6 +154,7 @@ async def _run(inheritance: Inheritance) -> None:
             tls_bytes_max=sizes.uploads,
         )
         await server.listen(inheritance.sockets["s3"], tls)
+        server.listen_privately(inheritance.sockets["private-s3"])
         stack.push_async_callback(server.close, _DRAIN_S)
         link.on_state(lambda state: stop.set() if state.is_removed else None)
         link.start()

@@ -10,7 +10,7 @@ import os
 import socket
 import sys
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import msgspec
@@ -22,10 +22,12 @@ from sos.host.process.child import die_with_parent
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Inheritance:
-    """Everything that a core or gateway receives from its supervisor.
+    """Everything that a child process receives from its supervisor.
 
     - ``gateway`` is the index of a gateway.
-    - ``sockets`` are keyed by role: "node" and "admin" for a core, "s3" and "blob" for a gateway.
+    - ``sockets`` are keyed by role: "node" and "private-admin" for a core; "s3", "private-s3" and
+      "blob" for a gateway; "admin" for the admin process.
+    - ``addresses`` are the descriptors through which the admin process reaches the private sockets.
     - ``link_token`` authenticates a gateway to its core. The core thus rejects the gateways of a
       second supervisor that was started on the same directory.
     - ``siblings`` is the descriptor for ``sos.host.gateway_locks`` if there are several gateways.
@@ -36,6 +38,7 @@ class Inheritance:
     link_token: str
     sockets: dict[str, socket.socket]
     siblings: int | None = None
+    addresses: dict[str, int] = field(default_factory=dict)
 
 
 def to_plain(config: Config) -> dict[str, Any]:
@@ -56,6 +59,7 @@ def prepare(
     sockets: Mapping[str, socket.socket],
     link_token: str,
     siblings: int | None = None,
+    addresses: Mapping[str, int] | None = None,
 ) -> tuple[int, list[int]]:
     """Return the descriptor to put on the child's command line, and all descriptors to pass.
 
@@ -63,17 +67,20 @@ def prepare(
     disk.
     """
     descriptors = {role: listener.fileno() for role, listener in sockets.items()}
+    addresses = dict(addresses or {})
     document = {
         "config": to_plain(config),
         "gateway": gateway,
         "link_token": link_token,
         "sockets": descriptors,
         "siblings": siblings,
+        "addresses": addresses,
         "parent": os.getpid(),
     }
     memory = new_memory_file("sos-inheritance")
     os.write(memory, json.dumps(document).encode())
-    return memory, [memory, *descriptors.values(), *([] if siblings is None else [siblings])]
+    passed = [memory, *descriptors.values(), *addresses.values()]
+    return memory, passed if siblings is None else [*passed, siblings]
 
 
 def receive(arguments: list[str]) -> Inheritance:
@@ -92,6 +99,7 @@ def receive(arguments: list[str]) -> Inheritance:
         link_token=document["link_token"],
         sockets={role: _adopt(descriptor) for role, descriptor in document["sockets"].items()},
         siblings=document.get("siblings"),
+        addresses=document["addresses"],
     )
 
 

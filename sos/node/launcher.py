@@ -24,16 +24,23 @@ from sos.host.memory_file import new_memory_file
 from sos.host.process.child import child_command
 from sos.host.process.fork import Process, can_fork, fork_main
 from sos.net.binding import open_listener, reachable_wildcard, wait_for_own_name
+from sos.net.private_socket import open_private_socket
 from sos.node.inheritance import prepare
 
 _PORT_RELEASE_S: Final = 5.0
 _OWN_NAME_IP: Final = "127.0.1.1"  # Debian maps the machine's own name to this address.
 _PORT_FLAGS: Final = {"s3": "--s3", "admin": "--admin", "node": "--listen", "blob": "--blob-listen"}
-_GATEWAY_PORTS: Final = ("s3", "blob")
+_GATEWAY_PORTS: Final = ("s3", "private-s3", "blob")
+_PRIVATE_SOCKETS: Final = ("private-s3", "private-admin")
 _CORE_MODULE: Final = "sos.node.core_main"
 _GATEWAY_MODULE: Final = "sos.node.gateway"
+_ADMIN_MODULE: Final = "sos.node.admin_main"
 # The names that `ps` shows.
-_PROCESS_NAMES: Final = {_CORE_MODULE: "sos.core", _GATEWAY_MODULE: "sos.gateway"}
+_PROCESS_NAMES: Final = {
+    _CORE_MODULE: "sos.core",
+    _GATEWAY_MODULE: "sos.gateway",
+    _ADMIN_MODULE: "sos.admin",
+}
 _SECRET_ENV: Final = tuple(setting.variable for setting in SETTINGS if setting.option.is_secret)
 
 
@@ -48,6 +55,9 @@ class Launcher(Protocol):
 
     def start_gateway(self, number: int) -> Process:
         """Start a gateway for the most recently started core. Raises: OSError."""
+
+    def start_admin(self) -> Process:
+        """Raises: OSError."""
 
     def refuse_clients(self) -> None:
         """Close the gateways' listeners. Once they close theirs too, new clients are refused."""
@@ -74,6 +84,7 @@ class SystemLauncher:
         self._log_path = log_path
         self._flags = flags
         self._sockets: dict[str, socket.socket] = {}
+        self._addresses: dict[str, int] = {}  # The addresses of the private sockets.
         self._link_token = ""
         self._siblings: int | None = None
         self._is_new = False  # Whether ``open`` created the data directory.
@@ -103,18 +114,23 @@ class SystemLauncher:
                 )
             _check_reachable(config, self._sockets["node"])
             self._is_new = prepare_directory(config.node.data)
+            for role in _PRIVATE_SOCKETS:
+                self._sockets[role], self._addresses[role] = _open_private_socket(config.node.data)
         except StartRefused:
             self.close()
             raise
 
     def start_core(self) -> Process:
         self._link_token = secrets.token_hex(16)
-        return self._start(_CORE_MODULE, 0, ("node", "admin"))
+        return self._start(_CORE_MODULE, 0, ("node", "private-admin"))
 
     def start_gateway(self, number: int) -> Process:
         if self._siblings is None and self._config.node.gateways > 1:
             self._siblings = new_memory_file("sos-siblings")
         return self._start(_GATEWAY_MODULE, number, _GATEWAY_PORTS, self._siblings)
+
+    def start_admin(self) -> Process:
+        return self._start(_ADMIN_MODULE, 0, ("admin",), addresses=self._addresses)
 
     def refuse_clients(self) -> None:
         for role in _GATEWAY_PORTS:
@@ -124,6 +140,8 @@ class SystemLauncher:
         for listener in self._sockets.values():
             listener.close()
         self._sockets.clear()
+        while self._addresses:
+            os.close(self._addresses.popitem()[1])
         if self._siblings is not None:
             os.close(self._siblings)
             self._siblings = None
@@ -134,7 +152,12 @@ class SystemLauncher:
                 os.rmdir(self._config.node.data)
 
     def _start(
-        self, module: str, gateway: int, roles: Sequence[str], siblings: int | None = None
+        self,
+        module: str,
+        gateway: int,
+        roles: Sequence[str],
+        siblings: int | None = None,
+        addresses: Mapping[str, int] | None = None,
     ) -> Process:
         sockets = {role: self._sockets[role] for role in roles}
         memory, descriptors = prepare(
@@ -143,6 +166,7 @@ class SystemLauncher:
             sockets=sockets,
             link_token=self._link_token,
             siblings=siblings,
+            addresses=addresses,
         )
         with ExitStack() as stack:
             stack.callback(os.close, memory)
@@ -165,6 +189,20 @@ def _check_reachable(config: Config, listener: socket.socket) -> None:
             "correct /etc/hosts, or give this machine's address with --listen "
             f"IP:{node.listen.port}"
         )
+
+
+def _open_private_socket(data: str) -> tuple[socket.socket, int]:
+    """Use the temporary directory if possible, because the data's disk may be full.
+
+    Raises: StartRefused.
+    """
+    with suppress(OSError):
+        return open_private_socket(os.environ.get("TMPDIR") or "/tmp")  # noqa: S108 - random name
+    try:
+        return open_private_socket(data)
+    except OSError as error:
+        unusable = StartRefused(f"--data {data}: cannot create a Unix socket: {error.strerror}")
+        raise start_refusal(data, error) or unusable from error
 
 
 def _open_private(path: str, flags: int) -> int:

@@ -1,4 +1,4 @@
-"""The core and gateway processes of one node: start, gateway restarts, and ordered shutdown."""
+"""The processes of one node: start, restarts of gateways and the admin process, and ordered shutdown."""
 
 from __future__ import annotations
 
@@ -24,9 +24,11 @@ from sos.node.launcher import Launcher
 # The part of DRAIN_S_MAX in which the core transfers leadership and closes the catalog.
 _CORE_STOP_S: Final = 2.0
 _KILL_S: Final = 0.5  # The part of DRAIN_S_MAX that is left for SIGKILL.
-# A gateway that keeps failing is still restarted within a second.
-_GATEWAY_BACKOFF_S: Final = (0.0, 0.1, 0.4, 0.8)
-_GATEWAY_STABLE_S: Final = 10.0  # After this uptime, a gateway's back-off is reset.
+_ADMIN_STOP_S: Final = 0.4  # The part of _KILL_S in which the last admin responses are sent.
+_ADMIN: Final = -1  # The admin process is restarted like a gateway, under this number.
+# A process that keeps failing is still restarted within a second.
+_BACKOFF_S: Final = (0.0, 0.1, 0.4, 0.8)
+_STABLE_S: Final = 10.0  # After this uptime, the back-off of a process is reset.
 # A gateway that exits with one of these codes would fail again, so the node stops. After a kill or
 # a bug, the gateway is restarted.
 _NODE_ENDING_CODES: Final = frozenset({EXIT_USAGE, EXIT_DISK, EXIT_DAMAGE, EXIT_REMOVED})
@@ -39,6 +41,7 @@ class NodePhase(Enum):
     RUNNING = "running"
     DRAINING = "draining"  # The gateways finish their requests.
     STOPPING = "stopping"  # The core shuts down.
+    CLOSING = "closing"  # The core has exited, and the admin process sends its last responses.
     DEAD = "dead"
 
 
@@ -60,32 +63,37 @@ class NodeProcesses:
         self._clock = clock
         self._core: _Child | None = None
         self._gateways: dict[int, _Child] = {}
-        self._gateway_failures: dict[int, int] = {}
-        self._restarts: dict[int, float] = {}  # The restart time of each dead gateway.
+        self._admin: _Child | None = None
+        self._failures: dict[int, int] = {}
+        self._restarts: dict[int, float] = {}  # The restart time of each dead process.
         self._deadline: float | None = None
         self._is_killed = False  # Set by ``kill``.
 
     def start(self) -> None:
-        """Start the core and the gateways, which wait for each other. Raises: StartRefused."""
+        """Start all processes, which wait for each other. Raises: StartRefused."""
         self.launcher.open()
         self._core = _Child(self.launcher.start_core(), self._clock.monotonic())
         self.phase = NodePhase.RUNNING
         self.exit_code = 0
         self._deadline = None
         self._is_killed = False
-        for number in range(self.config.node.gateways):
-            self._gateway_failures[number] = 0
-            self._start_gateway(number)
+        for number in (*range(self.config.node.gateways), _ADMIN):
+            self._failures[number] = 0
+            self._start_child(number)
 
-    def _start_gateway(self, number: int) -> None:
-        process = self.launcher.start_gateway(number)
-        self._gateways[number] = _Child(process, self._clock.monotonic())
+    def _start_child(self, number: int) -> None:
+        if number == _ADMIN:
+            self._admin = _Child(self.launcher.start_admin(), self._clock.monotonic())
+        else:
+            process = self.launcher.start_gateway(number)
+            self._gateways[number] = _Child(process, self._clock.monotonic())
 
     def kill(self) -> None:
         """Send SIGKILL to every process of the node."""
         self._is_killed = True
-        for child in [*self._gateways.values(), *([self._core] if self._core else [])]:
-            child.process.kill()
+        for child in (*self._gateways.values(), self._core, self._admin):
+            if child is not None:
+                child.process.kill()
 
     def stop(self) -> None:
         """Begin a graceful shutdown, gateways first. It completes within ``DRAIN_S_MAX``."""
@@ -108,12 +116,15 @@ class NodeProcesses:
             return
         now = self._clock.monotonic()
         self._reap_gateways(now)
+        self._reap_admin(now)
         if self._core is not None and self._core.process.poll() is not None:
             self._core_ended(self._core.process.returncode)
+        if self.phase is NodePhase.CLOSING:
+            self._close(now)
             return
         if self.phase is NodePhase.RUNNING:
             for number in [n for n, due in self._restarts.items() if due <= now]:
-                self._restart_gateway(number, now)
+                self._restart(number, now)
             return
         is_late = self._deadline is not None and now >= self._deadline
         if self.phase is NodePhase.DRAINING and (is_late or not self._gateways):
@@ -127,13 +138,23 @@ class NodeProcesses:
             self._core.process.kill()
             self._deadline = None
 
-    def _restart_gateway(self, number: int, now: float) -> None:
-        """Restart a gateway. If a resource shortage prevents that, keep the core and retry."""
+    def _close(self, now: float) -> None:
+        """Declare the node dead once the admin process has released its port."""
+        if self._admin is None:
+            self._deadline = None
+            self.phase = NodePhase.DEAD
+        elif self._deadline is not None and now >= self._deadline:
+            self._admin.process.kill()
+            self._deadline = None
+
+    def _restart(self, number: int, now: float) -> None:
+        """Restart a process. If a resource shortage prevents that, keep the core and retry."""
         try:
-            self._start_gateway(number)
+            self._start_child(number)
         except OSError as error:
-            sys.stderr.write(f"sos: cannot start a gateway: {error.strerror}; trying again\n")
-            self._restarts[number] = now + _GATEWAY_BACKOFF_S[-1]
+            who = "the admin process" if number == _ADMIN else "a gateway"
+            sys.stderr.write(f"sos: cannot start {who}: {error.strerror}; trying again\n")
+            self._restarts[number] = now + _BACKOFF_S[-1]
         else:
             del self._restarts[number]
 
@@ -160,11 +181,22 @@ class NodeProcesses:
                 self.exit_code = code
                 self.stop()
                 continue
-            was_stable = now - child.started >= _GATEWAY_STABLE_S
-            failures = 0 if was_stable else self._gateway_failures[number]
-            self._gateway_failures[number] = failures + 1
-            wait = _GATEWAY_BACKOFF_S[min(failures, len(_GATEWAY_BACKOFF_S) - 1)]
-            self._restarts[number] = now + wait
+            self._plan_restart(number, child, now)
+
+    def _reap_admin(self, now: float) -> None:
+        """Restart the admin process after any exit. It never touches the data directory."""
+        child = self._admin
+        if child is None or (code := child.process.poll()) is None:
+            return
+        self._admin = None
+        if self.phase is NodePhase.RUNNING:
+            self._note_kill("the admin process", code)
+            self._plan_restart(_ADMIN, child, now)
+
+    def _plan_restart(self, number: int, child: _Child, now: float) -> None:
+        failures = 0 if now - child.started >= _STABLE_S else self._failures[number]
+        self._failures[number] = failures + 1
+        self._restarts[number] = now + _BACKOFF_S[min(failures, len(_BACKOFF_S) - 1)]
 
     def _note_crash(self, who: str, code: int) -> None:
         if code in CRASH_CODES:
@@ -174,7 +206,10 @@ class NodeProcesses:
                 "the whole catalog will be checked, because corruption can cause this\n"
             )
             suspect(Path(self.config.node.data, "catalog"))
-        elif code == -signal.SIGKILL and self.phase is NodePhase.RUNNING and not self._is_killed:
+        self._note_kill(who, code)
+
+    def _note_kill(self, who: str, code: int) -> None:
+        if code == -signal.SIGKILL and self.phase is NodePhase.RUNNING and not self._is_killed:
             sys.stderr.write(
                 f"sos: {who} of {self.config.node.name} was killed: unless an earlier line "
                 "gives the reason, a user or the out-of-memory killer did this (see `dmesg`)\n"
@@ -197,8 +232,10 @@ class NodeProcesses:
         self._core = None
         self._gateways.clear()
         self._restarts.clear()
-        self._deadline = None
-        self.phase = NodePhase.DEAD
+        self._deadline = self._clock.monotonic() + _ADMIN_STOP_S
+        self.phase = NodePhase.CLOSING
+        if self._admin is not None:
+            self._admin.process.terminate()
         self.launcher.close()  # Clients of a dead node get a refusal instead of waiting.
         if code == EXIT_USAGE:
             self.launcher.remove_new_directory()

@@ -91,7 +91,8 @@ class S3App:
         ``other_domains`` returns the virtual-host domains that only other members serve.
         """
         self.probes = Probes(settings.domains)
-        self._proxies = TrustedProxies(trusted_proxies) if trusted_proxies else None
+        self._proxies = TrustedProxies(trusted_proxies)
+        self._has_proxies = bool(trusted_proxies)
         self._other_domains = other_domains
         self._tls_bytes_left = tls_bytes_max
         self._is_memory_short = is_memory_short
@@ -246,8 +247,10 @@ class S3App:
         if head.path in PROBE_PATHS and (probed := await self.probes.answer(head)) is not None:
             record.is_probe = True
             return probed
-        if self._proxies is not None:
-            origin = self._proxies.client_behind(record.address, record.scheme, head.headers)
+        if self._has_proxies or record.is_private:
+            origin = self._proxies.client_behind(
+                record.address, record.scheme, head.headers, is_private=record.is_private
+            )
             if origin is not None:
                 record.address, record.scheme = origin
                 record.tls_version = ""  # the connection's version is that of the proxy

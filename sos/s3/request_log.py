@@ -45,6 +45,7 @@ class RequestRecord:
         "cors",
         "error_code",
         "head",
+        "is_private",
         "is_probe",
         "key",
         "operation",
@@ -58,6 +59,7 @@ class RequestRecord:
         self._connection = connection
         self._access_key = self._claimed_access_key = ""
         self.address = connection.address
+        self.is_private = connection.is_private
         self.scheme = connection.scheme
         self.tls_version = connection.tls_version
         self.head: RequestHead | None = None
@@ -84,7 +86,7 @@ class RequestRecord:
         if not self._access_key and (claim := self._claim()):
             optional["claimed_access_key"] = claim
         if self.address != self._connection.address:
-            optional["proxy"] = self._connection.address
+            optional["proxy"] = self._connection.address or "console"
         log.info_soon(
             "s3.request.done",
             operation=self.operation,

@@ -75,6 +75,7 @@ class Connection(asyncio.Protocol):
         "address",
         "deadline",
         "handler",
+        "is_private",
         "loop",
         "scheme",
         "tls_version",
@@ -91,6 +92,7 @@ class Connection(asyncio.Protocol):
         self.loop = loop
         self.deadline: float | None = None  # read by the server's sweep
         self.address = ""  # the peer's IP address; IPv4 also on a dual-stack socket
+        self.is_private = False  # on the node's Unix socket, whose peer is a trusted proxy
         self.scheme = "http"
         self.tls_version = ""  # as in "1.3"; empty without TLS
         self.written_bytes = 0
@@ -257,7 +259,7 @@ class Connection(asyncio.Protocol):
     def limit_unsent(self, bytes_max: int) -> None:
         """Limit the unsent bytes in the kernel. 0 restores the default, which may be megabytes."""
         raw = None if self._transport is None else self._transport.get_extra_info("socket")
-        if raw is not None and not self._lost:
+        if raw is not None and not self._lost and not self.is_private:
             raw.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, bytes_max)
 
     def abort(self) -> None:

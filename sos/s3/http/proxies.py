@@ -55,18 +55,24 @@ class TrustedProxies:
         self._node = lru_cache(maxsize=_CACHED_NODES_MAX)(self._parse_node)
 
     def client_behind(
-        self, peer_address: str, peer_scheme: str, headers: Mapping[str, str]
+        self,
+        peer_address: str,
+        peer_scheme: str,
+        headers: Mapping[str, str],
+        *,
+        is_private: bool = False,
     ) -> Origin | None:
         """The client of a forwarded request; ``None`` if the peer itself is the client.
 
+        A peer on the node's private socket (``is_private``) has no address and is always trusted.
         Raises: AccessDenied if the headers of a trusted peer are malformed or contradictory.
         """
         addresses = headers.get("x-forwarded-for", "")
         schemes = headers.get("x-forwarded-proto", "")
         forwarded = headers.get("forwarded", "")
-        if not ((addresses or schemes or forwarded) and peer_address):
+        if not (addresses or schemes or forwarded):
             return None
-        if not self._node(peer_address)[1]:
+        if not (is_private or (peer_address and self._node(peer_address)[1])):
             return None
         reports = []
         if addresses or schemes:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from sos.base.limits import DRAIN_S_MAX, GIB, KIB, LISTEN_BACKLOG
 from sos.base.telemetry import log
 from sos.net.connection_limits import connection_limit, descriptors_max
-from sos.net.listener import Listener
+from sos.net.listener import Listener, adopt
 from sos.s3.errors import SlowDown
 from sos.s3.http.connection import LINGER_S_MAX, Connection
 from sos.s3.http.parser import render_head
@@ -20,7 +20,7 @@ from sos.s3.protocol.xml import DECLARATION, element
 if TYPE_CHECKING:
     import socket
     import ssl
-    from collections.abc import Callable
+    from collections.abc import Callable, Coroutine
 
     from sos.s3.http.connection import RequestHandler
 
@@ -152,7 +152,8 @@ class HttpServer:
         self._refused_handshakes = 0
         self._limit_logged_s = float("-inf")
         self._servers: list[asyncio.Server] = []
-        self._tls_ports: list[tuple[Listener, socket.socket]] = []
+        self._listeners: list[tuple[Listener, socket.socket]] = []
+        self._has_tls = False
         self._idle = asyncio.Event()
         self._idle.set()
         self._is_draining = False
@@ -167,20 +168,28 @@ class HttpServer:
             )
             self._servers.append(server)
         else:  # the loop's own server hides a connection until its handshake is complete
-            # Accept one at a time, so that a burst spreads over the gateways sharing the socket.
-            accepting = Listener(
-                listener, partial(self._accept_tls, tls), name="s3", accepts_per_turn=1
-            )
-            accepting.start(loop)
-            self._tls_ports.append((accepting, listener))
+            self._has_tls = True
+            self._accept_from(listener, partial(self._accept_tls, tls))
         if self._sweep_handle is None:
             self._sweep_handle = loop.call_later(_SWEEP_S, self._sweep)
+
+    def listen_privately(self, listener: socket.socket) -> None:
+        """Also serve the node's private Unix socket, without TLS. Call ``listen`` first."""
+        self._accept_from(listener, self._accept_private)
+
+    def _accept_from(
+        self, listener: socket.socket, accept: Callable[[socket.socket], Coroutine[Any, Any, None]]
+    ) -> None:
+        # Accept one at a time, so that a burst spreads over the gateways sharing the socket.
+        accepting = Listener(listener, accept, name="s3", accepts_per_turn=1)
+        accepting.start(asyncio.get_running_loop())
+        self._listeners.append((accepting, listener))
 
     async def close(self, drain_s: float = DRAIN_S_MAX) -> None:
         """Stop accepting, wait up to ``drain_s`` for running requests, and abort the rest."""
         for server in self._servers:
             server.close()
-        for accepting, listener in self._tls_ports:
+        for accepting, listener in self._listeners:
             await accepting.stop()
             listener.close()
         self._is_draining = True
@@ -202,6 +211,15 @@ class HttpServer:
     def connections(self) -> list[Connection]:
         """The connections that are open now."""
         return list(self._connections)
+
+    async def _accept_private(self, sock: socket.socket) -> None:
+        protocol = self._make_connection()
+        if isinstance(protocol, _Client):
+            protocol.is_private = True
+        try:
+            await adopt(sock, protocol)
+        except OSError:
+            sock.close()
 
     async def _accept_tls(self, tls: ssl.SSLContext, sock: socket.socket) -> None:
         protocol = self._make_connection()
@@ -295,7 +313,7 @@ class HttpServer:
 
         Handshakes do not count. They cannot start a request, and a silent client would hold a slot.
         """
-        return bool(self._tls_ports) and len(self._connections) >= self._tls_clients_max
+        return self._has_tls and len(self._connections) >= self._tls_clients_max
 
     def _has_tls_slot(self) -> bool:
         """Whether a TLS slot is free or can be freed. Eviction happens only after the handshake."""

@@ -32,6 +32,7 @@ from sos.config.loader import load
 from sos.config.model import Config
 from sos.link import CoreLink
 from sos.link.address import LinkAddress
+from sos.net.private_socket import open_private_socket
 from sos.node.inheritance import prepare
 from tests.support.cluster.nodes import (
     CLUSTER_KEY,
@@ -54,9 +55,11 @@ class CoreNode:
         self.data = Path(config.node.data)
         self.data.mkdir(parents=True, exist_ok=True)
         self.process: subprocess.Popen[bytes] | None = None
+        private_admin, address = open_private_socket(str(self.data))
+        os.close(address)
         self.sockets = {
             "node": _listen(config.node.listen.port),
-            "admin": _listen(config.admin.listen.port),
+            "private-admin": private_admin,
         }
         self.log_path = self.data.with_suffix(".log")
 

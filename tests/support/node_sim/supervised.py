@@ -53,6 +53,25 @@ class _Process:
             self._machine.world.at(_SIGNAL_S, self._machine.supervise)
 
 
+class _AdminProcess:
+    """An admin process without clients, which exits at the first signal."""
+
+    pid = 0
+    returncode: int | None = None
+
+    def __init__(self, machine: SupervisedMachine) -> None:
+        self._machine = machine
+
+    def poll(self) -> int | None:
+        return self.returncode
+
+    def kill(self) -> None:
+        self.returncode = -signal.SIGKILL
+        self._machine.world.at(_SIGNAL_S, self._machine.supervise)
+
+    terminate = kill
+
+
 class SupervisedMachine(Machine):
     """A machine that also acts as the ``sos.node.launcher.Launcher`` of its node."""
 
@@ -105,6 +124,9 @@ class SupervisedMachine(Machine):
     def start_gateway(self, number: int) -> _Process:
         gateway = self.gateways[number] = SimGateway.start(self, number)
         return self._watched(gateway.loop, lambda: self._end_gateway(number))
+
+    def start_admin(self) -> _AdminProcess:
+        return _AdminProcess(self)
 
     def _watched(self, loop: SimLoop, end: Callable[[], None]) -> _Process:
         process = self._processes[loop] = _Process(self, loop, end)

@@ -100,15 +100,13 @@ class Node:
     ) -> None:
         self.core, self.clock = core or Core(secret), ManualClock()
         self.exchanges: list[tuple[Request, Response]] = []
-        with socket.socket() as unused:
-            self._server = AdminServer(
-                cast(AdminBackend, self.core),
-                listener=unused,
-                clock=self.clock,
-                ids=SystemIds(),
-                cluster_key=cluster_key,
-                directory=str(directory),
-            )
+        self._server = AdminServer(
+            cast(AdminBackend, self.core),
+            clock=self.clock,
+            ids=SystemIds(),
+            cluster_key=cluster_key,
+            directory=str(directory),
+        )
 
     async def serve(self, request: Request) -> Response:
         self.exchanges.append((request, await self._server.handle(request)))
@@ -425,10 +423,10 @@ def test_client_ignores_proxy_variables(monkeypatch):
 
 
 def test_supervisor_gateway_and_help_do_not_import_aiohttp():
-    """The supervisor imports the modules of both children before it forks them."""
+    """The supervisor imports the modules of its children before it forks them."""
     program = """
 import sys
-import sos.node.core_main, sos.node.gateway, sos.node.supervisor
+import sos.node.admin_main, sos.node.core_main, sos.node.gateway, sos.node.supervisor
 from sos.cli.commands import sos
 sos.main(["--help"], standalone_mode=False)
 sys.exit("aiohttp" in sys.modules)

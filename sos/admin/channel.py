@@ -1,0 +1,141 @@
+"""The private channel that carries admin requests from the admin process to the core.
+
+Each request has its own connection to a Unix socket. A message is a u32 length and a msgpack
+array. Both ends run the same release. If a connection closes without a response, the outcome of
+its request is unknown.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import struct
+from contextlib import closing, suppress
+from typing import Any, Final
+
+from sos.admin.messages import READ_METHODS, Request, RequestHandler, Response, error_response
+from sos.base.packing import PackingError, pack, unpack
+from sos.base.telemetry import log
+from sos.net.listener import Listener, adopt
+
+_LENGTH: Final = struct.Struct(">I")
+_REQUEST_BYTES_MAX: Final = 1024 * 1024
+_RESPONSE_BYTES_MAX: Final = 1024 * 1024 * 1024
+_ACCEPTS_PER_TURN: Final = 8  # so that a burst of probes cannot delay a heartbeat
+
+
+class ChannelClient:
+    """The admin process's end of the channel."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+
+    async def send(self, request: Request) -> Response:
+        """Return the core's response. Raises: ConnectionError if the outcome is unknown.
+
+        There is no deadline, so a probe of a stopped core gets no answer and fails.
+        """
+        try:
+            connected = _connect(self._path)
+        except OSError as error:
+            return error_response(503, f"cannot reach the core of this node: {error.strerror}")
+        reader, writer = await _open_stream(connected)
+        with closing(writer):
+            fields = [request.method, request.path, request.headers, request.body, request.client]
+            _write(writer, fields)
+            status, body, content_type = await _read(reader, _RESPONSE_BYTES_MAX)
+        return Response(status=status, body=body, content_type=content_type)
+
+
+class ChannelServer:
+    """The core's end of the channel. No error of a request reaches the loop, which would stop."""
+
+    def __init__(self, handler: RequestHandler, *, listener: socket.socket) -> None:
+        self._handler = handler
+        self._listener = Listener(
+            listener, self._accept, name="admin", accepts_per_turn=_ACCEPTS_PER_TURN
+        )
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def start(self) -> None:
+        self._listener.start(asyncio.get_running_loop())
+
+    async def close(self) -> None:
+        """Stop accepting, and cancel the requests that have no response yet."""
+        await self._listener.stop()
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    async def _accept(self, connected: socket.socket) -> None:
+        with suppress(OSError):
+            task = asyncio.create_task(self._serve(*await _open_stream(connected)))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(ConnectionError):
+            method, path, headers, body, client = await _read(reader, _REQUEST_BYTES_MAX)
+            request = Request(method=method, path=path, headers=headers, body=body, client=client)
+            answering = asyncio.create_task(self._answer(request, writer))
+            disconnected = asyncio.create_task(_wait_for_close(reader))
+            try:
+                # A read ends with its connection, so evicted clients leave no work behind. Any
+                # other request runs to its end, and so reaches the audit log.
+                awaited = {answering, disconnected} if method in READ_METHODS else {answering}
+                await asyncio.wait(awaited, return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                answering.cancel()
+                disconnected.cancel()
+                await asyncio.gather(answering, disconnected, return_exceptions=True)
+
+    async def _answer(self, request: Request, writer: asyncio.StreamWriter) -> None:
+        try:
+            response = await self._handler(request)
+        except Exception:  # noqa: BLE001 - a bug in one request must not stop the core
+            log.error("admin.request.bug", exc_info=True)
+            if request.method not in READ_METHODS:
+                return
+            response = Response(status=500, body=b"")
+        _write(writer, [response.status, response.body, response.content_type])
+
+
+def _connect(path: str) -> socket.socket:
+    """Connect without waiting. Raises: OSError, also if the backlog is full."""
+    connected = socket.socket(socket.AF_UNIX)
+    try:
+        connected.setblocking(False)
+        connected.connect(path)
+    except OSError:
+        connected.close()
+        raise
+    return connected
+
+
+async def _open_stream(sock: socket.socket) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    reader = asyncio.StreamReader()
+    writers: list[asyncio.StreamWriter] = []
+    await adopt(sock, asyncio.StreamReaderProtocol(reader, lambda _, new: writers.append(new)))
+    return reader, writers[0]
+
+
+async def _wait_for_close(reader: asyncio.StreamReader) -> None:
+    with suppress(OSError):
+        await reader.read(1)
+
+
+def _write(writer: asyncio.StreamWriter, fields: list[object]) -> None:
+    if not writer.is_closing():
+        message = pack(fields)
+        writer.write(_LENGTH.pack(len(message)) + message)
+
+
+async def _read(reader: asyncio.StreamReader, bytes_max: int) -> Any:  # noqa: ANN401 - an array
+    """Return the fields of the next message. Raises: ConnectionError."""
+    try:
+        (length,) = _LENGTH.unpack(await reader.readexactly(_LENGTH.size))
+        if length > bytes_max:
+            raise PackingError(f"a message announces {length} bytes")
+        return unpack(await reader.readexactly(length))
+    except (asyncio.IncompleteReadError, PackingError) as error:
+        raise ConnectionResetError("the admin channel closed without a message") from error

@@ -1,0 +1,91 @@
+"""The admin process (``python -m sos.node.admin_main``): the admin port and the web console.
+
+The process keeps no state that a restart could lose, except the console's logins. It forwards API
+requests to the core. The supervisor stops it after the core, so that the core's last responses
+reach their clients.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import select
+import signal
+import sys
+from typing import TYPE_CHECKING, Final
+
+import uvloop
+
+from sos.admin.channel import ChannelClient
+from sos.admin.routes import ROUTES
+from sos.admin.routing import Scheduling
+from sos.base.errors import EXIT_SHORT, is_shortage
+from sos.base.telemetry import log
+from sos.net.private_socket import descriptor_path
+from sos.node.inheritance import Inheritance, receive
+
+if TYPE_CHECKING:
+    from sos.admin.http_server import ConsoleApp
+
+_DRAIN_S: Final = 0.2  # The supervisor kills the process soon after this time.
+
+
+def main() -> int:
+    """Run until SIGTERM, and return the exit code."""
+    inheritance = receive(sys.argv[1:])
+    config = inheritance.config
+    log.configure(level=config.log.level, node=config.node.name, process="admin")
+    # Loading aiohttp waits for the first client, so it does not compete with the start of S3.
+    clients = select.poll()
+    clients.register(inheritance.sockets["admin"], select.POLLIN)
+    clients.poll()
+    try:
+        uvloop.run(_run(inheritance))
+    except (OSError, MemoryError) as error:
+        if not is_shortage(error):
+            raise
+        log.error("admin.short", reason=str(error) or repr(error))
+        return EXIT_SHORT
+    return 0
+
+
+async def _run(inheritance: Inheritance) -> None:
+    # The supervisor imports this module and then forks, so every process would inherit an import at
+    # the top of the file.
+    from sos.admin.http_server import HttpServer
+
+    def open_console() -> ConsoleApp:
+        from sos.console.app import Console
+        from sos.console.backend import ConsoleBackend
+
+        return Console(
+            ConsoleBackend(
+                config=inheritance.config,
+                s3_socket=descriptor_path(inheritance.addresses["private-s3"]),
+                admin=server.call,
+                mark_authenticated=server.mark_authenticated,
+            )
+        )
+
+    stop = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    loop.set_exception_handler(
+        lambda _, context: log.warning(
+            "admin.loop", message=context.get("message"), why=repr(context.get("exception"))
+        )
+    )
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, stop.set)
+    server = HttpServer(
+        ChannelClient(descriptor_path(inheritance.addresses["private-admin"])).send,
+        listener=inheritance.sockets["admin"],
+        immediate=ROUTES.public_paths(Scheduling.IMMEDIATE),
+        coalesced=ROUTES.public_paths(Scheduling.COALESCED),
+        open_console=open_console,
+    )
+    await server.start()
+    await stop.wait()
+    await server.close(_DRAIN_S)
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())
