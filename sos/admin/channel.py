@@ -41,8 +41,9 @@ class ChannelClient:
             return error_response(503, f"cannot reach the core of this node: {error.strerror}")
         reader, writer = await _open_stream(connected)
         with closing(writer):
-            fields = [request.method, request.path, request.headers, request.body, request.client]
-            _write(writer, fields)
+            _write(
+                writer, request.method, request.path, request.headers, request.body, request.client
+            )
             status, body, content_type = await _read(reader, _RESPONSE_BYTES_MAX)
         return Response(status=status, body=body, content_type=content_type)
 
@@ -97,7 +98,7 @@ class ChannelServer:
             if request.method not in READ_METHODS:
                 return
             response = Response(status=500, body=b"")
-        _write(writer, [response.status, response.body, response.content_type])
+        _write(writer, response.status, response.body, response.content_type)
 
 
 def _connect(path: str) -> socket.socket:
@@ -124,7 +125,7 @@ async def _wait_for_close(reader: asyncio.StreamReader) -> None:
         await reader.read(1)
 
 
-def _write(writer: asyncio.StreamWriter, fields: list[object]) -> None:
+def _write(writer: asyncio.StreamWriter, *fields: object) -> None:
     if not writer.is_closing():
         message = pack(fields)
         writer.write(_LENGTH.pack(len(message)) + message)

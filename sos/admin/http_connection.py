@@ -131,6 +131,7 @@ class Connection(web.RequestHandler):
     def streaming(self, request: web.BaseRequest, stall_s_max: float) -> Iterator[None]:
         """Allow a body of any size, and abort if the client makes no progress for a period."""
         loop = asyncio.get_running_loop()
+        timer: asyncio.TimerHandle
 
         def check(progress: int, was_waiting: bool) -> None:
             nonlocal timer

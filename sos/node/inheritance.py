@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from sos.base.telemetry import log
 from sos.config.model import Config
 from sos.host.memory_file import new_memory_file
 from sos.host.process.child import die_with_parent
@@ -93,8 +94,10 @@ def receive(arguments: list[str]) -> Inheritance:
     document = json.loads(os.pread(memory, size, 0))
     os.close(memory)
     die_with_parent(document["parent"])
+    config = from_plain(document["config"])
+    log.set_format(config.log.format)
     return Inheritance(
-        config=from_plain(document["config"]),
+        config=config,
         gateway=document["gateway"],
         link_token=document["link_token"],
         sockets={role: _adopt(descriptor) for role, descriptor in document["sockets"].items()},

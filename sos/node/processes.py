@@ -1,4 +1,4 @@
-"""The processes of one node: start, restarts of gateways and the admin process, and ordered shutdown."""
+"""The processes of one node: start, restarts, and ordered shutdown."""
 
 from __future__ import annotations
 

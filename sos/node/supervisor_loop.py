@@ -21,7 +21,7 @@ class SupervisorLoop:
         self.on_dead: Callable[[NodeProcesses], None] | None = (
             None  # Called when a node exits unexpectedly.
         )
-        self._is_finishing = False
+        self.is_finishing = False
         self._code = 0
         self._posted: deque[Callable[[], None]] = deque()
         self._later: list[tuple[float, Callable[[], None]]] = []
@@ -41,8 +41,8 @@ class SupervisorLoop:
 
     def finish(self, code: int = 0) -> None:
         """Stop all nodes and make ``run`` return ``code``. Other threads must ``post`` this."""
-        if not self._is_finishing:
-            self._is_finishing = True
+        if not self.is_finishing:
+            self.is_finishing = True
             self._code = code
             self._later.clear()
             for node in self.nodes:
@@ -75,7 +75,7 @@ class SupervisorLoop:
                 _, action = self._later.pop(0)
                 action()
             self._check_nodes()
-            if self._is_finishing and all(
+            if self.is_finishing and all(
                 node.phase in (NodePhase.IDLE, NodePhase.DEAD) for node in self.nodes
             ):
                 for node in self.nodes:
@@ -86,7 +86,7 @@ class SupervisorLoop:
         for node in self.nodes:
             was_alive = node.phase is not NodePhase.DEAD
             node.check()
-            if was_alive and node.phase is NodePhase.DEAD and not self._is_finishing:
+            if was_alive and node.phase is NodePhase.DEAD and not self.is_finishing:
                 if self.on_dead is None:
                     self.finish(node.exit_code)
                 else:
@@ -99,7 +99,7 @@ class SupervisorLoop:
         return int(min(dues) * 1000) + 1 if dues else None
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
-        if number == signal.SIGINT and self._is_finishing:
+        if number == signal.SIGINT and self.is_finishing:
             self._posted.append(self._hurry)  # A second Ctrl-C skips the drain.
         elif number != signal.SIGCHLD:
             self._posted.append(self.finish)

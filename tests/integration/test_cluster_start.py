@@ -170,7 +170,7 @@ def test_no_process_outlives_its_parent(tmp_path: Path) -> None:
         node = cluster.nodes[0]
         assert node.process is not None
         children = node.children()
-        assert set(children) == {"core", "gateway-0"}
+        assert set(children) == {"core", "gateway-0", "admin"}
         os.kill(children["gateway-0"], signal.SIGSTOP)
         node.kill()  # This asserts that the children have exited.
 
@@ -291,7 +291,7 @@ def test_process_names_show_their_roles(cluster: Cluster) -> None:
     """The processes share one command line, but `ps -o comm` shows the role of each."""
     pids = cluster.nodes[0].children()
     names = {name: command_line(pid)[-1] for name, pid in pids.items()}
-    assert names == {"core": "sos.core", "gateway-0": "sos.gateway"}
+    assert names == {"core": "sos.core", "gateway-0": "sos.gateway", "admin": "sos.admin"}
 
 
 def test_child_module_refuses_to_run_without_a_supervisor() -> None:

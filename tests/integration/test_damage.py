@@ -280,7 +280,7 @@ def _get_at_once(node: TestNode, requests: list[tuple[str, str]]) -> list[Reply]
 
     The first request that reads a corrupt row makes the node stop.
     """
-    gateways = [pid for name, pid in node.children().items() if name != "core"]
+    gateways = [pid for name, pid in node.children().items() if "gateway" in name]
 
     def signal_gateways(number: int) -> None:
         for pid in gateways:

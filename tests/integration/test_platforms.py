@@ -107,6 +107,8 @@ def _catalog_map_bytes(node):
     """The size of the catalog's mapping in each process of the node."""
     sizes = {}
     for role, pid in node.children().items():
+        if role == "admin":  # It never opens the catalog.
+            continue
         maps = Path(f"/proc/{pid}/maps").read_text()
         ((start, stop),) = re.findall(r"^(\w+)-(\w+) .*/data\.mdb$", maps, re.MULTILINE)
         sizes[role] = int(stop, 16) - int(start, 16)

@@ -33,6 +33,7 @@ _LOADED: Final = (
     "sos.admin.http_server",
     "sos.cli.commands",
     "sos.node.supervisor",
+    "sos.node.admin_main",
     "sos.node.core_main",
     "sos.node.gateway",
 )

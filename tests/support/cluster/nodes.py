@@ -161,6 +161,8 @@ class TestNode:
             command = command_line(pid)
             if {"sos.core", "sos.node.core_main"} & {*command}:
                 found["core"] = pid
+            elif {"sos.admin", "sos.node.admin_main"} & {*command}:
+                found["admin"] = pid
             elif {"sos.gateway", "sos.node.gateway"} & {*command}:
                 found[f"gateway-{gateways}"] = pid
                 gateways += 1
