@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from typing import Final
 
-from sos.base.features import LEVEL_IDEMPOTENT_WRITES, LEVEL_PAGED_INLINE
+from sos.base.features import LEVEL_IDEMPOTENT_WRITES, LEVEL_PAGED_INLINE, LEVEL_QUOTAS
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.peer_state import PeerState
 from sos.raft.node import RaftNode
+
+# The levels that a new cluster can adopt, highest first.
+_ADOPTED_LEVELS: Final = (LEVEL_QUOTAS, LEVEL_IDEMPOTENT_WRITES, LEVEL_PAGED_INLINE)
 
 
 class FeatureGate:
@@ -73,17 +77,25 @@ class FeatureGate:
     def level_to_adopt(self) -> int | None:
         """Return the level that a new cluster adopts as soon as every member supports it.
 
-        An upgraded cluster is not raised, so that it can still go back to its former release.
+        An upgraded cluster is not raised, so that it can still go back to its former release. A
+        cluster that was formed with an older member counts as upgraded after its first adoption.
         """
-        self._is_new_cluster = self._is_new_cluster and self.applied_level() < LEVEL_PAGED_INLINE
         if not self._is_new_cluster:
             return None
-        supported = self.supported_level()
-        return next(
-            (
-                level
-                for level in (LEVEL_IDEMPOTENT_WRITES, LEVEL_PAGED_INLINE)
-                if supported >= level
-            ),
-            None,
-        )
+        applied, supported = self.applied_level(), self.supported_level()
+        level = next((level for level in _ADOPTED_LEVELS if supported >= level), None)
+        if level is not None and level <= applied:
+            self._is_new_cluster = self.awaits_reports()
+            return None
+        return level
+
+    def can_count_parts(self) -> bool:
+        """Return whether level 8 is inactive, although all members are connected and support it.
+
+        A disconnected member may be in the middle of a downgrade.
+        """
+        if self.applied_level() >= LEVEL_QUOTAS:
+            return False
+        present = {self._node, *self._connected()}
+        is_complete = all(row.node in present for row in self._raft.members.members)
+        return is_complete and self.supported_level() >= LEVEL_QUOTAS

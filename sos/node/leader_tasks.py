@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from sos.base import features
 from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.base.limits import DOWNGRADE_WINDOW_S
 from sos.base.telemetry import log
 from sos.catalog.schema.commands import RaiseLevel, RaiseSweepFloor
 from sos.cluster import messages
@@ -28,8 +29,18 @@ class LeaderTasks:
     term. ``reset`` clears the state that belongs to a single term.
     """
 
-    def __init__(self, member: LocalMember, *, clock: Clock, gc_age_s: float) -> None:
+    def __init__(
+        self,
+        member: LocalMember,
+        *,
+        clock: Clock,
+        gc_age_s: float,
+        downgrade_window_s: float = DOWNGRADE_WINDOW_S,
+    ) -> None:
         self._member = member
+        self._clock = clock
+        self._downgrade_window_s = downgrade_window_s
+        self._upgraded_at_s: float | None = None  # Since when all members have supported level 8.
         self._transfer_policy = LeaderTransferPolicy(clock)
         self._gc_samples = WatermarkSamples(clock=clock, age_s=gc_age_s)
         self._proposals: dict[type, asyncio.Task[None]] = {}  # Keyed by the command's type.
@@ -46,6 +57,7 @@ class LeaderTasks:
         member.under_replication.reset()
         member.reconciler.reset()
         member.partitions.reset()
+        self._upgraded_at_s = None
 
     def run(self, own_disk: DiskReport, peers: Sequence[str]) -> None:
         """Run the tasks that follow each report, then send the status table to ``peers``."""
@@ -53,6 +65,7 @@ class LeaderTasks:
         self._record_recovery()
         if (level := member.feature_gate.level_to_adopt()) is not None:
             self._propose(RaiseLevel(level=level))
+        self._activate_part_counters()
         member.reconciler.update(member_views(member))
         views = member_views(member)  # Read again, because the reconciler may have added learners.
         self._transfer_if_disk_is_bad(own_disk, views)
@@ -105,6 +118,22 @@ class LeaderTasks:
             return False
         log.info("core.leader.hands_over", to=target, why="the leader is compacting its catalog")
         return True
+
+    def _activate_part_counters(self) -> None:
+        """Raise an upgraded cluster to level 8 if it has parts to count.
+
+        This rules out a downgrade, so it waits until the upgrade has been complete for a while.
+        Without unfinished uploads, all counters are exact at any level.
+        """
+        member, now_s = self._member, self._clock.monotonic()
+        if not member.feature_gate.can_count_parts():
+            self._upgraded_at_s = None
+        elif self._upgraded_at_s is None:
+            self._upgraded_at_s = now_s
+        elif now_s - self._upgraded_at_s >= self._downgrade_window_s:
+            with member.store.view() as view:
+                if view.has_uploads():
+                    self._propose(RaiseLevel(level=features.LEVEL_QUOTAS))
 
     def _transfer_if_disk_is_bad(self, own: DiskReport, views: list[MemberView]) -> None:
         """Transfer leadership if the local disk is slow, full or rolled back."""

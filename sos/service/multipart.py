@@ -12,6 +12,7 @@ from sos.base.errors import Corruption
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
 from sos.catalog.rules.conditions import source_allows, without_future
 from sos.catalog.rules.multipart import whole_algorithm
+from sos.catalog.rules.quota import part_quota_refusal
 from sos.catalog.rules.versions import lifecycle
 from sos.catalog.schema.commands import AbortUpload, CompleteUpload, CreateUpload, UploadPart
 from sos.catalog.schema.lifecycle import first_abort
@@ -122,6 +123,16 @@ class UploadService:
 
         Raises: Unavailable, OutcomeUnknown, NotAllowed, and the errors of ``body``.
         """
+
+        def quota_refusal(view: View) -> Rejection | None:
+            bucket = session.lookups.bucket(view, target.bucket)
+            if bucket is None or body.expected_bytes is None:
+                return None
+            return part_quota_refusal(view, bucket, upload.upload, number, body.expected_bytes)
+
+        # The local view may be stale, so a rejection is confirmed after a read barrier.
+        if refusal := session.peek(quota_refusal) and await session.read(quota_refusal):
+            return refusal
         staged = await self._bodies.stage(body)
         digests = staged.digests
         whole = None if whole_algorithm(upload) is None else digests.also or digests.checksum

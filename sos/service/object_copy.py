@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from sos.base.errors import Corruption, NotAllowed
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
 from sos.catalog.rules.conditions import without_future
+from sos.catalog.rules.versions import put_quota_refusal
 from sos.catalog.schema.commands import (
     CopyObject,
     NewBytes,
@@ -119,6 +120,8 @@ class CopyService:
         record = found.record
         if record.manifest is not None and record.size_bytes > OBJECT_BYTES_MAX:
             return Rejection.SOURCE_TOO_LARGE
+        if refusal := await self._predict_quota_refusal(session, request, record.size_bytes):
+            return refusal
         async with (
             self._copier.slot(record.size_bytes),
             aclosing(self._reader.read(session, found, 0, record.size_bytes)) as chunks,
@@ -143,6 +146,21 @@ class CopyService:
                 result = await staged.commit(session, command, attempt)
                 if result is not Rejection.HOLDERS_TOO_FEW or not await staged.restage():
                     return result
+
+    async def _predict_quota_refusal(
+        self, session: CatalogSession, request: CopyRequest, size_bytes: int
+    ) -> Rejection | None:
+        """Check the target's quota before the source is read."""
+        if request.invocation is not None:
+            return None  # an earlier attempt may have succeeded, and apply returns its result
+
+        def query(view: View) -> Rejection | None:
+            bucket = session.lookups.bucket(view, request.target.bucket)
+            if bucket is None:
+                return None
+            return put_quota_refusal(view, bucket, request.target.key, size_bytes)
+
+        return session.peek(query) and await session.read(query)
 
     async def _propose_copy(
         self,

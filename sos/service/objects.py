@@ -12,6 +12,7 @@ from sos.base.errors import NotAllowed
 from sos.base.failpoints import hit
 from sos.base.limits import INLINE_BYTES_MAX
 from sos.catalog.rules.conditions import write_refusal
+from sos.catalog.rules.versions import put_quota_refusal
 from sos.catalog.schema.commands import (
     DeleteObject,
     DeleteObjects,
@@ -70,15 +71,15 @@ class ObjectService:
         the key's last write skips this check, which would cost more than a rejection by apply. The
         proposal is authorized in any case.
 
-        With an ``invocation``, the condition may fail only because an earlier attempt succeeded. It
-        is then left to apply, except on the first attempt of a large upload, where an early
-        rejection saves the transfer.
+        With an ``invocation``, the condition or the quota may fail only because an earlier attempt
+        succeeded. Both are then left to apply, except on the first attempt of a large upload, where
+        an early rejection saves the transfer.
         """
         writer = (target.access_key, target.bucket)
         is_small = size_bytes is not None and size_bytes <= INLINE_BYTES_MAX
         prefix = invocation and invocations.put_prefix(invocation, target, condition)
         if invocation is not None and (is_small or not invocation.is_first_attempt):
-            condition = ALWAYS
+            condition, size_bytes = ALWAYS, None
         if is_small and condition is ALWAYS and writer in self._recent_writers:
             return None
 
@@ -86,8 +87,9 @@ class ObjectService:
             return prefix is not None and view.has_invocation(prefix)
 
         def query(view: View) -> Rejection | None:
-            checked = ALWAYS if is_retry(view) else condition
-            return _predict_rejection(view, session.lookups, target, checked)
+            if is_retry(view):
+                return _predict_rejection(view, session.lookups, target, ALWAYS, None)
+            return _predict_rejection(view, session.lookups, target, condition, size_bytes)
 
         try:
             return await session.check(query)
@@ -271,7 +273,11 @@ class ObjectService:
 
 
 def _predict_rejection(
-    view: View, lookups: Lookups, target: ObjectRef, condition: WriteCondition
+    view: View,
+    lookups: Lookups,
+    target: ObjectRef,
+    condition: WriteCondition,
+    size_bytes: int | None,
 ) -> Rejection | None:
     """Evaluate the rules of apply on one view. Only apply can accept the write."""
     if not lookups.is_valid_key(view, target.access_key):
@@ -279,6 +285,9 @@ def _predict_rejection(
     bucket = lookups.bucket(view, target.bucket)
     if bucket is None:
         return Rejection.NO_SUCH_BUCKET
-    if condition is ALWAYS:
-        return None
-    return write_refusal(condition, view.object(bucket.bucket_id, target.key))
+    refusal = None
+    if condition is not ALWAYS:
+        refusal = write_refusal(condition, view.object(bucket.bucket_id, target.key))
+    if refusal is None and size_bytes is not None:
+        refusal = put_quota_refusal(view, bucket, target.key, size_bytes)
+    return refusal

@@ -1,5 +1,6 @@
 """The features of level 7 during and after a rolling upgrade from 0.2.0."""
 
+from sos.base.features import LEVEL
 from tests.integration.test_root_rotation import rotate, run
 from tests.integration.test_sdk_retries import connect, error_of, retried
 from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
@@ -39,8 +40,8 @@ def test_conditional_writes_and_storage_classes_wait_for_the_last_member(tmp_pat
 
             upgrade(cluster, last)
             cluster.wait(
-                lambda: {row["level"] for row in first.status()["members"]} == {7},
-                "every member reports level 7",
+                lambda: {row["level"] for row in first.status()["members"]} == {LEVEL},
+                "every member reports the current level",
             )
             s3.put_object(Bucket=BUCKET, Key="cool", Body=b"data", StorageClass="STANDARD_IA")
             proxy.drop_next_response()

@@ -49,6 +49,7 @@ from sos.catalog.schema.commands import (
     ReportHolders,
     RevokeAccessKey,
     RotateRootKey,
+    SetBucketQuota,
     SetVersioning,
     UploadPart,
 )
@@ -68,6 +69,7 @@ from sos.catalog.schema.model import (
     LockMode,
     NodeId,
     ObjectLock,
+    Quota,
     RequestId,
     StoredHeaders,
     UploadId,
@@ -457,6 +459,13 @@ commands: st.SearchStrategy[Command] = (
         st.builds(ReportHolders, node=nodes, sequence=numbers, gained=many_blobs, lost=many_blobs),
         st.builds(RaiseSweepFloor, floor_index=numbers),
         st.builds(RaiseLevel),
+        st.builds(
+            SetBucketQuota,
+            bucket=buckets,
+            quota=st.builds(
+                Quota, size_bytes=st.none() | numbers, object_count=st.none() | numbers
+            ),
+        ),
         st.builds(CreateAccessKey, access_key=access_keys, secret_key=texts, created_ms=numbers),
         st.builds(RevokeAccessKey, access_key=access_keys),
     )

@@ -12,12 +12,13 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from sos.base.errors import Corruption
+from sos.base.features import LEVEL_QUOTAS
 from sos.base.packing import PackingError
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.keys import PIECE
 from sos.catalog.schema.model import BlobId, NodeId, UploadId
 from sos.catalog.schema.records import SUM_MODULUS, CatalogState, record_hash
-from sos.catalog.schema.tables import TABLES_BY_PREFIX
+from sos.catalog.schema.tables import BUCKET_PART_BYTES, TABLES_BY_PREFIX, UPLOAD_PART_BYTES
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.row_reader import RowReader
 from sos.catalog.store.seek import check_row
@@ -56,6 +57,9 @@ class _Totals:
     uploads: int = 0
     uploads_of_buckets: int = 0
     uploads_of_keys: int = 0
+    # The sums of the parts that should be counted and the stored counters, by the counter's key.
+    part_bytes: Counter[bytes] = field(default_factory=Counter)
+    part_counters: Counter[bytes] = field(default_factory=Counter)
     owed: Counter[NodeId] = field(default_factory=Counter)
     owed_bytes: Counter[NodeId] = field(default_factory=Counter)
     copies: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
@@ -160,6 +164,8 @@ def _take_upload(transaction: Transaction, totals: _Totals, row_key: bytes, valu
         return _take_part(transaction, totals, row_key, value)
     elif table == keys.FINISHED_UPLOAD:
         upload_records.decode_finished_upload(row_key, value)
+    elif table in (UPLOAD_PART_BYTES.prefix, BUCKET_PART_BYTES.prefix):
+        totals.part_counters[row_key] = TABLES_BY_PREFIX[table].decode(row_key, value).size_bytes
     elif table in TABLES_BY_PREFIX:
         TABLES_BY_PREFIX[table].decode(row_key, value)
     return ""
@@ -171,6 +177,13 @@ def _take_part(transaction: Transaction, totals: _Totals, row_key: bytes, value:
     owners = (keys.upload_key(upload), keys.manifest_key(upload), keys.releasing_key(upload))
     if all(transaction.get(owner) is None for owner in owners):
         return "belongs to no upload or object"
+    reader = RowReader(transaction)
+    if transaction.get(keys.upload_key(upload)) is not None and reader.level() >= LEVEL_QUOTAS:
+        position = reader.backfill_position()
+        if position is None or (upload, record.number) <= position:
+            owner = reader.require_row(keys.upload_key(upload), upload_records.decode_upload)
+            totals.part_bytes[UPLOAD_PART_BYTES.row_key(upload)] += record.size_bytes
+            totals.part_bytes[BUCKET_PART_BYTES.row_key(owner.bucket_id)] += record.size_bytes
     return _take_reference(transaction, totals, record.blob, inline=record.inline)
 
 
@@ -247,6 +260,12 @@ def _compare(totals: _Totals, state: CatalogState) -> list[str]:
         for name, (found, kept) in pairs.items()
         if found != kept
     ]
+    for row_key in sorted(totals.part_bytes.keys() | totals.part_counters.keys()):
+        found, kept = totals.part_bytes[row_key], totals.part_counters[row_key]
+        if found != kept:
+            problems.append(
+                f"{keys.describe(row_key)}: the parts give {found}, but the counter gives {kept}"
+            )
     for node in totals.copies.keys() | totals.owed.keys():
         found_owed = totals.owed[node], totals.owed_bytes[node]
         if found_owed != totals.copies.get(node, (0, 0)):

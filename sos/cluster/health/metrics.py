@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from sos import __version__
 from sos.base.metrics import Metrics, render
+from sos.cluster.health.bucket_metrics import BucketMetrics
 from sos.cluster.health.status import all_warnings, leader_rows, under_replication
 from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.local_member import LocalMember
@@ -30,6 +31,7 @@ class CoreMetrics:
             "sos_gateways_lost",
             "Gateways that exited while the core was running, dropping their requests",
         )
+        self._buckets: BucketMetrics | None = None
         self._count = 0
         self._scraping = asyncio.Lock()
         # The last rendered page, and the number of its scrape.
@@ -48,6 +50,7 @@ class CoreMetrics:
         self._observe_members(member)
         self._observe_risk(member)
         self._observe_storage(member)
+        self._buckets = BucketMetrics(self._metrics, member.store.view)
         self._metrics.gauges(
             "sos_build_info",
             "1, labelled with the version",
@@ -203,6 +206,8 @@ class CoreMetrics:
             gateway.request_metrics(scrape)
         if asked:
             await asyncio.wait(asked.values(), timeout=_GATEWAY_S_MAX)
+        if self._buckets is not None:
+            self._buckets.refresh()
         processes = {"core": self._metrics.samples()}
         for gateway, answer in asked.items():
             self._waiting.pop((scrape, gateway), None)

@@ -39,6 +39,7 @@ from sos.catalog.schema.commands import (
     RevokeAccessKey,
     RotateRootKey,
     SeenSource,
+    SetBucketQuota,
     SetVersioning,
     UploadPart,
 )
@@ -61,6 +62,7 @@ from sos.catalog.schema.model import (
     NodeId,
     ObjectLock,
     ObjectRecord,
+    Quota,
     RequestId,
     Stored,
     StoredHeaders,
@@ -474,6 +476,12 @@ SEVENTH_COMMANDS: dict[str, Command] = {
         access_key=AccessKeyId("NEWROOT"), secret_key="secret", created_ms=5, replaces=ROOT
     ),
     "idempotent": Idempotent(fingerprint=b"f" * 32, now_ms=5, write=delete("key", if_match="e")),
+}
+
+EIGHTH_COMMANDS: dict[str, Command] = {
+    "raise_level_8": RaiseLevel(level=8),
+    "set_quota": SetBucketQuota(bucket="bucket", quota=Quota(size_bytes=1 << 40, object_count=5)),
+    "clear_quota": SetBucketQuota(bucket="bucket", quota=Quota()),
 }
 
 RESULTS: dict[str, Result] = {

@@ -71,6 +71,7 @@ from sos.raft.transport.handshake import (
 from tests.support.faults.simdisk import SimDisk
 from tests.support.samples.catalog import (
     COMMANDS,
+    EIGHTH_COMMANDS,
     ROOT,
     SECOND_COMMANDS,
     SEVENTH_COMMANDS,
@@ -117,6 +118,8 @@ def test_every_command_has_the_level_of_its_release() -> None:
     }
     seventh = {command_level(encode_command(command)) for command in SEVENTH_COMMANDS.values()}
     assert seventh == {features.LEVEL_IDEMPOTENT_WRITES}
+    eighth = {command_level(encode_command(command)) for command in EIGHTH_COMMANDS.values()}
+    assert eighth == {features.LEVEL_QUOTAS}
     later = Checksum(algorithm=ChecksumAlgorithm.MD5, digest=bytes(16))
     for command in (put("k"), copy("a", "b")):
         changed = encode_command(replace(command, checksum=later))

@@ -31,6 +31,7 @@ from sos.catalog.schema.model import Member, NodeId, RequestId
 from sos.catalog.schema.results import Rejection
 from tests.support.samples.catalog import (
     COMMANDS,
+    EIGHTH_COMMANDS,
     NODES,
     RESULTS,
     SECOND_COMMANDS,
@@ -48,7 +49,7 @@ GOLDEN: dict[str, dict[str, Any]] = json.loads(
 OPERATION = Operation(request_id=RequestId(b"r" * 16), first_index=4, command=b"command")
 
 
-ALL_COMMANDS = COMMANDS | SECOND_COMMANDS | THIRD_COMMANDS | SEVENTH_COMMANDS
+ALL_COMMANDS = COMMANDS | SECOND_COMMANDS | THIRD_COMMANDS | SEVENTH_COMMANDS | EIGHTH_COMMANDS
 
 
 @pytest.mark.parametrize("name", sorted(ALL_COMMANDS))

@@ -29,6 +29,7 @@ from sos.catalog.schema.model import (
     Manifest,
     ObjectLock,
     PartRecord,
+    Quota,
     Stored,
     StoredHeaders,
     UploadId,
@@ -37,7 +38,7 @@ from sos.catalog.schema.model import (
     account_number,
 )
 from sos.catalog.schema.results import MemberReplicas
-from sos.catalog.schema.tables import ACCOUNTS
+from sos.catalog.schema.tables import ACCOUNTS, BUCKET_PART_BYTES, UPLOAD_PART_BYTES, PartBytes
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples.catalog import (
     CHECKSUM,
@@ -294,6 +295,30 @@ CASES: dict[str, Case] = {
         ACCOUNTS.decode,
         ACCOUNT,
     ),
+    "bucket_with_quota": (
+        keys.bucket_key("bucket"),
+        records.encode_bucket(replace(BUCKET, quota=Quota(size_bytes=1 << 40))),
+        records.decode_bucket,
+        replace(BUCKET, quota=Quota(size_bytes=1 << 40)),
+    ),
+    "upload_part_bytes": (
+        UPLOAD_PART_BYTES.row_key(UploadId(b"u" * 16)),
+        UPLOAD_PART_BYTES.encode(PartBytes(5)),
+        UPLOAD_PART_BYTES.decode,
+        PartBytes(5),
+    ),
+    "bucket_part_bytes": (
+        BUCKET_PART_BYTES.row_key(BUCKET.bucket_id),
+        BUCKET_PART_BYTES.encode(PartBytes(5)),
+        BUCKET_PART_BYTES.decode,
+        PartBytes(5),
+    ),
+    "backfill_position": (
+        keys.COUNTING_KEY,
+        records.encode_number_and_bytes(7, b"u" * 16),
+        records.decode_number_and_bytes,
+        (7, b"u" * 16),
+    ),
     "state": (keys.STATE_KEY, records.encode_state(STATE), records.decode_state, STATE),
     "digest": (
         keys.digest_key(1024),
@@ -347,9 +372,9 @@ def test_a_row_of_a_newer_release_is_no_damage() -> None:
     """A downgrade that comes too late is reported as such, and nothing is quarantined."""
     row_key, deep_key = keys.bucket_key("bucket"), keys.object_key(4 << 16, b"key")
 
-    with pytest.raises(NewerFormat, match=r"version 3.*use that version"):
+    with pytest.raises(NewerFormat, match=r"version 4.*use that version"):
         records.decode_bucket(
-            row_key, records.seal(row_key, pack([32, 3, "bucket", 1, 2, 3, 4, 5]))
+            row_key, records.seal(row_key, pack([32, 4, "bucket", 1, 2, 3, 4, 5]))
         )
     body = records.seal(deep_key, pack((33, 4, *range(10))))
     with pytest.raises(NewerFormat, match=r"version 4.*use that version"):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -15,23 +15,13 @@ from sos.base.limits import (
     PARTS_RELEASED_MAX,
     UPLOADS_DROPPED_MAX,
 )
-from sos.catalog.integrity.audit import audit
 from sos.catalog.schema.commands import (
     AbortUpload,
-    Command,
-    CompleteUpload,
-    CreateUpload,
     DeleteBucket,
-    ListedPart,
-    UploadPart,
 )
 from sos.catalog.schema.model import (
     Body,
-    BucketRecord,
-    Checksum,
-    ChecksumAlgorithm,
     Stored,
-    StoredHeaders,
     UploadId,
 )
 from sos.catalog.schema.results import (
@@ -39,8 +29,6 @@ from sos.catalog.schema.results import (
     PartFault,
     PartRefused,
     Rejection,
-    Result,
-    UploadCreated,
 )
 from sos.catalog.store.apply import PAGE_BYTES
 from sos.catalog.store.catalog_store import CatalogStore
@@ -58,91 +46,7 @@ from tests.support.samples.catalog import (
     run,
     with_calls,
 )
-
-NOW = 1_760_000_000_000
-CRC = Checksum(algorithm=ChecksumAlgorithm.CRC64NVME, digest=bytes(8))
-
-
-@dataclass
-class Catalog:
-    """A catalog with a bucket, and its log."""
-
-    store: CatalogStore
-    log: Log
-
-    def do(self, command: Command) -> Result:
-        return run(self.store, self.log, command)[0]
-
-    def create(self, key: str = "k") -> UploadId:
-        result = self.do(
-            CreateUpload(
-                access_key=ROOT,
-                bucket="bucket",
-                key=key,
-                random=b"rrrrrrrr",
-                initiated_ms=NOW,
-                headers=StoredHeaders(content_type="text/plain"),
-            )
-        )
-        assert isinstance(result, UploadCreated)
-        return result.upload
-
-    def part(self, upload: UploadId, number: int, body: Body | None, key: str = "k") -> Result:
-        return self.do(
-            UploadPart(
-                access_key=ROOT,
-                bucket="bucket",
-                key=key,
-                upload=upload,
-                number=number,
-                body=body,
-                md5=number.to_bytes(16, "big"),
-                modified_ms=NOW + self.log.index,
-                sent=None,
-                whole=CRC,
-            )
-        )
-
-    def complete(
-        self, upload: UploadId, *numbers: int, key: str = "k", now_ms: int = NOW
-    ) -> Result:
-        parts = tuple(
-            ListedPart(number=number, etag=number.to_bytes(16, "big").hex()) for number in numbers
-        )
-        return self.do(
-            CompleteUpload(
-                access_key=ROOT,
-                bucket="bucket",
-                key=key,
-                upload=upload,
-                parts=parts,
-                modified_ms=now_ms,
-            )
-        )
-
-    def abort(self, upload: UploadId, now_ms: int = NOW) -> Result:
-        return self.do(
-            AbortUpload(access_key=ROOT, bucket="bucket", key="k", upload=upload, aborted_ms=now_ms)
-        )
-
-    def blobs(self) -> int:
-        with self.store.view() as view:
-            return view.counters().blob_count
-
-    def bucket(self) -> BucketRecord:
-        with self.store.view() as view:
-            record = view.bucket("bucket")
-        assert record is not None
-        return record
-
-    def check(self) -> None:
-        problems: list[tuple[str, str]] = []
-        with self.store.view() as view:
-            assert view.scan_digest() == view.digests().record_sum
-            transaction = view.transaction
-            assert audit(transaction, lambda *found: problems.append(found), lambda _: None), (
-                problems
-            )
+from tests.support.samples.uploads import CRC, NOW, Catalog
 
 
 @pytest.fixture

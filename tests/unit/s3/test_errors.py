@@ -19,6 +19,7 @@ from sos.s3.errors import NoSuchKey, S3Error
 
 STATUS: dict[str, int] = {  # the status of each error code
     "AccessDenied": 403,
+    "QuotaExceeded": 403,
     "AccessControlListNotSupported": 400,
     "AccessForbidden": 403,
     "AuthorizationHeaderMalformed": 400,
@@ -168,6 +169,8 @@ REJECTED: dict[Rejection, str] = {
     Rejection.ACCESS_KEY_EXISTS: "InternalError",
     Rejection.SELF_COPY_WITHOUT_CHANGE: "InvalidRequest",
     Rejection.UNKNOWN_COMMAND: "InternalError",
+    Rejection.QUOTA_EXCEEDED: "QuotaExceeded",
+    Rejection.USAGE_BEING_COUNTED: "InternalError",
     Rejection.SOURCE_TOO_LARGE: "InvalidRequest",
     Rejection.NO_SUCH_VERSION: "NoSuchVersion",
     Rejection.SOURCE_IS_MARKER: "InvalidRequest",
