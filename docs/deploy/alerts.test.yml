@@ -130,3 +130,15 @@ tests:
           - {labels: '{alertname="SosGatewaysDie"}', value: 1}
           - {labels: '{alertname="SosRequestErrors"}', value: 1}
           - {labels: '{alertname="SosSlowRequests"}', value: 1}
+
+  - name: one of two buckets nears its quota
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'sos_bucket_quota_used_ratio{bucket="full"}', values: 0.95x20}
+      - {series: 'sos_bucket_quota_used_ratio{bucket="half"}', values: 0.5x20}
+    promql_expr_test:
+      - expr: 'group by (alertname, bucket) (ALERTS{alertstate="firing"})'
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="SosBucketQuotaNearlyFull",bucket="full"}', value: 1}

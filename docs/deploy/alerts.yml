@@ -72,6 +72,14 @@ groups:
           summary: "The disk of {{ $labels.instance }} will be full within three days at this rate"
           action: "Plan to add disk capacity."
           runbook: docs/operating/runbooks.md#disk-is-filling-up
+      - alert: SosBucketQuotaNearlyFull
+        expr: max by (cluster, bucket) (sos_bucket_quota_used_ratio) >= 0.9
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The bucket {{ $labels.bucket }} uses {{ $value | humanizePercentage }} of its quota"
+          action: "Raise the limit with sos bucket quota, or delete objects, old versions and unfinished uploads."
+          runbook: docs/operating/runbooks.md#bucket-quota-is-nearly-full
       - alert: SosDamagedBlobs
         expr: max by (cluster) (sos_damaged_blobs{process="core"}) > 0
         labels: {severity: page}

@@ -79,7 +79,7 @@ def test_parts_are_counted_after_the_last_member_is_upgraded(tmp_path):
 def test_node_with_uploads_can_be_downgraded_within_the_window(tmp_path):
     (tmp_path / "old").mkdir()
     old = checkout(RELEASE_0_3_0, tmp_path / "old")
-    with Cluster(tmp_path, size=1) as cluster:
+    with Cluster(tmp_path, count=1) as cluster:
         (node,) = cluster.nodes
         node.program = old
         cluster.start()

@@ -891,4 +891,15 @@ MUTANTS: Final = (
             "integration": ["test_corrupt_replica_is_read_from_a_peer_and_repaired[middle block]"],
         },
     ),
+    # Quotas
+    Mutant(
+        name="M56",
+        bug="Only the gateway checks the quota of a PUT, so concurrent writers exceed it.",
+        promises=("P23",),
+        edits=[Edit("decide_put_object", "change.quota_refusal()", "None")],
+        tests={
+            "unit": ["test_bucket_fills_exactly_to_its_byte_limit"],
+            "integration": ["test_concurrent_writers_on_all_nodes_cannot_exceed_the_quota"],
+        },
+    ),
 )
