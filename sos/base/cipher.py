@@ -1,4 +1,4 @@
-"""Wraps ``cryptography``: ChaCha20-Poly1305 (RFC 8439) and certificate dates. Pure."""
+"""Wraps ``cryptography``: ChaCha20-Poly1305 (RFC 8439) and certificate fields. Pure."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from datetime import datetime
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
-__all__ = ["ChaCha20Poly1305", "InvalidTag", "validity"]
+__all__ = ["ChaCha20Poly1305", "InvalidTag", "certificate_hosts", "is_self_signed", "validity"]
 
 
 def validity(pem: bytes) -> tuple[datetime, datetime] | None:
@@ -19,3 +19,33 @@ def validity(pem: bytes) -> tuple[datetime, datetime] | None:
     except (ValueError, x509.InvalidVersion):
         return None
     return certificate.not_valid_before_utc, certificate.not_valid_after_utc
+
+
+def certificate_hosts(pem: bytes) -> list[str]:
+    """The names and addresses of a chain's first certificate (RFC 5280 4.2.1.6), less wildcards."""
+    from cryptography import x509
+
+    try:
+        extensions = x509.load_pem_x509_certificate(pem).extensions
+        names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except (
+        ValueError,
+        x509.InvalidVersion,
+        x509.ExtensionNotFound,
+        x509.DuplicateExtension,
+        x509.UnsupportedGeneralNameType,
+    ):
+        return []
+    hosts = [*names.get_values_for_type(x509.DNSName), *names.get_values_for_type(x509.IPAddress)]
+    return [str(host) for host in hosts if "*" not in str(host)]
+
+
+def is_self_signed(pem: bytes) -> bool:
+    """Whether a chain's first certificate names itself as its issuer."""
+    from cryptography import x509
+
+    try:
+        certificate = x509.load_pem_x509_certificate(pem)
+        return certificate.issuer == certificate.subject
+    except (ValueError, x509.InvalidVersion):
+        return False

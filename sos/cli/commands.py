@@ -65,7 +65,11 @@ def sos() -> None:
 @sos.command()
 @node_options
 def serve(config_file: str | None, **flags: tuple[str, ...]) -> None:
-    """Run one node.
+    """Run one node that keeps its data in DIR, which is the same as --data.
+
+    Without flags, this is a single node with S3 on port 9000 and the web console on port 9400. Its
+    first start writes the root keys to DIR/root-keys, and generates them unless
+    SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY are set.
 
     Each flag can also be set as an SOS_* variable or in the TOML file. See
     docs/reference/configuration.md.

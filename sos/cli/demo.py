@@ -15,10 +15,11 @@ from typing import Final
 import click
 from rich.console import Console
 
-from sos.admin.client import send_request
+from sos.admin.client import AdminUnreachable, send_request
 from sos.base.clock import SystemClock
 from sos.base.errors import EXIT_FULL, StartRefused
 from sos.cli.demo_config import STATE_FILE, demo_configs
+from sos.cli.demo_control import serving_console
 from sos.cli.demo_examples import show_endpoints
 from sos.cli.options import DIRECTORY
 from sos.cli.progress import StartupProgress
@@ -48,7 +49,7 @@ Walk = Callable[["DemoControl"], int]
 
 
 class DemoControl:
-    """Lets a script control a running demo from its own thread."""
+    """Lets a script or the web console control a running demo from another thread."""
 
     def __init__(
         self, nodes: list[NodeProcesses], supervision: SupervisorLoop, console: Console
@@ -59,6 +60,9 @@ class DemoControl:
         self._supervision = supervision
         self._held: set[NodeProcesses] = set()
         self.space_waiter = DiskSpaceWaiter(supervision, self.start)  # Main thread only.
+
+    def names(self) -> list[str]:
+        return [node.config.node.name for node in self.nodes]
 
     def endpoint(self, number: int) -> Address:
         """The S3 address of node ``number``, counted from 1."""
@@ -88,13 +92,15 @@ class DemoControl:
             time.sleep(_DEAD_POLL_S)
 
     def restart_node(self, number: int) -> None:
-        """Restart the node, without waiting until it is ready."""
+        """Start the node if it is down, without waiting until it is ready."""
         node = self.nodes[number - 1]
         done = threading.Event()
 
         def action() -> None:
             self._held.discard(node)
-            self.start(node)
+            if node.phase is NodePhase.DEAD and not self._supervision.is_finishing:
+                self.space_waiter.end(node)
+                self.start(node)
             done.set()
 
         self._supervision.post(action)
@@ -219,8 +225,9 @@ def _run(
     for node in nodes:
         node.start()
     reporter = threading.Thread(target=_report, args=(control, walk), daemon=True)
-    reporter.start()
-    code = supervision.run()
+    with serving_console(directory, control):
+        reporter.start()
+        code = supervision.run()
     console.print("stopped")
     return code
 
@@ -257,7 +264,7 @@ def _open(count: int, directory: str, s3_port: int, admin_port: int) -> list[Nod
 
 
 class _Restarter:
-    """Restarts a dead node, unless a script killed it or it keeps failing.
+    """Restarts a dead node, unless it was killed on request or it keeps failing.
 
     A node whose disk is full is restarted once space is free.
     """
@@ -320,7 +327,17 @@ def _wait_and_walk(control: DemoControl, walk: Walk | None) -> int:
     show_endpoints(
         control.console,
         [node.config for node in control.nodes],
+        console_node=_follower(control),
         access_key=keys.access_key,
         secret_key=keys.secret_key,
     )
     return code
+
+
+def _follower(control: DemoControl) -> Config:
+    """A node that does not lead, if there is one. Its console survives a kill of the leader."""
+    leader = ""
+    with suppress(AdminUnreachable):
+        leader = str(control.status(1).get("leader")).partition("@")[0]
+    configs = [node.config for node in control.nodes]
+    return next((config for config in configs if config.node.name != leader), configs[0])

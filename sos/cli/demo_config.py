@@ -7,7 +7,7 @@ import os
 import random
 import secrets
 import socket
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from sos.base.errors import StartRefused
@@ -29,7 +29,7 @@ def demo_configs(count: int, directory: str, s3_port: int, admin_port: int) -> l
     )
     environment = {k: v for k, v in os.environ.items() if k.startswith(_PASSED_ENV)}
     environment["SOS_CLUSTER_KEY"] = state.cluster_key
-    return [
+    configs = [
         load(
             {
                 "data": os.path.join(directory, name),
@@ -43,6 +43,7 @@ def demo_configs(count: int, directory: str, s3_port: int, admin_port: int) -> l
         )
         for offset, name in enumerate(names)
     ]
+    return [replace(config, demo_directory=os.path.abspath(directory)) for config in configs]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

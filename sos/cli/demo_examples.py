@@ -17,13 +17,23 @@ from rich.console import Console
 
 from sos.config.model import Config
 from sos.net.address import Address
+from sos.node.banner import console_url
 
 
 def show_endpoints(
-    console: Console, configs: Sequence[Config], *, access_key: str, secret_key: str
+    console: Console,
+    configs: Sequence[Config],
+    *,
+    access_key: str,
+    secret_key: str,
+    console_node: Config | None = None,
 ) -> None:
-    """Print the examples. They are not indented, because Python's prompt rejects indentation."""
+    """Print the examples. They are not indented, because Python's prompt rejects indentation.
+
+    The web console of ``console_node`` is listed first.
+    """
     config = configs[0]
+    console_node = console_node or config
     region, first = config.s3.region, config.s3.listen
     url = f"http://{first}"
 
@@ -39,8 +49,6 @@ def show_endpoints(
             for c in configs
         )
     )
-    console.print("\n[bold]Keys[/bold]")
-    say(f"  access key {access_key}", f"  secret key {secret_key}")
     console.print("\n[bold]aws-cli[/bold]")
     say(
         f"export AWS_ACCESS_KEY_ID={access_key} AWS_SECRET_ACCESS_KEY={shlex.quote(secret_key)}"
@@ -68,6 +76,13 @@ def show_endpoints(
         f"curl -X PUT -d 'hello, world' '{presigned('PUT', first, '/demo3/hello.txt')}'",
         f"curl '{presigned('GET', first, '/demo3/hello.txt')}'",
     )
+    # These come last, so that they stay on a small screen.
+    console.print("\n[bold]Web console[/bold] (its Cluster page can kill and restart nodes)")
+    say(f"  {console_url(console_node)}")
+    if others := [console_url(c) for c in configs if c is not console_node]:
+        say(f"  also at {' '.join(others)}")
+    console.print("\n[bold]Keys[/bold]")
+    say(f"  access key {access_key}", f"  secret key {secret_key}")
     console.print("\nCtrl-C stops all.")
 
 

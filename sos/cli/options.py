@@ -11,6 +11,7 @@ import click
 
 from sos.base.errors import StartRefused
 from sos.base.text_input import trim
+from sos.config.data_path import ONE_DIRECTORY
 from sos.config.model import ADMIN_DEFAULT, SETTINGS
 from sos.config.rendering import flag_help
 from sos.host.user_files import resolve_path
@@ -45,7 +46,7 @@ TRIMMED = _Trimmed()
 
 
 def node_options(function: Function) -> Function:
-    """Add ``--config`` and a flag for each setting. The command receives these as ``**flags``."""
+    """Add DIR, ``--config`` and a flag for each setting. ``given_flags`` reads ``**flags``."""
     for setting in reversed(SETTINGS):
         if setting.is_on_command_line:
             option = setting.option
@@ -55,13 +56,32 @@ def node_options(function: Function) -> Function:
                 help=flag_help(setting),
                 multiple=True,
             )(function)
+    function = click.argument("directories", metavar="[DIR]", nargs=-1)(function)
     config_help = "A TOML file of settings. SOS_* variables and flags override it."
     return click.option("--config", "config_file", metavar="FILE", help=config_help)(function)
 
 
 def given_flags(flags: Mapping[str, Any]) -> dict[str, tuple[str, ...]]:
-    """Every value of each flag that was given, by flag name."""
-    return {name.replace("_", "-"): texts for name, texts in flags.items() if texts}
+    """Every value of each flag that was given, by flag name. DIR counts as ``--data``."""
+    given = {name.replace("_", "-"): texts for name, texts in flags.items() if texts}
+    directories = given.pop("directories", ())
+    if len(directories) > 1:
+        raise click.UsageError(
+            f"{len(directories)} directories are given ({', '.join(map(repr, directories))}), but "
+            f"{ONE_DIRECTORY}"
+        )
+    for directory in directories:
+        for data in given.get("data", ()):
+            if _real_path(data) != _real_path(directory):
+                raise click.UsageError(
+                    f"the directory {directory!r} differs from --data {data!r}: give only one"
+                )
+        given["data"] = (directory,)
+    return given
+
+
+def _real_path(path: str) -> str:
+    return os.path.realpath(os.path.expanduser(trim(path)))
 
 
 def admin_option(function: Function) -> Function:

@@ -1,4 +1,4 @@
-"""`sos status`: shows the leader and the state of each member."""
+"""`sos status`: shows the health, the space, the leader and the state of each member."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import click
 from rich.console import Console, Group, RenderableType
+from rich.filesize import decimal
 from rich.live import Live
 from rich.markup import escape
 from rich.table import Table
@@ -17,13 +18,16 @@ from sos.admin.client import RESPONSE_S_MAX, AdminUnreachable, request_json
 from sos.cli.options import admin_option
 from sos.cli.progress import keep_cursor
 from sos.cluster.health.status_types import (
+    ClusterStatus,
     MemberStatus,
     ResyncProgress,
     UnformedStatus,
     parse_status,
 )
+from sos.cluster.health.summary import health_of
 from sos.net.address import Address, parse_address, reachable_address
 
+_HEALTH_STYLES: Final = {"healthy": "green", "degraded": "yellow", "unavailable": "red"}
 _MIB: Final = 1 << 20
 _WATCH_TIMEOUT_S: Final = 3.0  # A live view shows a hung node's last status for at most this long.
 _PIPE_WIDTH: Final = 140  # The width of output that does not go to a terminal.
@@ -39,7 +43,11 @@ _WIDE_COLUMNS: Final = 110  # The terminal width that the full table needs.
     help="The refresh interval of --watch.",
 )  # fmt: skip
 def status(admin: Address, as_json: bool, watch: bool, every: float) -> None:
-    """Show the cluster as one node sees it."""
+    """Show the cluster as one node sees it.
+
+    The first word is healthy, degraded (`sos doctor` says why) or unavailable. Usable space is how
+    much more fits on the fullest member.
+    """
     if watch and as_json:
         raise click.UsageError("--watch and --json exclude each other: call --json in a loop")
     if watch:
@@ -102,11 +110,14 @@ def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
     state = parse_status(body)
     if isinstance(state, UnformedStatus):
         what = "this node takes no part" if state.is_damaged else "the cluster is not formed yet"
-        return Text("\n  ".join([f"{state.node}: {what}", *state.waiting]))
+        reasons = Text("\n  ".join([f"{state.node}: {what}", *state.waiting]))
+        return Group(_health_word("unavailable"), reasons)
     ready = "ready" if state.ready else "NOT ready"
+    gap = "\n" if is_narrow else "  "
     parts: list[RenderableType] = [
+        _summary_line(state),
         Text(
-            f"cluster {state.cluster_id}  node {state.node} ({ready})  "
+            f"cluster {state.cluster_id}  node {state.node} ({ready}){gap}"
             f"leader {state.leader or 'none'}  term {state.term}  "
             f"commit {state.commit_index}  applied {state.applied_index}"
         ),
@@ -131,6 +142,23 @@ def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
     ]
     parts += [Text(f"warning: {warning}") for warning in state.warnings]
     return Group(*parts)
+
+
+def _health_word(health: str) -> Text:
+    return Text.assemble((health, f"bold {_HEALTH_STYLES[health]}"))
+
+
+def _summary_line(state: ClusterStatus) -> Text:
+    """The health and the space. A node of an earlier release reports no usable space."""
+    health = health_of(state)
+    facts = [
+        f"{state.objects:,} object{'' if state.objects == 1 else 's'}",
+        f"{decimal(state.object_bytes)} used",
+    ]
+    if state.usable_bytes is not None:
+        facts.append(f"{decimal(state.usable_bytes)} usable")
+    advice = "" if health == "healthy" else "  (see `sos doctor`)"
+    return _health_word(health).append(f"  {', '.join(facts)}{advice}")
 
 
 def _resync_line(row: MemberStatus, resync: ResyncProgress) -> str:

@@ -29,6 +29,7 @@ from sos.config.model import (
     Secrets,
     TestConfig,
 )
+from sos.config.node_name import default_name
 from sos.config.parsers import Seed
 from sos.config.rendering import toml_value
 from sos.host.memory_budget import gateways_for, memory_bytes
@@ -95,9 +96,15 @@ def _assemble_node(draft: Draft, *, cores: int) -> NodeConfig | None:
     before = len(problems)
     name, seeds, join = given.get("name", ""), given.get("seeds", ()), given.get("join", ())
     if draft.is_missing("node", "data"):
-        problems.append("--data is missing: give the directory for this node's files")
+        problems.append(
+            "--data is missing: give the directory for this node's files, as in "
+            "`sos serve ~/sos-data`"
+        )
     if draft.is_missing("node", "name"):
-        problems.append("--name is missing: give this node's name, for example --name n1")
+        try:
+            name = default_name(given.get("data", ""), has_peers=bool(seeds or join))
+        except ValueError as error:
+            problems.append(f"--name is missing: {error}")
     _check_seeds(name, seeds, problems)
     listen: Address | None = given.get("listen")
     if join and not seeds:

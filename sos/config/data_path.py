@@ -7,11 +7,11 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-_ONE_DIRECTORY: Final = (
+ONE_DIRECTORY: Final = (
     "a node has one data directory; to use several disks, join them with RAID, LVM or ZFS"
 )
 _MISTAKES: Final = (
-    (re.compile(r",|\s[/~]|\{\w+\.\.\.?\w+\}"), f"looks like a list, but {_ONE_DIRECTORY}"),
+    (re.compile(r",|\s[/~]|\{\w+\.\.\.?\w+\}"), f"looks like a list, but {ONE_DIRECTORY}"),
     (re.compile(r"^https?:/"), "looks like a URL; give a local directory, and peers in --seeds"),
     (re.compile(r"\$[{(A-Za-z_]"), "contains a variable that nothing expanded; give the full path"),
     (re.compile(r"^[\"'\u201c\u2018]"), "includes its quotation marks; remove them"),
@@ -34,7 +34,7 @@ def check_data_path(path: str, given: Sequence[str]) -> tuple[list[str], list[st
     parent = _existing_parent(path)
     findings = []
     if len(set(given)) > 1:
-        findings.append(f"--data is given {len(given)} times, but {_ONE_DIRECTORY}")
+        findings.append(f"--data is given {len(given)} times, but {ONE_DIRECTORY}")
     if os.path.isdir(os.path.join(path, ".minio.sys")):
         findings.append(
             f"--data {path!r} holds a MinIO store (.minio.sys), which SOS cannot read; give SOS "

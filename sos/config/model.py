@@ -32,15 +32,21 @@ class NodeConfig:
 
     data: Annotated[
         str,
-        Option("--data", parsers.DIRECTORY, "The node's data directory.", default_text="required"),
+        Option(
+            "--data",
+            parsers.DIRECTORY,
+            "The node's data directory. The argument DIR is the same setting.",
+            default_text="required",
+        ),
     ]
     name: Annotated[
         str,
         Option(
             "--name",
             parsers.NODE_NAME,
-            "The node's name: 1 to 32 characters of a-z, 0-9 and -.",
-            default_text="required",
+            "The node's name: 1 to 32 characters of a-z, 0-9 and -. A new node with --seeds or "
+            "--join needs one.",
+            default_text="the name in the data directory, else n1",
         ),
     ]
     # A cluster of one lists only this node. A node that has only ``join`` lists none.
@@ -127,6 +133,14 @@ class S3Config:
     region: Annotated[
         str, Option("--region", parsers.REGION, "The cluster's region, in lower case.")
     ] = "us-east-1"
+    buckets: Annotated[
+        tuple[str, ...],
+        Option(
+            "--buckets",
+            parsers.BUCKET_LIST,
+            "Create these buckets at each start, unless they exist.",
+        ),
+    ] = ()
     domain: Annotated[
         str,
         Option(

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from fractions import Fraction
 from typing import Final
 
+from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import MIB
 from sos.base.text_input import BYTE_ORDER_MARK, split_list
 from sos.base.values import value
@@ -23,6 +24,7 @@ _SIZE: Final = re.compile(
     r"(?P<number>[0-9]{1,30}(\.[0-9]{1,30})?)\s*((?P<prefix>[kmgt])(?P<binary>i)?)?(?P<byte>b)?",
     re.IGNORECASE,
 )
+_BUCKETS_MAX: Final = 1000
 _TRUE: Final = ("true", "yes", "on", "1")
 _FALSE: Final = ("false", "no", "off", "0")
 
@@ -116,6 +118,19 @@ def _parse_domain(text: str) -> str:
     return text.lower()
 
 
+def _parse_buckets(text: str) -> tuple[str, ...]:
+    names = tuple(dict.fromkeys(split_list(text)))
+    if len(names) > _BUCKETS_MAX:
+        raise ValueError(f"expected at most {_BUCKETS_MAX} buckets")
+    for name in names:
+        if not is_bucket_name(name):
+            raise ValueError(
+                f"no bucket can have the name {name!r}: use 3 to 63 characters of a-z, 0-9, "
+                ". and -, with a letter or digit at each end"
+            )
+    return names
+
+
 def _parse_gateways(text: str) -> int:
     count = int(text) if text.isascii() and text.isdigit() else 0
     if not 1 <= count <= 64:
@@ -203,5 +218,6 @@ SEED_LIST: Final = Format("NAME=HOST:PORT,...", _parse_seed_list, is_list=True)
 JOIN_LIST: Final = Format("HOST:PORT,...", _parse_join, is_list=True)
 DIAL_LIST: Final = Format("NAME=HOST:PORT,...", parse_seeds, is_list=True)
 NETWORK_LIST: Final = Format("CIDR,...", _parse_networks, is_list=True, accumulates=True)
+BUCKET_LIST: Final = Format("NAME,...", _parse_buckets, is_list=True, accumulates=True)
 ROOT_SECRET: Final = Format("SECRET", parse_root_secret, keeps_blanks=True)
 CLUSTER_KEY: Final = Format("SECRET", str, keeps_blanks=True)

@@ -18,7 +18,7 @@ from pathlib import Path
 import boto3
 import pytest
 
-from sos.s3.routing.addressing import is_bucket_name
+from sos.base.bucket_names import is_bucket_name
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 
 ROOT = Path(__file__).parents[2]

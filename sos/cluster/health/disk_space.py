@@ -23,7 +23,7 @@ class DiskSpaceMonitor:
 
     def __init__(self, path: str, *, sizes: DiskSizes) -> None:
         self._path = path
-        self._reserve_bytes = sizes.reserve
+        self.reserve_bytes: Final = sizes.reserve
         self.floor_bytes: Final = sizes.floor
         self.is_low = False
         self.free_bytes = 0
@@ -35,7 +35,7 @@ class DiskSpaceMonitor:
             space = os.statvfs(self._path)
             self.total_bytes = space.f_blocks * space.f_frsize
         factor = _RELEASE_FACTOR if self.is_low else 1.0
-        was_low, self.is_low = self.is_low, self.room_bytes() < self._reserve_bytes * factor
+        was_low, self.is_low = self.is_low, self.room_bytes() < self.reserve_bytes * factor
         return was_low != self.is_low
 
     @property
@@ -44,15 +44,15 @@ class DiskSpaceMonitor:
 
         Such uploads are rejected and deleted, so ``is_low`` alone would not show the problem.
         """
-        return self.free_bytes < self._reserve_bytes * _TIGHT_FACTOR
+        return self.free_bytes < self.reserve_bytes * _TIGHT_FACTOR
 
     def is_relieved_by(self, more_bytes: int) -> bool:
         """Return whether freeing ``more_bytes`` is worthwhile and would end ``is_low`` or
         ``is_tight``.
         """
         if not self.is_low:  # Small writes still succeed, and a compaction would delay them.
-            return more_bytes >= self._reserve_bytes * _TIGHT_FACTOR
-        is_enough = self.free_bytes + more_bytes >= self._reserve_bytes * _RELEASE_FACTOR
+            return more_bytes >= self.reserve_bytes * _TIGHT_FACTOR
+        is_enough = self.free_bytes + more_bytes >= self.reserve_bytes * _RELEASE_FACTOR
         return is_enough and self._is_significant(more_bytes)
 
     def takes_rows(self, catalog_free_bytes: int) -> bool:
@@ -61,11 +61,11 @@ class DiskSpaceMonitor:
         That requires free pages in the catalog and some space for the journal.
         """
         return (
-            self._is_significant(catalog_free_bytes) and self.free_bytes >= self._reserve_bytes // 2
+            self._is_significant(catalog_free_bytes) and self.free_bytes >= self.reserve_bytes // 2
         )
 
     def _is_significant(self, size_bytes: int) -> bool:
-        return size_bytes >= self._reserve_bytes * (_RELEASE_FACTOR - 1)
+        return size_bytes >= self.reserve_bytes * (_RELEASE_FACTOR - 1)
 
     @property
     def is_full(self) -> bool:

@@ -22,6 +22,7 @@ from sos.cluster.health.status_types import (
     WaitingNode,
     to_document,
 )
+from sos.cluster.health.summary import health_of, usable_bytes
 from sos.cluster.health.under_replication import UnderReplication
 from sos.cluster.local_member import LocalMember
 from sos.host.disk import name_exists
@@ -82,8 +83,10 @@ def formed_status(member: LocalMember, *, is_ready: bool, warnings: list[str]) -
         digest=DigestStatus(index=digests.applied_index, chain=digests.chain.hex()),
         damaged_blobs=member.scrubs.damaged_blobs,
         warnings=all_warnings(member, warnings),
+        used_bytes=counters.size_bytes,
+        usable_bytes=usable_bytes(rows, reserve_bytes=member.disk.reserve_bytes),
     )
-    return to_document(status)
+    return to_document(replace(status, health=health_of(status)))
 
 
 def waiting_status(

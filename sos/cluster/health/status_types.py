@@ -153,6 +153,9 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     digest: DigestStatus | None = None
     damaged_blobs: int | None = None
     warnings: list[str] = []
+    health: str = ""  # See ``sos.cluster.health.summary``.
+    used_bytes: int | None = None  # The size of all objects and their old versions, counted once.
+    usable_bytes: int | None = None  # How many more bytes fit on the fullest member.
 
 
 class UnformedStatus(Struct, frozen=True, kw_only=True):
@@ -177,6 +180,9 @@ class UnformedStatus(Struct, frozen=True, kw_only=True):
     waiting: list[str] = []  # What the node is waiting for.
     is_damaged: bool = False
     warnings: list[str] = []
+    health: str = "unavailable"
+    used_bytes: None = None
+    usable_bytes: None = None
 
 
 def to_document(value: ClusterStatus | UnformedStatus | LeaderTable) -> dict[str, Any]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode, urlsplit
 
+from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import KEY_BYTES_MAX, OBJECT_BYTES_MAX
 from sos.catalog.schema.model import AccessKeyId, Stored
 from sos.catalog.schema.results import Rejection
@@ -32,7 +33,7 @@ from sos.s3.protocol.checksums import BodyDigests, DigestPlan, checksum_headers,
 from sos.s3.protocol.form import FormParser, parse_boundary
 from sos.s3.protocol.metadata import META_PREFIX, SYSTEM_NAMES, parse_stored_headers
 from sos.s3.protocol.xml import DECLARATION, element
-from sos.s3.routing.addressing import is_bucket_name, object_url
+from sos.s3.routing.addressing import object_url
 from sos.s3.routing.operations import PostObject
 from sos.s3.routing.operations.common import parse_new_object_acl
 from sos.s3.routing.unsupported_headers import refuse_headers

@@ -1,38 +1,13 @@
-"""Finds the bucket and the key in a request's host and path, and validates bucket names. Pure."""
+"""Finds the bucket and the key in a request's host and path. Pure."""
 
 from __future__ import annotations
 
-import re
-from functools import lru_cache
-from typing import Final
 from urllib.parse import quote
 
+from sos.base.bucket_names import is_bucket_name as is_bucket_name
 from sos.s3.errors import InvalidBucketName
 from sos.s3.http.head import RequestHead, percent_decode
 from sos.s3.settings import S3Settings
-
-_BUCKET_NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
-_BUCKET_NAME_CHARS_MAX: Final = 63
-_BAD_DOTS: Final = re.compile(r"\.\.|\.-|-\.")
-_IPV4_FORM: Final = re.compile(r"\d+\.\d+\.\d+\.\d+", re.ASCII)
-_RESERVED_PREFIXES: Final = ("xn--", "sthree-", "amzn-s3-demo-")
-_RESERVED_SUFFIXES: Final = ("-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3")
-
-
-def is_bucket_name(name: str) -> bool:
-    """Return whether a bucket can have this name (S3 User Guide, bucket naming rules)."""
-    return len(name) <= _BUCKET_NAME_CHARS_MAX and _is_bucket_name(name)
-
-
-@lru_cache(maxsize=4096)
-def _is_bucket_name(name: str) -> bool:
-    return (
-        _BUCKET_NAME.fullmatch(name) is not None
-        and _BAD_DOTS.search(name) is None
-        and _IPV4_FORM.fullmatch(name) is None
-        and not name.startswith(_RESERVED_PREFIXES)
-        and not name.endswith(_RESERVED_SUFFIXES)
-    )
 
 
 def may_name_bucket(host: str) -> bool:

@@ -6,11 +6,11 @@ of checks" and "Unsupported features" in docs/internals/s3-rules.md.
 
 from __future__ import annotations
 
+from sos.base.bucket_names import is_bucket_name
 from sos.s3.auth.sigv4 import Payload
 from sos.s3.documents.tagging import TAGGING_HEADER
 from sos.s3.errors import FeatureNotImplemented
 from sos.s3.http.head import RequestHead, with_query_headers
-from sos.s3.routing.addressing import is_bucket_name
 from sos.s3.routing.declaration import Request
 from sos.s3.routing.operations import Operation
 from sos.s3.routing.operations.common import streaming_refused

@@ -234,6 +234,7 @@ def test_status_of_an_unformed_node_says_once_that_it_waits(
     line = "waiting for n2 at 127.0.0.1:10010: " + "no answer yet " * 20
     show(waiting_status(node="n1@0", waiting=(line.strip(),), is_damaged=False))
     assert capsys.readouterr().out.splitlines() == [
+        "unavailable",
         "n1@0: the cluster is not formed yet",
         f"  {line.strip()}",
     ]
@@ -245,6 +246,7 @@ def test_status_of_a_damaged_node_does_not_mention_formation(
     """The cluster is formed, and only this node is out of service."""
     show(waiting_status(node="n1@0", waiting=("its data directory is damaged",), is_damaged=True))
     assert capsys.readouterr().out.splitlines() == [
+        "unavailable",
         "n1@0: this node takes no part",
         "  its data directory is damaged",
     ]

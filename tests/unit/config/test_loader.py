@@ -93,7 +93,12 @@ def test_every_problem_is_reported_at_once(tmp_path: Path) -> None:
     file.write_text("[node]\nnmae = 'n1'\n[bogus]\nx = 1\n[log]\nlevel = 'loud'\n")
 
     with pytest.raises(ConfigProblems) as caught:
-        load({"gateways": "0"}, file=str(file), environment={"SOS_GATEWAY": "1"}, cores=2)
+        load(
+            {"gateways": "0", "seeds": "n1=127.0.0.1:7000"},
+            file=str(file),
+            environment={"SOS_GATEWAY": "1"},
+            cores=2,
+        )
 
     text = "\n".join(caught.value.problems)
     for expected in (

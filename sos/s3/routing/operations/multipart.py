@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import LIST_KEYS_MAX, PARTS_MAX, XML_BYTES_MAX
 from sos.base.values import value
 from sos.catalog.schema.model import (
@@ -40,7 +41,6 @@ from sos.s3.protocol.conditional import (
 )
 from sos.s3.protocol.copy_source import CopySource, parse_copy_source
 from sos.s3.protocol.metadata import parse_stored_headers
-from sos.s3.routing.addressing import is_bucket_name
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
 from sos.s3.routing.operations.common import ObjectOperation, parse_new_object_acl
 

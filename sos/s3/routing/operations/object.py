@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, Self
 
+from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import XML_BYTES_MAX
 from sos.base.values import value
 from sos.catalog.schema.model import (
@@ -39,7 +40,6 @@ from sos.s3.protocol.conditional import (
 )
 from sos.s3.protocol.copy_source import CopySource, parse_copy_source
 from sos.s3.protocol.metadata import parse_storage_class, parse_stored_headers
-from sos.s3.routing.addressing import is_bucket_name
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
 from sos.s3.routing.operations.common import (
     BucketOperation,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import HEADER_BYTES_MAX, KEY_BYTES_MAX
 from sos.s3.errors import (
     InvalidArgument,
@@ -14,7 +15,6 @@ from sos.s3.errors import (
     PreconditionFailed,
 )
 from sos.s3.http.head import parse_query, with_query_headers
-from sos.s3.routing.addressing import is_bucket_name
 from sos.s3.routing.declaration import Resource
 from sos.s3.routing.operations.bucket_config import SUBRESOURCES, WITH_DEFAULT
 from sos.s3.routing.target import (

@@ -1,0 +1,110 @@
+"""The banner that `sos serve` prints on a terminal: addresses, keys and lines to paste."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from contextlib import suppress
+
+from sos import __version__
+from sos.base.cipher import certificate_hosts, is_self_signed
+from sos.base.log_text import printable
+from sos.config import root_keys_file
+from sos.config.model import Config
+from sos.config.root_keys_file import ACCESS_VARIABLE, SECRET_VARIABLE, RootPair
+from sos.host.user_files import clean_pem, read_file
+from sos.net.address import ANY_HOSTS, Address, is_loopback, reachable_address
+
+
+def print_banner(config: Config, root: RootPair) -> None:
+    """Print the banner on the terminal, if there is one and the log is not meant for a program."""
+    terminal = next((stream for stream in (sys.stdout, sys.stderr) if stream.isatty()), None)
+    if terminal is not None and config.log.format != "json":
+        with suppress(OSError):  # A closed terminal must not stop the node.
+            terminal.write(render_banner(config, root))
+            terminal.flush()
+
+
+def render_banner(config: Config, root: RootPair) -> str:
+    """The text of the banner. ``root`` only decides how the lines to paste read the secret."""
+    s3, admin = config.s3, config.admin.listen
+    keys = _shell_path(os.path.join(config.node.data, root_keys_file.FILE_NAME))
+    endpoint = s3_url(config)
+    lines = [
+        "",
+        f"SOS {__version__}: node {config.node.name} is ready. Ctrl-C stops it.",
+        "",
+        f"  S3         {endpoint}{_wildcard_note(s3.listen)}",
+        f"  Console    {console_url(config)}{_wildcard_note(admin)}",
+    ]
+    if not is_loopback(str(_local_address(admin))):
+        lines.append("             To sign in, use an HTTPS proxy, or --admin on 127.0.0.1.")
+    lines += [
+        f"  Root keys  {keys}",
+        "",
+        "To use the AWS CLI, paste this into another terminal:",
+        "",
+        *_key_lines(keys, root),
+        f"  export AWS_DEFAULT_REGION={s3.region} AWS_ENDPOINT_URL={shlex.quote(endpoint)}",
+    ]
+    if s3.tls_cert and is_self_signed(_certificate(config)):
+        lines.append(f"  export AWS_CA_BUNDLE={_shell_path(os.path.abspath(s3.tls_cert))}")
+    lines += ["  aws s3 ls" if s3.buckets else "  aws s3 mb s3://my-bucket", "", ""]
+    return "\n".join(map(printable, lines))
+
+
+def console_url(config: Config) -> str:
+    """The address of the web console, for a browser on this machine."""
+    return f"http://{_local_address(config.admin.listen)}/console/"
+
+
+def s3_url(config: Config) -> str:
+    """The S3 endpoint for a client on this machine. With TLS, the certificate covers its host."""
+    address = _local_address(config.s3.listen)
+    if not config.s3.tls_cert:
+        return f"http://{address}"
+    hosts = certificate_hosts(_certificate(config))
+    preferred = [address.host, *(["localhost"] if is_loopback(str(address)) else []), *hosts]
+    host = next((host for host in preferred if host in hosts), address.host)
+    return f"https://{Address(host=host, port=address.port)}"
+
+
+def _certificate(config: Config) -> bytes:
+    try:
+        return clean_pem(read_file(config.s3.tls_cert))
+    except ValueError:  # The file changed after the start, and `sos status` warns about that.
+        return b""
+
+
+def _local_address(listen: Address) -> Address:
+    return reachable_address(listen, "::1" if ":" in listen.host else "127.0.0.1")
+
+
+def _wildcard_note(listen: Address) -> str:
+    return " (listens on all addresses)" if listen.host in ANY_HOSTS else ""
+
+
+def _key_lines(path: str, root: RootPair) -> list[str]:
+    """Shell lines that export the root keys from the file at ``path``, which is already quoted."""
+    if shlex.quote(root.secret_key) == root.secret_key:
+        return [
+            f"  . {path}",
+            f"  export AWS_ACCESS_KEY_ID=${ACCESS_VARIABLE}",
+            f"  export AWS_SECRET_ACCESS_KEY=${SECRET_VARIABLE}",
+        ]
+    # The file is not a shell script: sourcing it would expand or run parts of this secret.
+    is_quoted = f"={root.secret_key}\n".encode() not in root_keys_file.render_file(root)
+    unquote = " | sed 's/^.//; s/.$//'" if is_quoted else ""
+    return [
+        f"  export AWS_ACCESS_KEY_ID=\"$(sed -n 's/^{ACCESS_VARIABLE}=//p' {path})\"",
+        f"  export AWS_SECRET_ACCESS_KEY=\"$(sed -n 's/^{SECRET_VARIABLE}=//p' {path}{unquote})\"",
+    ]
+
+
+def _shell_path(path: str) -> str:
+    """Quote an absolute path for a shell, with ``~`` for the home directory."""
+    home = os.path.expanduser("~").rstrip("/") + "/"
+    if home != "/" and path.startswith(home):
+        return "~/" + shlex.quote(path.removeprefix(home))
+    return shlex.quote(path)
