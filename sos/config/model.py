@@ -342,6 +342,14 @@ class TestConfig:
             "--test-unlink-delay-s", parsers.SECONDS, "How long the file of a deleted blob is kept."
         ),
     ] = limits.UNLINK_DELAY_S
+    downgrade_window_s: Annotated[
+        float,
+        Option(
+            "--test-downgrade-window-s",
+            parsers.SECONDS,
+            "How long the leader keeps the old feature level after an upgrade.",
+        ),
+    ] = limits.DOWNGRADE_WINDOW_S
     journal_kept_bytes: Annotated[
         int,
         Option("--test-journal-kept-bytes", parsers.SIZE, "How much of the log compaction keeps."),

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from sos.base import features
 from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown, Unavailable
-from sos.base.limits import DOWNGRADE_WINDOW_S
 from sos.base.telemetry import log
 from sos.catalog.schema.commands import RaiseLevel, RaiseSweepFloor
 from sos.cluster import messages
@@ -30,12 +29,7 @@ class LeaderTasks:
     """
 
     def __init__(
-        self,
-        member: LocalMember,
-        *,
-        clock: Clock,
-        gc_age_s: float,
-        downgrade_window_s: float = DOWNGRADE_WINDOW_S,
+        self, member: LocalMember, *, clock: Clock, gc_age_s: float, downgrade_window_s: float
     ) -> None:
         self._member = member
         self._clock = clock

@@ -280,7 +280,12 @@ def build_replica(
         data=config.node.data,
         was_member_at_start=any(row.node == node for row in listed.members),
     )
-    leader_tasks = LeaderTasks(member, clock=clock, gc_age_s=config.test.orphan_age_s)
+    leader_tasks = LeaderTasks(
+        member,
+        clock=clock,
+        gc_age_s=config.test.orphan_age_s,
+        downgrade_window_s=config.test.downgrade_window_s,
+    )
     reporter = Reporter(
         member,
         leader_tasks,
