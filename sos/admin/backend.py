@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final, NamedTuple, NoReturn, Protocol
+from typing import Annotated, Final, Literal, NamedTuple, NoReturn, Protocol, TypedDict
+
+from msgspec import Meta
 
 from sos.admin.authentication import RootKeySource
 from sos.admin.messages import JsonObject
@@ -33,6 +35,8 @@ class KeyRow:
     buckets: tuple[str, ...] = ()
     prefixes: tuple[str, ...] = ()
     account: str = ROOT_ACCOUNT  # the account's name
+    expires_ms: int = 0  # 0 if the key never expires
+    is_expired: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,6 +58,17 @@ class KeyLimits:
     buckets: tuple[str, ...] = ()
     prefixes: tuple[str, ...] = ()
     account: str = ROOT_ACCOUNT  # the account's name, number or canonical id
+    lifetime_s: int = 0  # 0 if the key never expires
+
+
+class KeyChange(TypedDict, total=False):
+    """The fields of an existing key to replace."""
+
+    name: str
+    read_only: bool
+    objects_only: bool
+    buckets: tuple[str, ...]
+    prefixes: tuple[str, ...]
 
 
 class KeyStore(RootKeySource, Protocol):
@@ -71,10 +86,16 @@ class KeyStore(RootKeySource, Protocol):
     async def create(self, limits: KeyLimits) -> KeyPair:
         """Create an access key. Raises: ValueError, if the account does not exist."""
 
+    async def import_pair(self, pair: KeyPair, limits: KeyLimits) -> None:
+        """Create a key from an existing pair. Raises: ValueError; Conflict, if the id was used."""
+
+    async def change_limits(self, access_key: str, change: KeyChange) -> KeyRow:
+        """Change a key for all later requests on every node. Raises: NotFound, Conflict."""
+
     async def rotate(self, access_key: str) -> KeyPair | None:
         """Create a key with the limits of ``access_key``, which stays valid.
 
-        Returns None if ``access_key`` is unknown, revoked or a root key.
+        Returns None if ``access_key`` is unknown, revoked, expired or a root key.
         """
 
     async def rotate_root(self, replaces: str) -> KeyPair | None:
@@ -82,6 +103,100 @@ class KeyStore(RootKeySource, Protocol):
 
     async def revoke(self, access_key: str) -> bool:
         """Revoke ``access_key``. Returns False if it is unknown."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class QuotaRow:
+    """The limits of a bucket. None means no limit."""
+
+    bytes: int | None
+    objects: int | None
+
+
+class QuotaChange(TypedDict, total=False):
+    """The limits of a bucket to replace. None removes a limit."""
+
+    bytes: int | None
+    objects: int | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BucketRow:
+    """A bucket with its usage. docs/guides/buckets.md describes the fields."""
+
+    name: str
+    account: str
+    created: str
+    objects: int
+    bytes: int
+    versions: int
+    uploads: int
+    upload_bytes: int
+    is_counting: bool
+    quota: QuotaRow
+    versioning: str
+    has_object_lock: bool
+    is_public: bool
+    public_grants: tuple[str, ...]
+    public_prefixes: tuple[str, ...]
+    allows_public_acls: bool
+
+
+# JavaScript clients would round a 63-bit number.
+_Digits = Annotated[str, Meta(pattern=r"\A[0-9]{1,19}\Z")]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeletionPosition:
+    """How far the deletion of a bucket has come. The client returns it with its next request."""
+
+    bucket_id: _Digits
+    checked: int = 0  # the number of versions that were found to be unlocked
+    deleted: int = 0
+    is_checked: bool = False  # the search for locked versions is over
+    # The last version that was checked.
+    key: Annotated[str, Meta(max_length=1024)] = ""
+    version: _Digits = "0"
+    order: _Digits = "0"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeletionProgress:
+    """The state of a bucket's deletion. ``left`` counts versions and delete markers."""
+
+    state: Literal["checking", "deleting", "deleted"]
+    position: DeletionPosition
+    left: int
+
+
+class BucketStore(Protocol):
+    """The buckets of every account.
+
+    Methods raise Unavailable or OutcomeUnknown, and NotFound if the bucket does not exist.
+    """
+
+    async def list_buckets(self, after: str) -> list[BucketRow]:
+        """Return the page of buckets after the name ``after``. An empty page is the end."""
+
+    async def describe(self, name: str) -> BucketRow:
+        """Return one bucket."""
+
+    async def create(self, name: str, account: str = ROOT_ACCOUNT) -> bool:
+        """Create a bucket as CreateBucket does. Returns False if it exists. Raises: ValueError."""
+
+    async def delete(
+        self, name: str, *, force: bool, position: DeletionPosition | None
+    ) -> DeletionProgress:
+        """Take the next steps of a deletion. Raises: Conflict, if the bucket must be kept."""
+
+    async def set_quota(self, name: str, change: QuotaChange) -> None:
+        """Change the quota of a bucket."""
+
+    async def make_public(self, name: str, prefix: str) -> None:
+        """Let everyone read the keys that start with ``prefix``. Raises: ValueError."""
+
+    async def make_private(self, name: str) -> None:
+        """Undo ``make_public`` for every prefix."""
 
 
 class AdminBackend(Protocol):
@@ -98,6 +213,9 @@ class AdminBackend(Protocol):
 
     def access_keys(self) -> KeyStore | None:
         """Return the key store, or None until the node belongs to a cluster."""
+
+    def buckets(self) -> BucketStore | None:
+        """Return the bucket store, or None until the node belongs to a cluster."""
 
     def scrub_states(self) -> list[JsonObject]:
         """Return each member's scrub progress, or nothing until the node belongs to a cluster."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 # A JSON object that is passed on or printed as it is. Other releases may add or omit fields.
 JsonObject = dict[str, Any]
@@ -34,6 +34,24 @@ class Response:
 
 
 RequestHandler = Callable[[Request], Awaitable[Response]]
+
+
+class Refusal(ValueError):
+    """A handler refuses a well-formed request. The response has this ``status``."""
+
+    status: ClassVar[int]
+
+
+class NotFound(Refusal):
+    """The request names something that does not exist."""
+
+    status = 404
+
+
+class Conflict(Refusal):
+    """The current state forbids the request."""
+
+    status = 409
 
 
 def json_response(document: JsonObject, status: int = 200) -> Response:

@@ -12,7 +12,7 @@ import msgspec
 
 from sos.admin.audit import Audit
 from sos.admin.authentication import ROOT_KEY_ONLY, AuthPolicy, Caller
-from sos.admin.backend import AdminBackend, KeyStore
+from sos.admin.backend import AdminBackend, BucketStore, KeyStore
 from sos.admin.messages import READ_METHODS, JsonObject, Response, error_response
 from sos.admin.signing import Challenges
 
@@ -38,6 +38,14 @@ class Call:
     backend: AdminBackend
     keys: KeyStore
     caller: Caller
+
+    @property
+    def buckets(self) -> BucketStore:
+        """The bucket store. Raises: NotInCluster."""
+        buckets = self.backend.buckets()
+        if buckets is None:
+            raise NotInCluster
+        return buckets
 
 
 PublicHandler = Callable[[PublicCall], Awaitable[Response]]

@@ -8,7 +8,14 @@ from typing import Final
 from sos.admin.audit import AuditLog
 from sos.admin.authentication import AdminAuthenticator, NotAuthenticated
 from sos.admin.backend import AdminBackend
-from sos.admin.messages import READ_METHODS, Request, Response, error_response, json_response
+from sos.admin.messages import (
+    READ_METHODS,
+    Refusal,
+    Request,
+    Response,
+    error_response,
+    json_response,
+)
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Body, Call, NotInCluster, PublicCall, PublicRoute, Route
 from sos.admin.signing import Challenges
@@ -86,5 +93,7 @@ class AdminServer:
 async def _call_handler(route: Route[Body], call: Call, payload: bytes) -> Response:
     try:
         return await route.handler(call, route.decode(payload))
+    except Refusal as error:
+        return error_response(error.status, str(error))
     except ValueError as error:
         return error_response(400, str(error))

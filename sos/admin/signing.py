@@ -7,7 +7,8 @@
    request alone, because the response may contain a new secret key.
 
 The secret is never sent. An attacker who records or relays the exchange can neither replay the
-request, nor read or forge the response.
+request, nor read or forge the response. A request body is not encrypted, so a secret in it is
+sealed separately, with ``seal_secret``.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ CHALLENGE_HEADER: Final = "x-sos-challenge"
 SIGNATURE_HEADER: Final = "x-sos-signature"
 RANDOM_BYTES: Final = 16  # the size of a challenge and of a nonce
 _NONCE_HEADER: Final = "x-sos-nonce"
-_CIPHER_NONCE: Final = bytes(12)  # constant, because each key seals only one response
+_CIPHER_NONCE: Final = bytes(12)  # constant, because each key seals only one message
 _CHALLENGE_LIFETIME_S: Final = 30.0
 _CHALLENGES_MAX: Final = 8192  # more than the rate limit allows within one lifetime
 
@@ -85,6 +86,26 @@ class RequestSignature:
             return ChaCha20Poly1305(self.response_key).decrypt(_CIPHER_NONCE, sealed, None)
         except InvalidTag:
             return None
+
+
+def seal_secret(secret: str, text: str, *, salt: bytes) -> str:
+    """Encrypt ``text`` for a request body. ``salt`` is RANDOM_BYTES new random bytes."""
+    assert len(salt) == RANDOM_BYTES
+    return (salt + _field_cipher(secret, salt).encrypt(_CIPHER_NONCE, text.encode(), None)).hex()
+
+
+def unseal_secret(secret: str, sealed: str) -> str | None:
+    """Decrypt the result of ``seal_secret``. Returns None unless it was sealed with ``secret``."""
+    try:
+        data = bytes.fromhex(sealed)
+        cipher = _field_cipher(secret, data[:RANDOM_BYTES])
+        return cipher.decrypt(_CIPHER_NONCE, data[RANDOM_BYTES:], None).decode()
+    except (ValueError, InvalidTag):
+        return None
+
+
+def _field_cipher(secret: str, salt: bytes) -> ChaCha20Poly1305:
+    return ChaCha20Poly1305(hmac.digest(secret.encode(), b"sos-admin-2 field\n" + salt, "sha256"))
 
 
 class Challenges:

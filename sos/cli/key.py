@@ -1,8 +1,10 @@
-"""`sos key`: lists, creates, rotates and revokes access keys."""
+"""`sos key`: lists, creates, limits, rotates and revokes access keys."""
 
 from __future__ import annotations
 
 import json
+import secrets
+import sys
 
 import click
 from rich.cells import cell_len, set_cell_size
@@ -10,17 +12,26 @@ from rich.cells import cell_len, set_cell_size
 from sos.admin.backend import ACCESS_LEVELS
 from sos.admin.client import AdminRefused, for_terminal
 from sos.admin.messages import JsonObject
+from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.base.errors import SosError
-from sos.cli.credentials import data_option, list_as_root, request_as_root
+from sos.base.text_input import decode_text
+from sos.cli.credentials import data_option, list_as_root, request_as_root, root_secret
 from sos.cli.options import TRIMMED, UserPath, admin_option, fail
+from sos.cli.quantities import DURATION_S
 from sos.cli.root_rotation import rotate_root_key
+from sos.config.parsers import parse_root_secret
+from sos.host.user_files import read_file
 from sos.net.address import Address
 from sos.s3.routing.addressing import is_bucket_name
+
+_STDIN_BYTES_MAX = 4096
+# The flag behind each request field that an older node refuses as unknown.
+_NEWER_FLAGS = {"access": "--access write", "expires_s": "--expires", "access_key": "--access-key"}
 
 
 @click.group()
 def key() -> None:
-    """List, create, rotate and revoke access keys."""
+    """List, create, limit, rotate and revoke access keys."""
 
 
 @key.command("list")
@@ -44,7 +55,7 @@ def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
 
 def _cells(row: JsonObject) -> tuple[str, ...]:
     kind = "root" if row["root"] else "user"
-    state = "enabled" if row["enabled"] else "revoked"
+    state = "revoked" if not row["enabled"] else "expired" if row.get("is_expired") else "enabled"
     names = (row["access_key"], row.get("name", ""), row.get("account", "root"))
     return tuple(map(for_terminal, (*names, kind, state, _permissions(row))))
 
@@ -75,6 +86,18 @@ def _cells(row: JsonObject) -> tuple[str, ...]:
     help="`write` can also change objects, and `admin` (the default) can also manage buckets.",
 )
 @click.option("--read-only", is_flag=True, help="The same as `--access read`.")
+@click.option(
+    "--expires", "expires_s", type=DURATION_S, help="The key's lifetime, such as 12h or 30d."
+)
+@click.option(
+    "--access-key", metavar="ID", type=TRIMMED, help="Import an existing pair with this id."
+)
+@click.option(
+    "--secret-key-file",
+    metavar="FILE",
+    type=UserPath(readable=False),
+    help="The file with the secret of --access-key, or - for standard input.",
+)
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 def create(
     admin: Address,
@@ -85,12 +108,15 @@ def create(
     prefixes: tuple[str, ...],
     access: str | None,
     read_only: bool,
+    expires_s: int | None,
+    access_key: str | None,
+    secret_key_file: str | None,
     as_json: bool,
 ) -> None:
     """Create an access key and print it. The secret is shown only once."""
-    for bucket in buckets:
-        if not is_bucket_name(bucket):
-            raise click.UsageError(f"--bucket {bucket!r}: no bucket can have this name")
+    _check_buckets(buckets)
+    if (access_key is None) != (secret_key_file is None):
+        raise click.UsageError("an import needs both --access-key and --secret-key-file")
     if read_only and access not in (None, "read"):
         raise click.UsageError(f"--read-only contradicts --access {access}: give one of them")
     limits = {
@@ -101,14 +127,94 @@ def create(
         # A node of release 0.2.0 knows read_only, and refuses a request that has an access field.
         "read_only": read_only or access == "read",
         "access": access if access == "write" else None,
+        "expires_s": expires_s,
     }
+    body: JsonObject = {field: value for field, value in limits.items() if value}
+    if secret_key_file is not None:
+        secret, salt = _read_secret(secret_key_file), secrets.token_bytes(RANDOM_BYTES)
+        body["access_key"] = access_key
+        body["sealed_secret_key"] = seal_secret(root_secret(data), secret, salt=salt)
     try:
-        pair = request_as_root(admin, data, "POST", "/keys", {k: v for k, v in limits.items() if v})
+        pair = request_as_root(admin, data, "POST", "/keys", body)
     except AdminRefused as error:
-        if str(error).endswith("unknown: access"):
-            fail(f"the node at {admin} is too old for --access write: upgrade every member first")
+        unknown = str(error).partition("unknown: ")[2].split(", ")
+        if flag := _NEWER_FLAGS.get(unknown[0]):
+            fail(f"the node at {admin} is too old for {flag}: upgrade every member first")
         raise
     _print_pair(pair, as_json)
+
+
+def _check_buckets(buckets: tuple[str, ...]) -> None:
+    for bucket in buckets:
+        if not is_bucket_name(bucket):
+            raise click.UsageError(f"--bucket {bucket!r}: no bucket can have this name")
+
+
+def _read_secret(path: str) -> str:
+    try:
+        content = sys.stdin.buffer.read(_STDIN_BYTES_MAX) if path == "-" else read_file(path)
+        secret = parse_root_secret(decode_text(content))
+    except ValueError as error:
+        fail(f"--secret-key-file {path}: {error}", 2)
+    if not 0 < len(secret) < _STDIN_BYTES_MAX:
+        fail(f"--secret-key-file {path}: expected one line with the secret key", 2)
+    return secret
+
+
+@key.command()
+@admin_option
+@data_option
+@click.option("--name", help="A new label.")
+@click.option(
+    "--bucket",
+    "buckets",
+    type=TRIMMED,
+    multiple=True,
+    help="Replace the key's buckets (repeatable).",
+)
+@click.option("--all-buckets", is_flag=True, help="Remove the limit to buckets.")
+@click.option(
+    "--prefix", "prefixes", multiple=True, help="Replace the key's prefixes (repeatable)."
+)
+@click.option("--all-prefixes", is_flag=True, help="Remove the limit to prefixes.")
+@click.option(
+    "--access", type=click.Choice(ACCESS_LEVELS, case_sensitive=False), help="A new access level."
+)
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+@click.argument("access_key", type=TRIMMED)
+def limit(
+    admin: Address,
+    data: str | None,
+    name: str | None,
+    buckets: tuple[str, ...],
+    all_buckets: bool,
+    prefixes: tuple[str, ...],
+    all_prefixes: bool,
+    access: str | None,
+    as_json: bool,
+    access_key: str,
+) -> None:
+    """Change the limits of ACCESS_KEY on every node, with immediate effect.
+
+    A limit that is not given stays as it is.
+    """
+    _check_buckets(buckets)
+    if buckets and all_buckets:
+        raise click.UsageError("--all-buckets contradicts --bucket: give one of them")
+    if prefixes and all_prefixes:
+        raise click.UsageError("--all-prefixes contradicts --prefix: give one of them")
+    fields = {
+        "name": name,
+        "access": access,
+        "buckets": buckets if buckets or all_buckets else None,
+        "prefixes": prefixes if prefixes or all_prefixes else None,
+    }
+    change = {field: value for field, value in fields.items() if value is not None}
+    if not change:
+        raise click.UsageError("nothing to change: give --access, --bucket, --prefix or --name")
+    row = request_as_root(admin, data, "POST", "/keys/limit", {"access_key": access_key, **change})
+    summary = for_terminal(f"{access_key} may {_permissions(row)}")
+    click.echo(json.dumps(row, indent=2) if as_json else summary)
 
 
 @key.command()
@@ -160,6 +266,8 @@ def _permissions(row: JsonObject) -> str:
         words.append(f"in {', '.join(buckets)}")
     if prefixes := row.get("prefixes"):
         words.append(f"below {', '.join(prefixes)}")
+    if expires := row.get("expires"):
+        words.append(f"until {expires}")
     return " ".join(words)
 
 
@@ -167,7 +275,9 @@ def _print_pair(body: JsonObject, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(body, indent=2))
         return
-    click.echo(f"access key {body['access_key']}\nsecret key {body['secret_key']}")
+    click.echo(f"access key {body['access_key']}")
+    if "secret_key" in body:  # An import does not return the secret.
+        click.echo(f"secret key {body['secret_key']}")
 
 
 @key.command()

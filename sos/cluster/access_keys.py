@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import hmac
 import re
+from dataclasses import replace
 
-from sos.admin.backend import ROOT_ACCOUNT, AccountRow, KeyLimits, KeyPair, KeyRow
+from sos.admin.backend import ROOT_ACCOUNT, AccountRow, KeyChange, KeyLimits, KeyPair, KeyRow
+from sos.admin.messages import Conflict, NotFound
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import FeatureNotEnabled, Unavailable
 from sos.catalog.schema.commands import (
@@ -13,6 +15,7 @@ from sos.catalog.schema.commands import (
     CreateAccount,
     RevokeAccessKey,
     RotateRootKey,
+    SetKeyLimits,
 )
 from sos.catalog.schema.model import (
     CANONICAL_ID,
@@ -91,7 +94,8 @@ class AccessKeys:
 
     async def list_keys(self, after: str) -> list[KeyRow]:
         with await self._current_view() as view:
-            return [_key_row(view, key) for key in view.access_keys(after=after, limit=_PAGE_ROWS)]
+            keys = view.access_keys(after=after, limit=_PAGE_ROWS)
+            return [_key_row(view, key, self._clock.wall_ms()) for key in keys]
 
     async def _current_view(self) -> View:
         """Open a catalog view after a read barrier. Raises: Unavailable."""
@@ -100,16 +104,32 @@ class AccessKeys:
         return self._member.store.view()
 
     async def create(self, limits: KeyLimits) -> KeyPair:
-        return await self._create(limits, await self._find_account(limits.account))
+        pair = self._new_pair()
+        await self.import_pair(pair, limits)
+        return pair
 
-    async def _create(self, limits: KeyLimits | AccessKeyRecord, account: AccountId) -> KeyPair:
-        access = AccessKeyId("SOS" + self._ids.random_bytes(8).hex().upper())
-        secret = self._ids.random_bytes(_SECRET_BYTES).hex()
+    async def import_pair(self, pair: KeyPair, limits: KeyLimits) -> None:
+        account = await self.find_account(limits.account)
+        expires_ms = limits.lifetime_s and self._clock.wall_ms() + 1000 * limits.lifetime_s
+        await self._create(pair, limits, account, expires_ms)
+
+    def _new_pair(self) -> KeyPair:
+        access_key = "SOS" + self._ids.random_bytes(8).hex().upper()
+        return KeyPair(access_key, self._ids.random_bytes(_SECRET_BYTES).hex())
+
+    async def _create(
+        self,
+        pair: KeyPair,
+        limits: KeyLimits | AccessKeyRecord,
+        account: AccountId,
+        expires_ms: int,
+    ) -> None:
+        what = "a key with --access write" if limits.objects_only else "this key"
         result = await self._propose(
-            "a key with --access write" if limits.objects_only else "this key",
+            "a key with --expires" if expires_ms else what,
             CreateAccessKey(
-                access_key=access,
-                secret_key=secret,
+                access_key=AccessKeyId(pair.access_key),
+                secret_key=pair.secret_key,
                 created_ms=self._clock.wall_ms(),
                 name=limits.name,
                 read_only=limits.read_only,
@@ -117,12 +137,17 @@ class AccessKeys:
                 buckets=limits.buckets,
                 prefixes=limits.prefixes,
                 account=account,
+                expires_ms=expires_ms,
             ),
         )
-        assert not isinstance(result, Rejection), "the id is random, and accounts are never deleted"
-        return KeyPair(access, secret)
+        if result is Rejection.ACCESS_KEY_EXISTS:
+            raise Conflict(
+                f"the access key {pair.access_key} already exists; an id cannot be used again, "
+                "even after its key was revoked or has expired"
+            )
+        assert not isinstance(result, Rejection), "accounts are never deleted"
 
-    async def _find_account(self, name: str) -> AccountId:
+    async def find_account(self, name: str) -> AccountId:
         """Look up an account by number, then by canonical id, then by name.
 
         The order matters because a name may look like a number or a canonical id. The root account
@@ -142,9 +167,35 @@ class AccessKeys:
     async def rotate(self, access_key: str) -> KeyPair | None:
         with await self._current_view() as view:
             old = view.access_key(AccessKeyId(access_key))
-        if old is None or old.root or not old.enabled:
+        if old is None or old.root or not old.enabled or old.is_expired(self._clock.wall_ms()):
             return None
-        return await self._create(old, old.account)
+        pair = self._new_pair()
+        await self._create(pair, old, old.account, old.expires_ms)
+        return pair
+
+    async def change_limits(self, access_key: str, change: KeyChange) -> KeyRow:
+        with await self._current_view() as view:
+            old = view.access_key(AccessKeyId(access_key))
+            if old is None or not old.enabled:
+                raise NotFound(f"no such access key, or it is revoked: {access_key}")
+            if old.root:
+                raise Conflict("the root key cannot be limited: `sos key create` makes another key")
+            new = replace(old, **change)
+            row = _key_row(view, new, self._clock.wall_ms())
+        if new == old:
+            return row
+        command = SetKeyLimits(
+            access_key=new.access_key,
+            revision=old.revision,
+            name=new.name,
+            read_only=new.read_only,
+            objects_only=new.objects_only,
+            buckets=new.buckets,
+            prefixes=new.prefixes,
+        )
+        if isinstance(await self._propose("changing a key", command), Rejection):
+            raise Conflict(f"another request changed or revoked {access_key} first: try again")
+        return row
 
     async def rotate_root(self, replaces: str) -> KeyPair | None:
         secret = self._ids.random_bytes(_SECRET_BYTES).hex()
@@ -166,7 +217,9 @@ class AccessKeys:
         self._root_key.refresh()
         return KeyPair(access, secret)
 
-    async def _propose(self, what: str, command: CreateAccessKey | RotateRootKey) -> Result:
+    async def _propose(
+        self, what: str, command: CreateAccessKey | RotateRootKey | SetKeyLimits
+    ) -> Result:
         """Commit ``command``. If a member is too old for it, the error names ``what``."""
         try:
             return await self._member.propose(command)
@@ -181,7 +234,7 @@ class AccessKeys:
         return not isinstance(result, Rejection)
 
 
-def _key_row(view: View, key: AccessKeyRecord) -> KeyRow:
+def _key_row(view: View, key: AccessKeyRecord, now_ms: int) -> KeyRow:
     account = view.account(account_number(key.account)) if key.account else None
     return KeyRow(
         access_key=key.access_key,
@@ -193,6 +246,8 @@ def _key_row(view: View, key: AccessKeyRecord) -> KeyRow:
         buckets=key.buckets,
         prefixes=key.prefixes,
         account=ROOT_ACCOUNT if account is None else account.name,
+        expires_ms=key.expires_ms,
+        is_expired=key.is_expired(now_ms),
     )
 
 

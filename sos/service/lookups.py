@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from sos.catalog.schema.model import ANONYMOUS
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.model import AccessKeyId, BucketRecord
+    from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, BucketRecord
     from sos.catalog.store.views import View
 
 _ROWS_MAX: Final = 4096
@@ -22,18 +22,20 @@ class Lookups:
 
     def __init__(self) -> None:
         self._position = (0, 0)
-        self._keys: dict[AccessKeyId, bool] = {}
+        self._keys: dict[AccessKeyId, AccessKeyRecord | None] = {}
         self._buckets: dict[str, BucketRecord | None] = {}
 
     def is_valid_key(self, view: View, access_key: AccessKeyId) -> bool:
         """Whether the key exists and is enabled in ``view``. The anonymous key is always valid."""
+        return access_key == ANONYMOUS or self.enabled_key(view, access_key) is not None
+
+    def enabled_key(self, view: View, access_key: AccessKeyId) -> AccessKeyRecord | None:
+        """Return the key with this id in ``view``, unless it is revoked."""
         self._move_to(view)
-        known = self._keys.get(access_key)
-        if known is None:
-            record = None if access_key == ANONYMOUS else view.access_key(access_key)
-            known = access_key == ANONYMOUS or (record is not None and record.enabled)
-            self._keys[access_key] = known
-        return known
+        if access_key not in self._keys:
+            record = view.access_key(access_key)
+            self._keys[access_key] = record if record is not None and record.enabled else None
+        return self._keys[access_key]
 
     def bucket(self, view: View, name: str) -> BucketRecord | None:
         """Return the bucket with this name in ``view``."""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import asdict
+from datetime import UTC, datetime
 from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -13,12 +15,17 @@ from sos.admin.authentication import (
     AuthPolicy,
     DirectoryAccess,
 )
-from sos.admin.backend import ACCESS_LEVELS, ROOT_ACCOUNT, KeyLimits, KeyRow
+from sos.admin.backend import ACCESS_LEVELS, ROOT_ACCOUNT, KeyChange, KeyLimits, KeyPair, KeyRow
 from sos.admin.messages import JsonObject, Response, error_response, json_response
 from sos.admin.routes.table import ROUTES, NoArguments, Page
 from sos.admin.routing import Call
+from sos.admin.signing import unseal_secret
 
 _NAME_CHARS_MAX: Final = 64
+_LIFETIME_S_MAX: Final = 100 * 365 * 86400
+# Signature Version 4 separates the fields of a credential with the characters that are left out.
+_IMPORTED_ID: Final = re.compile(r"[A-Za-z0-9._@+:~-]{3,128}")
+_SECRET_CHARS: Final = range(8, 129)
 
 _BucketsOrPrefixes = Annotated[
     tuple[Annotated[str, Meta(min_length=1, max_length=1024)], ...], Meta(max_length=100)
@@ -40,12 +47,20 @@ class NewKey(Struct, frozen=True, forbid_unknown_fields=True):
     prefixes: Annotated[
         _BucketsOrPrefixes, Meta(description="Limits the key to these prefixes, at most 100.")
     ] = ()
+    expires_s: Annotated[
+        Annotated[int, Meta(ge=1, le=_LIFETIME_S_MAX)] | None,
+        Meta(description="The key expires after this many seconds, at most 100 years."),
+    ] = None
+    access_key: Annotated[str | None, Meta(description="The id of a pair to import.")] = None
+    sealed_secret_key: Annotated[
+        str | None, Meta(description="Its secret, encrypted with the root secret key.")
+    ] = None
 
     def __post_init__(self) -> None:
-        if len(self.name) > _NAME_CHARS_MAX or not self.name.isprintable():
-            raise ValueError(f"a name has at most {_NAME_CHARS_MAX} printable characters")
-        if self.level not in ACCESS_LEVELS:
-            raise ValueError("access must be read, write or admin")
+        _check_name(self.name)
+        _check_level(self.level)
+        if (self.access_key is None) != (self.sealed_secret_key is None):
+            raise ValueError("an import needs both access_key and sealed_secret_key")
         if self.read_only is not UNSET and self.read_only != (self.level == "read"):
             raise ValueError(f"read_only contradicts access {self.level}: give only access")
 
@@ -54,6 +69,28 @@ class NewKey(Struct, frozen=True, forbid_unknown_fields=True):
         if self.access is not UNSET:
             return self.access
         return "read" if self.read_only is True else "admin"
+
+
+class NewLimits(Struct, frozen=True, forbid_unknown_fields=True):
+    access_key: Annotated[str, Meta(max_length=128, description="The id of an existing key.")]
+    name: Annotated[str | UnsetType, Meta(description="The new label.")] = UNSET
+    access: Annotated[str | UnsetType, Meta(description="`read`, `write` or `admin`.")] = UNSET
+    buckets: Annotated[
+        _BucketsOrPrefixes | UnsetType, Meta(description="An empty list allows every bucket.")
+    ] = UNSET
+    prefixes: Annotated[
+        _BucketsOrPrefixes | UnsetType, Meta(description="An empty list allows every key.")
+    ] = UNSET
+
+
+def _check_name(name: str) -> None:
+    if len(name) > _NAME_CHARS_MAX or not name.isprintable():
+        raise ValueError(f"a name has at most {_NAME_CHARS_MAX} printable characters")
+
+
+def _check_level(level: str) -> None:
+    if level not in ACCESS_LEVELS:
+        raise ValueError("access must be read, write or admin")
 
 
 class ExistingKey(Struct, frozen=True):
@@ -68,9 +105,12 @@ async def list_keys(call: Call, page: Page) -> Response:
 
 
 def _key_document(row: KeyRow) -> JsonObject:
-    """Return a key in the released JSON format, which omits the root account."""
+    """Return a key in the released JSON format, which omits the root account and no expiry."""
     document = asdict(row)
-    del document["objects_only"]
+    del document["objects_only"], document["expires_ms"], document["is_expired"]
+    if row.expires_ms:
+        expires = datetime.fromtimestamp(row.expires_ms // 1000, UTC)
+        document |= {"expires": f"{expires:%Y-%m-%dT%H:%M:%SZ}", "is_expired": row.is_expired}
     document["access"] = "read" if row.read_only else "write" if row.objects_only else "admin"
     if row.account == ROOT_ACCOUNT:
         del document["account"]
@@ -81,10 +121,17 @@ def _key_document(row: KeyRow) -> JsonObject:
     "POST",
     "/keys",
     body=NewKey,
-    audit=Audit("key.create", arguments=NewKey.__struct_fields__, result=("access_key",)),
+    audit=Audit(
+        "key.create",
+        arguments=tuple(name for name in NewKey.__struct_fields__ if name != "sealed_secret_key"),
+        result=("access_key",),
+    ),
 )
 async def create_key(call: Call, key: NewKey) -> Response:
-    """Create an access key, and return its id and its secret."""
+    """Create an access key, and return its id and its secret.
+
+    An import returns only the id. An id that is or was in use gives 409.
+    """
     limits = KeyLimits(
         name=key.name,
         read_only=key.level == "read",
@@ -92,9 +139,53 @@ async def create_key(call: Call, key: NewKey) -> Response:
         buckets=key.buckets,
         prefixes=key.prefixes,
         account=key.account,
+        lifetime_s=key.expires_s or 0,
     )
-    pair = await call.keys.create(limits)
-    return json_response(pair._asdict())
+    if key.access_key is None or key.sealed_secret_key is None:
+        return json_response((await call.keys.create(limits))._asdict())
+    pair = _imported_pair(key.access_key, key.sealed_secret_key, call.keys.root_key().secret_key)
+    await call.keys.import_pair(pair, limits)
+    return json_response({"access_key": pair.access_key})
+
+
+def _imported_pair(access_key: str, sealed: str, root_secret: str) -> KeyPair:
+    """Unseal and validate a pair. Errors quote neither half, which may have been swapped."""
+    if not _IMPORTED_ID.fullmatch(access_key):
+        raise ValueError("an access key has 3 to 128 of A-Z, a-z, 0-9 and . _ @ + : ~ -")
+    secret = unseal_secret(root_secret, sealed)
+    if secret is None:
+        raise ValueError("sealed_secret_key was not sealed with the root secret key")
+    if len(secret) not in _SECRET_CHARS or not secret.isprintable():
+        raise ValueError("a secret key is one line of 8 to 128 printable characters")
+    if secret == root_secret:
+        raise ValueError("this is the root secret key, which would give the key every right")
+    return KeyPair(access_key, secret)
+
+
+@ROUTES.route(
+    "POST",
+    "/keys/limit",
+    body=NewLimits,
+    audit=Audit("key.limit", arguments=NewLimits.__struct_fields__),
+)
+async def limit_key(call: Call, limits: NewLimits) -> Response:
+    """Change the limits of a key for all later requests on every node, and return the key.
+
+    An omitted field stays as it is. An unknown or revoked key gives 404, and the root key 409.
+    """
+    change = KeyChange()
+    if limits.name is not UNSET:
+        _check_name(limits.name)
+        change["name"] = limits.name
+    if limits.access is not UNSET:
+        _check_level(limits.access)
+        change["read_only"] = limits.access == "read"
+        change["objects_only"] = limits.access == "write"
+    if limits.buckets is not UNSET:
+        change["buckets"] = limits.buckets
+    if limits.prefixes is not UNSET:
+        change["prefixes"] = limits.prefixes
+    return json_response(_key_document(await call.keys.change_limits(limits.access_key, change)))
 
 
 @ROUTES.route(
@@ -104,7 +195,7 @@ async def create_key(call: Call, key: NewKey) -> Response:
     audit=Audit("key.rotate", arguments=("access_key",), result=("access_key",)),
 )
 async def rotate_key(call: Call, key: ExistingKey) -> Response:
-    """Create a key with the limits of an existing key, which stays valid until it is revoked."""
+    """Create a key with the limits and the expiry time of an existing key, which stays valid."""
     pair = await call.keys.rotate(key.access_key)
     if pair is None:
         message = f"no such access key that can be rotated: {key.access_key}"

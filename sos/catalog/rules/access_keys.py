@@ -23,6 +23,7 @@ from sos.catalog.schema.commands import (
     PutObject,
     RevokeAccessKey,
     RotateRootKey,
+    SetKeyLimits,
 )
 from sos.catalog.schema.model import (
     ANONYMOUS,
@@ -37,6 +38,7 @@ from sos.catalog.schema.model import (
     account_number,
 )
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.signers import operator_account, plain_id, revised_id
 from sos.catalog.schema.tables import ACCOUNTS
 
 
@@ -47,8 +49,16 @@ def account_of(view: CatalogView, access_key: AccessKeyId) -> AccountId | None:
     """
     if access_key == ANONYMOUS:
         return NOBODY
-    record = view.access_key(access_key)
-    return record.account if record is not None and record.enabled else None
+    record = view.access_key(plain_id(access_key))
+    if record is None:
+        return operator_account(access_key)
+    return record.account if record.enabled else None
+
+
+def has_other_limits(view: CatalogView, access_key: AccessKeyId) -> bool:
+    """Return whether a key's limits have changed since they authorized the command."""
+    record = view.access_key(plain_id(access_key))
+    return record is not None and revised_id(record) != access_key
 
 
 def owner_of_object(
@@ -106,8 +116,29 @@ def decide_create_access_key(
         prefixes=command.prefixes,
         account=command.account,
         objects_only=command.objects_only,
+        expires_ms=command.expires_ms,
     )
     return Decision(Done(existed=False), [PutAccessKey(record)])
+
+
+@rule_for(SetKeyLimits)
+def decide_set_key_limits(view: CatalogView, command: SetKeyLimits, position: Position) -> Decision:
+    """Change the limits of a valid key. A root key has none."""
+    record = view.access_key(command.access_key)
+    if record is None or record.root or not record.enabled:
+        return Decision(Rejection.INVALID_ACCESS_KEY)
+    if record.revision != command.revision:
+        return Decision(Rejection.ACCESS_CHANGED)
+    changed = replace(
+        record,
+        revision=record.revision + 1,
+        name=command.name,
+        read_only=command.read_only,
+        objects_only=command.objects_only,
+        buckets=command.buckets,
+        prefixes=command.prefixes,
+    )
+    return Decision(Done(), [PutAccessKey(changed)])
 
 
 @rule_for(RotateRootKey)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final, Protocol
 
-from sos.catalog.rules.access_keys import account_of
+from sos.catalog.rules.access_keys import account_of, has_other_limits
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
     AbandonUploads,
@@ -71,6 +71,8 @@ def authorized_bucket(view: CatalogView, command: AuthorizedCommand) -> BucketRe
     if bucket is None:
         return Rejection.NO_SUCH_BUCKET
     if not is_still_authorized(bucket, account, command.access_epoch):
+        return Rejection.ACCESS_CHANGED
+    if has_other_limits(view, command.access_key):
         return Rejection.ACCESS_CHANGED
     return bucket
 

@@ -7,6 +7,7 @@ and wrappers, and 40-49 keys and access control.
 
 These fields mean the same in every command:
 
+- ``access_key`` is the signer of the request, in one of the forms that ``signers`` describes.
 - ``access_epoch`` is the bucket's access epoch when the request was authorized. Apply rejects the
   command if the epoch has changed since.
 - ``own_objects_only`` restricts the write to objects that the requesting account owns.
@@ -17,7 +18,7 @@ These fields mean the same in every command:
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, Final, NamedTuple, get_args
 
 from sos.base.features import (
     LEVEL_ACCESS_CONTROL,
@@ -51,12 +52,14 @@ from sos.catalog.schema.fields import (
     items,
     lock_fields,
     lock_from,
+    number,
     refuse,
     text,
 )
 from sos.catalog.schema.layout import Computed, Layout, Registry, Version, codec_of
 from sos.catalog.schema.model import (
     ALWAYS,
+    ANONYMOUS,
     SOURCE_ALWAYS,
     STANDARD_CLASS,
     AccessKeyId,
@@ -78,6 +81,7 @@ from sos.catalog.schema.model import (
     VersionNumber,
     WriteCondition,
 )
+from sos.catalog.schema.signers import operator_account, operator_id
 
 COMMAND_REGISTRY: Final[Registry[Command]] = Registry("command")
 command = COMMAND_REGISTRY.declare
@@ -143,7 +147,13 @@ class SetVersioning:
     access_epoch: int = 0
 
 
-# Version 2 has the same fields. It keeps a setting from nodes that would not enforce the setting.
+def _has_policy_escapes(change: PutBucketSetting) -> bool:
+    document = change.document or b""
+    is_policy = change.setting is BucketSetting.POLICY
+    return is_policy and b"${" in document and b"2012-10-17" in document
+
+
+# All versions have the same fields. They keep a setting from nodes that would not enforce it.
 @command(
     30,
     Version(1, LEVEL_MULTIPART),
@@ -152,6 +162,7 @@ class SetVersioning:
         LEVEL_ACCESS_CONTROL,
         when=lambda c: c.setting not in (BucketSetting.TAGGING, BucketSetting.CORS),
     ),
+    Version(3, LEVEL_QUOTAS, when=_has_policy_escapes),
 )
 @value()
 class PutBucketSetting:
@@ -629,6 +640,7 @@ def _check_surplus(fields: dict[str, Any]) -> None:
     layout="""access_key secret_key created_ms
         v2: [name read_only buckets prefixes v3: account *surplus] ...""",
     finish=_check_surplus,
+    indirect="expires_ms",
 )
 @value()
 class CreateAccessKey:
@@ -643,6 +655,21 @@ class CreateAccessKey:
     prefixes: tuple[str, ...] = ()
     account: _OptionalAccount = AccountId("")
     objects_only: bool = False
+    expires_ms: int = 0
+
+
+@command(45, Version(1, LEVEL_QUOTAS))
+@value()
+class SetKeyLimits:
+    """Replace the name and the limits of a key, unless they have changed since ``revision``."""
+
+    access_key: AccessKeyId
+    revision: int
+    name: str
+    read_only: bool
+    objects_only: bool
+    buckets: tuple[BucketName, ...]
+    prefixes: tuple[str, ...]
 
 
 @command(10, Version(1, LEVEL_BASE))
@@ -724,6 +751,39 @@ COMMAND_REGISTRY.declare_wrapper(
     join=_with_storage_class,
 )
 
+
+def _join_expiry(inner: CreateAccessKey, expires_ms: object) -> Command:
+    if inner.expires_ms:
+        raise refuse("expiring key")
+    return replace(inner, expires_ms=number(expires_ms))
+
+
+COMMAND_REGISTRY.declare_wrapper(
+    46,
+    Version(1, LEVEL_QUOTAS, when=lambda c: c.expires_ms != 0),
+    (CreateAccessKey,),
+    split=lambda c: (replace(c, expires_ms=0), c.expires_ms),
+    join=_join_expiry,
+)
+
+OperatorCommand = CreateBucket | DeleteBucket | PutBucketSetting | DeleteObjects
+
+
+def _join_operator(inner: OperatorCommand, account: object) -> Command:
+    if inner.access_key != ANONYMOUS:
+        raise refuse("operator command")
+    owner = AccountId("") if account == "" else account_id(account)
+    return replace(inner, access_key=operator_id(owner))
+
+
+COMMAND_REGISTRY.declare_wrapper(
+    47,
+    Version(1, LEVEL_QUOTAS, when=lambda c: operator_account(c.access_key) is not None),
+    get_args(OperatorCommand),
+    split=lambda c: (replace(c, access_key=ANONYMOUS), operator_account(c.access_key)),
+    join=_join_operator,
+)
+
 FINGERPRINT_BYTES: Final = 32
 ConditionalWrite = PutObject | CopyObject | DeleteObject | DeleteObjects | CompleteUpload
 
@@ -756,6 +816,7 @@ Command = (
     | RaiseSweepFloor
     | RaiseLevel
     | CreateAccessKey
+    | SetKeyLimits
     | RevokeAccessKey
     | RotateRootKey
     | Expire

@@ -47,7 +47,7 @@ NUMBER_MAX: Final = (1 << 63) - 1
 _BLOB_BYTES_MAX: Final = 1 << 46
 
 _NODE: Final = re.compile(r"[a-z0-9-]{1,32}@[0-9a-f]{16}")
-_ACCESS_KEY: Final = re.compile(r"[!-~]{1,128}")
+_ACCESS_KEY: Final = re.compile(r"[!-~]{1,128}( [0-9]{1,19})?")  # ``signers`` adds the number.
 
 # These numbers are stored in every object row. Never reuse one.
 ALGORITHM_NUMBERS: Final = {

@@ -309,7 +309,7 @@ class AccessKeyRecord:
 
     Unless they are empty, ``buckets`` and ``prefixes`` restrict the key to those buckets and key
     prefixes. With ``objects_only``, the key may write objects but may not create, configure or
-    delete buckets.
+    delete buckets. ``revision`` counts the changes of these limits.
     """
 
     access_key: AccessKeyId
@@ -323,6 +323,11 @@ class AccessKeyRecord:
     buckets: tuple[str, ...] = ()
     prefixes: tuple[str, ...] = ()
     objects_only: bool = False
+    expires_ms: int = 0  # 0 if the key never expires.
+    revision: int = 0
+
+    def is_expired(self, now_ms: int) -> bool:
+        return 0 < self.expires_ms <= now_ms
 
 
 @value()

@@ -457,6 +457,8 @@ def decode_member(node: NodeId, row_key: bytes, value: bytes) -> MemberReplicas:
 def encode_access_key(record: AccessKeyRecord) -> bytes:
     plain = (record.secret_key, record.root, record.enabled, record.created_ms)
     more = (record.name, record.account, record.read_only, record.buckets, record.prefixes)
+    if record.expires_ms or record.revision:
+        return pack((41, 4, *plain, *more, record.objects_only, record.expires_ms, record.revision))
     if record.objects_only:
         return pack((41, 3, *plain, *more, True))
     return pack((41, 1, *plain) if more == _PLAIN_ACCESS_KEY else (41, 2, *plain, *more))
@@ -466,8 +468,10 @@ _PLAIN_ACCESS_KEY: Final = ("", AccountId(""), False, (), ())
 
 
 def decode_access_key(row_key: bytes, value: bytes) -> AccessKeyRecord:
-    _, _, secret_key, root, enabled, created_ms, *more = unseal_fields(row_key, value, 41, 4, 9, 10)
-    name, account, read_only, buckets, prefixes, *objects_only = more or _PLAIN_ACCESS_KEY
+    fields = unseal_fields(row_key, value, 41, 4, 9, 10, 12)
+    _, _, secret_key, root, enabled, created_ms, *more = fields
+    more += (*_PLAIN_ACCESS_KEY, False, 0, 0)[len(more) :]
+    name, account, read_only, buckets, prefixes, objects_only, expires_ms, revision = more
     return AccessKeyRecord(
         access_key=AccessKeyId(row_key[PREFIX_BYTES:].decode()),
         secret_key=secret_key,
@@ -479,7 +483,9 @@ def decode_access_key(row_key: bytes, value: bytes) -> AccessKeyRecord:
         read_only=read_only,
         buckets=tuple(buckets),
         prefixes=tuple(prefixes),
-        objects_only=any(objects_only),
+        objects_only=objects_only,
+        expires_ms=expires_ms,
+        revision=revision,
     )
 
 

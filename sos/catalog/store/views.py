@@ -101,9 +101,10 @@ class View(RowReader):
         return self._state.sweep_floor
 
     # --- lists ------------------------------------------------------------------------------------
-    def buckets(self) -> list[BucketRecord]:
-        """Return all buckets, sorted by name in byte order."""
-        return [records.decode_bucket(*row) for row in self.scan_rows(keys.BUCKET, keys.BUCKET)]
+    def buckets(self, *, after: str = "", limit: int | None = None) -> list[BucketRecord]:
+        """Return the buckets after the name ``after``, sorted by name in byte order."""
+        rows = self.scan_rows(keys.BUCKET, keys.BUCKET + _past(after.encode()))
+        return [records.decode_bucket(*row) for row in islice(rows, limit)]
 
     def access_keys(self, *, after: str = "", limit: int) -> list[AccessKeyRecord]:
         """Return access keys by id, including revoked ones."""

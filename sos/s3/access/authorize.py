@@ -4,8 +4,8 @@
 each command that it proposes.
 
 A bucket whose access settings have never changed has access epoch 0. Only its owner may use it, so
-the common case needs one comparison. The restrictions of an access key never change, and the
-``Authorizer`` checks them beforehand.
+the common case needs one comparison. The ``Authorizer`` checks the limits of the access key
+beforehand. They are checked again here if a view has a newer revision of them.
 """
 
 from __future__ import annotations
@@ -39,8 +39,8 @@ from sos.s3.access.actions import (
     source_permission,
     source_tags_permission,
 )
-from sos.s3.access.fencing import FencingToken, with_token
-from sos.s3.access.limited_keys import allows_key
+from sos.s3.access.fencing import FencingToken, with_key_revision, with_token
+from sos.s3.access.limited_keys import allows_key, check_limits
 from sos.s3.access.permissions import (
     CONTENT_ACTIONS,
     BucketRules,
@@ -187,6 +187,8 @@ class RequestAuthorization:
     # --- called by the session --------------------------------------------------------------------
     def authorize(self, view: View, lookups: Lookups) -> None:
         """Check that the request is allowed in ``view``. Raises: NotAllowed."""
+        if self._auth_type and not self._key.root:
+            self._follow_key_limits(view, lookups)
         bucket = lookups.bucket(view, self._operation.bucket)
         if (
             bucket is None
@@ -200,9 +202,21 @@ class RequestAuthorization:
             self._epoch, self._rules, self._owner = 0, None, None
         self.is_authorized = True
 
+    def _follow_key_limits(self, view: View, lookups: Lookups) -> None:
+        key = lookups.enabled_key(view, self._key.access_key)
+        if key is None or key.revision <= self._key.revision:
+            return
+        try:
+            check_limits(key, self._operation)
+        except AccessDenied as error:
+            raise NotAllowed(error) from error
+        self._key = key
+
     def fence(self, command: Command) -> Command:
         """Return ``command`` with the fencing token of the last ``authorize``."""
         assert not self._awaits_document, "fenced before the body's condition keys were read"
+        if self._key.revision:
+            command = with_key_revision(command, self._key)
         if not (self._epoch or self._source_epoch):
             return command
         self._copies_any_version = (

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from sos.s3.access.authorize import WITH_SOURCE, RequestAuthorization, SharedState
 from sos.s3.access.limited_keys import check_limits, is_limited
 from sos.s3.access.rules_cache import RulesCache
-from sos.s3.errors import AccessDenied, InvalidRequest
+from sos.s3.errors import AccessDenied, InvalidAccessKeyId, InvalidRequest
 from sos.s3.routing import operations as ops
 
 if TYPE_CHECKING:
@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 # These concern the caller's own account, so no bucket policy or ACL applies to them.
 _ACCOUNT_OPERATIONS: Final = (ops.ListBuckets, ops.CreateBucket)
+# The handlers of these operations apply the key's limits themselves.
+_NEED_CURRENT_KEY: Final = (*_ACCOUNT_OPERATIONS, ops.PutObjectAcl, ops.DeleteObjects)
 
 
 class Authorizer:
@@ -34,6 +36,29 @@ class Authorizer:
     def __init__(self, sessions: SessionFactory, cluster: ClusterInfo, clock: Clock) -> None:
         self._sessions = sessions
         self.shared = SharedState(cluster, clock, RulesCache())
+
+    def needs_current_key(self, key: AccessKeyRecord, operation: Operation) -> bool:
+        """Whether ``refresh_key`` must precede ``begin``, because ``key`` may be out of date.
+
+        Stale limits may let other operations proceed, as their session checks the key again. They
+        must never deny a request.
+        """
+        if isinstance(operation, _NEED_CURRENT_KEY):
+            return True
+        try:
+            if is_limited(key):
+                check_limits(key, operation)
+        except AccessDenied:
+            return True
+        return False
+
+    async def refresh_key(self, exchange: Exchange) -> None:
+        """Read the request's key after a read barrier. Raises: InvalidAccessKeyId, Unavailable."""
+        catalog, access_key = self._sessions.catalog, exchange.access_key
+        key = await catalog.read(lambda view: catalog.lookups.enabled_key(view, access_key))
+        if key is None:
+            raise InvalidAccessKeyId(access_key)
+        exchange.key = key
 
     def begin(self, exchange: Exchange, operation: Operation, auth_type: str) -> None:
         """Give ``exchange`` the session that authorizes ``operation`` in each read and write."""

@@ -83,6 +83,11 @@ def block_of(stored: bytes | None) -> PublicAccessBlock:
     return PublicAccessBlock(*(digit == ord("1") for digit in stored)) if stored else OPEN
 
 
+def pack_block(block: PublicAccessBlock) -> bytes:
+    """Return the stored form of a public access block."""
+    return b"".join(b"1" if flag else b"0" for flag in block)
+
+
 # --- documents ------------------------------------------------------------------------------------
 def parse_ownership(data: bytes) -> bytes:
     """Parse an ``OwnershipControls`` document into its stored form. Raises: MalformedXML."""
@@ -103,7 +108,7 @@ def parse_block(data: bytes) -> bytes:
     Raises: MalformedXML.
     """
     given = child_texts(parse_document(data, "PublicAccessBlockConfiguration"))
-    return b"".join(b"1" if given.get(name) == "true" else b"0" for name in _FLAGS)
+    return pack_block(PublicAccessBlock(*(given.get(name) == "true" for name in _FLAGS)))
 
 
 def render_block(stored: bytes) -> bytes:

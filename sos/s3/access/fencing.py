@@ -7,7 +7,7 @@ state has changed.
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from sos.catalog.schema.commands import (
     CompleteUpload,
@@ -26,10 +26,13 @@ from sos.catalog.schema.commands import (
     RevokeAccessKey,
     RotateRootKey,
     SetBucketQuota,
+    SetKeyLimits,
 )
+from sos.catalog.schema.signers import revised_id
 
 if TYPE_CHECKING:
     from sos.catalog.schema.commands import Command, SeenSource
+    from sos.catalog.schema.model import AccessKeyRecord
 
 
 class FencingToken(NamedTuple):
@@ -47,6 +50,11 @@ class FencingToken(NamedTuple):
     seen_source: SeenSource | None
 
 
+def with_key_revision(command: Command, key: AccessKeyRecord) -> Command:
+    """Return a client's ``command``, marked with the revision of the limits that allowed it."""
+    return cast("Command", replace(cast("Any", command), access_key=revised_id(key)))
+
+
 def with_token(command: Command, token: FencingToken) -> Command:
     """Return ``command`` with the fields of ``token`` that apply to it."""
     epoch, own_objects_only = token.access_epoch, token.own_objects_only
@@ -56,6 +64,8 @@ def with_token(command: Command, token: FencingToken) -> Command:
         case ReportHolders() | RaiseSweepFloor() | RaiseLevel() | Expire() | RotateRootKey():
             return command
         case SetBucketQuota():
+            return command
+        case SetKeyLimits():
             return command
         case Idempotent():
             raise AssertionError("a write is fenced before it is wrapped")

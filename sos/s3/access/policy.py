@@ -19,6 +19,7 @@ from typing import Any, Final, NamedTuple
 from sos.catalog.schema.model import CANONICAL_ID
 from sos.s3.access.actions import ACTIONS, OBJECT
 from sos.s3.access.policy_conditions import (
+    ESCAPE,
     EXISTING_TAG_PREFIX,
     LOCK_KEY_PREFIX,
     REQUEST_TAG_PREFIX,
@@ -33,7 +34,7 @@ POLICY_BYTES_MAX: Final = 20 * 1024
 _QUESTION_MARKS_MAX: Final = 100  # see ``Pattern``
 ARN_PREFIX: Final = "arn:aws:s3:::"
 _VERSIONS: Final = ("2012-10-17", "2008-10-17")
-_WITH_VARIABLES: Final = "2012-10-17"
+WITH_VARIABLES: Final = "2012-10-17"
 _ACCOUNT: Final = re.compile(r"(?:arn:aws:iam::)?(\d{12})(?::root)?", re.ASCII)
 POLICY_FIELDS: Final = frozenset({"Version", "Id", "Statement"})
 PRINCIPAL_FIELDS: Final = frozenset({"AWS", "CanonicalUser"})
@@ -164,11 +165,18 @@ def parse_bucket_policy(data: bytes, bucket: str) -> Policy:
     rows = statements if isinstance(statements, list) else [statements]
     if not rows:
         raise MalformedPolicy(message="Could not parse the policy: Statement is empty!")
-    if version == _WITH_VARIABLES and b"${" in data:
+    has_escapes = version == WITH_VARIABLES and b"${" in data
+    if has_escapes and data.count(b"${") != sum(map(_count_escapes, rows)):
         raise MalformedPolicy(message="Policy variables are not supported")
-    parsed = tuple([_parse_statement(row, bucket) for row in rows])
+    parsed = tuple([_parse_statement(row, bucket, has_escapes=has_escapes) for row in rows])
     keys = frozenset([condition.key for each in parsed for condition in each.conditions])
     return Policy(statements=parsed, condition_keys=keys)
+
+
+def _count_escapes(row: object) -> int:
+    """Count the escapes in a statement's resources. SOS supports them nowhere else."""
+    fields = row if isinstance(row, dict) else {}
+    return len(ESCAPE.findall(json.dumps([fields.get("Resource"), fields.get("NotResource")])))
 
 
 def load_policy_json(data: bytes) -> dict[str, Any]:
@@ -211,7 +219,7 @@ def _checked(document: object, known: frozenset[str]) -> dict[str, Any]:
     return document
 
 
-def _parse_statement(row: object, bucket: str) -> Statement:
+def _parse_statement(row: object, bucket: str, *, has_escapes: bool) -> Statement:
     row = _checked(row, STATEMENT_FIELDS)
     if not isinstance(row.get("Sid", ""), str):
         raise MalformedPolicy(message="Policy has an invalid Sid")
@@ -231,13 +239,14 @@ def _parse_statement(row: object, bucket: str) -> Statement:
     else:
         for text in action_texts:
             _check_action_exists(text)
+    paths = [text.removeprefix(ARN_PREFIX) for text in resource_texts]
     return Statement(
         effect=effect,
         principals=_parse_principal(principal),
         is_not_principals=is_not_principals,
         actions=tuple([Pattern(text.lower()) for text in action_texts]),
         is_not_actions=is_not_actions,
-        resources=tuple([Pattern(text.removeprefix(ARN_PREFIX)) for text in resource_texts]),
+        resources=tuple([Pattern(path, has_escapes=has_escapes) for path in paths]),
         is_not_resources=is_not_resources,
         conditions=parse_conditions(row["Condition"]) if "Condition" in row else (),
     )

@@ -20,6 +20,11 @@ from sos.s3.errors import MalformedPolicy
 Test = Callable[[str], bool]
 
 _NUMBER: Final = re.compile(r"-?\d{1,18}(\.\d{1,9})?", re.ASCII)
+# Stands for a literal character (IAM User Guide, policy variables: special characters).
+ESCAPE: Final = re.compile(r"\$\{([*?$])\}")
+# Escaped wildcards are held as lone surrogates, which neither a policy nor a key can contain.
+_HIDDEN: Final = {"*": "\ud800", "?": "\ud801", "$": "$"}
+_REVEALED: Final = str.maketrans({hidden: plain for plain, hidden in _HIDDEN.items()})
 _VALUES_MAX: Final = 1000
 
 
@@ -112,6 +117,16 @@ _NARROWING: Final = frozenset(
 _PREFIX_BITS_MIN: Final = {4: 8, 6: 32}
 
 
+def escape_pattern(text: str) -> str:
+    """Return the pattern with escapes that matches exactly ``text``."""
+    return re.sub(r"[*?]|\$(?=\{)", r"${\g<0>}", text)
+
+
+def unescape_pattern(pattern: str) -> str:
+    """Replace each escape with its character."""
+    return ESCAPE.sub(r"\1", pattern)
+
+
 class Pattern:
     """A wildcard pattern, in which ``*`` matches any characters and ``?`` matches one.
 
@@ -122,8 +137,10 @@ class Pattern:
 
     __slots__ = ("_first", "_last", "_middle", "_star_count", "text")
 
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, *, has_escapes: bool = False) -> None:
         self.text = text
+        if has_escapes:
+            text = ESCAPE.sub(lambda found: _HIDDEN[found[1]], text)
         first, *others = re.sub(r"\*+", "*", text).split("*")
         self._star_count = len(others)
         self._first = _Segment(first)
@@ -152,11 +169,12 @@ class _Segment:
     __slots__ = ("_compiled", "_text", "chars")
 
     def __init__(self, text: str) -> None:
-        self._text = text
+        self._text = text if text.isascii() else text.translate(_REVEALED)
         self.chars = len(text)
         self._compiled = None
         if "?" in text:
-            self._compiled = re.compile(re.escape(text).replace(r"\?", "."), re.DOTALL)
+            literals = (re.escape(each.translate(_REVEALED)) for each in text.split("?"))
+            self._compiled = re.compile(".".join(literals), re.DOTALL)
 
     def is_at(self, subject: str, start: int) -> bool:
         if self._compiled is None:

@@ -2,7 +2,7 @@
 
 Access keys are cached. A stale entry can only let a request proceed, because the services check the
 key again in the view or log entry that decides the request. A key is rejected only after a lookup
-behind a read barrier.
+behind a read barrier. A key's expiry time never changes, and this node's clock decides it.
 """
 
 from __future__ import annotations
@@ -33,6 +33,8 @@ if TYPE_CHECKING:
     from sos.service.catalog_client import CatalogClient
 
 _RECORDS_MAX: Final = 4096
+# Changed limits apply at once, but cost each request a retry or a barrier until the cache has them.
+_CACHE_LIFETIME_S: Final = 1.0
 # A client that does not know the region yet signs these requests for the global endpoint of AWS.
 _GLOBAL_REGION: Final = ("us-east-1",)
 ANONYMOUS_KEY: Final = AccessKeyRecord(
@@ -54,19 +56,23 @@ class Authenticator:
         self._clock = clock
         self._keys = SigningKeys()
         self._records: dict[str, AccessKeyRecord] = {}
+        self._cache_expiry_s = 0.0
 
     async def authenticate(
         self, head: RequestHead, target: Target
     ) -> tuple[Verified, AccessKeyRecord]:
         """Verify the signature, and return the result with the record of the access key.
 
-        The record may come from the cache, which is safe because a key's restrictions never change.
+        The record may come from the cache. Authorization detects if its limits are out of date.
         Raises: S3Error, Unavailable.
         """
         claim = self._parse_claim(head, target)
         if isinstance(claim, Anonymous):
             await self.check_anonymous(target.bucket)
             return as_anonymous(head), ANONYMOUS_KEY
+        if (now_s := self._clock.monotonic()) > self._cache_expiry_s:
+            self._records.clear()
+            self._cache_expiry_s = now_s + _CACHE_LIFETIME_S
         record = self._records.get(claim.access_key) or self._catalog.peek(
             lambda view: _enabled(view, claim.access_key)
         )
@@ -77,7 +83,7 @@ class Authenticator:
                 self._records.pop(claim.access_key, None)
             else:
                 self._cache(record)
-                return verified, record
+                return verified, self._unless_expired(record)
         return await self._authenticate_after_barrier(claim, head)
 
     async def check_anonymous(self, bucket: str) -> None:
@@ -98,8 +104,17 @@ class Authenticator:
         raise AccessDenied
 
     async def find_key(self, access_key: str) -> AccessKeyRecord | None:
-        """Look up an enabled access key for a signed form. Raises: Unavailable."""
-        return await self._catalog.read(lambda view: _enabled(view, access_key))
+        """Look up an enabled access key for a signed form.
+
+        Raises: InvalidAccessKeyId if the key has expired; Unavailable.
+        """
+        record = await self._catalog.read(lambda view: _enabled(view, access_key))
+        return None if record is None else self._unless_expired(record)
+
+    def _unless_expired(self, record: AccessKeyRecord) -> AccessKeyRecord:
+        if record.expires_ms and record.is_expired(self._clock.wall_ms()):
+            raise InvalidAccessKeyId(record.access_key, message="The access key has expired.")
+        return record
 
     def _parse_claim(self, head: RequestHead, target: Target) -> Claim | sigv2.ClaimV2 | Anonymous:
         settings, now_ms = self._settings, self._clock.wall_ms()
@@ -123,7 +138,7 @@ class Authenticator:
         record = await self._catalog.read(lambda view: _enabled(view, claim.access_key))
         if record is None:
             raise InvalidAccessKeyId(claim.access_key)
-        return self._verify(claim, record.secret_key, head), record
+        return self._verify(claim, record.secret_key, head), self._unless_expired(record)
 
     def _cache(self, record: AccessKeyRecord) -> None:
         if len(self._records) >= _RECORDS_MAX:

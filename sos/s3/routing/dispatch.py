@@ -98,6 +98,20 @@ class Handlers:
         auth_type = PRESIGNED if verified.presigned else SIGNED
         if exchange.key is ANONYMOUS_KEY:
             auth_type = ""
+        elif not exchange.key.root and self.authorizer.needs_current_key(exchange.key, operation):
+            return self._resolve_with_current_key(exchange, operation, auth_type)
+        return self._resolve(exchange, operation, auth_type)
+
+    async def _resolve_with_current_key(
+        self, exchange: Exchange, operation: ops.Operation, auth_type: str
+    ) -> Response:
+        await self.authorizer.refresh_key(exchange)
+        return await self._resolve(exchange, operation, auth_type)
+
+    def _resolve(
+        self, exchange: Exchange, operation: ops.Operation, auth_type: str
+    ) -> Coroutine[Any, Any, Response]:
+        """Settle what the request leaves ambiguous, and start the operation."""
         if isinstance(operation, WITH_SOURCE) and operation.source.alternatives and auth_type:
             choosing = self._resolver.choose_source(exchange, operation, auth_type)
             return self._start_resolved(exchange, choosing, auth_type)

@@ -1,0 +1,141 @@
+"""The routes that manage the buckets of every account."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import Annotated
+
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from sos.admin.audit import Audit
+from sos.admin.backend import ROOT_ACCOUNT, DeletionPosition, QuotaChange
+from sos.admin.messages import Conflict, Response, json_response
+from sos.admin.routes.table import ROUTES, Page
+from sos.admin.routing import Call
+
+_Name = Annotated[str, Meta(min_length=1, max_length=63, description="The name of the bucket.")]
+_Limit = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
+
+
+class ExistingBucket(Struct, frozen=True, forbid_unknown_fields=True):
+    name: _Name
+
+
+class NewBucket(Struct, frozen=True, forbid_unknown_fields=True):
+    name: _Name
+    account: Annotated[str, Meta(description="The account that owns the bucket.")] = ROOT_ACCOUNT
+
+
+class Deletion(Struct, frozen=True, forbid_unknown_fields=True):
+    name: _Name
+    force: Annotated[
+        bool, Meta(description="Also delete all objects, versions and delete markers.")
+    ] = False
+    position: Annotated[
+        DeletionPosition | None, Meta(description="The `position` of the previous response.")
+    ] = None
+
+
+class PublicPrefix(Struct, frozen=True, forbid_unknown_fields=True):
+    name: _Name
+    prefix: Annotated[str, Meta(description="Only keys that start with this text.")] = ""
+
+
+class NewQuota(Struct, frozen=True, forbid_unknown_fields=True):
+    name: _Name
+    bytes: Annotated[
+        _Limit | UnsetType | None, Meta(description="The byte limit, or null to remove it.")
+    ] = UNSET
+    objects: Annotated[
+        _Limit | UnsetType | None, Meta(description="The object limit, or null to remove it.")
+    ] = UNSET
+
+
+async def _described(call: Call, name: str) -> Response:
+    return json_response(asdict(await call.buckets.describe(name)))
+
+
+@ROUTES.route("GET", "/buckets", body=Page, audit=Audit("bucket.list", is_polled=True))
+async def list_buckets(call: Call, page: Page) -> Response:
+    """Return one page of `buckets`, with their usage. An empty page ends the listing."""
+    rows = await call.buckets.list_buckets(page.after)
+    return json_response({"buckets": [asdict(row) for row in rows]})
+
+
+@ROUTES.route(
+    "GET", "/buckets/info", body=ExistingBucket, audit=Audit("bucket.info", arguments=("name",))
+)
+async def describe_bucket(call: Call, bucket: ExistingBucket) -> Response:
+    """Return a bucket as `sos bucket info --json` shows it. An unknown bucket gives 404."""
+    return await _described(call, bucket.name)
+
+
+@ROUTES.route(
+    "POST", "/buckets", body=NewBucket, audit=Audit("bucket.create", arguments=("name", "account"))
+)
+async def create_bucket(call: Call, bucket: NewBucket) -> Response:
+    """Create a bucket as CreateBucket does, and return it. A name that is taken gives 409."""
+    if not await call.buckets.create(bucket.name, bucket.account):
+        owner = (await call.buckets.describe(bucket.name)).account
+        raise Conflict(f"the bucket {bucket.name} already exists, in the account {owner}")
+    return await _described(call, bucket.name)
+
+
+@ROUTES.route(
+    "POST",
+    "/buckets/delete",
+    body=Deletion,
+    audit=Audit("bucket.delete", arguments=("name", "force"), result=("state",), is_polled=True),
+)
+async def delete_bucket(call: Call, deletion: Deletion) -> Response:
+    """Delete a bucket and its unfinished uploads, or take the next steps toward that.
+
+    While the `state` of the response is `checking` or `deleting`, repeat the request with the
+    response's `position`. The final state is `deleted`. A bucket with a locked version gives 409,
+    as does a bucket that is not empty unless `force` is set.
+    """
+    progress = await call.buckets.delete(
+        deletion.name, force=deletion.force, position=deletion.position
+    )
+    return json_response({"name": deletion.name, **asdict(progress)})
+
+
+@ROUTES.route(
+    "POST",
+    "/buckets/public",
+    body=PublicPrefix,
+    audit=Audit("bucket.public", arguments=("name", "prefix")),
+)
+async def make_public(call: Call, public: PublicPrefix) -> Response:
+    """Let everyone read the objects of a bucket, or those below a prefix. Returns the bucket."""
+    await call.buckets.make_public(public.name, public.prefix)
+    return await _described(call, public.name)
+
+
+@ROUTES.route(
+    "POST",
+    "/buckets/private",
+    body=ExistingBucket,
+    audit=Audit("bucket.private", arguments=("name",), result=("is_public",)),
+)
+async def make_private(call: Call, bucket: ExistingBucket) -> Response:
+    """Undo `/buckets/public`. The returned bucket's `public_grants` name what is still public."""
+    await call.buckets.make_private(bucket.name)
+    return await _described(call, bucket.name)
+
+
+@ROUTES.route(
+    "POST",
+    "/buckets/quota",
+    body=NewQuota,
+    audit=Audit("bucket.quota", arguments=NewQuota.__struct_fields__),
+)
+async def set_quota(call: Call, quota: NewQuota) -> Response:
+    """Change the quota of a bucket, and return the bucket. An omitted limit stays as it is."""
+    change = QuotaChange()
+    if quota.bytes is not UNSET:
+        change["bytes"] = quota.bytes
+    if quota.objects is not UNSET:
+        change["objects"] = quota.objects
+    await call.buckets.set_quota(quota.name, change)
+    return await _described(call, quota.name)

@@ -1,0 +1,244 @@
+"""`sos bucket`: shows, creates, deletes and configures the buckets of every account."""
+
+from __future__ import annotations
+
+import json
+
+import click
+from rich.console import Console
+from rich.filesize import decimal
+
+from sos.admin.client import for_terminal
+from sos.admin.messages import JsonObject
+from sos.base.errors import SosError
+from sos.cli.credentials import data_option, list_as_root, request_as_root
+from sos.cli.options import TRIMMED, Function, admin_option, fail
+from sos.cli.progress import LiveLine
+from sos.cli.quantities import COUNT_LIMIT, SIZE_LIMIT
+from sos.net.address import Address
+from sos.s3.routing.addressing import is_bucket_name
+
+_UNFINISHED = "what was deleted so far is gone; run the command again to finish"
+
+
+def _common_options(function: Function) -> Function:
+    as_json = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+    return admin_option(data_option(as_json(function)))
+
+
+def _check_name(context: click.Context, parameter: click.Parameter, name: str) -> str:
+    if not is_bucket_name(name):
+        raise click.UsageError(
+            f"no bucket can have the name {name!r}: a name has 3 to 63 of a-z, 0-9, dots and "
+            "hyphens, starts and ends with a letter or digit, and is not reserved by S3"
+        )
+    return name
+
+
+_name_argument = click.argument("name", type=TRIMMED, callback=_check_name)
+
+
+@click.group()
+def bucket() -> None:
+    """Show, create, delete and configure the buckets of every account."""
+
+
+@bucket.command("list")
+@_common_options
+def list_buckets(admin: Address, data: str | None, as_json: bool) -> None:
+    """Show every bucket with its usage."""
+    rows = list_as_root(admin, data, "buckets", by="name")
+    if as_json:
+        click.echo(json.dumps(rows, indent=2))
+        return
+    if not rows:
+        click.echo("no buckets: `sos bucket create NAME` makes one")
+        return
+    heading = ("name", "account", "objects", "size", "versions", "uploads", "access", "quota")
+    lines = [heading, *map(_cells, rows)]
+    # A rich table would truncate names to the terminal's width.
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    for line in lines:
+        click.echo("  ".join(map(str.ljust, line, widths)).rstrip())
+
+
+def _cells(row: JsonObject) -> tuple[str, ...]:
+    return (
+        row["name"],
+        row["account"],
+        f"{row['objects']:,}",
+        decimal(row["bytes"]),
+        f"{row['versions']:,}",
+        f"{row['uploads']:,}",
+        "public" if row["is_public"] else "private",
+        _quota(row),
+    )
+
+
+@bucket.command()
+@_common_options
+@_name_argument
+def info(admin: Address, data: str | None, as_json: bool, name: str) -> None:
+    """Show the usage and the settings of the bucket NAME."""
+    row = request_as_root(admin, data, "GET", "/buckets/info", {"name": name})
+    counting = ", still counting" if row["is_counting"] else ""
+    facts = {
+        "bucket": row["name"],
+        "account": row["account"],
+        "created": row["created"],
+        "objects": f"{row['objects']:,}",
+        "size": f"{decimal(row['bytes'])}, including old versions",
+        "versions": f"{row['versions']:,} old versions and delete markers",
+        "uploads": f"{row['uploads']:,} unfinished, {decimal(row['upload_bytes'])}{counting}",
+        "quota": _quota(row),
+        "versioning": "off" if row["versioning"] == "never" else row["versioning"],
+        "object lock": "on" if row["has_object_lock"] else "off",
+        "access": _access(row),
+    }
+    _print(row, as_json, "\n".join(f"{label:12} {fact}" for label, fact in facts.items()))
+
+
+@bucket.command()
+@_common_options
+@click.option("--account", type=TRIMMED, help="The bucket's owner (default: the root account).")
+@_name_argument
+def create(admin: Address, data: str | None, as_json: bool, account: str | None, name: str) -> None:
+    """Create the bucket NAME."""
+    if account == "":
+        raise click.UsageError("--account is empty: leave it out for the root account")
+    body = {"name": name} if account is None else {"name": name, "account": account}
+    row = request_as_root(admin, data, "POST", "/buckets", body)
+    _print(row, as_json, f"created {name} in the account {row['account']}")
+
+
+@bucket.command()
+@_common_options
+@click.option("--force", is_flag=True, help="Also delete all objects, versions and delete markers.")
+@_name_argument
+def delete(admin: Address, data: str | None, as_json: bool, force: bool, name: str) -> None:
+    """Delete the bucket NAME and its unfinished uploads.
+
+    A bucket with a locked version is never deleted, also not with --force.
+    """
+    body: JsonObject = {"name": name, "force": force}
+    progress: JsonObject = {}
+    try:
+        with LiveLine(Console(stderr=True)) as line:
+            while progress.get("state") != "deleted":
+                progress = request_as_root(admin, data, "POST", "/buckets/delete", body)
+                body["position"] = progress["position"]
+                line.show(_deletion_state(progress))
+    except KeyboardInterrupt:
+        fail(f"interrupted: {_UNFINISHED}", 130)
+    except SosError as error:
+        if progress.get("state") != "deleting":
+            raise
+        fail(f"{error} ({_UNFINISHED})")
+    count = progress["position"]["deleted"]
+    contents = f" with {count:,} object version(s)" if count else ""
+    _print({"name": name, "deleted_versions": count}, as_json, f"deleted {name}{contents}")
+
+
+def _deletion_state(progress: JsonObject) -> str:
+    position = progress["position"]
+    if progress["state"] == "checking":
+        return f"looking for locked versions: {position['checked']:,} of {progress['left']:,}"
+    return f"deleted {position['deleted']:,} versions, about {progress['left']:,} left"
+
+
+@bucket.command()
+@_common_options
+@click.option("--prefix", help="Only keys that start with this text. It has no wildcards.")
+@_name_argument
+def public(admin: Address, data: str | None, as_json: bool, prefix: str | None, name: str) -> None:
+    """Let everyone download the objects in NAME. Listing and writing still need a key.
+
+    Each call adds to the earlier ones. Other policy statements are preserved.
+    """
+    if prefix == "":  # An unset shell variable must not publish the whole bucket.
+        raise click.UsageError("--prefix is empty: leave it out to publish the whole bucket")
+    body = {"name": name, "prefix": prefix or ""}
+    row = request_as_root(admin, data, "POST", "/buckets/public", body)
+    _print(row, as_json, f"{name} is {_access(row)}")
+
+
+@bucket.command()
+@_common_options
+@_name_argument
+def private(admin: Address, data: str | None, as_json: bool, name: str) -> None:
+    """Undo `sos bucket public` for NAME. Other policy statements are preserved.
+
+    The exit code is 1 if another statement or the bucket's ACL still makes the bucket public.
+    """
+    row = request_as_root(admin, data, "POST", "/buckets/private", {"name": name})
+    if as_json or not row["is_public"]:
+        _print(row, as_json, f"{name} is private")
+    if row["allows_public_acls"]:
+        click.echo(
+            f"sos: note: an object in {name} with a public ACL of its own stays readable; "
+            "PutPublicAccessBlock with IgnorePublicAcls ends that",
+            err=True,
+        )
+    if row["is_public"]:
+        grants = for_terminal(", ".join(row["public_grants"]))
+        fail(
+            f"{name} is still public through {grants}, which `sos bucket public` did not add: "
+            "change that with PutBucketPolicy or PutBucketAcl"
+        )
+
+
+@bucket.command()
+@_common_options
+@click.option(
+    "--bytes",
+    "size_bytes",
+    type=SIZE_LIMIT,
+    help="The limit for all versions and uploaded parts, such as 10GB or 1TiB.",
+)
+@click.option(
+    "--objects", type=COUNT_LIMIT, help="The limit for objects, old versions and delete markers."
+)
+@click.option("--clear", is_flag=True, help="Remove both limits.")
+@_name_argument
+def quota(
+    admin: Address,
+    data: str | None,
+    as_json: bool,
+    size_bytes: int | None,
+    objects: int | None,
+    clear: bool,
+    name: str,
+) -> None:
+    """Set or show the quota of NAME. A limit that is not given stays as it is."""
+    limits = {"bytes": size_bytes, "objects": objects}
+    given = {field: limit for field, limit in limits.items() if limit is not None}
+    if clear and given:
+        raise click.UsageError("--clear contradicts --bytes and --objects: give one or the other")
+    route = ("POST", "/buckets/quota") if clear or given else ("GET", "/buckets/info")
+    row = request_as_root(admin, data, *route, {"name": name, **(limits if clear else given)})
+    _print(row, as_json, f"quota of {name}: {_quota(row)}")
+
+
+def _quota(row: JsonObject) -> str:
+    """Describe each limit together with the usage that counts toward it."""
+    size_bytes, objects = row["quota"]["bytes"], row["quota"]["objects"]
+    limits = []
+    if size_bytes is not None:
+        limits.append(f"{decimal(row['bytes'] + row['upload_bytes'])} of {decimal(size_bytes)}")
+    if objects is not None:
+        limits.append(f"{row['objects'] + row['versions']:,} of {objects:,} objects")
+    return ", ".join(limits) or "none"
+
+
+def _access(row: JsonObject) -> str:
+    if not row["is_public"]:
+        return "private"
+    text = f"public through {', '.join(row['public_grants'])}"
+    if prefixes := row["public_prefixes"]:
+        keys = f"keys that start with {' or '.join(map(repr, prefixes))}"
+        text += f": everyone can read {'all objects' if '' in prefixes else keys}"
+    return for_terminal(text)
+
+
+def _print(document: JsonObject, as_json: bool, text: str) -> None:
+    click.echo(json.dumps(document, indent=2) if as_json else text)

@@ -1,0 +1,55 @@
+"""The types of options that take a size, a count or a duration."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Final, cast
+
+import click
+
+from sos.base.text_input import trim
+from sos.config.parsers import SIZE
+
+_LIMIT_MAX: Final = (1 << 63) - 1
+_UNIT_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400, "y": 365 * 86400}
+_DURATION_PART: Final = re.compile(r"([0-9]{1,12})([smhdwy])")
+
+
+class _Quantity(click.ParamType[int]):
+    def __init__(self, name: str, parse: Callable[[str], int]) -> None:
+        self.name = name
+        self._parse = parse
+
+    def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        try:
+            quantity = self._parse(trim(value))
+        except ValueError as error:
+            self.fail(f"{value!r}: {error}", param, ctx)
+        if quantity > _LIMIT_MAX:
+            self.fail(f"{value!r} is too large", param, ctx)
+        return quantity
+
+
+def _parse_size(text: str) -> int:
+    return 0 if text == "0" else cast("int", SIZE.parse(text))
+
+
+def _parse_count(text: str) -> int:
+    if not re.fullmatch("[0-9]{1,30}", text):
+        raise ValueError("expected a whole number, without separators")
+    return int(text)
+
+
+def _parse_duration_s(text: str) -> int:
+    if not text or _DURATION_PART.sub("", text):
+        raise ValueError("expected a duration such as 90s, 15m, 1h30m, 30d, 2w or 1y")
+    seconds = sum(int(count) * _UNIT_S[unit] for count, unit in _DURATION_PART.findall(text))
+    if not 0 < seconds <= 100 * _UNIT_S["y"]:
+        raise ValueError("expected a duration from 1s to 100y")
+    return seconds
+
+
+SIZE_LIMIT: Final = _Quantity("size", _parse_size)
+COUNT_LIMIT: Final = _Quantity("n", _parse_count)
+DURATION_S: Final = _Quantity("duration", _parse_duration_s)

@@ -1,0 +1,160 @@
+"""Deletes a bucket, if asked with everything in it, in steps of bounded size."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from sos.admin.backend import DeletionPosition, DeletionProgress
+from sos.admin.messages import Conflict
+from sos.base.clock import Clock
+from sos.base.errors import FeatureNotEnabled, Unavailable
+from sos.base.limits import UPLOADS_AT_ONCE_MAX
+from sos.catalog.rules.versions import has_lock
+from sos.catalog.schema.commands import DeleteBucket, DeleteEntry, DeleteObjects
+from sos.catalog.schema.model import BucketRecord, ObjectLock, VersionNumber
+from sos.catalog.schema.object_lock import is_locked
+from sos.catalog.schema.results import DeletedMany, Rejection, VersionPosition
+from sos.catalog.store.views import View
+from sos.cluster.buckets.catalog import OperatorCatalog, signer_for
+from sos.cluster.clocks import ClusterClock
+from sos.s3.protocol.dates import format_iso_ms
+
+_STEP_VERSIONS: Final = 200  # read or deleted between two yields to Raft
+_REQUEST_STEPS: Final = 5
+
+
+class BucketDeletion:
+    """Deletes buckets. The client holds the position, so any node can take the next step.
+
+    A bucket with object lock is first searched for a locked version, so that a refusal normally
+    comes before anything is deleted. Apply checks each lock again, and no delete bypasses one.
+    """
+
+    def __init__(self, catalog: OperatorCatalog, clock: Clock, cluster_clock: ClusterClock) -> None:
+        self._catalog = catalog
+        self._clock = clock
+        self._cluster_clock = cluster_clock
+
+    async def advance(
+        self, name: str, *, force: bool, position: DeletionPosition | None
+    ) -> DeletionProgress:
+        """Take the next few steps. Raises: NotFound, Conflict, Unavailable, OutcomeUnknown."""
+        for _ in range(_REQUEST_STEPS):
+            async with self._catalog.bucket(name) as (view, bucket):
+                position = position or DeletionPosition(bucket_id=str(bucket.bucket_id))
+                if position.bucket_id != str(bucket.bucket_id):
+                    raise Conflict(f"{name} was deleted and created again: the new bucket is kept")
+                left = bucket.object_count + bucket.version_count
+                if left and not force:
+                    raise Conflict(f"{name} holds {_contents(bucket)}: --force also deletes them")
+                if left and has_lock(bucket) and not position.is_checked:
+                    position = self._check_locks(view, bucket, position)
+                    continue
+                command = self._next_batch(view, bucket) if left else _last_step(view, bucket)
+            if isinstance(command, DeleteObjects):
+                position = await self._delete_batch(command, position)
+            elif await self._delete_bucket(command):
+                return DeletionProgress(state="deleted", position=position, left=0)
+        assert position is not None
+        is_checking = has_lock(bucket) and not position.is_checked
+        return DeletionProgress(
+            state="checking" if is_checking else "deleting", position=position, left=left
+        )
+
+    def _check_locks(
+        self, view: View, bucket: BucketRecord, position: DeletionPosition
+    ) -> DeletionPosition:
+        """Check the next page of versions. Raises: Conflict, if a version is locked."""
+        after = None
+        if position.key:
+            version = VersionNumber(int(position.version))
+            after = VersionPosition(key=position.key, version=version, order=int(position.order))
+        page = view.list_versions(bucket.bucket_id, after=after, limit=_STEP_VERSIONS)
+        now_ms = self._now_ms(bucket)
+        for entry in page.versions:
+            record = view.version(bucket.bucket_id, entry.key, entry.version)
+            lock = None if record is None else record.lock
+            if lock is not None and is_locked(lock, now_ms, bypasses=False):
+                raise Conflict(
+                    f"nothing was deleted: {bucket.name} keeps its {_contents(bucket)}, because "
+                    f"at least one version is locked: {_describe(lock)} on {entry.key!r}"
+                )
+        checked = position.checked + len(page.versions)
+        if not page.truncated or page.last is None:
+            return replace(position, checked=checked, is_checked=True)
+        last = page.last
+        return replace(
+            position,
+            checked=checked,
+            key=last.key,
+            version=str(last.version or 0),
+            order=str(last.order),
+        )
+
+    def _next_batch(self, view: View, bucket: BucketRecord) -> DeleteObjects:
+        page = view.list_versions(bucket.bucket_id, limit=_STEP_VERSIONS)
+        return DeleteObjects(
+            access_key=signer_for(view, bucket.owner),
+            bucket=bucket.name,
+            entries=tuple(DeleteEntry(key=row.key, version=row.version) for row in page.versions),
+            modified_ms=self._now_ms(bucket),
+            access_epoch=bucket.access_epoch,
+        )
+
+    async def _delete_batch(
+        self, command: DeleteObjects, position: DeletionPosition
+    ) -> DeletionPosition:
+        """Commit one batch. Raises: Conflict, if a version was locked after the check."""
+        result = await self._catalog.propose(command.bucket, command)
+        if not isinstance(result, DeletedMany):
+            return position  # The access settings changed. The next step reads them again.
+        deleted = position.deleted + sum(not isinstance(one, Rejection) for one in result.outcomes)
+        if Rejection.OBJECT_LOCKED in result.outcomes:
+            key = command.entries[result.outcomes.index(Rejection.OBJECT_LOCKED)].key
+            async with self._catalog.bucket(command.bucket) as (_, bucket):
+                raise Conflict(
+                    f"stopped after deleting {deleted:,} versions: {bucket.name} keeps "
+                    f"{_contents(bucket)}, because a version was locked meanwhile: {key!r}"
+                )
+        return replace(position, deleted=deleted, is_checked=True)
+
+    async def _delete_bucket(self, command: DeleteBucket) -> bool:
+        """Delete the empty bucket and its uploads. Returns False if it has changed meanwhile."""
+        try:
+            result = await self._catalog.propose(command.bucket, command)
+        except FeatureNotEnabled:
+            if not command.abandons_uploads:
+                raise
+            return await self._delete_bucket(replace(command, abandons_uploads=False))
+        return not isinstance(result, Rejection)
+
+    def _now_ms(self, bucket: BucketRecord) -> int:
+        """Return the time that locks are compared with. One fast clock must not end a retention."""
+        majority_ms = self._cluster_clock.majority_time_ms()
+        if majority_ms is None and has_lock(bucket):
+            raise Unavailable("the clocks of a majority are not known yet: try again")
+        now_ms = self._clock.wall_ms()
+        return min(now_ms, majority_ms or now_ms)
+
+
+def _last_step(view: View, bucket: BucketRecord) -> DeleteBucket:
+    return DeleteBucket(
+        access_key=signer_for(view, bucket.owner),
+        bucket=bucket.name,
+        access_epoch=bucket.access_epoch,
+        abandons_uploads=bucket.upload_count > UPLOADS_AT_ONCE_MAX,
+    )
+
+
+def _contents(bucket: BucketRecord) -> str:
+    objects = f"{bucket.object_count:,} object(s)"
+    if not bucket.version_count:
+        return objects
+    return f"{objects} and {bucket.version_count:,} old version(s) or delete marker(s)"
+
+
+def _describe(lock: ObjectLock) -> str:
+    if lock.legal_hold or lock.mode is None:
+        return "legal hold"
+    return f"{lock.mode.name} retention until {format_iso_ms(lock.until_ms)}"

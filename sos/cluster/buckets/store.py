@@ -1,0 +1,196 @@
+"""Lists, creates and configures the buckets of every account."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from sos.admin.backend import (
+    ROOT_ACCOUNT,
+    BucketRow,
+    DeletionPosition,
+    DeletionProgress,
+    QuotaChange,
+    QuotaRow,
+)
+from sos.admin.messages import Conflict
+from sos.base.clock import Clock
+from sos.base.errors import FeatureNotEnabled, Unavailable
+from sos.catalog.rules.versions import has_lock
+from sos.catalog.schema.commands import CreateBucket, PutBucketSetting, SetBucketQuota
+from sos.catalog.schema.model import BucketRecord, BucketSetting, Quota, account_number
+from sos.catalog.schema.results import Rejection
+from sos.catalog.store.views import View
+from sos.cluster.access_keys import AccessKeys
+from sos.cluster.buckets.catalog import OperatorCatalog, signer_for
+from sos.cluster.buckets.deletion import BucketDeletion
+from sos.cluster.local_member import LocalMember
+from sos.s3.access import acl, public_read
+from sos.s3.access.bucket_settings import (
+    Ownership,
+    PublicAccessBlock,
+    block_of,
+    ownership_of,
+    pack_block,
+)
+from sos.s3.documents.create_bucket import initial_settings
+from sos.s3.protocol.dates import format_iso_ms
+from sos.s3.routing.addressing import is_bucket_name
+from sos.service.session import conflict_attempts
+
+_PAGE_ROWS: Final = 50  # Each row may need a policy to be parsed.
+# After an upgrade, a byte limit must wait until the uploaded parts are counted.
+_QUOTA_ATTEMPTS: Final = 10
+_QUOTA_RETRY_S: Final = 0.5
+
+
+class _Access(NamedTuple):
+    """The two settings that `public` and `private` change."""
+
+    policy: bytes | None
+    block: PublicAccessBlock
+
+
+class Buckets:
+    """Implements ``BucketStore``, which documents the methods."""
+
+    def __init__(
+        self, member: LocalMember, keys: AccessKeys, *, clock: Clock, opens_new_buckets: bool
+    ) -> None:
+        self._catalog = OperatorCatalog(member)
+        self._deletion = BucketDeletion(self._catalog, clock, member.cluster_clock)
+        self._keys = keys
+        self._clock = clock
+        self._opens_new_buckets = opens_new_buckets
+
+    async def list_buckets(self, after: str) -> list[BucketRow]:
+        with await self._catalog.view() as view:
+            return [_row(view, bucket) for bucket in view.buckets(after=after, limit=_PAGE_ROWS)]
+
+    async def describe(self, name: str) -> BucketRow:
+        async with self._catalog.bucket(name) as (view, bucket):
+            return _row(view, bucket)
+
+    async def create(self, name: str, account: str = ROOT_ACCOUNT) -> bool:
+        if not is_bucket_name(name):
+            raise ValueError(
+                f"no bucket can have the name {name!r}: use 3 to 63 of a-z, 0-9, . and -"
+            )
+        owner = await self._keys.find_account(account)
+        with await self._catalog.view() as view:
+            if view.bucket(name) is not None:
+                return False
+            signer = signer_for(view, owner)
+        command = CreateBucket(
+            access_key=signer,
+            bucket=name,
+            created_ms=self._clock.wall_ms(),
+            settings=initial_settings("", "", is_open=self._opens_new_buckets),
+        )
+        return not isinstance(await self._catalog.propose(name, command), Rejection)
+
+    async def delete(
+        self, name: str, *, force: bool, position: DeletionPosition | None
+    ) -> DeletionProgress:
+        return await self._deletion.advance(name, force=force, position=position)
+
+    async def set_quota(self, name: str, change: QuotaChange) -> None:
+        async with self._catalog.bucket(name) as (view, bucket):
+            old = view.usage(bucket).quota
+        quota = Quota(
+            size_bytes=change.get("bytes", old.size_bytes),
+            object_count=change.get("objects", old.object_count),
+        )
+        if quota == old:
+            return
+        command = SetBucketQuota(bucket=name, quota=quota)
+        for _ in range(_QUOTA_ATTEMPTS):
+            if await self._catalog.propose(name, command) is not Rejection.USAGE_BEING_COUNTED:
+                return
+            await asyncio.sleep(_QUOTA_RETRY_S)
+        raise Unavailable(f"the uploaded parts of {name} are still being counted: try again")
+
+    async def make_public(self, name: str, prefix: str) -> None:
+        def opened(access: _Access) -> _Access:
+            policy = public_read.with_public_read(access.policy, name, prefix, access.block)
+            block = public_read.allowing_public_policy(access.block)
+            # The block is lifted first, because it would also suspend grants to other accounts.
+            return _Access(policy if block == access.block else access.policy, block)
+
+        async with self._catalog.bucket(name) as (view, bucket):
+            before = _access(view, bucket)
+        try:
+            await self._change_access(name, opened)
+        except FeatureNotEnabled:
+            await self._change_access(name, lambda access: access._replace(block=before.block))
+            raise
+
+    async def make_private(self, name: str) -> None:
+        def closed(access: _Access) -> _Access:
+            policy = public_read.without_public_read(access.policy)
+            return _Access(policy, public_read.restored_block(access.block, policy, name))
+
+        await self._change_access(name, closed)
+
+    async def _change_access(self, name: str, change: Callable[[_Access], _Access]) -> None:
+        """Apply ``change``, one setting at a time and the policy first, until it changes nothing.
+
+        Each command carries the access epoch that it was computed from. Apply rejects it after a
+        concurrent change, which is therefore never overwritten.
+        """
+        for _ in conflict_attempts():
+            async with self._catalog.bucket(name) as (view, bucket):
+                old, signer = _access(view, bucket), signer_for(view, bucket.owner)
+            new = change(old)
+            if new == old:
+                return
+            is_policy = new.policy != old.policy
+            command = PutBucketSetting(
+                access_key=signer,
+                bucket=name,
+                setting=BucketSetting.POLICY if is_policy else BucketSetting.PUBLIC_ACCESS_BLOCK,
+                document=new.policy if is_policy else pack_block(new.block),
+                access_epoch=bucket.access_epoch,
+            )
+            await self._catalog.propose(name, command)
+        raise Conflict(f"other clients keep changing the access settings of {name}: try again")
+
+
+def _access(view: View, bucket: BucketRecord) -> _Access:
+    return _Access(
+        view.setting(bucket.bucket_id, BucketSetting.POLICY),
+        block_of(view.setting(bucket.bucket_id, BucketSetting.PUBLIC_ACCESS_BLOCK)),
+    )
+
+
+def _row(view: View, bucket: BucketRecord) -> BucketRow:
+    usage = view.usage(bucket)
+    account = view.account(account_number(bucket.owner)) if bucket.owner else None
+    policy, block = _access(view, bucket)
+    if block.restrict:
+        policy = None  # Its public statements have no effect.
+    grants = [f"policy {each}" for each in public_read.public_statements(policy, bucket.name)]
+    ownership = ownership_of(view.setting(bucket.bucket_id, BucketSetting.OWNERSHIP))
+    allows_public_acls = ownership is not Ownership.ENFORCED and not block.ignore_acls
+    bucket_acl = view.setting(bucket.bucket_id, BucketSetting.ACL) or b""
+    if allows_public_acls and acl.is_public(bucket_acl.decode()):
+        grants.append("the bucket's ACL")
+    return BucketRow(
+        name=bucket.name,
+        account=ROOT_ACCOUNT if account is None else account.name,
+        created=format_iso_ms(bucket.created_ms),
+        objects=usage.object_count,
+        bytes=usage.size_bytes,
+        versions=usage.version_count,
+        uploads=usage.upload_count,
+        upload_bytes=usage.part_bytes,
+        is_counting=usage.is_counting,
+        quota=QuotaRow(bytes=usage.quota.size_bytes, objects=usage.quota.object_count),
+        versioning=bucket.versioning.name.lower(),
+        has_object_lock=has_lock(bucket),
+        is_public=bool(grants),
+        public_grants=tuple(grants),
+        public_prefixes=tuple(public_read.public_prefixes(policy, bucket.name) if grants else ()),
+        allows_public_acls=allows_public_acls,
+    )

@@ -1,0 +1,124 @@
+"""Adds and removes the policy statement that lets everyone read a bucket's objects. Pure.
+
+`sos bucket public`, `sos bucket private` and the console share these rules. The statement is
+recognized by its Sid, and every other statement is preserved. A ``policy`` is the stored JSON, or
+None if the bucket has none.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Final
+
+from sos.s3.access.bucket_settings import BLOCKED, PublicAccessBlock
+from sos.s3.access.policy import ARN_PREFIX, WITH_VARIABLES, load_policy_json, parse_bucket_policy
+from sos.s3.access.policy_conditions import escape_pattern, unescape_pattern
+from sos.s3.errors import S3Error
+
+SID: Final = "SosPublicRead"
+_GRANT: Final = {"Sid": SID, "Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
+_PREFIX_BYTES_MAX: Final = 1024
+
+_Json = dict[str, Any]
+
+
+def with_public_read(
+    policy: bytes | None, bucket: str, prefix: str, block: PublicAccessBlock
+) -> bytes:
+    """Return a policy that also lets everyone read the keys that start with the text ``prefix``.
+
+    The policy takes effect under ``allowing_public_policy(block)``. Raises: ValueError.
+    """
+    if len(prefix.encode()) > _PREFIX_BYTES_MAX:
+        raise ValueError(f"a prefix has at most {_PREFIX_BYTES_MAX} bytes")
+    if block.restrict and (suppressed := public_statements(without_public_read(policy), bucket)):
+        raise ValueError(
+            f"lifting the public access block of {bucket} would also activate the public "
+            f"{', '.join(suppressed)} of its policy: change the policy or the block first"
+        )
+    prefixes = public_prefixes(policy, bucket)
+    if policy is not None and prefix in prefixes:
+        return policy
+    document = {"Version": WITH_VARIABLES} if policy is None else load_policy_json(policy)
+    others = [each for each in _statements(document) if not _prefixes_of(each, bucket)]
+    patterns = [escape_pattern(each) for each in (*prefixes, prefix)]
+    if patterns != [*prefixes, prefix] and document.get("Version") != WITH_VARIABLES:
+        if "${" in json.dumps(others):
+            raise ValueError(
+                f"this prefix needs a policy of version {WITH_VARIABLES}, which would change the "
+                f"meaning of ${{ in the other statements of {bucket}: change the policy first"
+            )
+        document["Version"] = WITH_VARIABLES
+    resources = [f"{ARN_PREFIX}{bucket}/{pattern}*" for pattern in patterns]
+    changed = _serialize({**document, "Statement": [*others, {**_GRANT, "Resource": resources}]})
+    try:
+        parse_bucket_policy(changed, bucket)
+    except S3Error as error:
+        raise ValueError(f"the policy of {bucket} cannot be extended: {error.message}") from error
+    return changed
+
+
+def without_public_read(policy: bytes | None) -> bytes | None:
+    """Return the policy without the public-read statement, or None if nothing else is left."""
+    if policy is None:
+        return None
+    document = load_policy_json(policy)
+    statements = _statements(document)
+    others = [each for each in statements if (each.get("Sid"), each["Effect"]) != (SID, "Allow")]
+    if others == statements:
+        return policy
+    return _serialize({**document, "Statement": others}) if others else None
+
+
+def public_prefixes(policy: bytes | None, bucket: str) -> list[str]:
+    """Return the prefixes that ``with_public_read`` has added. "" is the whole bucket."""
+    statements = [] if policy is None else _statements(load_policy_json(policy))
+    return [prefix for each in statements for prefix in _prefixes_of(each, bucket)]
+
+
+def public_statements(policy: bytes | None, bucket: str) -> list[str]:
+    """Name the statements that allow something to everyone, by Sid or else by position."""
+    if policy is None:
+        return []
+    parsed = parse_bucket_policy(policy, bucket).statements
+    return [
+        f"statement {row['Sid']!r}" if row.get("Sid") else f"statement {index + 1}"
+        for index, row in enumerate(_statements(load_policy_json(policy)))
+        if parsed[index].is_public
+    ]
+
+
+def allowing_public_policy(block: PublicAccessBlock) -> PublicAccessBlock:
+    """Return ``block`` without the two flags about policies. The flags about ACLs stay."""
+    return block._replace(block_policy=False, restrict=False)
+
+
+def restored_block(
+    block: PublicAccessBlock, policy: bytes | None, bucket: str
+) -> PublicAccessBlock:
+    """Return the block for a bucket that was made private, and now has ``policy``.
+
+    The default block returns if ``allowing_public_policy`` left it so, and no statement needs that.
+    """
+    was_default = block == allowing_public_policy(BLOCKED)
+    return BLOCKED if was_default and not public_statements(policy, bucket) else block
+
+
+def _prefixes_of(statement: _Json, bucket: str) -> list[str]:
+    """Return the prefixes of the public-read statement, or none if it is another or was edited."""
+    resources = statement.get("Resource")
+    if statement != {**_GRANT, "Resource": resources} or not isinstance(resources, list):
+        return []
+    start = f"{ARN_PREFIX}{bucket}/"
+    prefixes = [unescape_pattern(each.removeprefix(start)[:-1]) for each in resources]
+    is_intact = resources == [f"{start}{escape_pattern(prefix)}*" for prefix in prefixes]
+    return prefixes if is_intact else []
+
+
+def _statements(document: _Json) -> list[_Json]:
+    statements = document.get("Statement", [])
+    return statements if isinstance(statements, list) else [statements]
+
+
+def _serialize(document: _Json) -> bytes:
+    return json.dumps(document, ensure_ascii=False, separators=(",", ":")).encode()
