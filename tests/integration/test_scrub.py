@@ -13,7 +13,8 @@ from typing import Any
 import pytest
 
 from sos.admin.client import send_request
-from sos.cli.doctor import Finding, Severity, diagnose
+from sos.cluster.doctor.diagnosis import diagnose
+from sos.cluster.doctor.findings import Finding, Severity
 from sos.net.address import Address
 from tests.support.cluster.membership import replace, run_sos
 from tests.support.cluster.nodes import REPOSITORY, ROOT_SECRET_KEY, Cluster, TestNode, is_alive

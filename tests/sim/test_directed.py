@@ -21,7 +21,7 @@ from sos.blob.store.layout import blob_path
 from sos.catalog.schema.model import AccessKeyId, Stored, StoredHeaders
 from sos.catalog.schema.results import Digests
 from sos.catalog.store.views import View
-from sos.cli.doctor import diagnose
+from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.health.status import formed_status
 from sos.raft.api import Applied, ProposeOutcome
 from sos.service.requests import CopyRequest, FoundObject, ObjectRef, PutRequest

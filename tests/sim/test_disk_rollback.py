@@ -14,7 +14,8 @@ from typing import Any
 import pytest
 
 from sos.catalog.schema.model import AccessKeyId
-from sos.cli.doctor import Finding, diagnose
+from sos.cluster.doctor.diagnosis import diagnose
+from sos.cluster.doctor.findings import Finding
 from sos.net.address import parse_address
 from sos.service.services import Services
 from tests.support.crash.calls import PATHS, Run

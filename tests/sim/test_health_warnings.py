@@ -12,7 +12,8 @@ import pytest
 from sos.base.errors import Unavailable
 from sos.base.limits import MIB
 from sos.blob.replica_pull import ReplicaPuller
-from sos.cli.doctor import Severity, diagnose
+from sos.cluster.doctor.diagnosis import diagnose
+from sos.cluster.doctor.findings import Severity
 from sos.workers.resync_pull import Puller
 from tests.support.crash.calls import Run
 from tests.support.node_sim.loop import SimLoop

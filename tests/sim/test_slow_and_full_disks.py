@@ -17,7 +17,8 @@ from sos.blob.store.layout import PINS
 from sos.catalog.schema.model import Stored, StoredHeaders, WriteCondition
 from sos.catalog.store import catalog_store, upload_writer
 from sos.catalog.store.environment import read_pointer
-from sos.cli.doctor import Severity, diagnose
+from sos.cluster.doctor.diagnosis import diagnose
+from sos.cluster.doctor.findings import Severity
 from sos.cluster.health.member_status import member_views
 from sos.service.requests import CreateUploadRequest
 from sos.service.services import Services

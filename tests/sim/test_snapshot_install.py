@@ -20,7 +20,7 @@ from sos.blob.rpc.exchange import PeerExchange
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.environment import generation_directory
 from sos.catalog.store.reader import CatalogReader
-from sos.cli.doctor import diagnose
+from sos.cluster.doctor.diagnosis import diagnose
 from sos.service.services import Services
 from sos.workers.snapshot_transfer import ROUTE as SNAPSHOT_ROUTE
 from tests.support.crash.calls import Run, _read, _target

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from sos.base.advice import DAMAGED_BLOBS_TEXT, STALLED_LEADER_TEXT
-from sos.cli.doctor import Severity, diagnose
+from sos.cluster.doctor.diagnosis import diagnose
+from sos.cluster.doctor.findings import Severity
 from sos.cluster.recovery.quarantine import KEPT_WORDS
 from sos.raft.transport.handshake import Refusal, RefusalCode
 

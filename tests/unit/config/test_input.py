@@ -12,9 +12,9 @@ from rich.console import Console
 
 from sos.cli.commands import sos
 from sos.cli.demo_examples import show_endpoints
-from sos.cli.doctor import diagnose
 from sos.cli.options import admin_option
 from sos.cluster.bootstrap.identity import IDENTITY_NAME
+from sos.cluster.doctor.diagnosis import diagnose
 from sos.config.cluster_key import plain_key
 from sos.config.data_path import file_system_type
 from sos.config.loader import ConfigProblems, load

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from sos.cli.runbooks import Runbook
+from sos.cluster.doctor.runbooks import Runbook
 
 ROOT = Path(__file__).parents[3]
 _RUNBOOKS = "docs/operating/runbooks.md"

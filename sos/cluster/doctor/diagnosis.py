@@ -1,0 +1,314 @@
+"""Diagnoses a cluster from one node's status, and recommends what to do."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any, Final
+
+from sos import __version__
+from sos.admin.authentication import ROOT_REVOKED_WORDS
+from sos.base.advice import DAMAGED_BLOBS_TEXT, STALLED_LEADER_TEXT
+from sos.cluster.doctor.findings import Finding, Severity
+from sos.cluster.doctor.members import check_cluster_size, check_members, own_name
+from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.health.status_types import (
+    ClusterStatus,
+    UnformedStatus,
+    parse_status,
+)
+from sos.cluster.recovery.quarantine import KEPT_WORDS
+
+# The next two constants match warnings of this release and of earlier ones, so they must stay.
+# These prefixes of a connection failure (see ``sos.raft.transport``) only say that a peer is down.
+_PEER_DOWN_WORDS: Final = (
+    "not reachable",
+    "it does not answer",
+    "silent for",
+    "connection lost",
+    "the other side",
+)
+_REMOVED_WORDS: Final = "this node was removed"
+
+_SPLIT_CLUSTER_ADVICE: Final = (
+    "it is serving nevertheless. If that lasts, there are two clusters, and each accepts writes "
+    "that the other never sees: removed nodes were started from backups, or after a `sos recover`. "
+    "Do not run the command in the warning: stop the side whose data you will give up, move its "
+    "directories away, and start its nodes empty, with `--join` to the other side"
+)
+_DAMAGED_NODE_ADVICE: Final = (
+    "start the other members: nothing else is needed once they serve. If all of them serve and are "
+    "in sync, and this node still waits after a minute, they went on without it: run "
+    "`sos rejoin DIR --force` here. Only if the members that can run are not a majority (one of "
+    "two never is): stop all, and run `sos recover DIR --only NAME,...` here, then the command "
+    "that it prints on each of the other survivors"
+)
+
+
+def diagnose(document: dict[str, Any]) -> list[Finding]:
+    """Return the findings for the JSON of /status, the most severe first."""
+    status = parse_status(document)
+    if isinstance(status, ClusterStatus) and not status.is_member:
+        return [_not_a_member(status)]
+    removed = [warning for warning in status.warnings if _REMOVED_WORDS in warning]
+    if removed:  # A removed node is about to exit, and its view of the others is outdated.
+        rejoin = "if the node is to come back, run the command in the warning when it has ended"
+        do = _SPLIT_CLUSTER_ADVICE if status.ready else rejoin
+        return [Finding(severity=Severity.BROKEN, runbook=Runbook.REMOVED, what=removed[0], do=do)]
+    if isinstance(status, UnformedStatus):
+        return [_unformed(status), *_check_versions(status)]
+    findings = [
+        *_check_availability(status),
+        *_check_warnings(status),
+        *check_members(status),
+        *check_cluster_size(status),
+        *_check_replicas(status),
+        *_check_versions(status),
+        *_check_settings(status),
+    ]
+    if all(finding.severity is Severity.NOTE for finding in findings):
+        findings += _pending_checks(status)
+    order = list(Severity)
+    return sorted(findings, key=lambda finding: order.index(finding.severity))
+
+
+def _not_a_member(status: ClusterStatus) -> Finding:
+    """Describe a node that waits to be added. It receives no reports, so it knows nothing else."""
+    name = own_name(status)
+    return Finding(
+        severity=Severity.AT_RISK,
+        runbook=Runbook.NOT_A_MEMBER,
+        what=f"{name} is not a member yet: it waits to be admitted, and does not know the state "
+        "of the cluster",
+        do=f"ask a member (`sos doctor --admin HOST:PORT`); if {name} is not admitted "
+        f"automatically, run `sos member add {name}=HOST:PORT` there",
+    )
+
+
+def _unformed(status: UnformedStatus) -> Finding:
+    waiting = "; ".join(status.waiting) or "no reason is known yet"
+    if status.is_damaged:
+        what = f"{own_name(status)}: {waiting}"
+        return Finding(
+            severity=Severity.BROKEN,
+            runbook=Runbook.DAMAGED_DIRECTORY,
+            what=what,
+            do=_DAMAGED_NODE_ADVICE,
+        )
+    return Finding(
+        severity=Severity.BROKEN,
+        runbook=Runbook.NOT_FORMED,
+        what=f"the cluster is not formed: {waiting}",
+        do="start the nodes named above; all nodes of a seed list need the same list and the "
+        "same cluster key",
+    )
+
+
+def _check_availability(status: ClusterStatus) -> Iterator[Finding]:
+    full = ", ".join(row.name for row in status.members if row.disk_full)
+    make_room = (
+        f"first make room on {full}, as a full disk can cause this; otherwise: " if full else ""
+    )
+    if status.quorum_impossible:
+        yield Finding(
+            severity=Severity.BROKEN,
+            runbook=Runbook.NO_LEADER,
+            what=f"no majority is possible without: {', '.join(status.quorum_impossible)}",
+            do=_lost_quorum_advice(status.quorum_impossible, status),
+        )
+    elif status.leader is None:
+        yield Finding(
+            severity=Severity.BROKEN,
+            runbook=Runbook.NO_LEADER,
+            what="there is no leader",
+            do=f"{make_room}an election takes about a second; if this lasts, the nodes cannot "
+            "reach each other's node ports: look at their logs for transport.dial.failed",
+        )
+    elif not status.ready:
+        yield Finding(
+            severity=Severity.BROKEN,
+            runbook=Runbook.NOT_READY,
+            what=f"{status.node} does not serve requests, although the cluster has a leader",
+            do=f"{make_room}it is starting, catching up, or its gateway died: look at its log; "
+            "clients can use another node",
+        )
+
+
+def _lost_quorum_advice(missing: list[str], status: ClusterStatus) -> str:
+    """Explain how to regain a quorum.
+
+    Starting nodes helps only if they are down, because one that runs empty or damaged waits for
+    the others. An empty node may merely have an unmounted disk. That must be checked first,
+    because its old directory is worthless after a forced recovery.
+    """
+    running = {name: state for name, state in status.without_data.items() if name in missing}
+    down = [name for name in missing if name not in running]
+    if not running:
+        return (
+            "if they run, this node is cut off and they may well be serving: see `sos doctor` "
+            "there, and restore the connections between the node ports. Otherwise start these "
+            "nodes again, with their data directories; only if their disks are lost for good: "
+            "stop the survivors (a damaged directory counts as one), run "
+            "`sos recover DIR --only NAME,...` with all of them on one, and the command that it "
+            "prints on each of the others"
+        )
+    lacking = ", ".join(f"{name} (its directory is {state})" for name, state in running.items())
+    empty = [name for name, state in running.items() if state == "empty"]
+    steps = [f"start {', '.join(down)} with their data directories"] if down else []
+    if empty:
+        steps.append(
+            f"look for what {', '.join(empty)} had: is the disk mounted, and the path right? "
+            "Stop it, and start it with its old directory"
+        )
+    first_try = "; ".join([*steps, "only if that is impossible: "]) if steps else ""
+    damaged = [name for name, state in running.items() if state == "damaged"]
+    survivors = sorted([*(row.name for row in status.members if row.name not in missing), *damaged])
+    first = (damaged or survivors)[0]
+    rest = ", and the command that it prints on each of the others" if len(survivors) > 1 else ""
+    return (
+        f"no majority is left to rebuild the nodes that run without their data, {lacking}: "
+        f"{first_try}stop all, then `sos recover DIR --only {','.join(survivors)}` on "
+        f"{first}{rest}; it reports what is left of a damaged directory, and what may be lost"
+    )
+
+
+def _check_warnings(status: ClusterStatus) -> Iterator[Finding]:
+    for warning in status.warnings:
+        if not _is_covered_by_member_finding(warning, status):
+            yield _finding_for_warning(warning)
+
+
+def _finding_for_warning(warning: str) -> Finding:
+    if ROOT_REVOKED_WORDS in warning:
+        do = "run `sos key rotate-root --data DIR` on a node, or give it the cluster key"
+        return Finding(
+            severity=Severity.AT_RISK, runbook=Runbook.ROOT_KEY_REVOKED, what=warning, do=do
+        )
+    if KEPT_WORDS in warning:
+        do = "delete it when nobody needs it any more"
+        return Finding(severity=Severity.NOTE, runbook=Runbook.QUARANTINE, what=warning, do=do)
+    if STALLED_LEADER_TEXT in warning:
+        do = "unless another finding names a cause, restart that node and report it with its log"
+        return Finding(severity=Severity.BROKEN, runbook=Runbook.WRITES_STALL, what=warning, do=do)
+    do = "correct what the warning names; if it describes work in progress, wait"
+    runbook = Runbook.DAMAGED_BLOBS if DAMAGED_BLOBS_TEXT in warning else Runbook.OTHER_WARNINGS
+    return Finding(severity=Severity.AT_RISK, runbook=runbook, what=warning, do=do)
+
+
+def _is_covered_by_member_finding(warning: str, status: ClusterStatus) -> bool:
+    """Return whether ``check_members`` reports the same problem, with better advice.
+
+    The address is not compared, because a member that is down is also dialed at its seed address.
+    """
+    where, _, why = warning.partition(": ")
+    down = tuple(f"{row.name} at " for row in status.members if not row.reachable)
+    empty = tuple(f"{name} runs, but its directory is" for name in status.without_data)
+    is_down = where.startswith(down) and why.startswith(_PEER_DOWN_WORDS)
+    return is_down or warning.startswith(empty)
+
+
+def _check_replicas(status: ClusterStatus) -> Iterator[Finding]:
+    unreachable, at_risk = status.unreachable_blobs or 0, status.blobs_at_risk or 0
+    # Both counts include blobs that are damaged on every member. Those have a warning of their
+    # own, and neither a restart nor a resync repairs them.
+    are_all_reachable = all(row.reachable for row in status.members)
+    lost = unreachable if are_all_reachable else min(unreachable, status.damaged_blobs or 0)
+    at_risk -= lost
+    if lost and not status.damaged_blobs:  # The leader has counted them before this node's scrub.
+        yield Finding(
+            severity=Severity.AT_RISK,
+            runbook=Runbook.DAMAGED_BLOBS,
+            what=f"{lost} blobs have no good copy on any member, by the leader's last count",
+            do="ask again in a few seconds; `sos scrub` lists them",
+        )
+    if on_absent_members := unreachable - lost:
+        yield Finding(
+            severity=Severity.BROKEN,
+            runbook=Runbook.UNREACHABLE_BLOBS,
+            what=f"{on_absent_members} blobs have no reachable copy: their objects answer 503",
+            do="start the nodes that hold them",
+        )
+    if at_risk > 0:
+        full = [row.name for row in status.members if not row.in_sync and row.is_short_of_space]
+        first = f"make room on {', '.join(full)}, then wait" if full else "wait"
+        yield Finding(
+            severity=Severity.AT_RISK,
+            runbook=Runbook.NOT_IN_SYNC,
+            what=f"{at_risk} blobs have fewer copies than a write quorum",
+            do=f"{first} for the resync; stop no node meanwhile",
+        )
+
+
+def _pending_checks(status: ClusterStatus) -> Iterator[Finding]:
+    """Report checks that have not finished.
+
+    Members count as in sync before they have probed each other's ports, and before the leader has
+    counted the blobs that no member holds.
+    """
+    untested = [
+        f"{row.name} reaches {', '.join(row.untried)}" for row in status.members if row.untried
+    ]
+    if untested:
+        yield Finding(
+            severity=Severity.AT_RISK,
+            runbook=Runbook.CHECKS_PENDING,
+            what=f"it is not known yet whether {'; '.join(untested)}",
+            do="ask again in a few seconds",
+        )
+    if status.unreachable_blobs is None and all(row.blobs_owed for row in status.members):
+        yield Finding(
+            severity=Severity.AT_RISK,
+            runbook=Runbook.CHECKS_PENDING,
+            what="every member lacks some blobs, and it is not counted yet whether any has no "
+            "good copy at all",
+            do="ask again in a few seconds",
+        )
+
+
+def _list_if_different(by_member: dict[str, str]) -> str:
+    """List each member's value, or return an empty string if all values are equal."""
+    if len(set(by_member.values())) < 2:
+        return ""
+    return ", ".join(f"{name} {text or 'none'}" for name, text in sorted(by_member.items()))
+
+
+def _check_versions(status: ClusterStatus | UnformedStatus) -> Iterator[Finding]:
+    versions = {row.name: row.version for row in status.members if row.version}
+    if listed := _list_if_different(versions):
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.MEMBERS_DIFFER,
+            what=f"the members run different versions: {listed}",
+            do="finish the rolling upgrade: one node at a time, waiting for in_sync",
+        )
+    if _version_key(status.version) > _version_key(__version__):
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.MEMBERS_DIFFER,
+            what=f"this command is version {__version__}, but the node runs {status.version}",
+            do="use the node's version of the command",
+        )
+
+
+def _check_settings(status: ClusterStatus) -> Iterator[Finding]:
+    """Report settings that differ between members.
+
+    These are only notes, because a rolling change waits for exit code 0 after each node.
+    """
+    by_flag: dict[str, dict[str, str]] = {}
+    for row in status.members:
+        for flag, text in (row.settings or {}).items():
+            by_flag.setdefault(flag, {})[row.name] = text
+    for flag, texts in by_flag.items():
+        if listed := _list_if_different(texts):
+            yield Finding(
+                severity=Severity.NOTE,
+                runbook=Runbook.MEMBERS_DIFFER,
+                what=f"the members differ in {flag}: {listed}",
+                do="restart all with the same value, one node at a time; until then, nodes answer "
+                "the same request differently",
+            )
+
+
+def _version_key(version: str) -> tuple[int, ...]:
+    return tuple(int(part) for part in re.findall(r"\d+", version))

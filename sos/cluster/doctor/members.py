@@ -1,0 +1,243 @@
+"""Findings about single members, their disks and their number."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from sos.base.limits import DISK_RESERVE_BYTES
+from sos.cluster.doctor.findings import Finding, Severity
+from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.health.status_types import (
+    ClusterStatus,
+    MemberStatus,
+    UnformedStatus,
+)
+
+# At this sync latency a leader transfers leadership, if another member is clearly faster.
+_SLOW_SYNC_MS: Final = 100.0
+# Below this share of free space the doctor advises more capacity, long before writes are rejected.
+_FREE_SHARE_MIN: Final = 0.1
+
+
+def own_name(status: ClusterStatus | UnformedStatus) -> str:
+    return status.node.partition("@")[0]
+
+
+def check_members(status: ClusterStatus) -> Iterator[Finding]:
+    rows = status.members
+    voters = sum(row.voter for row in rows)
+    failed = sum(not row.reachable or row.is_short_of_space for row in rows)
+    spare = (voters - 1) // 2 - failed
+    for row in rows:
+        if not row.reachable:
+            margin = "no further node may fail" if spare <= 0 else f"{spare} more may fail"
+            state = "runs without its data" if _directory_state(row, status) else "is not reachable"
+            yield Finding(
+                severity=Severity.AT_RISK,
+                runbook=Runbook.MEMBER_UNREACHABLE,
+                what=f"{row.name} at {row.address} {state} ({margin})",
+                do=_unreachable_advice(row, status),
+            )
+        elif row.leaving and status.ready and _is_needed_for_blobs(row, rows):
+            yield Finding(
+                severity=Severity.BROKEN,
+                runbook=Runbook.LEAVING,
+                what=f"{row.name} is leaving, and too few of the others accept blobs: new objects "
+                "above 16 KiB get 503",
+                do="repair the others, or cancel the removal and repeat it later: "
+                f"`sos member add {row.name}={row.address}`",
+            )
+        elif row.leaving:
+            yield Finding(
+                severity=Severity.AT_RISK,
+                runbook=Runbook.LEAVING,
+                what=f"{row.name} is leaving",
+                do=f"`sos member remove {row.name}` shows what the removal waits for; stop no "
+                "node meanwhile",
+            )
+        elif not row.in_sync and status.leader is not None:  # Only a leader knows who is in sync.
+            yield Finding(
+                severity=Severity.AT_RISK,
+                runbook=Runbook.NOT_IN_SYNC,
+                what=f"{row.name} is not in sync: {_describe_lag(row)}",
+                do=f"{_out_of_sync_advice(row)}; stop no other node meanwhile",
+            )
+        yield from _check_disk_health(row)
+        yield from _check_disk_space(row, status)
+
+
+def check_cluster_size(status: ClusterStatus) -> Iterator[Finding]:
+    rows = status.members
+    voters = sum(row.voter for row in rows)
+    absent = ", ".join(status.may_come_back)
+    restart = (
+        f"start {absent} again, if it went down during a rebuild: it is admitted automatically; "
+        "if it is gone for good, or `sos recover` left it out, "
+    )
+    if voters == len(rows) == 2 and all(row.reachable for row in rows):
+        yield Finding(
+            severity=Severity.AT_RISK,
+            runbook=Runbook.TOO_FEW_MEMBERS,
+            what="there are two members: if either fails, all reads and writes stop",
+            do=f"{restart if absent else ''}add a third one: `sos member add NAME=HOST:PORT`",
+        )
+    elif absent:
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.TOO_FEW_MEMBERS,
+            what=f"{absent} is in no list, and there are {voters} members",
+            do=f"{restart}add another one: `sos member add NAME=HOST:PORT`",
+        )
+
+
+def _is_needed_for_blobs(leaving: MemberStatus, rows: list[MemberStatus]) -> bool:
+    """Return whether the other members cannot form a write quorum for blobs.
+
+    A leaving member counts towards the size of the quorum, but receives no new blobs (see
+    ``MemberList.blob_quorum``).
+    """
+    staying = [row for row in rows if row.voter and row is not leaving]
+    able = sum(row.reachable and not row.is_short_of_space for row in staying)
+    majority = (len(staying) + 1) // 2 + 1
+    return able < min(majority, len(staying))
+
+
+def _directory_state(row: MemberStatus, status: ClusterStatus) -> str | None:
+    """Return "empty" or "damaged" if the member runs without its data.
+
+    A node with the same name at another address does not count as the member.
+    """
+    addresses = {other.address for other in status.members if other.name == row.name}
+    return status.without_data.get(row.name) if addresses == {row.address} else None
+
+
+def _unreachable_advice(row: MemberStatus, status: ClusterStatus) -> str:
+    name = row.name
+    state = _directory_state(row, status)
+    if state is not None and row.leaving:
+        return (
+            f"it is leaving, so it is not rebuilt: `sos member remove {name}` shows what the "
+            "removal waits for"
+        )
+    if state is not None and status.ready:
+        return (
+            f"it runs, and its directory is {state}: unless a warning about {name} asks for "
+            "something, wait while the others rebuild it; stop none of them meanwhile"
+        )
+    if state is not None:
+        return f"it runs, and waits for a majority of the others, because its directory is {state}"
+    start = (
+        "if it exited by itself, the last `error` in its log says why, and the runbook says what "
+        "to do for its exit code; otherwise start it again with its data directory"
+    )
+    if status.quorum_impossible:
+        return f"{start}, never with an empty one: no majority is left to rebuild it"
+    replace = f"`sos member replace {name} NEW=HOST:PORT`"
+    voters = [other for other in status.members if other.voter]
+    if sum(voter.reachable and not voter.disk_full for voter in voters) <= len(voters) // 2:
+        return (
+            f"{start}, never with an empty one: too many of the others are full to rebuild or "
+            "replace it"
+        )
+    if status.unreachable_blobs == 0:
+        # The other members' replicas count as intact until they are read, but may be corrupt.
+        return (
+            f"{start}; if it does not start, `sos rejoin DIR` there keeps its blobs; only if its "
+            "disk is lost: an empty directory is rebuilt automatically; if the machine is gone "
+            f"for good: {replace}"
+        )
+    return (
+        f"{start}, never with an empty one: it may have the only copies of some blobs; if it does "
+        "not start, `sos rejoin DIR` there keeps them; if its disk is lost for good: "
+        f"{replace}, which reports what is lost with it"
+    )
+
+
+def _out_of_sync_advice(row: MemberStatus) -> str:
+    if row.is_short_of_space:
+        return "it receives no replicas before its disk has room"
+    if row.catalog_copy is not None and row.catalog_copy.last_error:
+        return (
+            "it tries again; if the download still makes no progress, fix the error shown above "
+            f"or in the log of {row.name}"
+        )
+    # A download that reaches the reserve is deleted, so a disk that is too small may never be low.
+    missing, free = row.bytes_owed, row.free_bytes
+    if not missing or free is None or missing + DISK_RESERVE_BYTES <= free:
+        return "wait"
+    return (
+        f"it has {missing / 1e6:.0f} MB to get and {free / 1e6:.0f} MB free, including its "
+        "reserve: if the resync makes no progress, free space on its disk, or enlarge the disk"
+    )
+
+
+def _describe_lag(row: MemberStatus) -> str:
+    if row.catalog_copy is not None:
+        return row.catalog_copy.describe()
+    eta = "" if row.eta_s is None else f", about {row.eta_s:.0f} s"
+    if row.resync is not None:
+        return f"it has got {row.resync.blobs_done} of about {row.resync.blobs_total} replicas{eta}"
+    if row.blobs_owed is None:
+        return "its replicas are not compared yet"
+    return f"{row.blobs_owed} replicas to get{eta}"
+
+
+def _check_disk_health(row: MemberStatus) -> Iterator[Finding]:
+    if row.disk_old:
+        yield Finding(
+            severity=Severity.AT_RISK,
+            runbook=Runbook.DISK_ROLLED_BACK,
+            what=f"{row.name} runs on an older state of its disk, and a member that detected "
+            "this rejects its connections",
+            do="it rebuilds as an empty member automatically once the others have a quorum "
+            "without it: stop none of them until then",
+        )
+    if row.sync_ms is not None and row.sync_ms >= _SLOW_SYNC_MS:
+        yield Finding(
+            severity=Severity.AT_RISK,
+            runbook=Runbook.DISK_SLOW,
+            what=f"{row.name} has a slow disk: {row.sync_ms:.0f} ms a sync, which delays its own "
+            "clients",
+            do="find out what else uses that disk, or replace it; send clients to other nodes "
+            "meanwhile",
+        )
+
+
+def _check_disk_space(row: MemberStatus, status: ClusterStatus) -> Iterator[Finding]:
+    own_disk = status.disk if row.name == own_name(status) else None
+    if not row.voter and row.is_short_of_space:
+        yield Finding(
+            severity=Severity.AT_RISK,
+            runbook=Runbook.DISK_LOW,
+            what=f"{row.name} is not a member yet, and its disk is nearly full",
+            do="free space on that file system, or enlarge it. If its own files from before a "
+            "`sos recover` use the space, deleting objects does not help: "
+            "docs/operating/recovery.md#lost-majority says when it may be emptied",
+        )
+    elif row.disk_full:
+        yield Finding(
+            severity=Severity.BROKEN,
+            runbook=Runbook.DISK_FULL,
+            what=f"{row.name} has no room left: it accepts no log entries until there is space",
+            do="free space on that file system by hand, or enlarge it; the node then continues by "
+            "itself. Deletes do not reach it. If all files there are its own, see the runbook",
+        )
+    elif row.disk_low:
+        yield Finding(
+            severity=Severity.BROKEN,
+            runbook=Runbook.DISK_LOW,
+            what=f"{row.name} is below its disk reserve: it refuses new writes, and so does every "
+            "node unless a majority has room; deletes and reads go on",
+            do="delete objects or enlarge the disk; writes resume automatically (while many "
+            "objects up to 16 KiB remain, deleting some of them frees space only for objects of "
+            "that size)",
+        )
+    elif own_disk is not None and own_disk.free_bytes < _FREE_SHARE_MIN * own_disk.total_bytes:
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.DISK_FILLING,
+            what=f"{row.name} has {own_disk.free_bytes / 1e9:.1f} GB free of "
+            f"{own_disk.total_bytes / 1e9:.1f} GB",
+            do="plan for more room before the reserve is reached",
+        )
