@@ -1,0 +1,180 @@
+"""Takes a console request through the origin checks and the session to its route."""
+
+from __future__ import annotations
+
+import asyncio
+import enum
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from aiohttp import HttpVersion10, web
+
+from sos import __version__
+from sos.base.clock import node_clock
+from sos.base.telemetry import log
+from sos.console.admin_client import AdminClient
+from sos.console.backend import ConsoleBackend
+from sos.console.buckets import BucketRoutes
+from sos.console.call import Call
+from sos.console.cluster import ClusterRoutes
+from sos.console.demo_control import is_demo
+from sos.console.logins import Logins, set_cookie
+from sos.console.origin import Browser, OriginPolicy, check_same_origin
+from sos.console.responses import ConsoleError, respond, respond_error, respond_json
+from sos.console.s3_client import S3Client
+from sos.console.s3_proxy import S3Proxy
+from sos.console.sessions import Session, Sessions
+from sos.console.share import Sharing
+from sos.console.static_files import serve_static
+from sos.console.uploads import UploadTracker
+from sos.s3.auth.signer import Signer
+from sos.s3.http.proxies import Origin
+
+_ROOT: Final = "/console/"
+_API: Final = "/console/api/"
+_CLEANUP_INTERVAL_S: Final = 1.0
+_LAST_CLEANUP_S_MAX: Final = 2.0
+# Values of Sec-Fetch-Dest. Scripts, styles and workers are missing, so that the page's policy
+# (script-src 'self') cannot be satisfied with a stored object.
+_API_DESTINATIONS: Final = ("empty", "document", "iframe", "embed", "object", "image")
+
+
+class _KeyCheck(enum.Enum):
+    """How a route learns that the session's key is no longer valid."""
+
+    REQUIRED = enum.auto()
+    IF_AVAILABLE = enum.auto()  # the route must work without a majority
+    BY_HANDLER = enum.auto()  # S3 checks the key as part of the request
+
+
+class _Route(NamedTuple):
+    handler: Callable[[Call], Awaitable[web.StreamResponse]]
+    key_check: _KeyCheck
+
+
+class Console:
+    """Serves ``/console`` and everything below it. Create it inside the event loop."""
+
+    def __init__(self, backend: ConsoleBackend) -> None:
+        self._backend = backend
+        config = backend.config
+        clock = node_clock(config.test.clock_file)
+        signer = Signer(config.s3.region)
+        admin = AdminClient(backend.admin, directory=config.node.data)
+        self._origins = OriginPolicy(
+            config.s3.trusted_proxies, listen_host=config.admin.listen.host
+        )
+        self._s3 = s3 = S3Client(backend.s3_socket, signer, clock)
+        self._sessions = Sessions(clock)
+        self._logins = Logins(self._sessions, s3, admin, clock)
+        self._uploads = UploadTracker(self._sessions, s3, admin, clock)
+        proxy = S3Proxy(s3, self._logins, self._uploads)
+        buckets = BucketRoutes(s3, admin, self._logins)
+        cluster = ClusterRoutes(config, admin, self._logins, clock)
+        sharing = Sharing(config.s3, s3, signer, clock)
+        self._routes = {
+            ("GET", "session"): _Route(self._show_session, _KeyCheck.IF_AVAILABLE),
+            ("DELETE", "session"): _Route(self._sign_out, _KeyCheck.BY_HANDLER),
+            **{
+                (method, "s3"): _Route(proxy.forward, _KeyCheck.BY_HANDLER)
+                for method in ("GET", "HEAD", "PUT", "POST", "DELETE")
+            },
+            ("GET", "preview"): _Route(proxy.preview, _KeyCheck.BY_HANDLER),
+            ("POST", "presign"): _Route(sharing.presign, _KeyCheck.REQUIRED),
+            ("GET", "buckets"): _Route(buckets.list_buckets, _KeyCheck.REQUIRED),
+            ("GET", "cluster"): _Route(cluster.overview, _KeyCheck.IF_AVAILABLE),
+            ("GET", "doctor"): _Route(cluster.doctor, _KeyCheck.IF_AVAILABLE),
+            ("POST", "admin"): _Route(cluster.admin, _KeyCheck.IF_AVAILABLE),
+            ("POST", "demo"): _Route(cluster.demo, _KeyCheck.IF_AVAILABLE),
+        }
+        self._cleanup = asyncio.create_task(self._clean_up_periodically())
+
+    async def handle(self, raw: web.BaseRequest) -> web.StreamResponse:
+        try:
+            return await self._serve(raw)
+        except ConsoleError as error:
+            return respond_error(error)
+
+    async def close(self) -> None:
+        """Abort the unfinished uploads, because their sessions end with this process."""
+        self._cleanup.cancel()
+        await asyncio.wait([self._cleanup])
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_LAST_CLEANUP_S_MAX):
+                await self._uploads.abort_all()
+        await self._s3.close()
+
+    async def _serve(self, raw: web.BaseRequest) -> web.StreamResponse:
+        headers = {name.lower(): ",".join(raw.headers.getall(name)) for name in raw.headers}
+        # ``raw.scheme`` is not used, because an absolute URL in the request line sets it.
+        scheme = "http" if raw.get_extra_info("ssl_object") is None else "https"
+        browser = self._origins.identify(
+            Origin(raw.remote or "", scheme), headers, is_http_1_0=raw.version == HttpVersion10
+        )
+        path = raw.rel_url.raw_path
+        if path.startswith(_API):
+            check_same_origin(browser, headers)
+            if headers.get("sec-fetch-dest", "empty") not in _API_DESTINATIONS:
+                raise ConsoleError(403, "The console's API does not serve scripts or styles.")
+            return await self._serve_api(raw, browser, path.removeprefix(_API))
+        if raw.method not in ("GET", "HEAD"):
+            raise ConsoleError(405, "Files can only be read.", headers={"Allow": "GET, HEAD"})
+        if not path.startswith(_ROOT):
+            return respond(b"", 302, headers={"Location": _ROOT})
+        return serve_static(path.removeprefix(_ROOT), headers.get("if-none-match", ""))
+
+    async def _serve_api(
+        self, raw: web.BaseRequest, browser: Browser, name: str
+    ) -> web.StreamResponse:
+        if (raw.method, name) == ("POST", "session"):
+            session = await self._logins.sign_in(raw, browser)
+            response = self._describe(session)
+            set_cookie(response, browser, session)
+            return response
+        session = self._logins.authenticate(raw, browser)
+        self._backend.mark_authenticated(raw)
+        route = self._routes.get((raw.method, name))
+        if route is None:
+            if allowed := ", ".join(method for method, known in self._routes if known == name):
+                raise ConsoleError(405, f"This route takes {allowed}.", headers={"Allow": allowed})
+            raise ConsoleError(404, "The console has no such route.")
+        call = Call(raw=raw, browser=browser, session=session)
+        if route.key_check is _KeyCheck.REQUIRED:
+            await self._logins.check_key(call)
+        elif route.key_check is _KeyCheck.IF_AVAILABLE:
+            await self._logins.check_key_if_available(call)
+        return await route.handler(call)
+
+    async def _show_session(self, call: Call) -> web.StreamResponse:
+        return self._describe(call.session)
+
+    async def _sign_out(self, call: Call) -> web.StreamResponse:
+        self._sessions.end(call.session)
+        response = respond_json({})
+        set_cookie(response, call.browser, None)
+        return response
+
+    def _describe(self, session: Session) -> web.Response:
+        config = self._backend.config
+        return respond_json(
+            {
+                "access_key": session.credentials.access_key,
+                "is_root": self._logins.is_root(session.credentials),
+                "buckets": session.buckets,
+                "prefixes": session.prefixes,
+                "csrf_token": session.csrf_token,
+                "node": config.node.name,
+                "version": __version__,
+                "is_demo": is_demo(config),
+            }
+        )
+
+    async def _clean_up_periodically(self) -> None:
+        while True:
+            await asyncio.sleep(_CLEANUP_INTERVAL_S)
+            self._sessions.remove_expired()
+            try:
+                await self._uploads.abort_abandoned()
+            except Exception:  # noqa: BLE001 - a bug must not end the cleanup for good
+                log.error("console.cleanup.bug", exc_info=True)

@@ -1,0 +1,83 @@
+"""One API request of a signed-in user, and how its body is read."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from typing import Final, TypeVar
+
+import msgspec
+from aiohttp import web
+
+from sos.base.limits import KIB
+from sos.console.origin import Browser
+from sos.console.responses import ConsoleError
+from sos.console.sessions import Session
+from sos.s3.auth.signer import Credentials
+
+Body = TypeVar("Body")
+
+SILENCE_S_MAX: Final = 30.0  # for which a browser may neither send nor receive during a transfer
+_JSON_BYTES_MAX: Final = 64 * KIB
+_DOCUMENT_S_MAX: Final = 10.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Caller:
+    """The key that signs a request to S3 or to the core, and the browser that it is sent for."""
+
+    credentials: Credentials
+    browser: Browser
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Call:
+    """What the handler of a route receives."""
+
+    raw: web.BaseRequest
+    browser: Browser
+    session: Session
+
+    @property
+    def caller(self) -> Caller:
+        return Caller(credentials=self.session.credentials, browser=self.browser)
+
+
+async def read_json(raw: web.BaseRequest, kind: type[Body]) -> Body:
+    """Read and validate a JSON body. Raises: ConsoleError."""
+    # A page of another origin cannot send this type without a preflight, which always fails.
+    if raw.content_type != "application/json":
+        raise ConsoleError(415, "The request needs the header Content-Type: application/json.")
+    try:
+        return msgspec.json.decode(await read_body(raw, _JSON_BYTES_MAX), type=kind)
+    except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
+        raise ConsoleError(400, f"The request is not valid: {error}") from error
+
+
+async def read_body(raw: web.BaseRequest, bytes_max: int) -> bytes:
+    """Read a small body whole. Raises: ConsoleError."""
+    if body_length(raw) > bytes_max:
+        raise ConsoleError(413, f"The request body is larger than {bytes_max} bytes.")
+    try:
+        async with asyncio.timeout(_DOCUMENT_S_MAX):
+            return await raw.content.read()
+    except (TimeoutError, ConnectionError, web.RequestPayloadError) as error:
+        raise ConsoleError(408, "The request body did not arrive.") from error
+
+
+def body_length(raw: web.BaseRequest) -> int:
+    """Raises: ConsoleError, for a chunked body."""
+    if "Transfer-Encoding" in raw.headers:
+        raise ConsoleError(411, "The request needs a Content-Length header.")
+    return raw.content_length or 0
+
+
+async def stream_body(raw: web.BaseRequest) -> AsyncIterator[bytes]:
+    """Yield the body as it arrives. Raises: TimeoutError, ConnectionError."""
+    while True:
+        async with asyncio.timeout(SILENCE_S_MAX):
+            piece = await raw.content.readany()
+        if not piece:
+            return
+        yield piece

@@ -1,0 +1,116 @@
+"""The sessions of signed-in users, and the rate limit for signing in. Both are only in memory."""
+
+from __future__ import annotations
+
+import math
+import secrets
+from collections import Counter
+from dataclasses import dataclass, field
+from ipaddress import ip_network
+from typing import Final
+
+from sos.base.clock import Clock
+from sos.console.responses import ConsoleError
+from sos.s3.auth.signer import Credentials
+
+SESSION_S_MAX: Final = 12 * 3600
+SESSION_IDLE_S_MAX: Final = 2 * 3600
+SESSIONS_MAX: Final = 1024
+SIGN_IN_BURST: Final = 10
+SIGN_IN_INTERVAL_S: Final = 6.0
+CLIENTS_MAX: Final = 4096
+_TOKEN_BYTES: Final = 32
+
+
+def _new_token() -> str:
+    return secrets.token_urlsafe(_TOKEN_BYTES)
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class Session:
+    """One login. The browser holds ``id`` in a cookie, and never holds the secret key."""
+
+    credentials: Credentials
+    started_s: float
+    used_s: float
+    # The key's limits, which tell the page where to start. S3 enforces them.
+    buckets: tuple[str, ...] = ()
+    prefixes: tuple[str, ...] = ()
+    id: str = field(default_factory=_new_token, repr=False)
+    csrf_token: str = field(default_factory=_new_token, repr=False)
+
+
+class Sessions:
+    """A bounded table of expiring sessions."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._by_id: dict[str, Session] = {}
+
+    def start(self, credentials: Credentials) -> Session:
+        """Start a session. At the limit, the key with the most sessions loses its idlest one."""
+        self.remove_expired()
+        if len(self._by_id) >= SESSIONS_MAX:
+            sessions = self._by_id.values()
+            counts = Counter(session.credentials for session in sessions)
+            self.end(min(sessions, key=lambda each: (-counts[each.credentials], each.used_s)))
+        now_s = self._clock.monotonic()
+        session = Session(credentials=credentials, started_s=now_s, used_s=now_s)
+        self._by_id[session.id] = session
+        return session
+
+    def use(self, session_id: str) -> Session | None:
+        """Return the session if it is open, and restart its idle time."""
+        session = self._by_id.get(session_id)
+        if session is None or not self.is_open(session):
+            return None
+        session.used_s = self._clock.monotonic()
+        return session
+
+    def is_open(self, session: Session) -> bool:
+        ends_s = min(session.started_s + SESSION_S_MAX, session.used_s + SESSION_IDLE_S_MAX)
+        return session.id in self._by_id and self._clock.monotonic() < ends_s
+
+    def end(self, session: Session) -> None:
+        self._by_id.pop(session.id, None)
+
+    def remove_expired(self) -> None:
+        self._by_id = {key: each for key, each in self._by_id.items() if self.is_open(each)}
+
+
+class SignInLimit:
+    """A token bucket of failed sign-ins for each client.
+
+    An attempt takes its token before the key is checked, so concurrent attempts count too.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._full_at_s: dict[str, float] = {}  # least recently seen first
+
+    def take(self, address: str) -> None:
+        """Count an attempt. Raises: ConsoleError, if the client has no token left."""
+        client, now_s = _client_of(address), self._clock.monotonic()
+        full_at_s = self._full_at_s[client] = max(self._full_at_s.pop(client, now_s), now_s)
+        wait_s = math.ceil(full_at_s - now_s - (SIGN_IN_BURST - 1) * SIGN_IN_INTERVAL_S)
+        if wait_s > 0:
+            raise ConsoleError(
+                429,
+                f"Too many failed sign-ins from your address. Try again in {wait_s} s.",
+                headers={"Retry-After": str(wait_s)},
+            )
+        self._full_at_s[client] += SIGN_IN_INTERVAL_S
+        if len(self._full_at_s) > CLIENTS_MAX:
+            del self._full_at_s[next(iter(self._full_at_s))]
+
+    def refund(self, address: str) -> None:
+        """Return the token of an attempt that succeeded."""
+        if (client := _client_of(address)) in self._full_at_s:
+            self._full_at_s[client] -= SIGN_IN_INTERVAL_S
+
+
+def _client_of(address: str) -> str:
+    """An IPv6 host can choose any address in its /64 network, so the network is the client."""
+    if ":" not in address or "." in address:
+        return address
+    return str(ip_network((address.partition("%")[0], 64), strict=False))

@@ -1,0 +1,119 @@
+"""Aborts the multipart uploads that a browser has started and abandoned."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from typing import Final, NamedTuple
+
+from sos.base.clock import Clock
+from sos.base.telemetry import log
+from sos.console.admin_client import AdminClient
+from sos.console.call import Call, Caller
+from sos.console.responses import ConsoleError
+from sos.console.s3_client import S3Client, S3Request
+from sos.console.sessions import Session, Sessions
+
+ABANDONED_AFTER_S: Final = 60.0
+SESSION_UPLOADS_MAX: Final = 256
+
+
+class Upload(NamedTuple):
+    """Identifies a multipart upload."""
+
+    bucket: str
+    key: str
+    upload_id: str
+
+
+@dataclass(slots=True, kw_only=True)
+class _Uploader:
+    """The open uploads of one session.
+
+    Activity counts for the whole session, because a browser queues the parts of one upload behind
+    those of others.
+    """
+
+    caller: Caller
+    active_s: float
+    running_requests: int = 0
+    uploads: set[Upload] = field(default_factory=set)
+
+
+class UploadTracker:
+    """An upload is abandoned once its session has ended, or has stopped sending data."""
+
+    def __init__(self, sessions: Sessions, s3: S3Client, admin: AdminClient, clock: Clock) -> None:
+        self._sessions = sessions
+        self._s3 = s3
+        self._admin = admin
+        self._clock = clock
+        self._uploaders: dict[Session, _Uploader] = {}
+
+    @contextmanager
+    def activity(self, call: Call) -> Iterator[None]:
+        """Enclose a write to an object. The methods below may be called only inside."""
+        uploader = self._uploaders.setdefault(
+            call.session, _Uploader(caller=call.caller, active_s=self._clock.monotonic())
+        )
+        uploader.running_requests += 1
+        try:
+            yield
+        finally:
+            uploader.running_requests -= 1
+            uploader.active_s = self._clock.monotonic()
+
+    def check_room(self, session: Session) -> None:
+        """Raises: ConsoleError, if the session may not start another upload."""
+        if len(self._uploaders[session].uploads) >= SESSION_UPLOADS_MAX:
+            raise ConsoleError(429, f"A login may have {SESSION_UPLOADS_MAX} unfinished uploads.")
+
+    def add(self, session: Session, upload: Upload) -> None:
+        self._uploaders[session].uploads.add(upload)
+
+    def remove(self, session: Session, upload: Upload) -> None:
+        self._uploaders[session].uploads.discard(upload)
+
+    async def abort_abandoned(self) -> None:
+        """Abort the abandoned uploads. The next call retries those for which S3 is unavailable."""
+        for session, uploader in list(self._uploaders.items()):
+            idle_s = self._clock.monotonic() - uploader.active_s
+            is_idle = not uploader.running_requests and idle_s >= ABANDONED_AFTER_S
+            if is_idle or not self._sessions.is_open(session):
+                await self.abort_uploads_of(session)
+        self._uploaders = {
+            session: uploader
+            for session, uploader in self._uploaders.items()
+            if uploader.uploads or uploader.running_requests
+        }
+
+    async def abort_all(self) -> None:
+        await asyncio.gather(*map(self.abort_uploads_of, self._uploaders))
+
+    async def abort_uploads_of(self, session: Session) -> None:
+        if (uploader := self._uploaders.get(session)) is None:
+            return
+        with suppress(ConsoleError):
+            for upload in list(uploader.uploads):
+                if await self._abort(uploader.caller, upload):
+                    uploader.uploads.discard(upload)
+
+    async def _abort(self, caller: Caller, upload: Upload) -> bool:
+        """Return whether S3's answer is final. Raises: NodeUnavailable."""
+        request = S3Request(
+            method="DELETE",
+            bucket=upload.bucket,
+            key=upload.key,
+            query=(("uploadId", upload.upload_id),),
+        )
+        reply = await self._s3.fetch(caller, request)
+        if reply.status == 403 and (root := self._admin.root_credentials()) is not None:
+            # A revoked key cannot abort its own upload.
+            reply = await self._s3.fetch(replace(caller, credentials=root), request)
+        if reply.status == 204:
+            log.info("console.upload.aborted", **upload._asdict())
+        elif reply.status == 403:
+            log.warning("console.upload.left", **upload._asdict(), why=reply.text("Message"))
+        return reply.status < 500
