@@ -42,6 +42,7 @@ nav:
       - Conditional writes and retries: guides/conditional-writes.md
       - Keys and access control: guides/access-control.md
       - Versioning, lifecycle and locks: guides/versioning.md
+      - Objects in the console: guides/console-objects.md
       - Usage and quotas: guides/quotas.md
       - Checking a store with sos prove: guides/prove.md
   - Operating:

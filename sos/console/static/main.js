@@ -1,13 +1,15 @@
 /** Starts the console: shows the sign-in page, or the page that the address names. */
 
 import { api, session } from "./lib/api.js";
-import { closeDialogs } from "./lib/dialog.js";
+import { closeDialogs, formDialog } from "./lib/dialog.js";
 import { fill, h } from "./lib/dom.js";
 import { currentRoute } from "./lib/router.js";
 import { toast } from "./lib/toast.js";
 import { button, emptyState, errorState, loadingState } from "./lib/ui.js";
 import { signInPage } from "./pages/sign-in.js";
 import { markSection, shell } from "./shell.js";
+import { abortAbandoned } from "./uploads/multipart.js";
+import { cancelAll, forget, isBusy } from "./uploads/queue.js";
 
 const app = document.getElementById("app");
 const main = h("main", { tabindex: -1 });
@@ -23,6 +25,7 @@ async function start() {
     return;
   }
   fill(app, shell(main, signOut));
+  abortAbandoned();
   await showPage();
 }
 
@@ -64,16 +67,36 @@ function showSignIn(options) {
 }
 
 async function signOut() {
+  if (isBusy() && !(await confirmCancellingUploads())) return;
   try {
     await api("DELETE", "session");
+    forget();
     showSignIn();
   } catch (error) {
     if (error.status !== 401) toast(error.message, "danger");
   }
 }
 
+function confirmCancellingUploads() {
+  return formDialog({
+    title: "Sign out during an upload?",
+    content: h("p", {}, "Signing out cancels the uploads that have not finished."),
+    submitLabel: "Cancel uploads and sign out",
+    isDanger: true,
+    submit: cancelAll,
+  });
+}
+
+// Without this, the browser would replace the console with a file that is dropped on it.
+for (const type of ["dragover", "drop"]) {
+  window.addEventListener(type, (event) => {
+    if (event.dataTransfer?.types.includes("Files")) event.preventDefault();
+  });
+}
 window.addEventListener("hashchange", showPage);
 window.addEventListener("session-ended", () => {
+  // The queue must not continue with the key of whoever signs in next.
+  cancelAll();
   showSignIn({ message: "Your login has ended. Sign in again to continue." });
 });
 start();

@@ -4,6 +4,7 @@ import { session } from "./lib/api.js";
 import { h } from "./lib/dom.js";
 import { icon } from "./lib/icons.js";
 import { iconButton } from "./lib/ui.js";
+import { uploadPanel } from "./uploads/panel.js";
 
 const SECTIONS = [
   { name: "buckets", label: "Buckets", icon: "bucket" },
@@ -64,6 +65,7 @@ export function shell(main, signOut) {
       h("div", { class: "account" }, identity, h("div", { class: "row" }, themeButton(), leave)),
     ),
     main,
+    uploadPanel,
   );
 }
 

@@ -1,4 +1,4 @@
-/** Builds DOM nodes. Strings always become text nodes, never markup. */
+/** Builds and updates DOM nodes. Strings always become text nodes, never markup. */
 
 const PROPERTIES = new Set(["value", "checked", "indeterminate"]);
 
@@ -42,4 +42,26 @@ function build(element, attributes, children) {
     else element.setAttribute(name, value === true ? "" : value);
   }
   return element;
+}
+
+/** Returns a function that calls `action` after `delayMs`, once for all calls in that time. */
+export function throttled(action, delayMs) {
+  let timer = null;
+  return () => {
+    timer ??= setTimeout(() => {
+      timer = null;
+      action();
+    }, delayMs);
+  };
+}
+
+/** Calls `redraw`, then gives the focus back to the control with the same label, if any had it. */
+export function keepingFocus(container, redraw) {
+  const labelOf = (element) => element.ariaLabel ?? element.textContent;
+  const label = container.contains(document.activeElement) && labelOf(document.activeElement);
+  redraw();
+  if (!label) return;
+  const controls = [...container.querySelectorAll("a, button, input")];
+  const successor = controls.find((control) => labelOf(control) === label) ?? controls[0];
+  successor?.focus({ preventScroll: true });
 }

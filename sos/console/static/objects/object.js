@@ -1,0 +1,47 @@
+/** S3 requests on one object. An object is {bucket, key, versionId}; the version is optional. */
+
+import { childText, escapeXml, s3, s3Url, s3Xml, xml } from "../lib/s3.js";
+
+const RENAMED = /^(cache-control|content-(disposition|encoding|language)|expires)$/;
+
+/** Returns the target of an S3 request for this object. */
+export function target({ bucket, key, versionId }, query = {}) {
+  return { bucket, key, query: { ...query, versionId } };
+}
+
+/** Returns the attributes of a link that downloads the object. */
+export function downloadLink(object) {
+  return { href: s3Url(target(object)), download: "" };
+}
+
+/** Returns {size, headers}; `headers` maps lower-case names to the values as S3 sends them. */
+export async function head(object) {
+  try {
+    const response = await s3("HEAD", target(object));
+    // The back end renames the stored headers that the browser would otherwise obey.
+    const own = [...response.headers].filter(([name]) => !RENAMED.test(name));
+    const headers = Object.fromEntries(
+      own.map(([name, value]) => [name.replace(/^x-sos-stored-/, ""), value]),
+    );
+    return { size: Number(headers["content-length"]), headers };
+  } catch (error) {
+    // The answer to a HEAD request has no body that could explain the status.
+    if (error.status === 404) error.message = "The object does not exist, or has been deleted.";
+    if (error.status === 403) error.message = "This key may not read the object.";
+    throw error;
+  }
+}
+
+/** Returns the tags as [name, value] pairs. */
+export async function getTags(object) {
+  const root = await s3Xml("GET", target(object, { tagging: "" }));
+  const pair = (tag) => [childText(tag, "Key"), childText(tag, "Value")];
+  return [...root.querySelectorAll("Tag")].map(pair);
+}
+
+export async function putTags(object, tags) {
+  const tag = ([name, value]) =>
+    xml("Tag", xml("Key", escapeXml(name)), xml("Value", escapeXml(value)));
+  const body = xml("Tagging", xml("TagSet", tags.map(tag)));
+  await s3("PUT", { ...target(object, { tagging: "" }), body });
+}

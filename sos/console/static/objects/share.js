@@ -1,0 +1,41 @@
+/** Creates a presigned link to an object. */
+
+import { api } from "../lib/api.js";
+import { openDialog } from "../lib/dialog.js";
+import { fill, h } from "../lib/dom.js";
+import { formatTime } from "../lib/format.js";
+import { copyField, errorState, field, notice } from "../lib/ui.js";
+import { nameOf } from "./keys.js";
+
+const LIFETIMES_S = { "15 minutes": 900, "1 hour": 3600, "1 day": 86400, "7 days": 604800 };
+
+export function share({ bucket, key, versionId }) {
+  const option = ([label, value]) => h("option", { value }, label);
+  const options = Object.entries(LIFETIMES_S).map(option);
+  const lifetime = h("select", { value: LIFETIMES_S["1 hour"], onchange: sign }, options);
+  const result = h("div", { class: "stack" });
+  let request = new AbortController();
+
+  async function sign() {
+    request.abort();
+    request = new AbortController();
+    // The previous link must not be copied under the new lifetime.
+    result.inert = true;
+    const body = { bucket, key, version_id: versionId, expires_s: Number(lifetime.value) };
+    try {
+      const link = await api("POST", "presign", { body, signal: request.signal });
+      const terms =
+        `Anyone with the link can download the object until ${formatTime(link.expires_at)}. ` +
+        "The link stops working earlier if your key is revoked.";
+      const warning = link.warning && notice("warning", link.warning);
+      fill(result, copyField("Link", link.url), h("p", { class: "hint" }, terms), warning);
+    } catch (error) {
+      if (error.name === "AbortError") return;
+      fill(result, errorState(error, sign));
+    }
+    result.inert = false;
+  }
+
+  openDialog({ title: `Share ${nameOf(key)}`, content: [field("Expires in", lifetime), result] });
+  sign();
+}

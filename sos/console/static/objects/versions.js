@@ -1,0 +1,96 @@
+/** Lists an object's versions, and restores or deletes one. */
+
+import { formDialog } from "../lib/dialog.js";
+import { fill, h } from "../lib/dom.js";
+import { formatBytes, formatTime } from "../lib/format.js";
+import { s3 } from "../lib/s3.js";
+import { toast } from "../lib/toast.js";
+import { badge, button, emptyState, iconButton, notice, progressBar, table } from "../lib/ui.js";
+import { listVersions, versioningOf } from "./listing.js";
+import { downloadLink, target } from "./object.js";
+import { restoreVersion } from "./restore.js";
+
+/** `onChange` is called after a version has been restored or deleted. */
+export async function versionsTab({ bucket, key }, onChange) {
+  const container = h("div", { class: "stack" });
+  const versions = [];
+  const columns = [
+    { label: "Version", class: "grow", cell: describe },
+    { label: "Size", class: "number", cell: (v) => (v.isDeleted ? "" : formatBytes(v.size)) },
+    { label: "Actions", class: "actions", cell: (v) => actions({ bucket, ...v }, onChange) },
+  ];
+
+  async function loadMore(cursor) {
+    const { entries, next } = await listVersions(bucket, key, cursor);
+    versions.push(...entries);
+    const onclick = async () => {
+      more.disabled = true;
+      await loadMore(next).catch((error) => toast(error.message, "danger"));
+      more.disabled = false;
+    };
+    const more = button("Show older versions", { onclick });
+    fill(container, table("Versions", columns, versions), next && more);
+  }
+
+  const [versioning] = await Promise.all([versioningOf(bucket), loadMore()]);
+  if (versions.length === 0) return emptyState("history", "No versions", "The object is gone.");
+  const advice = "This bucket keeps no older versions. Turn on versioning in its settings.";
+  return [versioning === "Off" && notice("info", advice), container];
+}
+
+function describe({ modified, versionId, isLatest, isDeleted }) {
+  const badges = [isLatest && badge("Current", "accent"), isDeleted && badge("Delete marker")];
+  return [
+    h("div", { class: "row version-time" }, formatTime(modified), badges),
+    h("div", { class: "mono muted version-id" }, versionId),
+  ];
+}
+
+function actions(version, onChange) {
+  const run = (action) => async () => {
+    if (await action(version)) onChange();
+  };
+  const canRestore = !version.isLatest && !version.isDeleted;
+  return h(
+    "div",
+    { class: "row version-actions" },
+    canRestore && button("Restore", { kind: "small", onclick: run(restore) }),
+    !version.isDeleted && iconButton("download", "Download version", downloadLink(version)),
+    iconButton("trash", "Delete version", { onclick: run(remove) }),
+  );
+}
+
+async function restore(version) {
+  const versioning = await versioningOf(version.bucket).catch(() => "Unknown");
+  const progress = h("div", { class: "slot" });
+  const showProgress = (fraction) => fill(progress, progressBar("Restore", fraction, 1));
+  const warning = "Unless versioning is on, the copy replaces the version “null” for good.";
+  const isRestored = await formDialog({
+    title: "Restore this version?",
+    content: [
+      h("p", {}, `A copy of the version of ${formatTime(version.modified)} becomes current.`),
+      versioning === "Enabled" ? h("p", {}, "All versions are kept.") : notice("warning", warning),
+      progress,
+    ],
+    submitLabel: "Restore",
+    submit: (signal) => restoreVersion(version, signal, showProgress),
+  });
+  if (isRestored) toast("Restored the version.");
+  return isRestored;
+}
+
+async function remove(version) {
+  const subject = version.isDeleted ? "delete marker" : "version";
+  const isDeleted = await formDialog({
+    title: `Delete this ${subject}?`,
+    content: [
+      h("p", {}, `The ${subject} of ${formatTime(version.modified)} is deleted for good.`),
+      version.isLatest && h("p", {}, "The previous version, if there is one, becomes current."),
+    ],
+    submitLabel: "Delete",
+    isDanger: true,
+    submit: () => s3("DELETE", target(version)),
+  });
+  if (isDeleted) toast(`Deleted the ${subject}.`);
+  return isDeleted;
+}

@@ -1,0 +1,89 @@
+/** Multipart uploads that either complete or are aborted, so that no parts stay behind. */
+
+import { childText, escapeXml, s3, s3Xml, xml } from "../lib/s3.js";
+import { withRetries } from "./retry.js";
+
+const PARTS_MAX = 10000;
+const PARTS_AT_ONCE = 2;
+
+/** The targets of the uploads that are neither completed nor aborted. */
+const unfinished = new Set();
+/** Those among them whose abort failed, for example because the login had ended. */
+const abandoned = new Set();
+
+/**
+ * Writes an object of `size` bytes in parts of at least `partBytes`.
+ * `sendPart(target, {number, start, end}, signal)` sends one part and resolves to its ETag.
+ * `signal` has no effect once the last part has been stored.
+ */
+export async function writeInParts({ bucket, key, headers, size, partBytes, sendPart, signal }) {
+  // This request ignores the signal, because only its answer tells which upload to abort.
+  const create = () => s3Xml("POST", { bucket, key, headers, query: { uploads: "" } });
+  const uploadId = childText(await withRetries(create, signal), "UploadId");
+  const upload = { bucket, key, query: { uploadId } };
+  unfinished.add(upload);
+  try {
+    const etags = await sendParts(upload, split(size, partBytes), sendPart, signal);
+    const part = (etag, index) =>
+      xml("Part", xml("PartNumber", index + 1), xml("ETag", escapeXml(etag)));
+    const body = xml("CompleteMultipartUpload", etags.map(part));
+    await withRetries(() => s3Xml("POST", { ...upload, body }));
+    unfinished.delete(upload);
+  } catch (error) {
+    await abort(upload);
+    throw error;
+  }
+}
+
+/** Tries again to abort the uploads whose abort has failed. */
+export function abortAbandoned() {
+  return Promise.all([...abandoned].map(abort));
+}
+
+function split(size, partBytes) {
+  const step = Math.max(partBytes, Math.ceil(size / PARTS_MAX));
+  return Array.from({ length: Math.ceil(size / step) }, (_, index) => ({
+    number: index + 1,
+    start: index * step,
+    end: Math.min(size, (index + 1) * step),
+  }));
+}
+
+async function sendParts(upload, parts, sendPart, cancelled) {
+  const failed = new AbortController();
+  const signal = AbortSignal.any([cancelled, failed.signal]);
+  const etags = [];
+  const remaining = parts.values();
+  const work = async () => {
+    for (const part of remaining) {
+      const target = { ...upload, query: { ...upload.query, partNumber: part.number } };
+      etags[part.number - 1] = await withRetries(() => sendPart(target, part, signal), signal);
+    }
+  };
+  const start = () => work().catch((error) => failed.abort(error));
+  await Promise.all(Array.from({ length: PARTS_AT_ONCE }, start));
+  signal.throwIfAborted();
+  return etags;
+}
+
+async function abort(upload) {
+  abandoned.delete(upload);
+  try {
+    await withRetries(() => s3("DELETE", upload));
+  } catch (error) {
+    if (error.status !== 404) {
+      abandoned.add(upload);
+      return;
+    }
+  }
+  unfinished.delete(upload);
+}
+
+window.addEventListener("beforeunload", (event) => {
+  if (unfinished.size > abandoned.size) event.preventDefault();
+});
+
+// With keepalive, the browser finishes the request after the tab has closed.
+window.addEventListener("pagehide", () => {
+  for (const upload of unfinished) s3("DELETE", { ...upload, keepalive: true }).catch(() => {});
+});

@@ -1,0 +1,46 @@
+"""Steps that the tests of the object browser share."""
+
+from __future__ import annotations
+
+from urllib.parse import quote
+
+from playwright.sync_api import expect
+
+from tests.support.browser import visit
+
+
+def browse(page, bucket, prefix=""):
+    """Open a folder, and wait for its listing."""
+    visit(page, f"/buckets/{bucket}/objects?prefix={quote(prefix, safe='')}")
+    expect(page.get_by_role("heading", name=bucket, level=1)).to_be_visible()
+    expect(page.locator(".results:not([aria-busy])")).to_be_visible()
+
+
+def names(page):
+    return page.locator(".entry")
+
+
+def click(scope, name, role="button"):
+    scope.get_by_role(role, name=name, exact=True).click()
+
+
+def open_object(page, name, tab=None):
+    """Open an object's panel and return it."""
+    click(page, name)
+    panel = page.get_by_role("dialog", name=name)
+    if tab:
+        click(panel, tab, "tab")
+    return panel
+
+
+def confirm(page, label):
+    """Submit the topmost dialog."""
+    click(page.locator("dialog > footer").last, label)
+
+
+def stored_keys(s3, bucket):
+    return [entry["Key"] for entry in s3.list_objects_v2(Bucket=bucket).get("Contents", [])]
+
+
+def read(s3, bucket, key):
+    return s3.get_object(Bucket=bucket, Key=key)["Body"].read()

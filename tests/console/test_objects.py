@@ -1,0 +1,243 @@
+"""Browsing, previewing, sharing, restoring and deleting objects in the console."""
+
+from __future__ import annotations
+
+import json
+import re
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+
+from playwright.sync_api import expect
+
+from tests.console.objects_page import browse, click, confirm, names, open_object, read, stored_keys
+from tests.support.browser import PHONE, overflows_sideways, visit
+
+MARKUP = "<img src=x onerror=alert(1)>"
+# Maps each key to the name that the console shows.
+ODD_NAMES = {
+    **{name: name for name in ("..", ".", "a+b c", "100%25", "#?&=", "größe 日本", MARKUP)},
+    "bell\x07\r\n": "bell␇␍␊",
+}
+
+
+def put(s3, bucket, *keys):
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda key: s3.put_object(Bucket=bucket, Key=key, Body=key.encode()), keys))
+
+
+def keep_versions(s3, bucket):
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+
+
+def test_paging_and_search_each_cost_one_bounded_listing(page, s3, bucket):
+    put(s3, bucket, *(f"logs/{number:03}" for number in range(105)))
+    listings = []
+    page.on("request", lambda request: "list-type" in request.url and listings.append(request.url))
+    browse(page, bucket)
+    click(page, "logs/", "link")
+    expect(names(page)).to_have_count(100)
+    click(page, "Next")
+    expect(names(page)).to_have_text(["100", "101", "102", "103", "104"])
+    click(page, "Previous")
+    expect(names(page)).to_have_count(100)
+    page.get_by_label("Search by prefix").fill("104")
+    expect(names(page)).to_have_text(["104"])
+    assert len(listings) == 5
+    assert all("max-keys%3D100" in url for url in listings)
+
+    page.reload()
+    expect(names(page)).to_have_text(["104"])
+    page.get_by_label("Search by prefix").fill("x")
+    expect(page.get_by_text("No matches")).to_be_visible()
+
+
+def test_odd_keys_are_listed_downloaded_and_deleted(page, s3, bucket):
+    folder = "../a//+%/"
+    put(s3, bucket, "kept", *(folder + name for name in ODD_NAMES))
+    browse(page, bucket)
+    for level in ("../", "a/", "/", "+%/"):
+        click(page, level, "link")
+    expect(names(page)).to_have_text([ODD_NAMES[name] for name in sorted(ODD_NAMES)])
+    for name, shown in ODD_NAMES.items():
+        with page.expect_download() as download:
+            click(page, f"Download {shown}", "link")
+        assert download.value.path().read_bytes() == (folder + name).encode()
+
+    page.get_by_label("Select all on this page").check()
+    click(page, "Delete selected")
+    confirm(page, "Delete")
+    expect(page.get_by_text("This folder is empty")).to_be_visible()
+    assert stored_keys(s3, bucket) == ["kept"]
+
+
+def test_previews_show_content_and_run_none_of_it(page, s3, bucket):
+    script = "<script>top.document.title = 'ran'</script>"
+    drawing = f'<svg xmlns="http://www.w3.org/2000/svg" width="7" height="7">{script}</svg>'
+    dot = page.screenshot(clip={"x": 0, "y": 0, "width": 1, "height": 1})
+    s3.put_object(Bucket=bucket, Key="dot.png", Body=dot)
+    s3.put_object(Bucket=bucket, Key="drawing", Body=drawing, ContentType="image/svg+xml")
+    s3.put_object(Bucket=bucket, Key="page.html", Body=script, ContentType="text/html")
+    s3.put_object(Bucket=bucket, Key="fake.pdf", Body=script)
+    s3.put_object(Bucket=bucket, Key="binary", Body=bytes(100))
+    s3.put_object(Bucket=bucket, Key="long.log", Body="line\n" * 60_000)
+    browse(page, bucket)
+    for name, width in (("dot.png", 1), ("drawing", 7)):
+        expect(open_object(page, name).locator("img")).to_have_js_property("naturalWidth", width)
+        page.keyboard.press("Escape")
+    for name, text in (
+        ("page.html", script),
+        ("fake.pdf", "No preview"),
+        ("binary", "No preview"),
+        ("long.log", "Showing the first 256 KiB"),
+    ):
+        expect(open_object(page, name).get_by_role("tabpanel")).to_contain_text(text)
+        page.keyboard.press("Escape")
+    expect(page).to_have_title(f"{bucket} · SOS")
+
+
+def test_pdf_is_previewed_in_a_frame(page, s3, bucket):
+    s3.put_object(Bucket=bucket, Key="paper.pdf", Body=page.pdf())
+    browse(page, bucket)
+    with page.expect_response(re.compile("api/preview")) as response:
+        expect(open_object(page, "paper.pdf").locator("iframe")).to_be_visible()
+    assert response.value.headers["content-type"] == "application/pdf"
+
+
+def test_metadata_is_text_and_tags_can_be_edited(page, s3, bucket):
+    metadata = {"note": MARKUP, "city": "=?UTF-8?B?WsO8cmljaA==?="}
+    s3.put_object(
+        Bucket=bucket, Key="a", Metadata=metadata, CacheControl="max-age=7", Tagging="team=red"
+    )
+    browse(page, bucket)
+    panel = open_object(page, "a", "Metadata")
+    for text in (MARKUP, "Zürich", "max-age=7", "red"):
+        expect(panel.get_by_text(text, exact=True)).to_be_visible()
+    expect(panel.get_by_text("Content disposition")).to_have_count(0)
+
+    click(panel, "Edit tags")
+    click(page, "Add tag")
+    page.get_by_label("Tag name").last.fill("team")
+    confirm(page, "Save")
+    expect(page.get_by_role("dialog", name="Edit tags").get_by_role("alert")).to_be_visible()
+    page.get_by_label("Tag name").last.fill("größe")
+    confirm(page, "Save")
+    expect(panel.get_by_text("größe")).to_be_visible()
+    tags = s3.get_object_tagging(Bucket=bucket, Key="a")["TagSet"]
+    assert {tag["Key"]: tag["Value"] for tag in tags} == {"team": "red", "größe": ""}
+
+
+def test_shared_link_works_without_a_login(page, s3, bucket):
+    put(s3, bucket, "a+b #1")
+    browse(page, bucket)
+    click(page, "Share a+b #1")
+    page.get_by_label("Expires in").select_option(label="1 day")
+    link = page.get_by_label("Link", exact=True)
+    expect(link).to_have_value(re.compile("X-Amz-Expires=86400"))
+    with urllib.request.urlopen(link.input_value()) as response:
+        assert response.read() == b"a+b #1"
+
+
+def test_old_version_of_a_deleted_object_is_restored(page, s3, bucket):
+    key = "a+b ?%ü"
+    keep_versions(s3, bucket)
+    for body in (b"first", b"second"):
+        s3.put_object(Bucket=bucket, Key=key, Body=body)
+    s3.delete_object(Bucket=bucket, Key=key)
+    put(s3, bucket, key + "2")
+    browse(page, bucket)
+    page.get_by_label("Show deleted").check()
+    click(page, f"Restore {key}")
+    versions = page.get_by_role("table", name="Versions").locator("tbody tr")
+    expect(versions).to_have_count(3)
+    click(versions.last, "Restore")
+    confirm(page, "Restore")
+    expect(page.get_by_text("Deleted", exact=True)).to_have_count(0)
+    assert read(s3, bucket, key) == b"first"
+
+    open_object(page, key, "Versions")
+    expect(versions).to_have_count(4)
+    click(versions.first, "Delete version")
+    confirm(page, "Delete")
+    expect(versions).to_have_count(3)
+    assert stored_keys(s3, bucket) == [key + "2"]
+
+
+def test_version_above_the_copy_limit_is_restored_in_parts(page, s3, bucket):
+    keep_versions(s3, bucket)
+    properties = {"ContentType": "a/b", "CacheControl": "max-age=7", "Metadata": {"a": "b"}}
+    s3.put_object(Bucket=bucket, Key="big", Body=b"first", Tagging="a=b%20c", **properties)
+    s3.put_object(Bucket=bucket, Key="big", Body=b"second")
+
+    def report_6_gib(route):
+        listing = route.fetch().text()
+        route.fulfill(body=listing.replace("<Size>5<", f"<Size>{6 * 2**30}<"))
+
+    page.route(re.compile("query=versions"), report_6_gib)
+    browse(page, bucket)
+    click(open_object(page, "big", "Versions"), "Restore")
+    confirm(page, "Restore")
+    expect(page.get_by_text("Restored the version.")).to_be_visible()
+    restored = s3.get_object(Bucket=bucket, Key="big")
+    assert restored["Body"].read() == b"first"
+    assert restored["ETag"].endswith('-1"')
+    assert {name: restored[name] for name in properties} == properties
+    tags = s3.get_object_tagging(Bucket=bucket, Key="big")["TagSet"]
+    assert tags == [{"Key": "a", "Value": "b c"}]
+
+
+def test_deleting_a_folder_reports_each_key_that_remains(s3, bucket, admin, open_console):
+    put(s3, bucket, "old/", "old/a", "old/deep/b", "old/protected", "older")
+    resource = f"arn:aws:s3:::{bucket}/old/protected"
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject", "Resource": resource}
+    policy = {"Version": "2012-10-17", "Statement": [deny]}
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps(policy))
+    key = admin("POST", "/keys", {"access": "write"})
+    page = open_console((key["access_key"], key["secret_key"]))
+    browse(page, bucket)
+    click(page, "Delete old/")
+    confirm(page, "Cancel")
+    assert len(stored_keys(s3, bucket)) == 5
+
+    click(page, "Delete old/")
+    confirm(page, "Delete")
+    report = page.get_by_role("dialog", name="1 object could not be deleted")
+    expect(report.get_by_role("cell", name="old/protected", exact=True)).to_be_visible()
+    assert stored_keys(s3, bucket) == ["old/protected", "older"]
+
+
+def test_key_limited_to_a_prefix_reaches_its_data(s3, bucket, admin, open_console):
+    put(s3, bucket, "team/a", "other/b")
+    key = admin("POST", "/keys", {"access": "read", "buckets": [bucket], "prefixes": ["team/"]})
+    page = open_console((key["access_key"], key["secret_key"]))
+    browse(page, bucket)
+    expect(page.get_by_text("This key cannot list this folder")).to_be_visible()
+    click(page, "team/", "link")
+    expect(open_object(page, "a").locator("pre")).to_have_text("team/a")
+
+
+def test_folder_is_created_and_browsed_by_keyboard_at_phone_width(open_console, s3, bucket):
+    name = "n" * 200
+    put(s3, bucket, name)
+    page = open_console(viewport=PHONE)
+    browse(page, bucket)
+    assert not overflows_sideways(page)
+    names(page).press("Enter")
+    page.keyboard.press("ArrowRight")
+    expect(page.get_by_role("tab", name="Metadata", selected=True)).to_be_focused()
+    page.keyboard.press("Escape")
+    expect(names(page)).to_be_focused()
+
+    page.get_by_role("button", name="New folder").press("Enter")
+    page.keyboard.type("new\n")
+    expect(page.get_by_text("This folder is empty")).to_be_visible()
+    assert stored_keys(s3, bucket) == ["new/", name]
+
+
+def test_missing_bucket_and_lost_connection_are_explained(page, bucket):
+    visit(page, "/buckets/no-such-bucket/objects")
+    expect(page.get_by_role("heading", name="No such bucket")).to_be_visible()
+    page.route(re.compile("list-type"), lambda route: route.abort(), times=1)
+    browse(page, bucket)
+    expect(page.get_by_role("alert")).to_contain_text("The node did not answer")
+    click(page, "Try again")
+    expect(page.get_by_text("This bucket is empty")).to_be_visible()
