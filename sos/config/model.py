@@ -193,6 +193,15 @@ class S3Config:
     sigv2: Annotated[
         bool, Option("--s3-sigv2", parsers.BOOLEAN, "Accept Signature Version 2.", is_compared=True)
     ] = True
+    public_url: Annotated[
+        str,
+        Option(
+            "--s3-public-url",
+            parsers.PUBLIC_URL,
+            "The S3 address in links that the console shares, such as https://s3.example.com.",
+            default_text="derived from --s3 and the console's host",
+        ),
+    ] = ""
     trusted_proxies: Annotated[
         tuple[str, ...],
         Option(

@@ -20,6 +20,9 @@ from sos.net.address import Address, parse_address, parse_http_listener, parse_l
 NAME_PATTERN: Final = re.compile(r"[a-z0-9-]{1,32}\Z")
 _REGION: Final = re.compile(r"[a-z0-9-]{1,32}")  # Part of every SigV4 scope.
 _DOMAIN: Final = re.compile(r"[A-Za-z0-9-]{1,63}(\.[A-Za-z0-9-]{1,63})*")
+_PUBLIC_URL: Final = re.compile(
+    rf"https?://({_DOMAIN.pattern}|\[(?P<ipv6>[0-9a-f:.]+)\])(:(?P<port>[0-9]{{1,5}}))?"
+)
 _SIZE: Final = re.compile(
     r"(?P<number>[0-9]{1,30}(\.[0-9]{1,30})?)\s*((?P<prefix>[kmgt])(?P<binary>i)?)?(?P<byte>b)?",
     re.IGNORECASE,
@@ -131,6 +134,20 @@ def _parse_buckets(text: str) -> tuple[str, ...]:
     return names
 
 
+def _parse_public_url(text: str) -> str:
+    """A path is refused, because a proxy that removes it would invalidate the signature."""
+    url = text.lower().removesuffix("/")
+    found = _PUBLIC_URL.fullmatch(url)
+    if text and found is None:
+        raise ValueError("expected http://HOST[:PORT] or https://HOST[:PORT], without a path")
+    if found is not None:
+        if not 0 < int(found["port"] or 1) < 65536:
+            raise ValueError("expected a port from 1 to 65535")
+        if found["ipv6"]:
+            ipaddress.IPv6Address(found["ipv6"])
+    return url
+
+
 def _parse_gateways(text: str) -> int:
     count = int(text) if text.isascii() and text.isdigit() else 0
     if not 1 <= count <= 64:
@@ -212,6 +229,7 @@ HTTP_LISTENER: Final = Format("HOST:PORT", parse_http_listener)
 NODE_NAME: Final = Format("NAME", _parse_name)
 REGION: Final = Format("NAME", _parse_region)
 DOMAIN: Final = Format("DOMAIN", _parse_domain)
+PUBLIC_URL: Final = Format("URL", _parse_public_url)
 GATEWAY_COUNT: Final = Format("N", _parse_gateways)
 LOG_LEVEL: Final = Format("LEVEL", _parse_level)
 SEED_LIST: Final = Format("NAME=HOST:PORT,...", _parse_seed_list, is_list=True)

@@ -24,7 +24,7 @@ from sos.console.origin import Browser, OriginPolicy, check_same_origin
 from sos.console.responses import ConsoleError, respond, respond_error, respond_json
 from sos.console.s3_client import S3Client
 from sos.console.s3_proxy import S3Proxy
-from sos.console.sessions import Session, Sessions
+from sos.console.sessions import Sessions
 from sos.console.share import Sharing
 from sos.console.static_files import serve_static
 from sos.console.uploads import UploadTracker
@@ -83,6 +83,7 @@ class Console:
             ("GET", "preview"): _Route(proxy.preview, _KeyCheck.BY_HANDLER),
             ("POST", "presign"): _Route(sharing.presign, _KeyCheck.REQUIRED),
             ("GET", "buckets"): _Route(buckets.list_buckets, _KeyCheck.REQUIRED),
+            ("POST", "public"): _Route(buckets.set_public, _KeyCheck.REQUIRED),
             ("GET", "cluster"): _Route(cluster.overview, _KeyCheck.IF_AVAILABLE),
             ("GET", "doctor"): _Route(cluster.doctor, _KeyCheck.IF_AVAILABLE),
             ("POST", "admin"): _Route(cluster.admin, _KeyCheck.IF_AVAILABLE),
@@ -129,7 +130,7 @@ class Console:
     ) -> web.StreamResponse:
         if (raw.method, name) == ("POST", "session"):
             session = await self._logins.sign_in(raw, browser)
-            response = self._describe(session)
+            response = await self._show_session(Call(raw=raw, browser=browser, session=session))
             set_cookie(response, browser, session)
             return response
         session = self._logins.authenticate(raw, browser)
@@ -146,23 +147,19 @@ class Console:
             await self._logins.check_key_if_available(call)
         return await route.handler(call)
 
-    async def _show_session(self, call: Call) -> web.StreamResponse:
-        return self._describe(call.session)
-
     async def _sign_out(self, call: Call) -> web.StreamResponse:
         self._sessions.end(call.session)
         response = respond_json({})
         set_cookie(response, call.browser, None)
         return response
 
-    def _describe(self, session: Session) -> web.Response:
-        config = self._backend.config
+    async def _show_session(self, call: Call) -> web.StreamResponse:
+        config, session = self._backend.config, call.session
         return respond_json(
             {
                 "access_key": session.credentials.access_key,
                 "is_root": self._logins.is_root(session.credentials),
-                "buckets": session.buckets,
-                "prefixes": session.prefixes,
+                **await self._logins.limits_of(call.caller),
                 "csrf_token": session.csrf_token,
                 "node": config.node.name,
                 "version": __version__,

@@ -11,10 +11,18 @@ from aiohttp import web
 
 from sos.admin.messages import JsonObject
 from sos.console.admin_client import AdminClient
-from sos.console.call import Call, Caller
+from sos.console.call import Call, Caller, read_json
 from sos.console.logins import Logins
 from sos.console.responses import ConsoleError, respond_json
 from sos.console.s3_client import S3Client, S3Request
+from sos.s3.access import public_read
+from sos.s3.access.bucket_settings import (
+    OPEN,
+    PublicAccessBlock,
+    block_of,
+    parse_block,
+    render_block,
+)
 
 _CONCURRENT_CHECKS_MAX: Final = 8
 _POLICY: Final = (("policy", ""),)
@@ -50,6 +58,22 @@ class BucketRoutes:
             slots = asyncio.Semaphore(_CONCURRENT_CHECKS_MAX)
             await asyncio.gather(*(self._add_usage(call.caller, row, usage, slots) for row in rows))
         return respond_json({"buckets": rows})
+
+    async def set_public(self, call: Call) -> web.StreamResponse:
+        """Do what `sos bucket public` or `sos bucket private` does, with the session's key."""
+        wanted = await read_json(call.raw, _PublicAccess)
+        if wanted.prefix and not wanted.is_public:
+            raise ConsoleError(400, "A bucket becomes private as a whole: give no prefix.")
+        caller, bucket = call.caller, wanted.bucket
+        async with self._changing_access:
+            policy = await self._read_setting(caller, S3Request(bucket=bucket, query=_POLICY))
+            stored = await self._read_setting(caller, S3Request(bucket=bucket, query=_BLOCK))
+            block = OPEN if stored is None else block_of(parse_block(stored))
+            if wanted.is_public:
+                await self._make_public(caller, wanted, policy, block)
+            else:
+                await self._make_private(caller, bucket, policy, block)
+        return respond_json({})
 
     async def _rows_with_usage(self, root: Caller, name: str) -> list[JsonObject]:
         if name:
@@ -89,3 +113,51 @@ class BucketRoutes:
         async with slots:
             if (await self._s3.fetch(caller, listing)).status == 200:
                 row |= usage.get(row["name"], {})
+
+    async def _make_public(
+        self, caller: Caller, wanted: _PublicAccess, policy: bytes | None, block: PublicAccessBlock
+    ) -> None:
+        bucket = wanted.bucket
+        try:
+            new_policy = public_read.with_public_read(policy, bucket, wanted.prefix, block)
+        except ValueError as error:
+            raise ConsoleError(400, str(error)) from error
+        new_block = public_read.allowing_public_policy(block)
+        await self._replace_block(caller, bucket, block, new_block)
+        try:
+            await self._replace_policy(caller, bucket, policy, new_policy)
+        except ConsoleError:
+            with suppress(ConsoleError):  # The first error is the one to report.
+                await self._replace_block(caller, bucket, new_block, block)
+            raise
+
+    async def _make_private(
+        self, caller: Caller, bucket: str, policy: bytes | None, block: PublicAccessBlock
+    ) -> None:
+        new_policy = public_read.without_public_read(policy)
+        await self._replace_policy(caller, bucket, policy, new_policy)
+        new_block = public_read.restored_block(block, new_policy, bucket)
+        await self._replace_block(caller, bucket, block, new_block)
+
+    async def _read_setting(self, caller: Caller, request: S3Request) -> bytes | None:
+        """Return the setting's document, or None if the bucket exists and has none."""
+        reply = await self._s3.fetch(caller, request)
+        if reply.status == 404 and reply.text("Code") != "NoSuchBucket":
+            return None
+        return reply.checked().body
+
+    async def _replace_policy(
+        self, caller: Caller, bucket: str, old: bytes | None, new: bytes | None
+    ) -> None:
+        if new != old:
+            method = "DELETE" if new is None else "PUT"
+            request = S3Request(method=method, bucket=bucket, query=_POLICY, body=new or b"")
+            (await self._s3.fetch(caller, request)).checked()
+
+    async def _replace_block(
+        self, caller: Caller, bucket: str, old: PublicAccessBlock, new: PublicAccessBlock
+    ) -> None:
+        if new != old:
+            body = render_block(b"".join(b"%d" % flag for flag in new))
+            request = S3Request(method="PUT", bucket=bucket, query=_BLOCK, body=body)
+            (await self._s3.fetch(caller, request)).checked()

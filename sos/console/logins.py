@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hmac
 from contextlib import suppress
 from typing import Final
@@ -9,6 +10,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
+from sos.admin.messages import JsonObject
 from sos.base.clock import Clock
 from sos.base.telemetry import RateLimitedLog, log
 from sos.console.admin_client import AdminClient
@@ -23,6 +25,7 @@ _COOKIE_PATH: Final = "/console/api/"
 _CSRF_HEADER: Final = "X-CSRF-Token"
 _KEY_CHARS_MAX: Final = 1024
 _CHECK_S_MAX: Final = 15.0
+_LOOKUP_S_MAX: Final = 5.0
 _QUICK_CHECK_S_MAX: Final = 1.0
 # No limit and no policy denies ListBuckets. S3 checks its key behind a read barrier.
 _KEY_CHECK: Final = S3Request(query=(("max-buckets", "1"),))
@@ -62,12 +65,8 @@ class Logins:
         self._limit.refund(browser.address)
         if (former := self._session_of(raw, browser)) is not None:
             self._sessions.end(former)
-        session = self._sessions.start(credentials)
-        if not self.is_root(credentials):
-            with suppress(ConsoleError):  # The limits are only a hint for the page.
-                await self._load_limits(session, browser)
         log.info("console.sign_in", access_key=credentials.access_key, client=browser.address)
-        return session
+        return self._sessions.start(credentials)
 
     def authenticate(self, raw: web.BaseRequest, browser: Browser) -> Session:
         """Return the request's session, and check a write's CSRF token. Raises: ConsoleError."""
@@ -98,6 +97,19 @@ class Logins:
             and _is_equal(root.secret_key, credentials.secret_key)
         )
 
+    async def limits_of(self, caller: Caller) -> JsonObject:
+        """Return the key's ``buckets`` and ``prefixes``, which tell the page where to start.
+
+        S3 enforces the limits, so they are left empty if the core does not answer promptly.
+        """
+        row: JsonObject = {}
+        if not self.is_root(caller.credentials):
+            with suppress(ConsoleError, TimeoutError):
+                async with asyncio.timeout(_LOOKUP_S_MAX):
+                    root = self._admin.as_root(caller.browser)
+                    row = await self._find_key(caller.credentials.access_key, root)
+        return {name: row.get(name, []) for name in ("buckets", "prefixes")}
+
     async def _check_key(self, call: Call, timeout_s: float) -> None:
         if not await self._is_valid(call.caller, timeout_s):
             self._sessions.end(call.session)
@@ -111,7 +123,7 @@ class Logins:
         if not self.is_root(credentials):
             return await self._is_valid(caller, _CHECK_S_MAX)
         try:
-            return await self._is_valid(caller, _CHECK_S_MAX / 3)
+            return await self._is_valid(caller, _LOOKUP_S_MAX)
         except NodeUnavailable:
             return True  # The operator needs the cluster page most when there is no majority.
 
@@ -122,16 +134,16 @@ class Logins:
             raise NodeUnavailable(f"This node cannot check the key now. {reply.text('Message')}")
         return reply.status == 200
 
-    async def _load_limits(self, session: Session, browser: Browser) -> None:
-        access_key, root = session.credentials.access_key, self._admin.as_root(browser)
+    async def _find_key(self, access_key: str, root: Caller) -> JsonObject:
         after = access_key[:-1]
         while after < access_key:
+            rows: list[JsonObject]
             rows = (await self._admin.get_json(root, "/keys", {"after": after}))["keys"]
             for row in rows:
                 if row["access_key"] == access_key:
-                    session.buckets = tuple(row["buckets"])
-                    session.prefixes = tuple(row["prefixes"])
+                    return row
             after = rows[-1]["access_key"] if rows else access_key
+        return {}
 
     def _session_of(self, raw: web.BaseRequest, browser: Browser) -> Session | None:
         return self._sessions.use(raw.cookies.get(_cookie_name(browser), ""))

@@ -33,9 +33,6 @@ class Session:
     credentials: Credentials
     started_s: float
     used_s: float
-    # The key's limits, which tell the page where to start. S3 enforces them.
-    buckets: tuple[str, ...] = ()
-    prefixes: tuple[str, ...] = ()
     id: str = field(default_factory=_new_token, repr=False)
     csrf_token: str = field(default_factory=_new_token, repr=False)
 

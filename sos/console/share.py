@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Annotated
+from urllib.parse import urlsplit
 
 import msgspec
 from aiohttp import web
@@ -10,7 +11,7 @@ from aiohttp import web
 from sos.base.clock import Clock
 from sos.config.model import S3Config
 from sos.console.call import Call, read_json
-from sos.console.origin import Browser, authority, is_loopback_host
+from sos.console.origin import DEFAULT_PORTS, Browser, authority, is_loopback_host
 from sos.console.responses import ConsoleError, respond_json
 from sos.console.s3_client import S3Client, S3Request
 from sos.net.address import ANY_HOSTS
@@ -73,6 +74,10 @@ class Sharing:
 
 def s3_endpoint(config: S3Config, browser: Browser) -> tuple[str, str, int]:
     """Return the scheme, host and port at which the browser most likely reaches S3."""
+    if config.public_url:
+        url = urlsplit(config.public_url)
+        host = _bracketed(url.hostname or "")
+        return url.scheme, host, url.port or DEFAULT_PORTS[url.scheme]
     listen = config.listen
     host = browser.host if listen.host in ANY_HOSTS else _bracketed(listen.host.lower())
     return "https" if config.tls_cert else "http", host, listen.port
