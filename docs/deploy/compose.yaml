@@ -21,6 +21,8 @@ x-node: &node
     SOS_CLUSTER_KEY: ${SOS_CLUSTER_KEY:?set SOS_CLUSTER_KEY to a secret of your own}
     SOS_ROOT_ACCESS_KEY: ${SOS_ROOT_ACCESS_KEY:-}
     SOS_ROOT_SECRET_KEY: ${SOS_ROOT_SECRET_KEY:-}
+    # Buckets to create, such as photos,logs. A node is healthy only once they exist.
+    SOS_BUCKETS: ${SOS_BUCKETS:-}
     SOS_SEEDS: n1=n1:7000,n2=n2:7000,n3=n3:7000
     # Listen on all interfaces, because a container's address can change while it runs.
     SOS_LISTEN: 0.0.0.0:7000

@@ -64,6 +64,7 @@ def block(page, start):
 RUN = set()
 NOT_RUN = {
     block(README, "python3 scripts/check.py"): "the command runs this test",
+    block(README, "python3 -m venv"): "the installation needs a package index",
     block(QUICK_START, "python3 -m venv"): "the installation needs a package index",
     block(CLIENTS, "terraform {"): "the checks do not install Terraform or OpenTofu",
 }
@@ -214,7 +215,7 @@ def test_single_node_keeps_a_lock_across_a_restart(machine, serve, load_keys, lo
 
 
 @runs(
-    serve=block(QUICK_START, "sos serve --data ~/sos-data"),
+    serve=block(QUICK_START, "sos serve ~/sos-data"),
     store=block(QUICK_START, ". ~/sos-data/root-keys"),
 )
 def test_aws_cli_stores_an_object_on_a_single_node(machine, serve, store):
@@ -222,6 +223,23 @@ def test_aws_cli_stores_an_object_on_a_single_node(machine, serve, store):
         pytest.skip("the AWS CLI is not installed: run python3 scripts/clients.py --install")
     with machine.single_node(serve):
         assert machine.run(store) == "make_bucket: my-bucket\nhello\n"
+
+
+@runs(
+    serve=block(QUICK_START, "sos serve ~/sos-data"),
+    manage=block(QUICK_START, "sos bucket create"),
+)
+def test_bucket_commands_manage_a_single_node(machine, serve, manage):
+    with machine.single_node(serve):
+        output = machine.run(manage)
+    assert "photos" in output
+    assert "0 objects, 0 bytes used" in output
+
+
+@runs(example=block(README, "def test_report_is_stored"))
+def test_pytest_fixture_needs_no_setup(machine, example):
+    (machine.home / "test_example.py").write_text(example)
+    assert "1 passed" in machine.run("python3 -m pytest test_example.py")
 
 
 @runs(demo=block(QUICK_START, "sos demo"))
@@ -237,7 +255,7 @@ def test_three_nodes_on_one_machine_keep_their_data(machine, demo):
 
 @runs(
     create_key=block(QUICK_START, "(umask 077"),
-    serve=block(QUICK_START, "sos serve --data ~/sos-node"),
+    serve=block(QUICK_START, "sos serve ~/sos-node"),
     check=block(QUICK_START, "sos status"),
 )
 def test_three_machines_form_a_healthy_cluster(tmp_path, create_key, serve, check):
