@@ -229,6 +229,9 @@ def _run(
         reporter.start()
         code = supervision.run()
     console.print("stopped")
+    if any(control.is_held(node) and node.exit_code == code for node in nodes):
+        # A node that was killed on request has not failed.
+        return next((n.exit_code for n in nodes if n.exit_code and not control.is_held(n)), 0)
     return code
 
 
