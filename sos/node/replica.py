@@ -14,6 +14,7 @@ from sos.cluster.messages import encode_log_end
 from sos.cluster.peer_state import ApplyBacklog
 from sos.cluster.recovery.epoch_fencing import EpochFence
 from sos.cluster.root_key_sync import RootKeySync
+from sos.node.first_readiness import FirstReadiness
 from sos.node.gateway_state import GatewayState
 from sos.node.leader_tasks import LeaderTasks
 from sos.node.member_list_watcher import MemberListWatcher
@@ -29,6 +30,7 @@ class Replica:
         *,
         clock: Clock,
         root_key: RootKeySync,
+        first_readiness: FirstReadiness,
         epoch_fence: EpochFence,
         member_list: MemberListWatcher,
         gateway_state: GatewayState,
@@ -38,6 +40,7 @@ class Replica:
     ) -> None:
         self.member = member
         self.root_key = root_key
+        self.first_readiness = first_readiness
         self.epoch_fence = epoch_fence
         self.member_list = member_list
         self._clock = clock
@@ -62,6 +65,7 @@ class Replica:
         for task in self._tasks:
             member.ticker.repeat(task.period_s, task.run)
         self._gateway_state.publish()
+        self.first_readiness.start()
 
     async def transfer_leadership(self, timeout_s: float) -> None:
         """Step down before a shutdown, if this node leads and another member can take over."""
@@ -77,6 +81,7 @@ class Replica:
     async def quiesce(self) -> None:
         """Stop the timers, ignore further messages, and wait for a running compaction."""
         self.root_key.stop()
+        self.first_readiness.stop()
         self.member.ticker.stop()
         await self.member.compaction.wait()
 

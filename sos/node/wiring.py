@@ -12,7 +12,9 @@ from sos.base.limits import MIB
 from sos.catalog.schema.codec import decode_formation, has_long_report
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
+from sos.cluster.access_keys import AccessKeys
 from sos.cluster.bootstrap.identity import DataDirectory, Formed
+from sos.cluster.buckets.store import Buckets
 from sos.cluster.clocks import ClusterClock
 from sos.cluster.feature_gate import FeatureGate
 from sos.cluster.health.blob_probes import BlobProbes
@@ -48,6 +50,7 @@ from sos.cluster.ticker import Ticker
 from sos.config.disk_sizes import disk_sizes
 from sos.config.model import Config, compared_settings
 from sos.link.server import LinkServer
+from sos.node.first_readiness import FirstReadiness
 from sos.node.gateway_state import GatewayState
 from sos.node.leader_tasks import LeaderTasks
 from sos.node.member_list_watcher import MemberListWatcher
@@ -294,10 +297,19 @@ def build_replica(
         clock=clock,
         settings=compared_settings(config.s3),
     )
+    buckets = Buckets(
+        member,
+        AccessKeys(member, root_key, ids=ids, clock=clock),
+        clock=clock,
+        opens_new_buckets=config.s3.new_bucket_acl == "open",
+    )
     replica: Replica = Replica(
         member,
         clock=clock,
         root_key=root_key,
+        first_readiness=FirstReadiness(
+            member, config=config, clock=clock, ensure_bucket=buckets.create
+        ),
         epoch_fence=EpochFence(
             member,
             directory=directory,

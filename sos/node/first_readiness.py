@@ -1,0 +1,82 @@
+"""The last steps of a core's start: the buckets of ``--buckets``, and the announcement."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from sos.base.clock import Clock
+from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.base.telemetry import RateLimitedLog, log
+from sos.cluster.local_member import LocalMember
+from sos.config.model import Config
+from sos.config.root_keys_file import RootPair
+from sos.node.banner import console_url, print_banner, s3_url
+
+_POLL_S_MIN: Final = 0.02
+_POLL_S_MAX: Final = 0.25
+
+
+class FirstReadiness:
+    """Waits until the node can serve, creates the configured buckets, and announces the node.
+
+    The admin port reports the node as ready only once ``has_buckets`` is true.
+    """
+
+    def __init__(
+        self,
+        member: LocalMember,
+        *,
+        config: Config,
+        clock: Clock,
+        ensure_bucket: Callable[[str], Awaitable[bool]],
+    ) -> None:
+        """``ensure_bucket`` creates a bucket unless it exists, and returns whether it is new."""
+        self._member = member
+        self._config = config
+        self._ensure_bucket = ensure_bucket
+        self._missing = list(config.s3.buckets)
+        self._seldom = RateLimitedLog(clock)
+        self._task: asyncio.Task[None] | None = None
+
+    @property
+    def has_buckets(self) -> bool:
+        return not self._missing
+
+    def start(self) -> None:
+        self._task = asyncio.create_task(self._run())
+        self._task.add_done_callback(self._on_ended)
+
+    def stop(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+
+    async def _run(self) -> None:
+        delay_s = _POLL_S_MIN
+        while (root := await self._attempt()) is None:
+            await asyncio.sleep(delay_s)
+            delay_s = min(delay_s * 1.1, _POLL_S_MAX)
+        log.info("core.ready", s3=s3_url(self._config), console=console_url(self._config))
+        print_banner(self._config, root)
+
+    async def _attempt(self) -> RootPair | None:
+        """Return the root keys if the node serves and has its buckets, or None to try again."""
+        member = self._member
+        if member.leader is None or not await member.is_ready():
+            return None
+        try:
+            while self._missing:
+                if await self._ensure_bucket(self._missing[0]):
+                    log.info("core.bucket.created", bucket=self._missing[0])
+                del self._missing[0]
+            with member.store.view() as view:
+                root = view.root_key()
+        except (Unavailable, OutcomeUnknown) as error:
+            self._seldom.warning("core.ready.delayed", "", buckets=self._missing, why=str(error))
+            return None
+        return RootPair(root.access_key, root.secret_key)
+
+    def _on_ended(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._member.stop(error)
