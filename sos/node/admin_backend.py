@@ -57,14 +57,20 @@ class CoreAdminBackend:
 
     async def is_ready(self) -> bool:
         member = self._state.member
-        return member is not None and await member.is_ready()
+        return member is not None and self._has_buckets() and await member.is_ready()
+
+    def _has_buckets(self) -> bool:
+        """Whether the buckets of ``--buckets`` have been created."""
+        replica = self._state.replica
+        return replica is not None and replica.first_readiness.has_buckets
 
     async def status(self) -> dict[str, Any]:
         member = self._state.member
         if member is None:
             return self._waiting_status()
         # The answer must be quick, but a barrier could wait for an election or a long backlog.
-        is_ready = member.leader is not None and await member.is_ready(within_s=_STATUS_BARRIER_S)
+        can_serve = member.leader is not None and self._has_buckets()
+        is_ready = can_serve and await member.is_ready(within_s=_STATUS_BARRIER_S)
         try:
             warnings = self.node_warnings() + self.connection_warnings()
             return formed_status(member, is_ready=is_ready, warnings=warnings)
