@@ -8,6 +8,7 @@ reach their clients.
 from __future__ import annotations
 
 import asyncio
+import os
 import select
 import signal
 import sys
@@ -20,6 +21,7 @@ from sos.admin.routes import ROUTES
 from sos.admin.routing import Scheduling
 from sos.base.errors import EXIT_SHORT, is_shortage
 from sos.base.telemetry import log
+from sos.host.process.fork import preload
 from sos.net.private_socket import descriptor_path
 from sos.node.inheritance import Inheritance, receive
 
@@ -39,6 +41,7 @@ def main() -> int:
     clients.register(inheritance.sockets["admin"], select.POLLIN)
     clients.poll()
     try:
+        _load_aiohttp()
         uvloop.run(_run(inheritance))
     except (OSError, MemoryError) as error:
         if not is_shortage(error):
@@ -46,6 +49,21 @@ def main() -> int:
         log.error("admin.short", reason=str(error) or repr(error))
         return EXIT_SHORT
     return 0
+
+
+def _load_aiohttp() -> None:
+    """Import the HTTP server without the system's CA certificates.
+
+    Importing aiohttp parses them twice for its client, which takes a third of the import's time.
+    This process makes no TLS connection.
+    """
+    former = os.environ.get("SSL_CERT_FILE")
+    os.environ["SSL_CERT_FILE"] = os.devnull
+    preload(["sos.admin.http_server"])
+    if former is None:
+        del os.environ["SSL_CERT_FILE"]
+    else:
+        os.environ["SSL_CERT_FILE"] = former
 
 
 async def _run(inheritance: Inheritance) -> None:

@@ -22,7 +22,7 @@ from sos.config.model import SETTINGS, Config
 from sos.host.io_errors import start_refusal
 from sos.host.memory_file import new_memory_file
 from sos.host.process.child import child_command
-from sos.host.process.fork import Process, can_fork, fork_main
+from sos.host.process.fork import Process, can_fork, fork_main, preload
 from sos.net.binding import open_listener, reachable_wildcard, wait_for_own_name
 from sos.net.private_socket import open_private_socket
 from sos.node.inheritance import prepare
@@ -262,6 +262,8 @@ def _mount_id(path: str) -> list[str]:
 
 
 def _fork(module: str, memory: int, descriptors: Sequence[int], output: int | None) -> Process:
+    # Importing between two forks would write to pages that the first child shares.
+    preload(_PROCESS_NAMES)
     return fork_main(
         module,
         str(memory),

@@ -150,6 +150,12 @@ class Election:
         """Seconds since the last message from a leader. The engine still names a silent leader."""
         return self._clock.monotonic() - self._leader_heard_s
 
+    def begin_first(self) -> None:
+        """Hold a new cluster's first election early. A sole voter has no rival to wait for."""
+        self.leader_is_gone()
+        if len(self._membership.voters) == 1:
+            self._engine.campaign_within(0.0)
+
     def leader_is_gone(self) -> None:
         """Shorten the election timeout, because the leader's connection closed.
 

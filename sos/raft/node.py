@@ -318,7 +318,7 @@ class RaftNode:
         early.
         """
         if self._engine.term() == 0:
-            self._election.leader_is_gone()
+            self._election.begin_first()
 
     def propose(self, payload: bytes, done: ProposeDone) -> None:
         """Append ``payload`` to the log of this leader.

@@ -81,6 +81,22 @@ def can_fork() -> bool:
     return threading.active_count() == 1
 
 
+def preload(modules: Iterable[str]) -> None:
+    """Import modules that stay loaded, such as those that later forks share.
+
+    Garbage collection is paused, because imports create many objects and almost no garbage.
+    """
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        for module in modules:
+            importlib.import_module(module)
+        gc.freeze()
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
 def fork_main(
     module: str,
     argument: str,
