@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection
-from dataclasses import dataclass
 from typing import Final
 
 from sos.base.checksum import combine_crc64nvme
@@ -17,6 +16,7 @@ from sos.base.clock import Clock
 from sos.base.errors import DiskFull, FatalStop, NoMajority, StorageFull, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import BLOB_DURABLE_S_MAX
+from sos.base.values import value
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc.errors import PeerFull
 from sos.catalog.schema.model import BlobId, NodeId
@@ -26,7 +26,7 @@ _LAG_GRACE_SHARE: Final = 0.2
 _STALL_S: Final = 10.0  # The write fails if the quorum accepts no data for this long.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class WrittenBlob:
     """A blob that is durable on ``holders``, which are at least a write quorum.
 

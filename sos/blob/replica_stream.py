@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
 from math import inf
 from typing import Protocol
 
 from sos.base.clock import Clock
 from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
+from sos.base.values import value
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.store.writer import StoredBlob
 from sos.catalog.schema.model import NodeId
@@ -18,7 +18,7 @@ from sos.catalog.schema.model import NodeId
 Buffer = bytes | bytearray | memoryview
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class Piece:
     """Consecutive bytes within one block. All streams share the piece, so it is immutable."""
 

@@ -7,10 +7,10 @@ leader with a full disk ignores that interval, because no write succeeds while i
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from sos.base.clock import Clock
+from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 
 _SLOW_SYNC_S: Final = 0.1  # A healthy disk takes 0.2 to 20 ms.
@@ -26,7 +26,7 @@ _RETRY_S: Final = 5.0  # A transfer fails if the target does not catch up in tim
 _TRANSFER_INTERVAL_S: Final = 60.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class DiskReport:
     """A node's report on its disk.
 
@@ -43,7 +43,7 @@ class DiskReport:
     is_hung: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Successor:
     """A voter that is connected, is up to date and has a running gateway."""
 

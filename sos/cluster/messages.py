@@ -11,7 +11,7 @@ absent.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
@@ -20,6 +20,7 @@ import msgspec
 from sos.base.features import LEVEL_BASE
 from sos.base.limits import COMMAND_BYTES_MAX
 from sos.base.packing import PackingError, check_request_rows, pack, unpack
+from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.partitions import ConnectivityReport
 from sos.cluster.health.status_types import LeaderTable, to_document
@@ -67,7 +68,7 @@ class UnknownKind(InvalidMessage):
     """The message kind belongs to a later release."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class NodeReport:
     """The report that every core sends to its peers twice a second."""
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
 
 from sos.base.clock import Clock
 from sos.base.errors import MajorityLostWrites
 from sos.base.features import LEVEL
+from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.partitions import ConnectivityReport
 from sos.cluster.health.status_types import LeaderTable
@@ -30,7 +30,7 @@ ABSENT_LEVEL_S: Final = (
 _Message = TypeVar("_Message")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class _ReceivedReport:
     """A report, with this node's time and commit index when it arrived."""
 

@@ -7,13 +7,14 @@ disk and produce every state that a crash may leave (tests/support/faults/simdis
 from __future__ import annotations
 
 from contextlib import AbstractContextManager
-from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
+
+from sos.base.values import value
 
 _Bytes = bytes | bytearray | memoryview
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class FileIdentity:
     """Distinguishes a file from its copies. ``birth_ns`` is 0 if the birth time is unknown."""
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from typing import Final
 
 from sos.base.errors import QueueFull
 from sos.base.limits import MIB, STREAMED_BYTES_MAX
+from sos.base.values import value
 
 # The idle size of the supervisor plus the core, and of each gateway.
 _CORE_BYTES: Final = 80 * MIB
@@ -55,7 +55,7 @@ class MemoryBudget:
             self.free_bytes += size_bytes
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class MemorySizes:
     """One gateway's budgets in bytes, for ``uploads`` and for responses (``responses``).
 

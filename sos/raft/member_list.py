@@ -13,10 +13,12 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Final
 
+from sos.base.values import value
+
 NODE_ID: Final = re.compile(r"[a-z0-9-]{1,32}@[0-9a-f]{16}")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class RaftMember:
     """A voter. A member that is ``leaving`` no longer counts toward blob write quorums."""
 
@@ -31,7 +33,7 @@ class RaftMember:
         return self.node.partition("@")[0]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class MemberList:
     """All voters, sorted by node id. ``epoch`` is from the last `sos recover`, or 0."""
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from sos.base.clock import Clock
 from sos.base.failpoints import hit
+from sos.base.values import value
 from sos.raft.api import (
     Applied,
     Entry,
@@ -26,7 +26,7 @@ from sos.raft.membership import Membership
 PROPOSED_KINDS: Final = {kind.value: kind for kind in EntryKind if kind is not EntryKind.NOOP}
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class _Waiting:
     """A proposal that is in the log and waits to be applied."""
 

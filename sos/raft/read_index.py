@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from typing import Final, Generic, TypeVar
 
 from sos.base.clock import Clock
+from sos.base.values import value
 from sos.raft import messages as m
 from sos.raft.api import BarrierDone, RaftSettings
 from sos.raft.engine import RaftEngine
@@ -119,7 +120,7 @@ class ReadRounds(Generic[Waiter]):
         return late
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class LocalBarrier:
     """A caller on this node. It receives None at ``deadline_s``."""
 
@@ -127,7 +128,7 @@ class LocalBarrier:
     deadline_s: float
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class RemoteBarrier:
     """A peer's request number ``seq``. The peer has its own deadline and retries."""
 

@@ -6,16 +6,16 @@ receiver's log contains, and it then discards acknowledged entries after the sna
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum
 from typing import TypeAlias
 
+from sos.base.values import value
 from sos.raft.api import LogDetached, LogView
 
 BoundaryEntry: TypeAlias = tuple[bytes, int, int]  # (command, index, term)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class SnapshotPoint:
     """The log position of a snapshot at index S. Entries S-1 and S are sent with the snapshot."""
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from sos.base.values import value
 from sos.catalog.schema.model import NOBODY, AccountId
 from sos.s3.protocol.version_ids import parse_version_id, version_id, version_ids
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 _ANONYMOUS_ID: Final = AccountId("65a011a29cdf8ec533ec3d1ccaae921c")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class ClusterConstants:
     """The values that are fixed when the cluster is formed."""
 

@@ -5,7 +5,6 @@ The messages reveal no internals, such as node addresses or file names.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final, assert_never
 
 from sos.base.errors import (
@@ -23,6 +22,7 @@ from sos.base.errors import (
 )
 from sos.base.features import StorageClassNotEnabled
 from sos.base.limits import MULTIPART_BYTES_MAX
+from sos.base.values import value
 from sos.catalog.schema.results import Rejection
 from sos.s3.errors import (
     AccessDenied,
@@ -112,7 +112,7 @@ def _cause_and_advice(error: Unavailable) -> tuple[str, str]:
             return "The request cannot be served now; the node's log says why", "Please try again"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Subject:
     """The resources that a rejected command addressed. They fill the fields of the S3 error."""
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from sos.base.values import value
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class S3Settings:
     """The ``s3.*`` settings. ``domains`` are in lower case and have no port."""
 

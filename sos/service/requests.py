@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+from sos.base.values import value
 from sos.catalog.schema.model import (
     ALWAYS,
     SOURCE_ALWAYS,
@@ -63,7 +63,7 @@ class PutRequest(NamedTuple):
     invocation: Invocation | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class CopyRequest:
     """A CopyObject.
 

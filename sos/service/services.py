@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Self
 
+from sos.base.values import value
 from sos.service.bodies import BodyStore
 from sos.service.buckets import BucketService
 from sos.service.multipart import UploadService
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from sos.service.server_side_copy import Copier
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Services:
     """The services that the S3 handlers call, and the factory of the sessions that they take."""
 

@@ -24,12 +24,12 @@ from __future__ import annotations
 
 import hmac
 import struct
-from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
 from sos.base.limits import BLOCK_BYTES, KIB
 from sos.base.packing import PackingError, pack, unpack
+from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 
 VERSION: Final = 1  # The highest version that this release supports.
@@ -89,7 +89,7 @@ FRAME_KINDS: Final = frozenset(int(kind) for kind in Frame)
 _STATUSES: Final = frozenset(int(status) for status in Status)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Hello:
     """The first frame of a connection, which names the client and the intended server."""
 
@@ -99,7 +99,7 @@ class Hello:
     receiver: NodeId
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class RequestHead:
     """A request. ``target`` is a path with a query, such as ``/blob/00ff?start=0&stop=5``."""
 
@@ -108,7 +108,7 @@ class RequestHead:
     has_body: bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class AnswerHead:
     """A response. ``size_bytes`` and ``crc64`` describe the whole blob or file concerned."""
 

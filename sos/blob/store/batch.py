@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import ExitStack, closing, suppress
-from dataclasses import dataclass
 
 from sos.base.errors import Corruption
 from sos.base.failpoints import hit
+from sos.base.values import value
 from sos.blob.store.background_priority import BackgroundJob
 from sos.blob.store.format import BlockChecksums, Buffer, decode_small, encode_tail, file_bytes
 from sos.blob.store.layout import blob_directory, blob_path
@@ -22,7 +22,7 @@ from sos.catalog.schema.model import BlobId
 from sos.host.disk_interface import Disk, File
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class SmallBlob:
     """The whole data of a blob, with its CRC64NVME."""
 

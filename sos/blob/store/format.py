@@ -16,12 +16,12 @@ import struct
 import sys
 from array import array
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.errors import Corruption
 from sos.base.limits import BLOCK_BYTES
+from sos.base.values import value
 from sos.catalog.schema.model import BlobId
 
 Buffer = bytes | bytearray | memoryview
@@ -37,7 +37,7 @@ FOOTER_BYTES: Final = _FOOTER.size
 _SEAL_BYTES: Final = 8
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class BlobLayout:
     """The body size and checksum that a footer records."""
 

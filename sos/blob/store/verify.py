@@ -8,13 +8,13 @@ in dedicated threads, so that scrub does not delay requests.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Generator, Iterator, Sequence
-from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
 from sos.base.checksum import combine_crc64nvme
 from sos.base.errors import Corruption
 from sos.base.limits import BLOCK_BYTES, MIB
+from sos.base.values import value
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.format import file_bytes
 from sos.blob.store.layout import blob_path
@@ -28,7 +28,7 @@ SLICE_BYTES: Final = 4 * MIB  # The most that is read without a pause: 40 ms on 
 _GROUP_MAX: Final = 64
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Expected:
     """A blob's id, size and checksum, as the catalog records them."""
 
@@ -46,7 +46,7 @@ class ReplicaState(Enum):
     UNREADABLE = "unreadable"  # The file cannot be read now, but may be intact.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Checked:
     """The result for one replica. ``why`` is empty if the replica is valid."""
 

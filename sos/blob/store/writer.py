@@ -7,7 +7,7 @@ import errno
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from types import TracebackType
 from typing import Final, Protocol, Self, runtime_checkable
@@ -15,6 +15,7 @@ from typing import Final, Protocol, Self, runtime_checkable
 from sos.base.errors import EXIT_DISK, DiskFull, FatalStop, Unavailable, shortage_of
 from sos.base.failpoints import hit
 from sos.base.limits import BLOCK_BYTES, MIB
+from sos.base.values import value
 from sos.blob.rate_limit import Throttle
 from sos.blob.store.buffers import PAGE_BYTES, held_bytes, is_aligned
 from sos.blob.store.disk_threads import DiskThreads
@@ -38,7 +39,7 @@ _UNSYNCED_BYTES: Final = 64 * MIB
 _REREAD_COST_DIVISOR: Final = 32
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class StoredBlob:
     """A blob that is durable on the local disk. ``crc64`` is its CRC64NVME, as 8 raw bytes."""
 
@@ -61,7 +62,7 @@ class DirectDisk(Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Spool:
     """The resources that all sinks of one process share."""
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from enum import Enum
 from functools import cached_property
 from math import inf
@@ -17,6 +16,7 @@ from typing import Final
 
 from sos.base.limits import MIB
 from sos.base.packing import pack, unpack
+from sos.base.values import value
 from sos.catalog.schema.fields import flag, items, number, tags_from, text
 from sos.catalog.schema.model import Expiry, ObjectRecord
 from sos.catalog.schema.rule_index import Needs, Ranking, RuleSet, Spans
@@ -39,7 +39,7 @@ class FilterForm(Enum):
     EMPTY = 4  # An empty ``Filter``.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class LifecycleRule:
     """One lifecycle rule. None means not specified. Size limits are exclusive and in bytes."""
 

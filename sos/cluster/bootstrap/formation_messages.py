@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Any, Final
 
 from sos.base.packing import PackingError, pack, unpack
+from sos.base.values import value
 from sos.cluster.bootstrap.formation_rules import FormationState, Phase, Promise
 from sos.raft.api import NodeId
 from sos.raft.member_list import NODE_ID
@@ -20,7 +20,7 @@ _ROUND_MAX: Final = 2**32
 _EPOCH_MAX: Final = 2**63
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class FormationReport:
     """A node's formation state and configuration, sent on connecting and after every change.
 
@@ -35,7 +35,7 @@ class FormationReport:
     root_keys: bytes | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Prepare:
     """The proposer's request for a promise. ``record`` is the encoded formation record."""
 
@@ -43,7 +43,7 @@ class Prepare:
     record: bytes
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class FormedNotice:
     """A formed node's notice to an unformed one, with the formation record and the current
     epoch.

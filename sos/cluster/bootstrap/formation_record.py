@@ -6,17 +6,17 @@ import base64
 import hashlib
 import hmac
 from collections.abc import Mapping
-from dataclasses import dataclass
 
 from sos.base.clock import IdSource
 from sos.base.errors import StartRefused
+from sos.base.values import value
 from sos.catalog.schema.model import AccessKeyId, FormationRecord, Member, NodeId
 from sos.cluster.bootstrap.formation_messages import FormationReport
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.config.parsers import Seed
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class FormationConfig:
     """The configuration with which a node forms or joins a cluster.
 

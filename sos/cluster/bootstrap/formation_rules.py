@@ -14,9 +14,9 @@ functions by exhaustive state search.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from enum import Enum
 
+from sos.base.values import value
 from sos.raft.api import NodeId
 
 
@@ -28,7 +28,7 @@ class Phase(Enum):
     FORMED = 2
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Promise:
     """A node's promise to form this cluster with these incarnations in this round."""
 
@@ -37,7 +37,7 @@ class Promise:
     nodes: tuple[NodeId, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class FormationState:
     """A node's formation state. ``promise`` is None while it is empty, and is kept once formed."""
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import re
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from operator import ne
 from typing import Final
 
@@ -18,6 +18,7 @@ from sos.base import failpoints
 from sos.base.advice import KEEP_ADVICE, REJOIN_ADVICE
 from sos.base.clock import IdSource
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, DiskFull, FatalStop, StartRefused
+from sos.base.values import value
 from sos.cluster.bootstrap.identity_file import (
     Empty,
     Formation,
@@ -65,7 +66,7 @@ NAME_PATTERN: Final = re.compile(r"[a-z0-9-]{1,32}")
 _MARK: Final = re.compile(rb"[0-9a-f]{16}\n")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class _PendingSuccessor:
     """The state of a successor that is not durable yet. ``old`` is None if it is unreadable."""
 
@@ -487,7 +488,7 @@ def lock_stopped(disk: Disk, path: str) -> Lock:
     return lock_directory(disk, path)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class FoundIdentity:
     """An identity read from disk. ``is_copy`` means that a newer original may exist elsewhere."""
 

@@ -8,10 +8,10 @@ every node shows the same.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from sos.base.clock import Clock
+from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 
 _RECOUNT_S_MIN: Final = 2.0
@@ -19,7 +19,7 @@ _RECOUNT_S_MIN: Final = 2.0
 _STALE_S: Final = 10.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class ReplicaSummary:
     """A connected member. ``blobs_owed`` is None until its inventory has been compared in full."""
 

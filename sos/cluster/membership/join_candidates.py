@@ -7,18 +7,18 @@ but the node counts towards no quorum until it is a member.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
 
 from sos.base.clock import Clock
 from sos.base.features import LEVEL_BASE
+from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 
 _FRESH_S: Final = 3.0
 _KNOWN_MAX: Final = 64  # Bounds memory use. Candidates are authenticated, but one may be faulty.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class JoinCandidate:
     """A join candidate's announcement. ``asks`` means that it requests automatic promotion."""
 

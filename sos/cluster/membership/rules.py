@@ -8,9 +8,10 @@ or of the leader. Repeating a completed change is harmless. See docs/internals/m
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
+from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.clocks import unchecked_clocks
 from sos.cluster.membership.addresses import is_out_of_reach, move_advice, moved
@@ -35,7 +36,7 @@ _BEING_APPLIED: Final = "the last change of members is being applied"
 _REJOINS: Final = "lost its disk, and started again it comes back by itself"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Verdict:
     """The response to a change and the leader's next step, which is None if there is none."""
 

@@ -6,7 +6,6 @@ import os
 import select
 import signal
 from collections.abc import Set
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NoReturn
 
@@ -22,6 +21,7 @@ from sos.base.errors import (
     Unavailable,
     is_shortage,
 )
+from sos.base.values import value
 from sos.catalog.integrity import check_markers
 from sos.catalog.integrity.probe import probe
 from sos.catalog.schema.model import NodeId
@@ -39,7 +39,7 @@ _SUSPECT_S_MAX: Final = 3600.0  # A suspect catalog is read in full, however lar
 _PROBE_BYTES: Final = 4096  # The child's answer is limited to what a pipe transfers atomically.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class OpenDirectory:
     """A locked data directory whose boot number has been incremented for this start."""
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence, Set
 from contextlib import closing, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -22,6 +22,7 @@ from typing import Final
 from sos.base.advice import without_advice
 from sos.base.clock import Clock
 from sos.base.errors import EXIT_DAMAGE, Corruption, FatalStop, StartRefused
+from sos.base.values import value
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
@@ -68,7 +69,7 @@ _SCAN_ENTRIES: Final = 4096
 _SCAN_BYTES: Final = 4 * 1024 * 1024
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Survey:
     """The state of one stopped data directory.
 
@@ -93,7 +94,7 @@ class Survey:
     is_learner: bool = False  # The node has entries, but no local list ever named it.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class RecoveryPlan:
     """What a recovery will do.
 

@@ -19,12 +19,12 @@ from __future__ import annotations
 import os
 from collections import Counter
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
 from sos.base.errors import DAMAGE_NOTE_NAME
 from sos.base.features import check_version
+from sos.base.values import value
 from sos.cluster.bootstrap.identity_file import Identity
 from sos.host.atomic_file import (
     decode_document,
@@ -48,7 +48,7 @@ _VERSION: Final = 1
 _TIME_FORMAT: Final = "%Y%m%dT%H%M%SZ"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class DamageNote:
     """A record that ``incarnation`` is damaged. A note about another incarnation is obsolete.
 
@@ -66,7 +66,7 @@ class DamageNote:
         return self.incarnation == identity.incarnation and not is_repaired
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class QuarantineEntry:
     """One quarantined directory. ``is_only_copy`` means that no other catalog has its writes."""
 

@@ -10,10 +10,10 @@ to elect a stale leader. See docs/internals/recovery.md, "Rolled-back disks".
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from sos.base.clock import Clock
+from sos.base.values import value
 from sos.cluster.health.status_types import MemberStatus
 
 # Spans several of the leader's tables, because another member may be about to stop or may just have
@@ -22,7 +22,7 @@ _SPARED_S: Final = 3.0
 _LEADERLESS_S: Final = 5.0  # An election takes a second or two.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class ClusterObservation:
     """A node's current view of the cluster.
 

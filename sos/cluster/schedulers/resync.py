@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from sos.base.clock import Clock
 from sos.base.telemetry import log
+from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.schedulers.transfer_rate import RecentRate
 
@@ -61,7 +62,7 @@ _FAILING_S: Final = 30.0
 _COMMIT_SAMPLES: Final = 32
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class MemberView:
     """The leader's current view of one member's or learner's replicas."""
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
 
 from sos.base.clock import Clock, IdSource
 from sos.base.telemetry import log
+from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
 
@@ -26,7 +26,7 @@ _REPEAT_S: Final = 12.0
 StartJob = Callable[[str, dict[str, Any], Callable[[bool, dict[str, Any]], None]], int | None]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class _PeerState:
     at: float
     state: dict[str, Any]

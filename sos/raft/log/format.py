@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from typing import Final, NamedTuple
 from zlib import crc32
 
 from sos.base.features import check_version
+from sos.base.values import value
 
 Entry = tuple[bytes, int, int]  # (command, index, term). PySyncObj reads the fields by position.
 
@@ -40,7 +40,7 @@ _CRC: Final = struct.Struct("<I")
 _BASE: Final = 1
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class SegmentHeader:
     """The first sector of a segment. It is durable before the file gets its final name.
 
@@ -66,7 +66,7 @@ class RecordHead(NamedTuple):
     term: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class StoredVote:
     """The highest term that this node has seen, and its vote in that term."""
 
@@ -74,7 +74,7 @@ class StoredVote:
     voted_for: str | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class ProgressHint:
     """A periodic hint of how much of the log was already durable and committed."""
 

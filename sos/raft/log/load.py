@@ -15,6 +15,7 @@ from typing import Final
 
 from sos.base.advice import REJOIN_ADVICE
 from sos.base.errors import EXIT_DISK, FatalStop, JournalDamaged
+from sos.base.values import value
 from sos.host.disk_interface import Disk, File
 from sos.raft.log.format import (
     HEADER_BYTES,
@@ -114,7 +115,7 @@ class Chain:
         self.starts.clear()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Recovered:
     """What start-up found in the journal, for the log and for tests."""
 

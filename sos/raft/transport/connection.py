@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from dataclasses import dataclass
 from enum import Enum
 from typing import Final, Protocol, cast
 
 from sos.base.limits import MIB, PEER_UNACKED_BYTES_MAX
+from sos.base.values import value
 from sos.config.cluster_key import KeyRing
 from sos.raft.transport.frames import (
     CHANNEL_PING,
@@ -79,7 +79,7 @@ class ConnectionOwner(Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class Ended:
     """The reason why a connection ended.
 

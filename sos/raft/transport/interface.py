@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final, Protocol
 
 from sos.base.limits import PEER_DEAD_S, PEER_PING_S
+from sos.base.values import value
 from sos.raft.api import NodeId
 from sos.raft.transport.connection import OUTPUT_BYTES_MAX
 from sos.raft.transport.handshake import Claim, RefusalCode
@@ -15,7 +15,7 @@ UNAUTHENTICATED_MAX: Final = 64
 UNAUTHENTICATED_S_MAX: Final = 5.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class TransportSettings:
     """Timeouts and limits of the transport. Tests use small values."""
 
@@ -48,7 +48,7 @@ class FormationHandler(Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class LinkStatus:
     """The status of one dialed peer, or of a join address, which has no name.
 

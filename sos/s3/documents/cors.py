@@ -5,10 +5,10 @@ The first matching rule applies. See PutBucketCors in the S3 API, and the Fetch 
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from sos.base.packing import pack, unpack
+from sos.base.values import value
 from sos.s3.errors import InvalidRequest, MalformedXML
 from sos.s3.protocol.xml import document, element, local_name, parse_document
 
@@ -35,7 +35,7 @@ _VARY: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class CorsRule:
     """One ``CORSRule``. A ``*`` in an origin or a header matches any characters."""
 

@@ -11,10 +11,10 @@ import hmac
 import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from sos.base.limits import LIST_KEYS_MAX
+from sos.base.values import value
 from sos.catalog.schema.model import BucketRecord, UploadId
 from sos.s3.errors import InvalidArgument
 
@@ -32,7 +32,7 @@ _KEYS_DOMAIN: Final = b"sos list keys\x00"
 _BUCKETS_DOMAIN: Final = b"sos list buckets\x00"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class ListParameters:
     """The parameters that all listings of keys share.
 
@@ -185,7 +185,7 @@ def _incorrect_token(token: str) -> InvalidArgument:
 
 
 # --- buckets --------------------------------------------------------------------------------------
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class BucketPage:
     """One page of a ListBuckets. ``next_token`` is None on the last page."""
 

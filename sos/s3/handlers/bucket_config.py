@@ -6,10 +6,10 @@ and not the bytes that the client sent.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from sos.base.errors import NotAllowed
+from sos.base.values import value
 from sos.catalog.schema.lifecycle import pack_rules, unpack_rules
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.object_lock import pack_retention, unpack_retention
@@ -90,7 +90,7 @@ _MINIO_CORS_HINT: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class _DocumentType:
     """How one type of document is parsed, stored and rendered.
 

@@ -10,7 +10,6 @@ import binascii
 import hashlib
 from base64 import b64encode
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Final, NamedTuple, Protocol
 
 from sos.base.checksum import (
@@ -24,6 +23,7 @@ from sos.base.checksum import (
     xxhash64,
     xxhash128,
 )
+from sos.base.values import value
 from sos.catalog.schema.model import Checksum, ChecksumAlgorithm
 from sos.s3.auth.sigv4 import Payload, PayloadMode
 from sos.s3.errors import (
@@ -74,7 +74,7 @@ def _md5() -> Hasher:
     return hashlib.md5(usedforsecurity=False)  # for the ETag, not for security
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class _Row:
     """The digest size and the constructor of one checksum algorithm."""
 
