@@ -19,6 +19,15 @@ def is_bucket_name(name: str) -> bool:
     return len(name) <= _BUCKET_NAME_CHARS_MAX and _is_bucket_name(name)
 
 
+def check_bucket_name(name: str) -> None:
+    """Raise a ValueError that states the rules, unless a bucket can have this name."""
+    if not is_bucket_name(name):
+        raise ValueError(
+            f"no bucket can have the name {name!r}: use 3 to 63 characters of a-z, 0-9, "
+            ". and -, with a letter or digit at each end, and no name that S3 reserves"
+        )
+
+
 @lru_cache(maxsize=4096)
 def _is_bucket_name(name: str) -> bool:
     return (

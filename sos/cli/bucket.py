@@ -10,13 +10,13 @@ from rich.filesize import decimal
 
 from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
+from sos.base.bucket_names import check_bucket_name
 from sos.base.errors import SosError
 from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED, Function, admin_option, fail
 from sos.cli.progress import LiveLine
 from sos.cli.quantities import COUNT_LIMIT, SIZE_LIMIT
 from sos.net.address import Address
-from sos.s3.routing.addressing import is_bucket_name
 
 _UNFINISHED = "what was deleted so far is gone; run the command again to finish"
 
@@ -27,11 +27,10 @@ def _common_options(function: Function) -> Function:
 
 
 def _check_name(context: click.Context, parameter: click.Parameter, name: str) -> str:
-    if not is_bucket_name(name):
-        raise click.UsageError(
-            f"no bucket can have the name {name!r}: a name has 3 to 63 of a-z, 0-9, dots and "
-            "hyphens, starts and ends with a letter or digit, and is not reserved by S3"
-        )
+    try:
+        check_bucket_name(name)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error
     return name
 
 

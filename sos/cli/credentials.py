@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 import click
 
-from sos.admin.client import request_json
+from sos.admin.client import AdminRefused, request_json
 from sos.admin.messages import JsonObject
 from sos.cli.options import DIRECTORY, fail
 from sos.config import root_keys_file
@@ -91,7 +91,14 @@ def request_as_root(
     admin: Address, data: str | None, method: str, path: str, body: JsonObject
 ) -> JsonObject:
     """Send a signed request and return its JSON result. Any failure ends the command."""
-    return request_json(admin, method, path, body=body, root_secret_key=root_secret(data))
+    try:
+        return request_json(admin, method, path, body=body, root_secret_key=root_secret(data))
+    except AdminRefused as error:
+        if not str(error).endswith(("404: no such route", "405: only GET")):
+            raise
+        raise AdminRefused(
+            f"the node at {admin} runs an older release without this command: ask an upgraded node"
+        ) from error
 
 
 def list_as_root(admin: Address, data: str | None, resource: str, *, by: str) -> list[JsonObject]:

@@ -13,6 +13,7 @@ from sos.admin.backend import ACCESS_LEVELS
 from sos.admin.client import AdminRefused, for_terminal
 from sos.admin.messages import JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret
+from sos.base.bucket_names import is_bucket_name
 from sos.base.errors import SosError
 from sos.base.text_input import decode_text
 from sos.cli.credentials import data_option, list_as_root, request_as_root, root_secret
@@ -22,7 +23,6 @@ from sos.cli.root_rotation import rotate_root_key
 from sos.config.parsers import parse_root_secret
 from sos.host.user_files import read_file
 from sos.net.address import Address
-from sos.s3.routing.addressing import is_bucket_name
 
 _STDIN_BYTES_MAX = 4096
 # The flag behind each request field that an older node refuses as unknown.

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from fractions import Fraction
 from typing import Final
 
-from sos.base.bucket_names import is_bucket_name
+from sos.base.bucket_names import check_bucket_name
 from sos.base.limits import MIB
 from sos.base.text_input import BYTE_ORDER_MARK, split_list
 from sos.base.values import value
@@ -126,11 +126,7 @@ def _parse_buckets(text: str) -> tuple[str, ...]:
     if len(names) > _BUCKETS_MAX:
         raise ValueError(f"expected at most {_BUCKETS_MAX} buckets")
     for name in names:
-        if not is_bucket_name(name):
-            raise ValueError(
-                f"no bucket can have the name {name!r}: use 3 to 63 characters of a-z, 0-9, "
-                ". and -, with a letter or digit at each end"
-            )
+        check_bucket_name(name)
     return names
 
 

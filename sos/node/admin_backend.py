@@ -11,6 +11,7 @@ from sos.catalog.schema.model import NodeId
 from sos.cluster.access_keys import AccessKeys
 from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.identity import DataDirectory, Empty
+from sos.cluster.buckets.store import Buckets
 from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.health.status import formed_status, waiting_status
 from sos.cluster.recovery import rebuild
@@ -46,6 +47,7 @@ class CoreAdminBackend:
         self._directory = directory
         self._node = directory.identity.node
         self._disk = disk
+        self._clock = clock
         self._transport = transport
         self._link = link
         self._metrics = metrics
@@ -82,6 +84,13 @@ class CoreAdminBackend:
 
     def access_keys(self) -> AccessKeys | None:
         return self._state.access_keys
+
+    def buckets(self) -> Buckets | None:
+        member, keys = self._state.member, self._state.access_keys
+        if member is None or keys is None:
+            return None
+        is_open = self._config.s3.new_bucket_acl == "open"
+        return Buckets(member, keys, clock=self._clock, opens_new_buckets=is_open)
 
     async def change_members(self, document: object, access_key: str) -> dict[str, Any] | None:
         member = self._state.member

@@ -50,6 +50,7 @@ from sos.catalog.schema.commands import (
     RevokeAccessKey,
     RotateRootKey,
     SetBucketQuota,
+    SetKeyLimits,
     SetVersioning,
     UploadPart,
 )
@@ -79,6 +80,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.object_lock import DefaultRetention, pack_retention
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.signers import operator_id
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples.catalog import NODES, ROOT, Entry, Log, blob_body, formation, put, run
 
@@ -401,9 +403,35 @@ seventh_level = st.one_of(
     ),
 )
 
+key_and_operator_commands = st.one_of(
+    st.builds(
+        SetKeyLimits,
+        access_key=access_keys,
+        revision=st.integers(0, 1),
+        name=texts,
+        read_only=st.booleans(),
+        objects_only=st.booleans(),
+        buckets=st.just(()),
+        prefixes=st.just(("p/",)),
+    ),
+    st.builds(
+        CreateAccessKey,
+        access_key=access_keys,
+        secret_key=texts,
+        created_ms=numbers,
+        expires_ms=numbers,
+    ),
+    st.builds(
+        DeleteBucket,
+        access_key=st.sampled_from([operator_id(ACCOUNT), operator_id(AccountId("")), "new 1"]),
+        bucket=buckets,
+    ),
+)
+
 commands: st.SearchStrategy[Command] = (
     second_level
     | seventh_level
+    | key_and_operator_commands
     | third_level
     | st.one_of(
         st.builds(

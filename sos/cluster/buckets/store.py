@@ -15,6 +15,7 @@ from sos.admin.backend import (
     QuotaRow,
 )
 from sos.admin.messages import Conflict
+from sos.base.bucket_names import check_bucket_name
 from sos.base.clock import Clock
 from sos.base.errors import FeatureNotEnabled, Unavailable
 from sos.catalog.rules.versions import has_lock
@@ -36,7 +37,6 @@ from sos.s3.access.bucket_settings import (
 )
 from sos.s3.documents.create_bucket import initial_settings
 from sos.s3.protocol.dates import format_iso_ms
-from sos.s3.routing.addressing import is_bucket_name
 from sos.service.session import conflict_attempts
 
 _PAGE_ROWS: Final = 50  # Each row may need a policy to be parsed.
@@ -73,10 +73,7 @@ class Buckets:
             return _row(view, bucket)
 
     async def create(self, name: str, account: str = ROOT_ACCOUNT) -> bool:
-        if not is_bucket_name(name):
-            raise ValueError(
-                f"no bucket can have the name {name!r}: use 3 to 63 of a-z, 0-9, . and -"
-            )
+        check_bucket_name(name)
         owner = await self._keys.find_account(account)
         with await self._catalog.view() as view:
             if view.bucket(name) is not None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from urllib.parse import quote
 
-from sos.base.bucket_names import is_bucket_name as is_bucket_name
 from sos.s3.errors import InvalidBucketName
 from sos.s3.http.head import RequestHead, percent_decode
 from sos.s3.settings import S3Settings

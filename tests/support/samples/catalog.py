@@ -40,6 +40,7 @@ from sos.catalog.schema.commands import (
     RotateRootKey,
     SeenSource,
     SetBucketQuota,
+    SetKeyLimits,
     SetVersioning,
     UploadPart,
 )
@@ -81,6 +82,7 @@ from sos.catalog.schema.results import (
     Result,
     UploadCreated,
 )
+from sos.catalog.schema.signers import operator_id
 from sos.catalog.store.catalog_store import CatalogStore
 
 T = TypeVar("T")
@@ -482,6 +484,24 @@ EIGHTH_COMMANDS: dict[str, Command] = {
     "raise_level_8": RaiseLevel(level=8),
     "set_quota": SetBucketQuota(bucket="bucket", quota=Quota(size_bytes=1 << 40, object_count=5)),
     "clear_quota": SetBucketQuota(bucket="bucket", quota=Quota()),
+    "create_expiring_key": CreateAccessKey(
+        access_key=AccessKeyId("BRIEF"), secret_key="secret", created_ms=5, expires_ms=9
+    ),
+    "set_key_limits": SetKeyLimits(
+        access_key=AccessKeyId("WRITER"),
+        revision=1,
+        name="ci",
+        read_only=False,
+        objects_only=True,
+        buckets=("bucket",),
+        prefixes=("p/",),
+    ),
+    "create_bucket_as_operator": CreateBucket(
+        access_key=operator_id(AccountId("0a" * 32)), bucket="bucket", created_ms=5
+    ),
+    "policy_with_escape": PutBucketSetting(
+        access_key=ROOT, bucket="bucket", setting=BucketSetting.POLICY, document=b"2012-10-17 ${*}"
+    ),
 }
 
 RESULTS: dict[str, Result] = {

@@ -1,0 +1,268 @@
+"""`sos bucket` against real nodes."""
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
+from urllib.parse import quote
+
+import pytest
+
+from tests.support.cluster.nodes import Cluster
+from tests.support.cluster.operator import (
+    error_code,
+    http_status,
+    post,
+    refusal,
+    run,
+    run_json,
+    s3_client,
+)
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("buckets"), count=1) as cluster:
+        cluster.start()
+        yield cluster.nodes[0]
+
+
+@pytest.fixture(scope="module")
+def s3(node):
+    return s3_client(node)
+
+
+def anonymous_get(node, bucket, key=""):
+    return http_status(f"http://127.0.0.1:{node.s3_port}/{bucket}/{quote(key)}")
+
+
+def put_policy(s3, bucket, *statements):
+    policy = {"Version": "2012-10-17", "Id": "mine", "Statement": list(statements)}
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps(policy))
+    return policy
+
+
+def statement(bucket, effect, prefix):
+    resource = f"arn:aws:s3:::{bucket}/{prefix}*"
+    return {"Effect": effect, "Principal": "*", "Action": "s3:GetObject", "Resource": resource}
+
+
+def put_many(s3, bucket, count):
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda n: s3.put_object(Bucket=bucket, Key=f"k{n % 70}"), range(count)))
+
+
+def test_info_and_list_show_usage(node, s3):
+    run_json(node, "bucket", "create", "usage")
+    s3.put_bucket_versioning(Bucket="usage", VersioningConfiguration={"Status": "Enabled"})
+    s3.put_object(Bucket="usage", Key="a", Body=b"123")
+    s3.put_object(Bucket="usage", Key="a", Body=b"12345")
+    upload = s3.create_multipart_upload(Bucket="usage", Key="u")["UploadId"]
+    s3.upload_part(Bucket="usage", Key="u", UploadId=upload, PartNumber=1, Body=b"12")
+
+    row = run_json(node, "bucket", "info", "usage")
+
+    fields = ("objects", "bytes", "versions", "uploads", "upload_bytes", "versioning")
+    assert [row[field] for field in fields] == [1, 8, 1, 1, 2, "enabled"]
+    assert row in run_json(node, "bucket", "list")
+    assert "8 bytes" in run(node, "bucket", "info", "usage").stdout
+    assert "usage" in run(node, "bucket", "list").stdout
+
+
+def test_list_spans_pages(node, s3):
+    names = [f"page-{number:02}" for number in range(55)]
+    for name in names:
+        s3.create_bucket(Bucket=name)
+    listed = [row["name"] for row in run_json(node, "bucket", "list")]
+    assert [name for name in listed if name.startswith("page-")] == names
+
+
+def test_commands_cover_an_account_without_keys(node):
+    run_json(node, "account", "create", "team")
+    assert run_json(node, "bucket", "create", "theirs", "--account", "team")["account"] == "team"
+    assert run_json(node, "bucket", "public", "theirs")["is_public"]
+    theirs = s3_client(node, **run_json(node, "key", "create", "--account", "team"))
+    theirs.put_object(Bucket="theirs", Key="a")
+    assert anonymous_get(node, "theirs", "a") == 200
+    assert "in the account team" in refusal(node, "bucket", "create", "theirs")
+
+    assert run_json(node, "bucket", "delete", "theirs", "--force")["deleted_versions"] == 1
+    assert theirs.list_buckets()["Buckets"] == []
+
+
+def test_created_bucket_has_the_settings_of_minio_mode(tmp_path):
+    with Cluster(tmp_path, count=1, flags=["--s3-compat", "minio"]) as cluster:
+        cluster.start()
+        (node,) = cluster.nodes
+        s3 = s3_client(node)
+        s3.create_bucket(Bucket="by-s3")
+        run_json(node, "bucket", "create", "by-cli")
+        run_json(node, "bucket", "public", "by-cli")
+        assert "public ACL" in run(node, "bucket", "private", "by-cli").stderr
+
+        for name in ("by-s3", "by-cli"):
+            assert "NoSuch" in error_code(s3.get_public_access_block, Bucket=name)
+            (rule,) = s3.get_bucket_ownership_controls(Bucket=name)["OwnershipControls"]["Rules"]
+            assert rule == {"ObjectOwnership": "ObjectWriter"}
+
+
+def test_force_deletes_versions_markers_and_uploads_in_batches(node, s3):
+    s3.create_bucket(Bucket="full", ObjectLockEnabledForBucket=True)
+    put_many(s3, "full", 610)
+    s3.delete_object(Bucket="full", Key="k1")
+    s3.create_multipart_upload(Bucket="full", Key="u")
+    assert "--force" in refusal(node, "bucket", "delete", "full")
+
+    first = post(node, "/buckets/delete", name="full", force=True).body
+    assert (first["state"], first["position"]["checked"]) == ("deleting", 611)
+    rest = run_json(node, "bucket", "delete", "full", "--force")
+
+    assert first["position"]["deleted"] + rest["deleted_versions"] == 611
+    assert error_code(s3.list_objects_v2, Bucket="full") == "NoSuchBucket"
+
+    s3.create_bucket(Bucket="full")
+    stale = post(node, "/buckets/delete", name="full", force=True, position=first["position"])
+    assert stale.status == 409
+    s3.head_bucket(Bucket="full")
+
+
+@pytest.mark.parametrize("lock", ["GOVERNANCE", "COMPLIANCE", "legal hold"])
+def test_force_deletes_nothing_if_a_version_is_locked(node, s3, lock):
+    name = lock.lower().replace(" ", "-")
+    s3.create_bucket(Bucket=name, ObjectLockEnabledForBucket=True)
+    until = datetime.now(UTC) + timedelta(days=1)
+    retention = {"ObjectLockMode": lock, "ObjectLockRetainUntilDate": until}
+    hold = {"ObjectLockLegalHoldStatus": "ON"}
+    s3.put_object(Bucket=name, Key="free")
+    s3.put_object(Bucket=name, Key="kept", **(hold if lock == "legal hold" else retention))
+    s3.delete_object(Bucket=name, Key="kept")
+
+    message = refusal(node, "bucket", "delete", name, "--force")
+
+    assert all(words in message for words in ("nothing was deleted", lock, "'kept'"))
+    assert len(s3.list_object_versions(Bucket=name)["Versions"]) == 2
+
+
+def test_force_keeps_a_version_that_was_locked_after_the_check(node, s3):
+    s3.create_bucket(Bucket="late", ObjectLockEnabledForBucket=True)
+    put_many(s3, "late", 610)
+    position = post(node, "/buckets/delete", name="late", force=True).body["position"]
+    s3.put_object(Bucket="late", Key="z", ObjectLockLegalHoldStatus="ON")
+
+    response = post(node, "/buckets/delete", name="late", force=True, position=position)
+
+    assert response.status == 409
+    assert "keeps 1 object" in response.message
+    s3.head_object(Bucket="late", Key="z")
+
+
+def test_public_and_private_preserve_other_statements(node, s3):
+    s3.create_bucket(Bucket="site")
+    for key in ("img/a", "img/secret/a", "css/a", "other"):
+        s3.put_object(Bucket="site", Key=key)
+    policy = put_policy(s3, "site", statement("site", "Deny", "img/secret/"))
+
+    for prefix in ("img/", "css/", "img/"):
+        row = run_json(node, "bucket", "public", "site", "--prefix", prefix)
+
+    assert row["public_prefixes"] == ["img/", "css/"]
+    keys = ("img/a", "css/a", "img/secret/a", "other", "")
+    assert [anonymous_get(node, "site", key) for key in keys] == [200, 200, 403, 403, 403]
+
+    assert not run_json(node, "bucket", "private", "site")["is_public"]
+    assert anonymous_get(node, "site", "img/a") == 403
+    assert json.loads(s3.get_bucket_policy(Bucket="site")["Policy"]) == policy
+    block = s3.get_public_access_block(Bucket="site")["PublicAccessBlockConfiguration"]
+    assert all(block.values())
+
+
+@pytest.mark.parametrize("prefix", ["a*/", "a?/", "a${x}/", "a${*}/", 'a"\\é$'])
+def test_prefix_is_text(node, s3, prefix):
+    s3.create_bucket(Bucket="text")
+    s3.put_object(Bucket="text", Key=f"{prefix}k")
+    s3.put_object(Bucket="text", Key="ab/k")
+
+    row = run_json(node, "bucket", "public", "text", "--prefix", prefix)
+    s3.put_bucket_policy(Bucket="text", Policy=s3.get_bucket_policy(Bucket="text")["Policy"])
+
+    assert row["public_prefixes"] == [prefix]
+    assert anonymous_get(node, "text", f"{prefix}k") == 200
+    assert anonymous_get(node, "text", "ab/k") == 403
+    run_json(node, "bucket", "private", "text")
+    assert error_code(s3.get_bucket_policy, Bucket="text") == "NoSuchBucketPolicy"
+
+
+def test_concurrent_changes_are_all_kept(node, s3):
+    s3.create_bucket(Bucket="race")
+    prefixes = [f"p{number}/" for number in range(6)]
+    with ThreadPoolExecutor(6) as pool:
+        list(pool.map(lambda p: post(node, "/buckets/public", name="race", prefix=p), prefixes))
+    assert sorted(run_json(node, "bucket", "info", "race")["public_prefixes"]) == prefixes
+
+
+def test_private_reports_what_is_still_public(node, s3):
+    s3.create_bucket(Bucket="open", ObjectOwnership="ObjectWriter")
+    s3.delete_public_access_block(Bucket="open")
+    s3.put_bucket_acl(Bucket="open", ACL="public-read")
+    put_policy(s3, "open", statement("open", "Allow", "a/") | {"Sid": "Theirs"})
+
+    message = refusal(node, "bucket", "private", "open")
+
+    assert "statement 'Theirs', the bucket's ACL" in message
+
+
+def test_public_does_not_activate_a_blocked_statement(node, s3):
+    s3.create_bucket(Bucket="dormant")
+    s3.delete_public_access_block(Bucket="dormant")
+    put_policy(s3, "dormant", statement("dormant", "Allow", ""))
+    block = {"RestrictPublicBuckets": True}
+    s3.put_public_access_block(Bucket="dormant", PublicAccessBlockConfiguration=block)
+
+    assert "statement 1" in refusal(node, "bucket", "public", "dormant", "--prefix", "a/")
+    assert not run_json(node, "bucket", "info", "dormant")["is_public"]
+
+
+def test_quota_is_set_extended_and_cleared(node, s3):
+    s3.create_bucket(Bucket="small")
+    run_json(node, "bucket", "quota", "small", "--bytes", "1KiB")
+    row = run_json(node, "bucket", "quota", "small", "--objects", "3")
+    assert row["quota"] == {"bytes": 1024, "objects": 3}
+    assert "0 of 3 objects" in run(node, "bucket", "quota", "small").stdout
+    assert error_code(s3.put_object, Bucket="small", Key="a", Body=bytes(1025)) == "QuotaExceeded"
+
+    run_json(node, "bucket", "quota", "small", "--clear")
+    s3.put_object(Bucket="small", Key="a", Body=bytes(1025))
+
+
+@pytest.mark.parametrize(
+    ("words", "expected"),
+    [
+        *(
+            ([verb, "absent"], "no bucket absent")
+            for verb in ("info", "delete", "public", "private")
+        ),
+        (["quota", "absent", "--clear"], "no bucket absent"),
+        (["create", "Not_A_Name"], "3 to 63"),
+        (["create", "orphan", "--account", "nobody"], "no account nobody"),
+        (["public", "absent", "--prefix", ""], "--prefix is empty"),
+        (["quota", "absent", "--bytes", "lots"], "such as 512MB"),
+        (["quota", "absent", "--bytes", "9999999999TB"], "too large"),
+        (["quota", "absent", "--objects", "-1"], "whole number"),
+        (["quota", "absent", "--objects", "1", "--clear"], "contradicts"),
+    ],
+)
+def test_bad_input_gets_a_clear_message(node, words, expected):
+    assert expected in refusal(node, "bucket", *words)
+
+
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [
+        ("/buckets", {"name": "UPPER"}),
+        ("/buckets", {"name": "x" * 5000}),
+        ("/buckets/quota", {"name": "abc", "bytes": 1 << 63}),
+        ("/buckets/delete", {"name": "abc", "position": {"bucket_id": "x"}}),
+        ("/buckets/public", {"name": "abc", "prefixes": ["a"]}),
+    ],
+)
+def test_malformed_request_is_refused(node, path, body):
+    assert post(node, path, **body).status == 400

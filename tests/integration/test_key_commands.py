@@ -1,0 +1,178 @@
+"""Access keys that expire, are imported, or have their limits changed, on three real nodes."""
+
+import asyncio
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+from urllib3 import encode_multipart_formdata
+
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.cluster.operator import (
+    error_code,
+    http_status,
+    post,
+    refusal,
+    run,
+    run_json,
+    s3_client,
+)
+
+OBJECT = {"Bucket": "app", "Key": "in/a"}
+AWS_SECRET = "wJalrXUtnFEMI/K7MDENG/bPxRfiCY+EXAMPLEKEY"
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("keys")) as running:
+        running.start()
+        running.wait_in_sync()
+        root = s3_client(running.nodes[0])
+        root.create_bucket(Bucket="app")
+        root.create_bucket(Bucket="other")
+        root.put_object(**OBJECT)
+        yield running
+
+
+@pytest.fixture
+def node(cluster):
+    return cluster.nodes[0]
+
+
+def key_row(node, access_key):
+    return next(row for row in run_json(node, "key", "list") if row["access_key"] == access_key)
+
+
+def import_words(access_key):
+    return ("key", "create", "--access-key", access_key, "--secret-key-file", "-")
+
+
+def post_form(s3):
+    form = s3.generate_presigned_post("app", "form")
+    body, content_type = encode_multipart_formdata({**form["fields"], "file": ("f", b"x")})
+    return http_status(form["url"], body, {"Content-Type": content_type})
+
+
+def test_expired_key_is_refused_on_every_node(cluster, node):
+    lasting = s3_client(node, **run_json(node, "key", "create", "--expires", "1h30m"))
+    assert post_form(lasting) == 204
+    pair = run_json(node, "key", "create", "--expires", "1s")
+    cluster.wait(lambda: key_row(node, pair["access_key"])["is_expired"], "the key to expire")
+
+    for each in cluster.nodes:
+        for signature in ("s3v4", "s3"):
+            s3 = s3_client(each, **pair, signature=signature)
+            assert error_code(s3.get_object, **OBJECT) == "InvalidAccessKeyId"
+            assert http_status(s3.generate_presigned_url("get_object", OBJECT)) == 403
+            assert post_form(s3) == 403
+    assert "expired" in run(node, "key", "list").stdout
+    assert "can be rotated" in refusal(node, "key", "rotate", pair["access_key"])
+
+
+def test_rotation_keeps_limits_and_expiry(node):
+    old = run_json(node, "key", "create", "--expires", "30d", "--bucket", "app")["access_key"]
+    run_json(node, "key", "limit", old, "--access", "read")
+    new = run_json(node, "key", "rotate", old)["access_key"]
+    assert key_row(node, new) == key_row(node, old) | {"access_key": new}
+
+
+@pytest.mark.parametrize(
+    ("access_key", "secret_key"),
+    [("AKIAIOSFODNN7EXAMPLE", AWS_SECRET), ("minioadmin", "minio123"), ("a@b.c", "pass word é!")],
+)
+def test_imported_pair_works_once(cluster, node, tmp_path, access_key, secret_key):
+    path = tmp_path / "secret"
+    path.write_bytes(f"{secret_key}\r\n".encode())
+    words = ("key", "create", "--access-key", access_key, "--secret-key-file", str(path))
+
+    assert run_json(node, *words) == {"access_key": access_key}
+
+    assert "already exists" in refusal(node, *import_words(access_key), stdin="another secret")
+    s3_client(cluster.nodes[2], access_key, secret_key).get_object(**OBJECT)
+    assert secret_key not in node.log_path.read_text()
+
+
+def test_imported_secret_is_not_sent_in_clear(node):
+    sent = bytearray()
+
+    async def relay(reader, writer):
+        upstream = await asyncio.open_connection("127.0.0.1", node.admin_port)
+        await asyncio.gather(copy(reader, upstream[1]), copy(upstream[0], writer))
+
+    async def copy(reader, writer):
+        with closing(writer):
+            while data := await reader.read(4096):
+                sent.extend(data)
+                writer.write(data)
+
+    async def import_through_relay():
+        async with await asyncio.start_server(relay, "127.0.0.1", 0) as server:
+            front = SimpleNamespace(admin_port=server.sockets[0].getsockname()[1])
+            await asyncio.to_thread(run_json, front, *import_words("relayed"), stdin=AWS_SECRET)
+
+    asyncio.run(import_through_relay())
+
+    assert b"relayed" in sent
+    assert AWS_SECRET.encode() not in sent
+    assert AWS_SECRET.encode().hex().encode() not in sent
+
+
+@pytest.mark.parametrize(
+    ("words", "stdin", "expected"),
+    [
+        (import_words(ROOT_ACCESS_KEY), "long enough", "already exists"),
+        (import_words("copy"), ROOT_SECRET_KEY, "root secret"),
+        (import_words("a/b/c"), "long enough", "3 to 128"),
+        (import_words("!anonymous"), "long enough", "3 to 128"),
+        (import_words(""), "long enough", "3 to 128"),
+        (import_words("short"), "1234567", "8 to 128"),
+        (import_words("lines"), "first line\nsecond line", "one line"),
+        (import_words("empty"), "", "one line"),
+        (("key", "create", "--access-key", "alone"), None, "needs both"),
+        (("key", "create", "--expires", "30"), None, "such as 90s"),
+        (("key", "create", "--expires", "0s"), None, "from 1s"),
+        (("key", "limit", "absent", "--access", "read"), None, "no such access key"),
+        (("key", "limit", ROOT_ACCESS_KEY, "--access", "read"), None, "root key cannot"),
+        (("key", "limit", "absent"), None, "nothing to change"),
+    ],
+)
+def test_bad_input_changes_no_key(node, words, stdin, expected):
+    before = run_json(node, "key", "list")
+    assert expected in refusal(node, *words, stdin=stdin)
+    assert len(run_json(node, "key", "list")) == len(before)
+
+
+def test_unsealed_secret_is_refused(node):
+    assert post(node, "/keys", access_key="plain", sealed_secret_key=AWS_SECRET).status == 400
+
+
+def test_changed_limits_apply_at_once_on_every_node(cluster, node):
+    pair = run_json(node, "key", "create")
+    deletion = {"Bucket": "app", "Delete": {"Objects": [{"Key": "gone"}]}}
+    for each in cluster.nodes:
+        s3 = s3_client(each, **pair)
+        # Each request finds the previous limits in the gateway's cache.
+        for limits, call, arguments in [
+            ({"access": "read"}, s3.put_object, OBJECT),
+            ({"access": "read"}, s3.delete_objects, deletion),
+            ({"access": "write"}, s3.create_bucket, {"Bucket": f"new-{each.name}"}),
+            ({"buckets": ["other"]}, s3.get_object, OBJECT),
+            ({"prefixes": ["out/"]}, s3.put_object, OBJECT | {"Body": bytes(100_000)}),
+        ]:
+            s3.head_object(**OBJECT)
+            assert post(node, "/keys/limit", access_key=pair["access_key"], **limits).status == 200
+            assert error_code(call, **arguments) == "AccessDenied"
+
+            words = ("--access", "admin", "--all-buckets", "--all-prefixes")
+            run_json(node, "key", "limit", pair["access_key"], *words)
+            call(**arguments)
+
+
+def test_write_that_stays_allowed_survives_a_change_of_limits(cluster, node):
+    pair = run_json(node, "key", "create")
+    s3 = s3_client(cluster.nodes[1], **pair)
+    for number in range(3):
+        s3.head_object(**OBJECT)
+        post(node, "/keys/limit", access_key=pair["access_key"], prefixes=["in/", str(number)])
+        s3.put_object(Bucket="app", Key=f"in/once{number}", IfNoneMatch="*")
+    assert post_form(s3) == 403
