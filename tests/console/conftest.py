@@ -62,7 +62,7 @@ def admin(node):
     """Calls an admin route as root: ``admin("POST", "/keys", {"access": "read"})``."""
 
     def call(method, path, body=None):
-        address = Address("127.0.0.1", node.admin_port)
+        address = Address(host="127.0.0.1", port=node.admin_port)
         return request_json(address, method, path, body=body, root_secret_key=ROOT_SECRET_KEY)
 
     return call
