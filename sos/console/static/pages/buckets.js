@@ -1,0 +1,92 @@
+/** The list of buckets, with their usage and quotas. */
+
+import { api } from "../lib/api.js";
+import { fill, h } from "../lib/dom.js";
+import { formatBytes, formatCount, formatTime } from "../lib/format.js";
+import { icon } from "../lib/icons.js";
+import { bucketHref } from "../lib/router.js";
+import { badge, button, emptyState, iconButton, load, pageHeader } from "../lib/ui.js";
+import { createBucketDialog, deleteBucketDialog, openBucketDialog } from "./buckets/dialogs.js";
+import { hasUsage, quotaBars } from "./buckets/usage.js";
+import { filteredTable } from "./shared/filtered-table.js";
+import { stat } from "./shared/widgets.js";
+
+export async function render(container, _params, signal) {
+  const content = h("div", { class: "stack" });
+  const refresh = () => load(content, list);
+  const create = async () => (await createBucketDialog()) && refresh();
+  const createButton = (label) => button(label, { icon: "plus", kind: "primary", onclick: create });
+
+  async function remove(bucket) {
+    await deleteBucketDialog(bucket);
+    await refresh(); // A cancelled deletion may have removed objects, too.
+  }
+
+  async function list() {
+    const { buckets } = await api("GET", "buckets", { signal });
+    if (buckets.length === 0) {
+      const text = "A bucket holds objects. Create one, or open one that is shared with this key.";
+      const first = createButton("Create your first bucket");
+      return h("div", { class: "card" }, emptyState("bucket", "No buckets yet", text, first));
+    }
+    const searchText = (bucket) => `${bucket.name} ${bucket.account ?? ""}`;
+    const options = { noun: "buckets", rows: buckets, searchText };
+    return [totals(buckets), filteredTable({ ...options, columns: columns(buckets, remove) })];
+  }
+
+  const actions = [
+    button("Open bucket", { onclick: openBucketDialog }),
+    createButton("Create bucket"),
+  ];
+  fill(container, pageHeader("Buckets", { actions }), content);
+  await refresh();
+}
+
+function totals(buckets) {
+  const visible = buckets.filter(hasUsage);
+  const sum = (name) => visible.reduce((total, bucket) => total + bucket[name], 0);
+  return (
+    visible.length > 0 &&
+    h(
+      "div",
+      { class: "stats tiles" },
+      stat("Buckets", formatCount(buckets.length)),
+      stat("Objects", formatCount(sum("objects"))),
+      stat("Size", formatBytes(sum("bytes"))),
+    )
+  );
+}
+
+function columns(buckets, remove) {
+  const usage = (name, format) => (bucket) => (hasUsage(bucket) ? format(bucket[name]) : "–");
+  const quota = (bucket) =>
+    quotaBars(bucket)[0] ?? h("span", { class: "muted" }, hasUsage(bucket) ? "None" : "–");
+  const created = (bucket) => h("span", { class: "muted" }, formatTime(bucket.created));
+  const actions = (bucket) => [
+    iconButton("settings", `Settings of ${bucket.name}`, {
+      href: bucketHref(bucket.name, "settings"),
+    }),
+    iconButton("trash", `Delete ${bucket.name}`, { onclick: () => remove(bucket) }),
+  ];
+  const hasAccounts = new Set(buckets.map((bucket) => bucket.account)).size > 1;
+  return [
+    { label: "Name", class: "grow", cell: nameCell },
+    hasAccounts && { label: "Account", class: "optional", cell: (bucket) => bucket.account },
+    { label: "Objects", class: "number optional", cell: usage("objects", formatCount) },
+    { label: "Size", class: "number", cell: usage("bytes", formatBytes) },
+    { label: "Quota", class: "optional", cell: quota },
+    { label: "Created", class: "optional secondary", cell: created },
+    { label: "Actions", class: "actions", cell: actions },
+  ].filter(Boolean);
+}
+
+function nameCell(bucket) {
+  return h(
+    "div",
+    { class: "row" },
+    h("a", { class: "bucket-link", href: bucketHref(bucket.name) }, icon("bucket"), bucket.name),
+    bucket.is_public && badge("Public", "warning"),
+    bucket.versioning === "enabled" && badge("Versioned"),
+    bucket.is_counting && badge("Counting…", "accent"),
+  );
+}

@@ -1,0 +1,94 @@
+/** The dialogs that create, open and delete a bucket. Each resolves to null if it is cancelled. */
+
+import { admin, session } from "../../lib/api.js";
+import { formDialog } from "../../lib/dialog.js";
+import { fill, h } from "../../lib/dom.js";
+import { plural } from "../../lib/format.js";
+import { bucketHref, navigate } from "../../lib/router.js";
+import { s3 } from "../../lib/s3.js";
+import { toast } from "../../lib/toast.js";
+import { field } from "../../lib/ui.js";
+import { listAccountNames } from "../shared/listing.js";
+import { checkbox, select, textInput } from "../shared/widgets.js";
+
+const NAME_RULE = "3 to 63 lowercase letters, digits, dots and hyphens.";
+
+export function createBucketDialog() {
+  const name = textInput({ required: true, maxlength: 63 });
+  const account = select([["root", "root"]]);
+  const accountField = h("div", { class: "slot" });
+  if (session.is_root) {
+    const offer = (names) => {
+      fill(account, names.map((text) => h("option", {}, text)));
+      if (names.length > 1) fill(accountField, field("Account", account, "The bucket's owner."));
+    };
+    listAccountNames().then(offer, (error) => toast(error.message, "danger"));
+  }
+  return formDialog({
+    title: "Create bucket",
+    content: [field("Name", name, NAME_RULE), accountField],
+    submitLabel: "Create",
+    async submit() {
+      const bucket = name.value.trim();
+      const body = { name: bucket, account: account.value };
+      await (session.is_root ? admin("POST", "/buckets", { body }) : s3("PUT", { bucket }));
+      toast(`Created the bucket ${bucket}.`);
+    },
+  });
+}
+
+/** A key may have access to buckets and prefixes that it cannot list. */
+export function openBucketDialog() {
+  const name = textInput({ required: true, maxlength: 63 });
+  const prefix = textInput({ placeholder: "reports/" });
+  return formDialog({
+    title: "Open bucket",
+    content: [
+      field("Name", name, "A bucket that this key may read, even if the list does not show it."),
+      field("Prefix (optional)", prefix, "Needed if the key is limited to a prefix."),
+    ],
+    submitLabel: "Open",
+    submit: () => navigate(bucketHref(name.value.trim(), "objects", { prefix: prefix.value })),
+  });
+}
+
+export function deleteBucketDialog(bucket) {
+  const { name } = bucket;
+  const typed = textInput({ required: true });
+  const [force, forceLabel] = checkbox("Also delete everything in the bucket");
+  const progress = h("p", { class: "slot hint", role: "status" });
+  const report = (text) => fill(progress, text);
+  const count = bucket.objects + bucket.versions;
+  const contents = count ? `It holds ${plural(count, "object")}, counting old versions.` : "";
+  return formDialog({
+    title: "Delete bucket",
+    content: [
+      h("p", {}, "Deleting ", h("b", {}, name), " cannot be undone. ", contents),
+      count > 0 && (session.is_root ? forceLabel : h("p", {}, "Delete its objects first.")),
+      field("Type the bucket's name to confirm", typed),
+      progress,
+    ],
+    submitLabel: "Delete",
+    isDanger: true,
+    async submit(signal) {
+      if (typed.value.trim() !== name) throw new Error(`Type ${name} to confirm.`);
+      const deletion = session.is_root
+        ? deleteAsRoot({ name, force: force.checked }, signal, report)
+        : s3("DELETE", { bucket: name });
+      await deletion.finally(() => report(null));
+      toast(`Deleted the bucket ${name}.`);
+    },
+  });
+}
+
+/** Each request takes a few steps of the deletion. Closing the dialog stops it. */
+async function deleteAsRoot(request, signal, onProgress) {
+  let answer = { position: null };
+  for (;;) {
+    const body = { ...request, position: answer.position };
+    answer = await admin("POST", "/buckets/delete", { body, signal });
+    if (answer.state === "deleted") return;
+    const step = answer.state === "checking" ? "Checking for locked versions" : "Deleting";
+    onProgress(`${step}: ${plural(answer.left, "object")} left.`);
+  }
+}

@@ -1,0 +1,60 @@
+/** The figures at the top of the cluster page. */
+
+import { h } from "../../lib/dom.js";
+import { formatBytes, formatCount, plural } from "../../lib/format.js";
+import { notice } from "../../lib/ui.js";
+import { stat, withCode } from "../shared/widgets.js";
+import { refill } from "./poll.js";
+
+const HEALTH = {
+  healthy: ["Healthy", "ok"],
+  degraded: ["Degraded", "warning"],
+  unavailable: ["Unavailable", "danger"],
+};
+
+export function summaryPanel() {
+  const health = h("div", { class: "contents", "aria-live": "polite" });
+  const figures = h("div", { class: "contents" });
+  const explanation = h("div", { class: "slot" });
+  const showHealth = ([word, tone], detail) =>
+    refill(health, stat("Health", h("span", { class: `light ${tone}` }, word), detail));
+
+  function update({ status }) {
+    const up = status.members.filter((member) => member.reachable).length;
+    showHealth(HEALTH[status.health], `${up} of ${plural(status.members.length, "node")} up`);
+    const format = (value, formatter) => (Number.isFinite(value) ? formatter(value) : "–");
+    refill(
+      figures,
+      stat("Leader", status.leader ?? "None", `Term ${status.term}`),
+      stat("Objects", format(status.objects, formatCount), `in ${buckets(status)}`),
+      stat(
+        "Data stored",
+        format(status.used_bytes, formatBytes),
+        Number.isFinite(status.usable_bytes) && `Room for ${formatBytes(status.usable_bytes)} more`,
+      ),
+    );
+    refill(explanation, whyUnavailable(status));
+  }
+
+  const tiles = h("div", { class: "stats tiles" }, health, figures);
+  const showUnknown = () => showHealth(["Unknown", ""], "No answer");
+  return { element: h("div", { class: "stack" }, tiles, explanation), update, showUnknown };
+}
+
+function buckets(status) {
+  return plural(status.buckets ?? 0, "bucket");
+}
+
+function whyUnavailable(status) {
+  if (status.ready) return null;
+  if (!status.cluster_id) {
+    const reasons = status.waiting.map((reason) => h("p", {}, withCode(reason)));
+    return notice("warning", h("b", {}, "This node is not part of a cluster yet."), reasons);
+  }
+  if (status.quorum_impossible) {
+    const advice = `Requests fail until enough of ${status.quorum_impossible.join(", ")} are back.`;
+    return notice("danger", h("b", {}, "The cluster has no majority. "), advice);
+  }
+  // An election ends within moments, and a notice would only make the page jump.
+  return null;
+}

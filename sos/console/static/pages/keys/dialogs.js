@@ -1,0 +1,99 @@
+/** The dialogs that change access keys. Each resolves to whether the list of keys has changed. */
+
+import { admin } from "../../lib/api.js";
+import { formDialog, openDialog } from "../../lib/dialog.js";
+import { fill, h } from "../../lib/dom.js";
+import { visible } from "../../lib/format.js";
+import { toast } from "../../lib/toast.js";
+import { button, copyField, notice } from "../../lib/ui.js";
+import { listAccountNames } from "../shared/listing.js";
+import { checkbox } from "../shared/widgets.js";
+import { limitsForm, newKeyForm } from "./limits-form.js";
+
+export async function createKey() {
+  const accounts = await listAccountNames().catch((error) => toast(error.message, "danger"));
+  if (!accounts) return false;
+  const form = newKeyForm(accounts);
+  const pair = await formDialog({
+    title: "Create key",
+    kind: "wide",
+    content: form.fields,
+    submitLabel: "Create",
+    submit: () => admin("POST", "/keys", { body: form.read() }),
+  });
+  if (pair) showSecret(pair);
+  return Boolean(pair);
+}
+
+export function limitKey(key) {
+  const form = limitsForm(key);
+  return formDialog({
+    title: "Limit key",
+    kind: "wide",
+    content: [h("p", {}, describe(key), " keeps its secret. Changes apply at once."), form.fields],
+    submitLabel: "Save",
+    async submit() {
+      await admin("POST", "/keys/limit", { body: { access_key: key.access_key, ...form.read() } });
+      toast("Saved the limits.");
+    },
+  });
+}
+
+export async function rotateKey(key) {
+  const [revokesOld, revokeLabel] = checkbox("Revoke the old key now");
+  const text = " gets a replacement with the same limits, and a new access key and secret.";
+  const pair = await formDialog({
+    title: "Rotate key",
+    content: [h("p", {}, describe(key), text), revokeLabel],
+    submitLabel: "Rotate",
+    submit: () => admin("POST", "/keys/rotate", { body: { access_key: key.access_key } }),
+  });
+  if (!pair) return false;
+  const outcome = h("div", { class: "slot" });
+  showSecret(pair, outcome);
+  // The old key is revoked last, because the response with the new secret could have been lost.
+  try {
+    if (revokesOld.checked) await revoke(key);
+    const state = revokesOld.checked ? "is revoked" : "works until you revoke it";
+    fill(outcome, notice("info", `The old key ${state}.`));
+  } catch (error) {
+    fill(outcome, notice("danger", `The old key may still work: ${error.message}`));
+  }
+  return true;
+}
+
+export function revokeKey(key) {
+  const text = " stops working at once, with its logins and presigned links. This is permanent.";
+  return formDialog({
+    title: "Revoke key",
+    content: h("p", {}, describe(key), text),
+    submitLabel: "Revoke",
+    isDanger: true,
+    async submit() {
+      await revoke(key);
+      toast(`Revoked ${key.access_key}.`);
+    },
+  });
+}
+
+function revoke({ access_key }) {
+  return admin("POST", "/keys/revoke", { body: { access_key } });
+}
+
+function describe(key) {
+  return ["The key ", h("b", {}, key.name ? visible(key.name) : key.access_key)];
+}
+
+/** Only this dialog holds the secret, and closing removes it from the document. */
+function showSecret(pair, note) {
+  const dialog = openDialog({
+    title: "Your new key",
+    content: [
+      notice("warning", "Copy the secret key now. It will not be shown again."),
+      copyField("Access key", pair.access_key),
+      copyField("Secret key", pair.secret_key),
+      note,
+    ],
+    actions: button("Done", { kind: "primary", onclick: () => dialog.close() }),
+  });
+}

@@ -1,0 +1,69 @@
+/** The card that lets anyone read a bucket, or a prefix of it, without a key. */
+
+import { api } from "../../lib/api.js";
+import { formDialog } from "../../lib/dialog.js";
+import { fill, h } from "../../lib/dom.js";
+import { visible } from "../../lib/format.js";
+import { badge, button, card, field, notice } from "../../lib/ui.js";
+import { attempt, textInput } from "../shared/widgets.js";
+
+const STILL_PUBLIC = "The bucket is still public. Remove the grants above to make it private.";
+
+/** Returns {element, refresh}. `describe()` fetches the bucket's current row. */
+export function publicAccessCard(bucket, describe, onChange) {
+  const [state, failure] = [h("div"), h("div", { class: "slot" })];
+  const explanation = h("div", { class: "muted" });
+  const open = button("Make public", { icon: "globe", onclick: makePublic });
+  const close = button("Make private", {
+    icon: "lock",
+    onclick: () => attempt(close, failure, makePrivate),
+  });
+
+  function show() {
+    const isKnown = typeof bucket.is_public === "boolean";
+    fill(state, isKnown && (bucket.is_public ? badge("Public", "warning") : badge("Private")));
+    fill(explanation, isKnown ? explain(bucket) : "This key may not see who has access.");
+    close.hidden = bucket.is_public === false;
+  }
+
+  async function refresh() {
+    bucket = await describe();
+    show();
+  }
+
+  async function change(options) {
+    await api("POST", "public", { body: { bucket: bucket.name, ...options } });
+    await Promise.all([refresh(), onChange()]);
+  }
+
+  async function makePrivate() {
+    await change({ is_public: false });
+    if (bucket.is_public) throw new Error(STILL_PUBLIC);
+    open.focus();
+  }
+
+  function makePublic() {
+    const prefix = textInput({ placeholder: "assets/" });
+    const warning = "Anyone who can reach the cluster will be able to download these objects.";
+    formDialog({
+      title: "Make public",
+      content: [
+        notice("warning", warning),
+        field("Prefix (optional)", prefix, "Leave this empty to publish the whole bucket."),
+      ],
+      submitLabel: "Make public",
+      submit: () => change({ is_public: true, prefix: prefix.value }),
+    });
+  }
+
+  show();
+  const buttons = h("div", { class: "row" }, open, close);
+  const element = card({ title: "Public access", actions: state }, explanation, failure, buttons);
+  return { element, refresh };
+}
+
+function explain({ is_public: isPublic, public_grants: grants }) {
+  if (!isPublic) return "Reading an object needs a key or a presigned link.";
+  const items = grants.map((grant) => h("li", {}, visible(grant)));
+  return ["Access without a key is granted by:", h("ul", { class: "grants" }, items)];
+}

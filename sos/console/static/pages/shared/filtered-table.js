@@ -1,0 +1,36 @@
+/** A table with a search field, which stays quick with thousands of rows. */
+
+import { fill, h } from "../../lib/dom.js";
+import { formatCount } from "../../lib/format.js";
+import { button, emptyState, table } from "../../lib/ui.js";
+import { textInput } from "./widgets.js";
+
+const ROWS_PER_STEP = 100;
+
+/** `noun` is a plural such as "buckets". The search looks at `searchText(row)`. */
+export function filteredTable({ noun, columns, rows, searchText }) {
+  const label = `Filter ${noun}`;
+  const search = textInput({ type: "search", placeholder: label, "aria-label": label });
+  const results = h("div", { class: "stack" });
+
+  function show(count) {
+    const wanted = search.value.trim().toLowerCase();
+    const matches = rows.filter((row) => searchText(row).toLowerCase().includes(wanted));
+    if (matches.length === 0) {
+      const text = `No ${noun} contain “${search.value.trim()}”.`;
+      fill(results, h("div", { class: "card" }, emptyState("search", "No matches", text)));
+      return;
+    }
+    const onclick = () => {
+      show(count + ROWS_PER_STEP);
+      results.querySelector("tbody").rows[count].querySelector("a, button")?.focus();
+    };
+    const shown = h("span", { class: "muted" }, `${count} of ${formatCount(matches.length)}`);
+    const more = h("div", { class: "row" }, button("Show more", { onclick }), shown);
+    fill(results, table(noun, columns, matches.slice(0, count)), matches.length > count && more);
+  }
+
+  search.addEventListener("input", () => show(ROWS_PER_STEP));
+  show(ROWS_PER_STEP);
+  return h("div", { class: "stack" }, h("div", { class: "filter" }, search), results);
+}
