@@ -20,6 +20,7 @@ from sos.console.responses import ConsoleError, NodeUnavailable, NotSignedIn
 from sos.console.s3_client import S3Client, S3Request
 from sos.console.sessions import Session, Sessions, SignInLimit
 from sos.s3.auth.signer import Credentials
+from sos.s3.probes import UNCOUNTED_HEADER
 
 _COOKIE_PATH: Final = "/console/api/"
 _CSRF_HEADER: Final = "X-CSRF-Token"
@@ -28,8 +29,7 @@ _CHECK_S_MAX: Final = 15.0
 _LOOKUP_S_MAX: Final = 5.0
 _QUICK_CHECK_S_MAX: Final = 1.0
 # No limit and no policy denies ListBuckets. S3 checks its key behind a read barrier.
-_KEY_CHECK: Final = S3Request(query=(("max-buckets", "1"),))
-KEY_CHECK_OPERATION: Final = "ListBuckets"
+_KEY_CHECK: Final = S3Request(query=(("max-buckets", "1"),), headers={UNCOUNTED_HEADER: "1"})
 
 
 class _SignIn(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

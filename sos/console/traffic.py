@@ -7,8 +7,6 @@ from collections import Counter, deque
 from dataclasses import dataclass
 from typing import Final
 
-from sos.console.logins import KEY_CHECK_OPERATION
-
 SAMPLE_INTERVAL_S: Final = 1.5
 _GAP_S_MAX: Final = 90.0  # browsers run the timers of a hidden tab once a minute
 _HISTORY_S: Final = 300.0
@@ -42,9 +40,7 @@ class Traffic:
 
     def add_scrape(self, text: str, *, now_s: float, wall_s: float) -> None:
         """Add a scrape in the Prometheus text format. ``now_s`` is monotonic."""
-        # The console's own key checks would otherwise appear as the load of an idle node.
-        own = f'operation="{KEY_CHECK_OPERATION}"'
-        counts = {name: float(value) for name, value in _SAMPLE.findall(text) if own not in name}
+        counts = {name: float(value) for name, value in _SAMPLE.findall(text)}
         elapsed_s = now_s - self._scraped_s
         if elapsed_s < _GAP_S_MAX:
             # A gateway that has restarted counts from zero.

@@ -32,7 +32,7 @@ from sos.s3.http.parser import render_head
 from sos.s3.http.proxies import TrustedProxies
 from sos.s3.http.request_body import QUEUE_BYTES_MAX, ClientGone, ClientTimeout
 from sos.s3.http.response import ResponseSender
-from sos.s3.probes import PROBE_PATHS, Probes
+from sos.s3.probes import PROBE_PATHS, UNCOUNTED_HEADER, Probes
 from sos.s3.protocol.dates import format_http_date
 from sos.s3.protocol.retries import attempt_number
 from sos.s3.protocol.xml import render_error
@@ -247,6 +247,7 @@ class S3App:
         if head.path in PROBE_PATHS and (probed := await self.probes.answer(head)) is not None:
             record.is_probe = True
             return probed
+        record.is_probe = record.is_private and UNCOUNTED_HEADER in head.headers
         if self._has_proxies or record.is_private:
             origin = self._proxies.client_behind(
                 record.address, record.scheme, head.headers, is_private=record.is_private

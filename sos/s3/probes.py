@@ -23,6 +23,8 @@ PROBE_PATHS: Final = _LIVENESS_PATHS | {
     "/minio/health/cluster",
     "/minio/health/cluster/read",
 }
+# On the private socket, this header keeps a request out of the metrics and the request log.
+UNCOUNTED_HEADER: Final = "x-sos-uncounted"
 _SIGNATURE_PARAMETERS: Final = ("X-Amz-Signature", "Signature")
 _REUSE_S: Final = 0.1  # limits the read barriers that unauthenticated callers can cause
 

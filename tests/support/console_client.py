@@ -1,0 +1,82 @@
+"""A client of the console's HTTP API that keeps the cookie and the CSRF token, as the page does."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import re
+from contextlib import closing
+from dataclasses import dataclass
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, TestNode
+
+
+@dataclass
+class Reply:
+    status: int
+    headers: http.client.HTTPMessage
+    body: bytes
+
+    @property
+    def json(self) -> Any:
+        return json.loads(self.body)
+
+    def texts(self, element: str) -> list[str]:
+        return re.findall(f"<{element}>([^<]*)<", self.body.decode())
+
+
+class ConsoleClient:
+    """``source`` is the loopback address to connect from. A header set to None is left out."""
+
+    def __init__(self, node: TestNode, *, headers=None, source: str = "127.0.0.1") -> None:
+        self.node = node
+        self.headers = dict(headers or {})
+        self.source = source
+
+    def connect(self) -> http.client.HTTPConnection:
+        return http.client.HTTPConnection(
+            self.node.host, self.node.admin_port, timeout=60, source_address=(self.source, 0)
+        )
+
+    def request(self, method: str, path: str, body=None, headers=None) -> Reply:
+        sent = self.headers | (headers or {})
+        with closing(self.connect()) as connection:
+            connection.request(method, path, body, {k: v for k, v in sent.items() if v is not None})
+            response = connection.getresponse()
+            return Reply(response.status, response.headers, response.read())
+
+    def api(self, method: str, route: str, document=None, headers=None) -> Reply:
+        body = None if document is None else json.dumps(document)
+        headers = {"Content-Type": "application/json", **(headers or {})}
+        return self.request(method, f"/console/api/{route}", body, headers)
+
+    def s3(self, method: str, bucket="", key="", query="", *, body=None, headers=None) -> Reply:
+        return self.request(method, s3_path(bucket, key, query), body, headers)
+
+    def admin(self, method: str, path: str, body=None) -> Reply:
+        return self.api("POST", "admin", {"method": method, "path": path, "body": body})
+
+    def try_sign_in(self, access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY) -> Reply:
+        reply = self.api("POST", "session", {"access_key": access_key, "secret_key": secret_key})
+        if reply.status == 200:
+            self.headers["Cookie"] = reply.headers["Set-Cookie"].partition(";")[0]
+            self.headers["X-CSRF-Token"] = reply.json["csrf_token"]
+        return reply
+
+    def sign_in(self, **key: str) -> ConsoleClient:
+        reply = self.try_sign_in(**key)
+        assert reply.status == 200, reply.body
+        return self
+
+    def new_key(self, **limits) -> dict[str, str]:
+        """Create a key, and return the arguments with which it signs in."""
+        reply = self.admin("POST", "/keys", limits)
+        assert reply.status == 200, reply.body
+        return {name: reply.json[name] for name in ("access_key", "secret_key")}
+
+
+def s3_path(bucket="", key="", query="") -> str:
+    given = {"bucket": bucket, "key": key, "query": query}
+    return "/console/api/s3?" + urlencode({k: v for k, v in given.items() if v}, quote_via=quote)
