@@ -43,6 +43,7 @@ nav:
       - Managing buckets: guides/buckets.md
       - Keys and access control: guides/access-control.md
       - Versioning, lifecycle and locks: guides/versioning.md
+      - The web console: guides/console.md
       - Objects in the console: guides/console-objects.md
       - Usage and quotas: guides/quotas.md
       - Checking a store with sos prove: guides/prove.md

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import hmac
+import json
 from contextlib import suppress
 from typing import Final
 
 import msgspec
 from aiohttp import web
 
+from sos.admin.authentication import ROOT_REVOKED_WORDS
 from sos.admin.messages import JsonObject
 from sos.base.clock import Clock
 from sos.base.telemetry import RateLimitedLog, log
@@ -26,8 +28,8 @@ _COOKIE_PATH: Final = "/console/api/"
 _CSRF_HEADER: Final = "X-CSRF-Token"
 _KEY_CHARS_MAX: Final = 1024
 _CHECK_S_MAX: Final = 15.0
-_LOOKUP_S_MAX: Final = 5.0
-_QUICK_CHECK_S_MAX: Final = 1.0
+_LOOKUP_S_MAX: Final = 3.0
+_QUICK_CHECK_S_MAX: Final = 0.5
 # No limit and no policy denies ListBuckets. S3 checks its key behind a read barrier.
 _KEY_CHECK: Final = S3Request(query=(("max-buckets", "1"),), headers={UNCOUNTED_HEADER: "1"})
 
@@ -44,6 +46,7 @@ class Logins:
         self._sessions = sessions
         self._s3 = s3
         self._admin = admin
+        self._is_available = True  # S3 has answered the last key check
         self._limit = SignInLimit(clock)
         self._throttled_log = RateLimitedLog(clock)
 
@@ -85,9 +88,14 @@ class Logins:
         await self._check_key(call, _CHECK_S_MAX)
 
     async def check_key_if_available(self, call: Call) -> None:
-        """Like ``check_key``, but keep the login if the cluster does not answer promptly."""
-        with suppress(NodeUnavailable):
-            await self._check_key(call, _QUICK_CHECK_S_MAX)
+        """Like ``check_key``, but keep the login if the cluster does not answer.
+
+        After one unanswered check, the next ones wait only briefly, so that pages stay live.
+        """
+        try:
+            await self._check_key(call, _LOOKUP_S_MAX if self._is_available else _QUICK_CHECK_S_MAX)
+        except NodeUnavailable:
+            self._is_available = False
 
     def is_root(self, credentials: Credentials) -> bool:
         root = self._admin.root_credentials()
@@ -125,13 +133,16 @@ class Logins:
         try:
             return await self._is_valid(caller, _LOOKUP_S_MAX)
         except NodeUnavailable:
-            return True  # The operator needs the cluster page most when there is no majority.
+            # The operator needs the cluster page most when there is no majority.
+            status = json.loads((await self._admin.get_public("/status")).body)
+            return not any(ROOT_REVOKED_WORDS in warning for warning in status["warnings"])
 
     async def _is_valid(self, caller: Caller, timeout_s: float) -> bool:
         """Raises: NodeUnavailable."""
         reply = await self._s3.fetch(caller, _KEY_CHECK, timeout_s=timeout_s)
         if reply.status >= 500:
             raise NodeUnavailable(f"This node cannot check the key now. {reply.text('Message')}")
+        self._is_available = True
         return reply.status == 200
 
     async def _find_key(self, access_key: str, root: Caller) -> JsonObject:
