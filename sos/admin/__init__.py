@@ -1,10 +1,11 @@
 """The admin port: health probes, status, metrics, access keys, member changes and scrubs.
 
-Read ``routes`` first: it declares every route. A request passes through ``http_server`` (aiohttp,
-and the limits that protect Raft's event loop), ``server`` (routing, authentication, validation and
-the audit log) and its handler in ``routes``. Handlers reach Raft and the catalog only through the
-interfaces in ``backend``. The command line uses ``client``.
+Read ``routes`` first: it declares every route. In the admin process, a request passes through
+``http_server`` (aiohttp, and the limits that protect Raft's event loop). ``channel`` carries it to
+the core, where it passes through ``server`` (routing, authentication, validation and the audit log)
+and its handler in ``routes``. Handlers reach Raft and the catalog only through the interfaces in
+``backend``. The command line uses ``client``.
 
-Importing aiohttp takes about 0.3 s and 15 MiB. Only ``http_server`` and ``http_client`` import it,
-and both are loaded on first use, so the supervisor, the gateways and `sos --help` do not pay that.
+Importing aiohttp is slow. Only the ``http_*`` modules import it, and they are loaded on first use,
+so the other processes of a node and `sos --help` do not pay for it.
 """

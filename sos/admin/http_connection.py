@@ -136,7 +136,8 @@ class Connection(web.RequestHandler):
         def check(progress: int, was_waiting: bool) -> None:
             nonlocal timer
             transport = self._socket_transport
-            awaits_body = transport.is_reading() and not request.content.is_eof()
+            is_paused = not (transport.is_reading() or self._is_half_closed)
+            awaits_body = not (is_paused or request.content.is_eof())
             is_waiting = awaits_body or transport.get_write_buffer_size() > 0
             if was_waiting and is_waiting and progress == self._progress:
                 self.abort()

@@ -14,7 +14,7 @@ from sos.base.errors import QueueFull
 from sos.base.limits import MIB, STREAMED_BYTES_MAX
 from sos.base.values import value
 
-# The idle size of the supervisor plus the core, and of each gateway.
+# The idle size of the supervisor, the core and the admin process together, and of each gateway.
 _CORE_BYTES: Final = 80 * MIB
 _GATEWAY_BYTES: Final = 48 * MIB
 _GROUPS: Final = "/sys/fs/cgroup"

@@ -1,8 +1,9 @@
 """The processes of a node, and the wiring of the other packages into them.
 
-A supervisor starts one core and one or more gateways. The core runs Raft, writes the catalog and
-serves the admin port. Gateways serve S3 and move all blob data, and gateway 0 also runs background
-jobs. Read ``supervisor`` first, then ``core`` and ``gateway``.
+A supervisor starts one core, one or more gateways and an admin process. The core runs Raft, writes
+the catalog and answers admin requests. Gateways serve S3 and move all blob data, and gateway 0 also
+runs background jobs. The admin process serves the admin port and the console. Read ``supervisor``
+first, then ``core``, ``gateway`` and ``admin_main``.
 
 The core responds to a gateway only after the entry was applied locally or on the leader. After a
 ``FatalStop``, it acknowledges nothing more.
