@@ -33,7 +33,8 @@ def test_console_kills_and_starts_nodes(tmp_path):
         try:
             output = ""
             while "Ctrl-C stops all" not in output:
-                assert (line := demo.stdout.readline()), output
+                line = demo.stdout.readline()
+                assert line, output
                 output += line
             assert f"http://127.0.0.1:{admin_port}/console/" in output
             assert stat.S_IMODE((tmp_path / "link.sock").stat().st_mode) == 0o600
