@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 
 import boto3
 import pytest
@@ -63,7 +64,10 @@ def admin(node):
 
     def call(method, path, body=None):
         address = Address(host="127.0.0.1", port=node.admin_port)
-        return request_json(address, method, path, body=body, root_secret_key=ROOT_SECRET_KEY)
+        options = {"body": body, "root_secret_key": ROOT_SECRET_KEY}
+        # The client runs an event loop, and Playwright occupies this thread's.
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(request_json, address, method, path, **options).result()
 
     return call
 
