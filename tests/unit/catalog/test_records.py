@@ -180,6 +180,12 @@ CASES: dict[str, Case] = {
         records.decode_access_key,
         KEY_OF_TWO,
     ),
+    "access_key_4": (
+        keys.access_key_key(AccessKeyId("KEY")),
+        records.encode_access_key(replace(KEY_OF_TWO, expires_ms=9, revision=2)),
+        records.decode_access_key,
+        replace(KEY_OF_TWO, expires_ms=9, revision=2),
+    ),
     "setting": (
         keys.setting_key(4 << 16, BucketSetting.CORS),
         records.encode_setting(b"rules"),
