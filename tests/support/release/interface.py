@@ -102,10 +102,14 @@ def pinned():
 
 
 def with_implied(facts):
-    """Add the weaker facts: a key with a type is present, and an integer is a number."""
+    """Add the weaker facts: a key with a type is present, and an integer is a number.
+
+    A command also still works without an optional last argument.
+    """
+    commands = {re.sub(r" \[[A-Z_]+\]$", "", fact) for fact in facts if fact.startswith("command ")}
     typed = [fact.rpartition(": ") for fact in facts if fact.startswith("json ")]
     numbers = {f"{path}: number" for path, _, kind in typed if kind == "integer"}
-    return facts | numbers | {path for path, _, _ in typed if path}
+    return facts | commands | numbers | {path for path, _, _ in typed if path}
 
 
 def shape(source, value, path="$"):
