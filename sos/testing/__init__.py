@@ -1,1 +1,26 @@
-"""Runs real SOS clusters in tests."""
+"""Runs real SOS clusters in tests, without root or Docker.
+
+The public API is ``Cluster``, ``ClusterError`` and the pytest fixtures in ``plugin``; see
+docs/reference/python-api.md. Modules whose names start with an underscore may change.
+
+pytest imports this package in every run, so its names are loaded on first use.
+"""
+
+from __future__ import annotations
+
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+__all__ = ["Cluster", "ClusterError"]
+
+if TYPE_CHECKING:
+    from sos.testing._cluster import Cluster, ClusterError
+else:
+
+    def __getattr__(name: str) -> object:
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return getattr(import_module("sos.testing._cluster"), name)
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import random
 import socket
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -41,6 +41,31 @@ def free_ports(
         if len(found) == count:
             return found
     raise OSError(f"too few ports from {first} to {last} are free")
+
+
+@contextmanager
+def reserve_ports(count: int) -> Iterator[int]:
+    """Reserve ``count`` consecutive loopback ports, and yield the first.
+
+    Each port stays bound without listening, so no other search for free ports finds it, even while
+    its server is down. A server that sets SO_REUSEADDR can listen on it.
+
+    Raises: OSError, if too few ports are free.
+    """
+    for _ in range(_DRAWS_MAX):
+        (first,) = free_ports(1, in_a_row=count)
+        with ExitStack() as stack:
+            holders = [stack.enter_context(socket.socket()) for _ in range(count)]
+            try:
+                for port, holder in enumerate(holders, first):
+                    holder.bind(("127.0.0.1", port))
+                    # Set after the bind, so that only one of two racing processes gets the port.
+                    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            except OSError:
+                continue
+            yield first
+            return
+    raise OSError(f"too few ports from {PORT_FIRST} to {PORT_LAST} are free")
 
 
 def _can_bind(port: int) -> bool:

@@ -1,0 +1,352 @@
+"""``Cluster``: real SOS nodes on loopback, with the faults that a test can inject."""
+
+from __future__ import annotations
+
+import secrets
+import shutil
+import signal
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack
+from pathlib import Path
+from types import TracebackType
+from typing import Any, Final, Self, TypeVar
+from weakref import WeakSet
+
+from sos.testing import _clients
+from sos.testing._keeper import Keeper, KeptProcess
+from sos.testing._node import HOST, ClusterError, Node
+from sos.tools.prove.processes import reserve_ports
+
+__all__ = ["Cluster", "ClusterError"]
+
+Found = TypeVar("Found")
+DEFAULT_REGION: Final = "us-east-1"
+_NODES_MAX: Final = 9
+_READY_S: Final = 60.0
+# The settings that ``Cluster`` chooses, or that would make its addresses and keys wrong.
+_OWN_SETTINGS: Final = frozenset(
+    {"config", "data", "name", "seeds", "join"}
+    | {"listen", "blob-listen", "s3", "admin", "dial", "blob-dial", "s3-tls-cert", "s3-tls-key"}
+    | {"root-access-key", "root-secret-key", "cluster-key", "cluster-key-file"}
+)
+
+
+class Cluster:
+    """A cluster of real nodes with free ports, a temporary directory and generated keys.
+
+    Entering the ``with`` block starts the nodes and waits until each serves S3. Leaving it, or the
+    death of this process, kills them and removes their files. Nodes are numbered from 0.
+
+    ``settings`` go to every node. A key is a flag of `sos serve` without the leading dashes, as in
+    ``{"s3-compat": "minio"}``.
+
+    Raises: ValueError for a bad argument; on entry, ClusterError with the log of a failed node.
+    """
+
+    def __init__(
+        self, nodes: int = 3, *, settings: Mapping[str, str | int | float | bool] | None = None
+    ) -> None:
+        if type(nodes) is not int or not 1 <= nodes <= _NODES_MAX:
+            raise ValueError(f"nodes must be a whole number from 1 to {_NODES_MAX}, not {nodes!r}")
+        self._count = nodes
+        self._access_key = "SOS" + secrets.token_hex(8).upper()
+        self._secret_key = secrets.token_hex(20)
+        self._variables = {"SOS_GATEWAYS": "1", **_as_variables(settings or {})}
+        self._nodes: list[Node] = []
+        self._endpoint_ports: list[int] = []
+        self._paused: set[int] = set()
+        self._groups = [list(range(nodes))]
+        self._keeper: Keeper | None = None
+        self._clients: WeakSet[Any] = WeakSet()
+        self._resources = ExitStack()
+
+    def __enter__(self) -> Self:
+        if sys.platform != "linux":
+            raise ClusterError("cannot start a cluster: SOS nodes run only on Linux")
+        if self._keeper is not None:
+            raise ClusterError("cannot start the cluster: it is already running")
+        with self._resources:  # Releases everything if the start fails.
+            self._resources.callback(self._reset_state)
+            self._keeper = Keeper()
+            self._resources.callback(self._keeper.close)
+            _clients.preload()  # Meanwhile the keeper imports the server.
+            self._create_nodes()
+            for index in range(self._count):
+                self._launch(index)
+            for node in self._nodes:
+                self._wait(node.serves_s3, f"{node.name} is ready", _READY_S)
+            resources = self._resources.pop_all()
+        self._resources = resources
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        with self._resources:
+            for client in self._clients:
+                client.close()
+
+    # --- addresses, keys and clients --------------------------------------------------------------
+    @property
+    def endpoints(self) -> list[str]:
+        """The S3 URL of each node, such as ``http://127.0.0.1:20000``. Restarts keep it."""
+        self._require_running()
+        return [f"http://{HOST}:{port}" for port in self._endpoint_ports]
+
+    @property
+    def admin_addresses(self) -> list[str]:
+        """The admin address of each node as ``HOST:PORT``, which is what ``--admin`` takes."""
+        self._require_running()
+        return [f"{node.host}:{node.admin_port}" for node in self._nodes]
+
+    @property
+    def access_key(self) -> str:
+        """The root access key."""
+        return self._access_key
+
+    @property
+    def secret_key(self) -> str:
+        """The root secret key."""
+        return self._secret_key
+
+    def client(self, node: int = 0, *, config: object = None) -> Any:  # noqa: ANN401 - boto3
+        """Return a new boto3 S3 client of ``node``, with the root keys and boto3's usual retries.
+
+        The client ignores AWS_* variables, ~/.aws and proxies. ``config`` is a
+        ``botocore.config.Config`` that overrides the defaults. Raises: ImportError without boto3.
+        """
+        self._node(node)
+        client = _clients.new_client(
+            self.endpoints[node],
+            access_key=self.access_key,
+            secret_key=self.secret_key,
+            region=self._variables.get("SOS_REGION", DEFAULT_REGION),
+            config=config,
+        )
+        self._clients.add(client)
+        return client
+
+    def leader(self, *, timeout_s: float = 30.0) -> int:
+        """Wait until a majority confirms a leader, and return its number.
+
+        Raises: ClusterError at the timeout, or at once if the current faults leave no majority.
+        """
+        self._require_running()
+        candidates = self._majority()
+        if not candidates:
+            raise ClusterError(
+                "no leader can be elected: a majority of the nodes must be running, not paused, "
+                "and on one side of the partition"
+            )
+        return self._wait(
+            lambda: next(([n] for n in candidates if self._nodes[n].is_leader()), None),
+            "there is a leader",
+            timeout_s,
+        )[0]
+
+    # --- faults -----------------------------------------------------------------------------------
+    def kill(self, node: int) -> None:
+        """SIGKILL the node if it runs, and wait until it is gone. Its data is kept."""
+        target = self._node(node)
+        self._request("close_endpoint", target.name)
+        if target.process is not None:
+            target.kill()
+        self._paused.discard(node)
+
+    def start(self, node: int) -> None:
+        """Start the node unless it runs, and wait until it serves S3.
+
+        If the node cannot reach a majority, this waits only until its admin port responds.
+
+        Raises: ClusterError, if the node is paused or fails to start.
+        """
+        target = self._node(node)
+        if node in self._paused:
+            raise ClusterError(f"cannot start node {node}: it is paused; call resume({node})")
+        if not target.is_running():
+            self._launch(node)
+        condition = target.serves_s3 if node in self._majority() else target.answers_admin
+        self._wait(condition, f"{target.name} is ready", _READY_S)
+
+    def pause(self, node: int) -> None:
+        """Suspend the node with SIGSTOP. Its connections stay open, and requests to it hang."""
+        self._running_node(node, "pause").signal_children(signal.SIGSTOP)
+        self._paused.add(node)
+
+    def resume(self, node: int) -> None:
+        """Let a paused node continue. This does not wait for it to catch up."""
+        self._running_node(node, "resume").signal_children(signal.SIGCONT)
+        self._paused.discard(node)
+
+    def partition(self, *groups: Iterable[int]) -> None:
+        """Block all traffic between nodes of different groups, replacing any earlier partition.
+
+        The nodes that no group names form one more group. Clients still reach every node.
+        """
+        if not all(isinstance(group, Iterable) for group in groups):
+            raise TypeError("each group must be a list of nodes, as in partition([0], [1, 2])")
+        sides = [list(group) for group in groups]
+        named = [index for side in sides for index in side]
+        for index in named:
+            self._node(index)
+        if len(set(named)) < len(named):
+            raise ValueError(f"a partition may name each node only once: {sides}")
+        sides.append([index for index in range(self._count) if index not in named])
+        if sum(map(bool, sides)) < 2:
+            raise ValueError("a partition needs nodes on two sides, as in partition([0], [1, 2])")
+        self._set_groups(sides)
+
+    def heal(self) -> None:
+        """End the partition, if any. Killed and paused nodes stay as they are."""
+        self._set_groups([list(range(self._count))])
+
+    def drop_next_response(self, node: int) -> None:
+        """Close the client's connection in place of the node's next S3 response.
+
+        The node carries out the request. Each call drops one more response.
+        """
+        self._request("drop_next_response", self._running_node(node, "drop a response of").name)
+
+    # --- starting and waiting; the harness in tests/support builds on these -----------------------
+    def _create_nodes(self) -> None:
+        directory = Path(self._request("create_directory", tempfile.gettempdir()))
+        for index in range(self._count):
+            try:
+                # The node, blob, S3 and admin ports, and the proxy in front of the S3 port.
+                port = self._resources.enter_context(reserve_ports(5))
+            except OSError as error:
+                raise ClusterError(f"cannot start a cluster: {error}") from error
+            name = f"n{index}"
+            self._nodes.append(
+                Node(
+                    name=name,
+                    data=directory / name,
+                    node_port=port,
+                    s3_port=port + 2,
+                    admin_port=port + 3,
+                )
+            )
+            self._endpoint_ports.append(port + 4)
+        # A single node with a cluster key would wait for peers to dial it.
+        if self._count > 1:
+            self._variables |= {"SOS_CLUSTER_KEY": secrets.token_hex(32), "SOS_TEST_MODE": "1"}
+            node_ports = {node.name: node.node_port for node in self._nodes}
+            for node in self._nodes:
+                node.environment = self._request("proxy_links", node.name, node_ports)
+
+    def _arguments(self, node: Node, origin: Iterable[str]) -> list[str]:
+        """Return the arguments of `sos` for ``node``. The flags in ``origin`` select a cluster."""
+        return [
+            *("serve", "--data", str(node.data), "--name", node.name, *origin),
+            *("--s3", f"{node.host}:{node.s3_port}", "--admin", f"{node.host}:{node.admin_port}"),
+        ]
+
+    def _launch(self, index: int) -> None:
+        """Start a node without waiting for it."""
+        node = self._nodes[index]
+        arguments = self._arguments(node, ("--seeds", seed_list(self._nodes)))
+        keys = {"SOS_ROOT_ACCESS_KEY": self.access_key, "SOS_ROOT_SECRET_KEY": self.secret_key}
+        variables = {**self._variables, **keys, **node.environment}
+        pid = self._request("start_node", arguments, variables, str(node.log_path))
+        assert self._keeper is not None
+        node.process = KeptProcess(self._keeper, pid)
+        self._request("open_endpoint", node.name, self._endpoint_ports[index], node.s3_port)
+
+    def _replace_single_node(self) -> None:
+        """Replace the only node by an empty one with the same addresses and keys."""
+        (node,) = self._nodes
+        self.kill(0)
+        shutil.rmtree(node.data)
+        self.start(0)
+
+    def _wait(self, condition: Callable[[], Found | None], what: str, timeout_s: float) -> Found:
+        """Poll ``condition`` and return its first true value.
+
+        Raises: ClusterError with the logs, if a node exits or the timeout passes.
+        """
+        end = time.monotonic() + timeout_s
+        intervals = poll_intervals_s()
+        while not (value := condition()):
+            for node in self._nodes:
+                if node.process is not None and (code := node.process.poll()) is not None:
+                    raise ClusterError(f"{node.name} ended with {code}\n{node.log_tail()}")
+            if time.monotonic() >= end:
+                raise ClusterError(f"not within {timeout_s} s: {what}\n{self._describe()}")
+            time.sleep(next(intervals))
+        return value
+
+    def _describe(self) -> str:
+        """Return the tail of each node's log."""
+        return "".join(f"--- {node.name}\n{node.log_tail()}\n" for node in self._nodes)
+
+    # --- state and argument checks ----------------------------------------------------------------
+    def _majority(self) -> list[int]:
+        """Return the nodes that can elect a leader under the current faults, if any can."""
+        for group in self._groups:
+            active = [n for n in group if self._nodes[n].is_running() and n not in self._paused]
+            if len(active) > self._count // 2:
+                return active
+        return []
+
+    def _set_groups(self, groups: list[list[int]]) -> None:
+        self._require_running()
+        self._request("partition", [[self._nodes[n].name for n in group] for group in groups])
+        self._groups = groups
+
+    def _reset_state(self) -> None:
+        self._keeper, self._nodes, self._endpoint_ports = None, [], []
+        self._paused, self._groups = set(), [list(range(self._count))]
+
+    def _require_running(self) -> None:
+        if not self._nodes:
+            raise ClusterError("the cluster is not running: use it in `with Cluster() as cluster:`")
+
+    def _request(self, operation: str, *arguments: object) -> Any:  # noqa: ANN401 - JSON
+        if self._keeper is None:
+            raise ClusterError(f"cannot {operation.replace('_', ' ')}: the cluster has no keeper")
+        return self._keeper.request(operation, *arguments)
+
+    def _node(self, index: int) -> Node:
+        self._require_running()
+        if type(index) is not int or not 0 <= index < self._count:
+            raise ValueError(f"no node {index!r}: the nodes are numbered 0 to {self._count - 1}")
+        return self._nodes[index]
+
+    def _running_node(self, index: int, action: str) -> Node:
+        node = self._node(index)
+        if not node.is_running():
+            raise ClusterError(f"cannot {action} node {index}: it is down; call start({index})")
+        return node
+
+
+def seed_list(nodes: Iterable[Node]) -> str:
+    """Return the value of ``--seeds`` for these founding members."""
+    return ",".join(f"{node.name}={node.host}:{node.node_port}" for node in nodes)
+
+
+def poll_intervals_s() -> Iterator[float]:
+    """Yield growing intervals between polls. Fifty polls a second would use a third of a core."""
+    interval_s = 0.01
+    while True:
+        yield interval_s
+        interval_s = min(interval_s * 1.1, 0.1)
+
+
+def _as_variables(settings: Mapping[str, object]) -> dict[str, str]:
+    """Turn settings into SOS_* variables. The node checks their names and values."""
+    variables = {}
+    for key, value in settings.items():
+        name = str(key).removeprefix("--").lower().replace("_", "-")
+        if name in _OWN_SETTINGS:
+            raise ValueError(f"the setting {key!r} is chosen by Cluster and cannot be changed")
+        if not isinstance(value, str | int | float):
+            raise ValueError(f"the setting {key!r} must be text, a number or a boolean: {value!r}")
+        text = str(value).lower() if isinstance(value, bool) else str(value)
+        variables["SOS_" + name.upper().replace("-", "_")] = text
+    return variables

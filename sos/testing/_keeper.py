@@ -1,0 +1,97 @@
+"""Starts a cluster's keeper process and sends it requests. ``_keeper_main`` is the other end."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from contextlib import suppress
+from itertools import count
+from typing import Any, Final
+
+from sos.testing._node import ClusterError
+
+MESSAGE_BYTES_MAX: Final = 1 << 17
+_REPLY_S: Final = 120.0
+# The nodes inherit only what the interpreter needs: no SOS_*, AWS_*, proxy or coverage variable.
+_INHERITED: Final = (
+    "HOME",
+    "LANG",
+    "LC_ALL",
+    "LD_LIBRARY_PATH",
+    "PATH",
+    "PYTHONDONTWRITEBYTECODE",
+    "PYTHONHOME",
+    "PYTHONNOUSERSITE",
+    "PYTHONPATH",
+    "PYTHONPYCACHEPREFIX",
+    "PYTHONUSERBASE",
+)
+
+
+class Keeper:
+    """A keeper process. Any thread may send it requests."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._numbers = count()
+        self._output = tempfile.TemporaryFile()  # noqa: SIM115 - closed by ``close``
+        self._socket, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        self._socket.settimeout(_REPLY_S)
+        with theirs:
+            # -P keeps the user's working directory from shadowing a module.
+            self._process = subprocess.Popen(  # noqa: S603 - our own interpreter and module
+                [sys.executable, "-P", "-m", "sos.testing._keeper_main", str(os.getpid())],
+                stdin=theirs.fileno(),
+                stdout=self._output,
+                stderr=self._output,
+                env={name: os.environ[name] for name in _INHERITED if name in os.environ},
+                start_new_session=True,  # It must survive a signal to the tests' process group.
+            )
+
+    def request(self, operation: str, *arguments: object) -> Any:  # noqa: ANN401 - JSON
+        """Call a method of the keeper's ``Operations``. Raises: ClusterError."""
+        with self._lock, suppress(OSError):
+            number = next(self._numbers)
+            self._socket.send(json.dumps([number, operation, arguments]).encode())
+            while message := self._socket.recv(MESSAGE_BYTES_MAX):
+                reply_number, result, error = json.loads(message)
+                if reply_number != number:  # Ctrl-C or a test's timeout left this reply unread.
+                    continue
+                if error:
+                    raise ClusterError(f"cannot {operation.replace('_', ' ')}: {error}")
+                return result
+        output = os.pread(self._output.fileno(), MESSAGE_BYTES_MAX, 0).decode(errors="replace")
+        raise ClusterError(f"the process that runs the cluster does not respond\n{output}".strip())
+
+    def close(self) -> None:
+        """Wait until the keeper has killed the nodes and removed their files."""
+        with self._socket, self._output:
+            # Unlike ``close``, this also works while a fork of this process holds the socket.
+            self._socket.shutdown(socket.SHUT_RDWR)
+            self._process.wait()
+
+
+class KeptProcess:
+    """A node's supervisor, which is a child of the keeper."""
+
+    def __init__(self, keeper: Keeper, pid: int) -> None:
+        self.pid = pid
+        self._keeper = keeper
+
+    def poll(self) -> int | None:
+        code: int | None = self._keeper.request("poll_node", self.pid)
+        return code
+
+    def wait(self) -> int:
+        while (code := self.poll()) is None:
+            time.sleep(0.002)
+        return code
+
+    def kill(self) -> None:
+        self._keeper.request("kill_node", self.pid)

@@ -1,0 +1,189 @@
+"""The pytest plugin, in separate pytest runs that find it through its entry point."""
+
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from sos.tools.prove.processes import child_pids, is_alive
+from tests.support.cluster.nodes import REPOSITORY, free_ports, poll_intervals_s
+
+USER_VARIABLES = {
+    "AWS_PROFILE": "missing",
+    "AWS_SESSION_TOKEN": "expired",
+    "AWS_ACCESS_KEY_ID": "theirs",
+    "AWS_USE_FIPS_ENDPOINT": "true",
+    "AWS_EC2_METADATA_DISABLED": "true",
+    "SOS_REGION": "not a region",
+    "SOS_CONFIG": "/missing.toml",
+}
+
+ISOLATION = """
+import json, os
+import boto3, pytest
+
+CACHED = []
+
+def plain(s3):
+    for key in ("a", "b/ +%&", "\\x01"):
+        s3.put_object(Bucket="data", Key=key, Body=b"x" * 20000)
+    s3.create_multipart_upload(Bucket="data", Key="unfinished")
+
+def versions(s3):
+    s3.put_bucket_versioning(Bucket="data", VersioningConfiguration={"Status": "Enabled"})
+    s3.put_object(Bucket="data", Key="a")
+    s3.put_object(Bucket="data", Key="a")
+    s3.delete_object(Bucket="data", Key="a")
+    s3.create_multipart_upload(Bucket="data", Key="unfinished")
+
+def denied(s3):
+    s3.put_object(Bucket="data", Key="a")
+    resources = ["arn:aws:s3:::data", "arn:aws:s3:::data/*"]
+    deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": resources}
+    policy = {"Version": "2012-10-17", "Statement": [deny]}
+    s3.put_bucket_policy(Bucket="data", Policy=json.dumps(policy))
+
+def locked(s3):
+    s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    s3.put_object(
+        Bucket="locked", Key="a", ObjectLockMode="COMPLIANCE",
+        ObjectLockRetainUntilDate="2999-01-01T00:00:00Z",
+    )
+
+@pytest.mark.parametrize("fill", [plain, versions, denied, locked, versions])
+def test_starts_empty(sos_s3, fill):
+    CACHED.append(boto3.client("s3"))
+    assert CACHED[0].list_buckets()["Buckets"] == []
+    CACHED[-1].create_bucket(Bucket="data")
+    fill(sos_s3)
+
+def test_variables_are_restored():
+    assert os.environ["AWS_PROFILE"] == "missing"
+    assert os.environ["AWS_ACCESS_KEY_ID"] == "theirs"
+    assert "AWS_ENDPOINT_URL" not in os.environ
+    assert boto3.DEFAULT_SESSION is None
+"""
+
+HANGS = """
+import pathlib, threading
+from sos.testing import Cluster
+
+def test_hangs(sos_s3):
+    cluster = Cluster(nodes=1)
+    thread = threading.Thread(target=cluster.__enter__)
+    thread.start()
+    thread.join()
+    cluster.pause(0)
+    pathlib.Path("ready").touch()
+    threading.Event().wait(100)
+"""
+
+
+class Project:
+    """A user's project, with its own temporary directory."""
+
+    def __init__(self, directory):
+        self.directory = directory
+        self.temporary = directory / "tmp"
+        self.temporary.mkdir()
+
+    def start(self, source, *arguments, **variables):
+        (self.directory / "test_app.py").write_text(source)
+        inherited = {k: v for k, v in os.environ.items() if not k.startswith(("PYTEST_", "AWS_"))}
+        plugins = ("-p", "no:hypothesispytest", "-p", "no:cacheprovider")
+        return subprocess.Popen(
+            [sys.executable, "-m", "pytest", "-q", "-Werror", *plugins, *arguments],
+            cwd=self.directory,
+            env={**inherited, "TMPDIR": str(self.temporary), **variables},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            start_new_session=True,
+        )
+
+    def run(self, source, *arguments, **variables):
+        with self.start(source, *arguments, **variables) as process:
+            try:
+                return process.communicate()[0]
+            finally:
+                process.kill()
+
+    def leftovers(self):
+        return list(self.temporary.glob("sos-*"))
+
+
+@pytest.fixture
+def project(tmp_path):
+    return Project(tmp_path)
+
+
+def descendants(pid):
+    return [found for child in child_pids(pid) for found in (child, *descendants(child))]
+
+
+def wait(condition):
+    end, intervals = time.monotonic() + 90, poll_intervals_s()
+    while not condition():
+        assert time.monotonic() < end
+        time.sleep(next(intervals))
+
+
+@pytest.mark.parametrize("arguments", [(), ("-n", "2")], ids=["serial", "xdist"])
+def test_each_test_gets_an_empty_node_whatever_the_user_has_set(project, arguments):
+    proxy = f"http://127.0.0.1:{free_ports(1)[0]}"  # Nothing listens there.
+    output = project.run(ISOLATION, *arguments, **USER_VARIABLES, http_proxy=proxy)
+    assert re.search(r"^6 passed in", output, re.MULTILINE), output
+    assert not project.leftovers()
+
+
+@pytest.mark.parametrize(
+    ("kill", "arguments"), [(os.killpg, ()), (os.kill, ("-n", "1"))], ids=["group", "xdist"]
+)
+def test_killed_pytest_leaves_no_process_or_file(project, kill, arguments):
+    with project.start(HANGS, *arguments) as process:
+        try:
+            wait(lambda: (project.directory / "ready").exists() or process.poll() is not None)
+            assert process.poll() is None, process.stdout.read()
+            pids = descendants(process.pid)
+            assert len(project.leftovers()) == 2
+        finally:
+            kill(process.pid, signal.SIGKILL)
+    wait(lambda: not any(map(is_alive, pids)))
+    assert not project.leftovers()
+
+
+def test_plugin_loads_nothing_else_and_names_the_extra_without_boto3(project):
+    source = """
+import sys
+LOADED = {name for name in sys.modules if name.partition(".")[0] in ("sos", "boto3", "botocore")}
+sys.modules["boto3"] = sys.modules["botocore"] = None
+
+def test_loaded():
+    assert LOADED == {"sos", "sos.testing", "sos.testing.plugin"}
+
+def test_fixture(sos_s3):
+    pass
+
+def test_client():
+    import pytest
+    from sos.testing import Cluster
+
+    with Cluster(nodes=1) as cluster, pytest.raises(ImportError, match="sos-s3.testing"):
+        cluster.client()
+"""
+    output = project.run(source)
+    assert "2 passed, 1 error" in output, output
+    assert "pip install 'sos-s3[testing]'" in output
+
+
+def test_documented_examples_pass(project):
+    pages = [Path("docs/guides/testing.md"), Path("docs/reference/python-api.md")]
+    text = "".join((REPOSITORY / page).read_text() for page in pages)
+    source = "\n".join(re.findall(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL))
+    output = project.run(source)
+    assert re.search(rf"^{source.count('def test_')} passed in", output, re.MULTILINE), output
