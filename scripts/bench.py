@@ -526,6 +526,8 @@ def print_table(figures: Figures) -> None:
         "get 4 KiB x32": "baseline: bare web.Server GET 4 KiB x32",
         "head x32": "baseline: bare web.Server GET 4 KiB x32",
         "put 16 MiB x4": "baseline: three copies of 16 MiB files",
+        "first S3 response: Cluster(nodes=1)": "first S3 response: moto_server",
+        "first S3 response: Cluster(nodes=3)": "first S3 response: moto_server",
     }
     table = Table("figure", "median", "worst", "unit", "runs", "ratio to baseline")
     for name, samples in figures.samples.items():
@@ -546,18 +548,25 @@ def print_table(figures: Figures) -> None:
 
 SCENARIOS = (
     *("put4k", "get4k", "list100k", "large", "memory", "big", "failover", "return", "scrub"),
-    *("resync", "members", "stalled", "multipart", "versions", "many", "million"),
+    *("resync", "members", "stalled", "multipart", "versions", "many", "million", "startup"),
 )
 
 
 async def run_all(arguments: argparse.Namespace, figures: Figures) -> None:
     import _bench_nodes
     import _bench_s3
+    import _bench_startup
 
     from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, free_ports
     from tests.support.s3.load_client import Credentials
 
     chosen = arguments.only or SCENARIOS
+    if "startup" in chosen:  # First, while no other node uses CPU.
+        say("moto_server, one node and three nodes start in turn")
+        with tempfile.TemporaryDirectory(prefix="sos-bench-", dir=arguments.dir) as directory:
+            _bench_startup.measure_startup(figures, Path(directory), arguments.runs)
+        if set(chosen) == {"startup"}:
+            return
     with (
         tempfile.TemporaryDirectory(prefix="sos-bench-", dir=arguments.dir) as directory,
         Cluster(Path(directory), test_mode=False) as cluster,

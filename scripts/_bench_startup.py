@@ -1,0 +1,93 @@
+"""The `startup` scenario of bench.py: how soon `sos.testing` and `moto_server` answer S3."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from _environment import fail, say
+
+from sos.testing import Cluster
+from sos.testing._clients import new_client
+from sos.tools.prove.processes import reserve_ports
+
+if TYPE_CHECKING:
+    from _bench_nodes import Samples
+
+MOTO = "first S3 response: moto_server"
+ONE_NODE = "first S3 response: Cluster(nodes=1)"
+THREE_NODES = "first S3 response: Cluster(nodes=3)"
+_READY_S = 60.0
+
+
+def measure_startup(figures: Samples, directory: Path, runs: int) -> None:
+    """Alternate the three servers. Each sample ends with the response to a boto3 ListBuckets."""
+    servers: dict[str, Callable[[], contextlib.AbstractContextManager[object]]] = {
+        MOTO: partial(_moto, _install_moto(directory / "moto")),
+        ONE_NODE: partial(_sos, 1),
+        THREE_NODES: partial(_sos, 3),
+    }
+    for run in range(runs + 1):
+        for name, server in servers.items():
+            start = time.perf_counter()
+            with server():
+                if run:  # The first run fills the bytecode and page caches, and loads boto3.
+                    figures.add(name, time.perf_counter() - start, "s")
+
+
+def _install_moto(environment: Path) -> Path:
+    """Install moto into a new virtual environment, and return the path of its server."""
+    say("  installing moto into a temporary environment")
+    for command in (
+        (sys.executable, "-m", "venv", "--without-pip", environment),
+        (sys.executable, "-m", "pip", "--python", environment, "install", "-q", "moto[server]"),
+    ):
+        done = subprocess.run(command, capture_output=True, text=True)
+        if done.returncode:
+            fail(f"cannot install moto; is a package index reachable?\n{done.stderr.strip()}")
+    return environment / "bin" / "moto_server"
+
+
+@contextlib.contextmanager
+def _sos(nodes: int) -> Iterator[None]:
+    with Cluster(nodes=nodes) as cluster:
+        cluster.client().list_buckets()
+        yield
+
+
+@contextlib.contextmanager
+def _moto(program: Path) -> Iterator[None]:
+    with (
+        reserve_ports(1) as port,
+        subprocess.Popen(
+            [program, "-H", "127.0.0.1", "-p", str(port)],
+            env={"AWS_EC2_METADATA_DISABLED": "true"},
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        ) as process,
+    ):
+        try:
+            keys = {"access_key": "bench", "secret_key": "bench"}
+            s3 = new_client(f"http://127.0.0.1:{port}", **keys, region="us-east-1", config=None)
+            end = time.monotonic() + _READY_S
+            while not _is_listening(port):
+                if process.poll() is not None or time.monotonic() > end:
+                    fail("moto_server did not start")
+                time.sleep(0.01)
+            with contextlib.closing(s3):
+                s3.list_buckets()
+                yield
+        finally:
+            process.kill()
+
+
+def _is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
