@@ -1,25 +1,28 @@
 """Starts real nodes with `sos serve`, and monitors, kills, pauses and restarts them by pid.
 
+The harness extends ``sos.testing.Cluster`` with the fork server, failpoints, other releases and
+changing membership. Its nodes have no proxies: network faults come from ``tests.support.faults``.
+
 Every wait polls a condition until a deadline. A failed wait shows the tail of each node's log.
 """
 
 from __future__ import annotations
 
-import http.client
-import json
 import os
 import signal
 import subprocess
 import sys
-import time
 from asyncio import CancelledError
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
+from sos import testing
+from sos.testing._cluster import poll_intervals_s, seed_list
+from sos.testing._node import Node
 from sos.tools.prove import processes
 from sos.tools.prove.processes import child_pids, is_alive
 from tests.support.cluster.fork_server import FORK_SERVERS, ForkedProcess
@@ -74,81 +77,32 @@ def free_demo_ports() -> tuple[int, int]:
     return first, first + 3
 
 
-def poll_intervals_s() -> Iterator[float]:
-    """Yield growing intervals between polls. Fifty polls a second would use a third of a core."""
-    interval_s = 0.02
-    while True:
-        yield interval_s
-        interval_s = min(interval_s * 1.2, 0.1)
-
-
 @dataclass(kw_only=True)
-class TestNode:
-    """The ports, files and supervisor process of one node."""
+class TestNode(Node):
+    """A node whose command line, program and processes a test can control."""
 
     __test__ = False
+    children_exit_s = 5.0
 
-    name: str
-    data: Path
-    node_port: int
-    s3_port: int
-    admin_port: int
-    environment: dict[str, str] = field(default_factory=dict)
     flags: list[str] = field(default_factory=list)
     # The flags that select the node's cluster. The default is the seed list.
     origin: tuple[str, ...] = ()
     program: Path = REPOSITORY  # The source tree that the node runs.
-    host: str = "127.0.0.1"
     prefix: tuple[str, ...] = ()  # A wrapper command, which must exec the node.
     process: subprocess.Popen[bytes] | ForkedProcess | None = None
 
     @property
-    def log_path(self) -> Path:
-        return self.data.with_suffix(".log")
-
-    @property
     def endpoint(self) -> str:
         return f"http://{self.host}:{self.s3_port}"
-
-    def log_tail(self, count: int = 30) -> str:
-        if not self.log_path.exists():
-            return ""
-        return "\n".join(self.log_path.read_text(errors="replace").splitlines()[-count:])
 
     def log_alarms(self, count: int = 5) -> str:
         """Return the last log lines whose level is not "info"."""
         lines = self.log_path.read_text(errors="replace").splitlines()
         return "\n".join([line for line in lines if '"level": "info"' not in line][-count:])
 
-    # --- admin ------------------------------------------------------------------------------------
-    def admin(self, path: str, *, timeout_s: float = 10.0) -> tuple[int, str]:
-        """GET an admin path. Returns the status and body, or (0, reason) without a response."""
-        connection = http.client.HTTPConnection(self.host, self.admin_port, timeout=timeout_s)
-        try:
-            connection.request("GET", path)
-            response = connection.getresponse()
-            return response.status, response.read().decode()
-        except (OSError, http.client.HTTPException) as error:
-            return 0, repr(error)
-        finally:
-            connection.close()
-
-    def answers_admin(self, *, timeout_s: float) -> bool:
-        """Return whether the admin port responds within the timeout."""
-        return self.admin("/healthz", timeout_s=timeout_s)[0] != 0
-
     def is_ready(self) -> bool:
         return self.admin("/readyz", timeout_s=5.0)[0] == 200
 
-    def status(self) -> dict[str, Any] | None:
-        """Return the JSON of /status, or None if the request fails."""
-        code, body = self.admin("/status")
-        if code != 200:
-            return None
-        document: dict[str, Any] = json.loads(body)
-        return document
-
-    # --- processes --------------------------------------------------------------------------------
     def children(self) -> dict[str, int]:
         """Return the pids of the node's children from /proc, keyed "core", "gateway-0" and so
         on.
@@ -168,25 +122,6 @@ class TestNode:
                 gateways += 1
         return found
 
-    def signal_children(self, number: int) -> None:
-        """Send a signal, such as SIGSTOP or SIGCONT, to the supervisor and all its children."""
-        assert self.process is not None
-        for pid in [self.process.pid, *self.children().values()]:
-            with suppress(ProcessLookupError):
-                os.kill(pid, number)
-
-    def kill(self) -> None:
-        """SIGKILL the supervisor, and assert that its children exit with it."""
-        assert self.process is not None
-        children = child_pids(self.process.pid)
-        self.process.kill()
-        self.process.wait()
-        self.process = None
-        end = time.monotonic() + 5
-        while any(is_alive(pid) for pid in children):
-            assert time.monotonic() < end, f"child processes outlived the supervisor: {children}"
-            time.sleep(0.005)
-
 
 def command_line(pid: int) -> list[str]:
     """Return the arguments of a process, followed by its name in the process table.
@@ -200,7 +135,7 @@ def command_line(pid: int) -> list[str]:
         return []
 
 
-class Cluster:
+class Cluster(testing.Cluster):
     """A cluster of ``count`` nodes. Nothing runs until ``start`` is called.
 
     On exit, the context manager kills every process.
@@ -215,10 +150,12 @@ class Cluster:
         flags: Sequence[str] = (),
         test_mode: bool = True,
     ) -> None:
+        super().__init__(count)
+        self._access_key, self._secret_key = ROOT_ACCESS_KEY, ROOT_SECRET_KEY
         self.directory = directory
         node_ports = free_ports(count, in_a_row=2)
         others = free_ports(2 * count, beside=node_ports)
-        self.nodes = [
+        self.nodes = self._nodes = [
             TestNode(
                 name=f"n{number + 1}",
                 data=directory / f"n{number + 1}",
@@ -230,6 +167,7 @@ class Cluster:
             for number in range(count)
         ]
         self._founders = list(self.nodes)
+        self._endpoint_ports = [node.s3_port for node in self.nodes]
         self.variables = {
             "SOS_CLUSTER_KEY": CLUSTER_KEY,
             "SOS_ROOT_ACCESS_KEY": ROOT_ACCESS_KEY,
@@ -253,19 +191,18 @@ class Cluster:
             if node.process is not None:
                 node.signal_children(signal.SIGCONT)
                 node.kill()
+        super().__exit__(kind, error, trace)
 
     # --- starting, stopping and waiting -----------------------------------------------------------
     @property
     def seeds(self) -> str:
         """The seed list: the names and addresses of the founding members."""
-        return ",".join(f"{n.name}={n.host}:{n.node_port}" for n in self._founders)
+        return seed_list(self._founders)
 
     def arguments(self, node: TestNode) -> list[str]:
         """Return the arguments of the `sos serve` command for ``node``."""
         return [
-            *("serve", "--data", str(node.data), "--name", node.name),
-            *(node.origin or ("--seeds", self.seeds)),
-            *("--s3", f"{node.host}:{node.s3_port}", "--admin", f"{node.host}:{node.admin_port}"),
+            *self._arguments(node, node.origin or ("--seeds", self.seeds)),
             *("--gateways", os.environ.get("SOS_TEST_GATEWAYS", "1"), *node.flags),
         ]
 
@@ -334,17 +271,11 @@ class Cluster:
 
     def leader(self, *, deadline_s: float = 20.0) -> TestNode:
         """Wait for a node that is ready and reports itself as the leader, and return it."""
-
-        def find() -> TestNode | None:
-            for node in self.nodes:
-                if node.process is None:
-                    continue
-                status = node.status()
-                if status is not None and status["leader"] == status["node"] and status["ready"]:
-                    return node
-            return None
-
-        return self.wait(find, "there is a leader", deadline_s=deadline_s)
+        return self.wait(
+            lambda: next((node for node in self.nodes if node.is_leader()), None),
+            "there is a leader",
+            deadline_s=deadline_s,
+        )
 
     def wait(
         self, condition: Callable[[], Found | None], what: str, *, deadline_s: float = 20.0
@@ -353,19 +284,10 @@ class Cluster:
 
         Raises ``Unreached`` with the log tails if a node exits or the deadline passes.
         """
-        end = time.monotonic() + deadline_s
-        intervals = poll_intervals_s()
-        while True:
-            value = condition()
-            if value:
-                return value
-            for node in self.nodes:
-                if node.process is not None and node.process.poll() is not None:
-                    code = node.process.returncode
-                    raise Unreached(f"{node.name} ended with {code}\n{node.log_tail()}")
-            if time.monotonic() >= end:
-                raise Unreached(f"not within {deadline_s} s: {what}\n{self.describe()}")
-            time.sleep(next(intervals))
+        try:
+            return self._wait(condition, what, deadline_s)
+        except testing.ClusterError as error:
+            raise Unreached(str(error)) from None
 
     def wait_in_sync(self, *, deadline_s: float = 60.0) -> None:
         """Wait until the leader reports every member as in sync."""
@@ -387,4 +309,4 @@ class Cluster:
 
     def describe(self) -> str:
         """Return the tail of each node's log."""
-        return "".join(f"--- {node.name}\n{node.log_tail()}\n" for node in self.nodes)
+        return self._describe()
