@@ -12,13 +12,16 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 from weakref import WeakSet
 
 from sos.testing import _clients
 from sos.testing._keeper import Keeper, KeptProcess
 from sos.testing._node import HOST, ClusterError, Node
 from sos.tools.prove.processes import reserve_ports
+
+if TYPE_CHECKING:
+    from botocore.config import Config
 
 __all__ = ["Cluster", "ClusterError"]
 
@@ -115,7 +118,7 @@ class Cluster:
         """The root secret key."""
         return self._secret_key
 
-    def client(self, node: int = 0, *, config: object = None) -> Any:  # noqa: ANN401 - boto3
+    def client(self, node: int = 0, *, config: Config | None = None) -> Any:  # noqa: ANN401 - boto3
         """Return a new boto3 S3 client of ``node``, with the root keys and boto3's usual retries.
 
         The client ignores AWS_* variables, ~/.aws and proxies. ``config`` is a

@@ -13,6 +13,7 @@ import asyncio
 import ctypes
 import json
 import os
+import resource
 import shutil
 import signal
 import socket
@@ -149,6 +150,8 @@ def main() -> None:
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     for number in _STOP_SIGNALS:
         signal.signal(number, signal.default_int_handler)
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))  # Two for each proxied connection.
     preload(_PRELOADED)
     loop = asyncio.new_event_loop()
     operations = Operations(loop)
