@@ -46,6 +46,7 @@ nav:
       - The web console: guides/console.md
       - Objects in the console: guides/console-objects.md
       - Usage and quotas: guides/quotas.md
+      - Testing your application: guides/testing.md
       - Checking a store with sos prove: guides/prove.md
   - Operating:
       - Deploying: operating/deploying.md
@@ -61,6 +62,7 @@ nav:
       - Configuration: reference/configuration.md
       - Command line: reference/command-line.md
       - Admin API: reference/admin-api.md
+      - Python API: reference/python-api.md
       - Metrics: reference/metrics.md
       - Exit codes: reference/exit-codes.md
       - S3 compatibility: reference/s3-compatibility.md
