@@ -9,7 +9,7 @@ import pytest
 import urllib3
 from botocore.exceptions import ClientError
 
-from sos.admin.client import send_request
+from sos.admin.client import request_json
 from sos.net.address import Address
 from tests.integration.test_sdk_retries import connect, error_of, retried
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
@@ -49,7 +49,7 @@ def bucket(clients):
 def set_quota(node, bucket, **limits):
     address = Address(host="127.0.0.1", port=node.admin_port)
     body = {"name": bucket, **limits}
-    send_request(address, "POST", "/buckets/quota", body=body, root_secret_key=ROOT_SECRET_KEY)
+    request_json(address, "POST", "/buckets/quota", body=body, root_secret_key=ROOT_SECRET_KEY)
 
 
 def test_concurrent_writers_on_all_nodes_cannot_exceed_the_quota(cluster, clients, bucket):
@@ -92,10 +92,14 @@ def test_refusal_comes_before_the_body(cluster, clients, bucket):
     set_quota(node, bucket, bytes=SIZE)
 
     def first_response(key, *query):
-        with RawClient(node.host, node.s3_port, Credentials(ROOT_ACCESS_KEY, ROOT_SECRET_KEY)) as c:
+        root = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
+        with RawClient(host=node.host, port=node.s3_port, credentials=root) as client:
             headers = {"Expect": "100-continue"}
-            c.send(c.build("PUT", f"/{bucket}/{key}", query=query, headers=headers, body=BODY)[0])
-            return c.receive("PUT")
+            head, _ = client.build(
+                "PUT", f"/{bucket}/{key}", query=query, headers=headers, body=BODY
+            )
+            client.send(head)
+            return client.receive("PUT")
 
     for refused in (
         first_response("other"),

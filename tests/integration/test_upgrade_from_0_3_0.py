@@ -1,10 +1,12 @@
 """Usage counters and quotas during and after a rolling upgrade from 0.3.0."""
 
+import pytest
+
+from sos.admin.client import AdminRefused
 from tests.integration.test_quotas import set_quota
-from tests.integration.test_root_rotation import run
 from tests.integration.test_sdk_retries import connect, error_of
 from tests.integration.test_upgrade_from_0_2_0 import upgrade
-from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster
+from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import catalog_view
 from tests.support.cluster.releases import RELEASE_0_3_0, checkout
 
@@ -52,8 +54,8 @@ def test_parts_are_counted_after_the_last_member_is_upgraded(tmp_path):
                 add_upload(s3)
                 s3.abort_multipart_upload(**uploads.pop())
 
-            words = f"bucket quota {BUCKET} --objects 9"
-            assert run(first, words, SOS_ROOT_SECRET_KEY=ROOT_SECRET_KEY).exit_code == 1
+            with pytest.raises(AdminRefused, match="needs every member"):
+                set_quota(first, BUCKET, objects=9)
             cluster.wait(lambda: have_equal_digests(cluster), "both releases wrote the same rows")
             usage = usage_on(first)
             assert (usage.object_count, usage.version_count, usage.size_bytes) == (1, 2, 300)
