@@ -62,7 +62,7 @@ def _call_admin(demo: Demo, path: str, body: dict[str, Any]) -> None:
     from sos.admin.client import request_json
     from sos.net.address import Address
 
-    address = Address("127.0.0.1", demo.admin_port)
+    address = Address(host="127.0.0.1", port=demo.admin_port)
     request_json(address, "POST", path, body=body, root_secret_key=demo.keys[1])
 
 

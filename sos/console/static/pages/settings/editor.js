@@ -101,8 +101,9 @@ export function editorCard(bucket, kind, signal, onChange = () => {}) {
   const body = section(async () => {
     await refresh();
     const label = h("span", { class: "hint" }, "Examples:");
+    const buttons = Object.entries(examples).map(exampleButton);
     return [
-      h("div", { class: "row" }, label, Object.entries(examples).map(exampleButton)),
+      h("div", { class: "row", role: "group", "aria-label": "Examples" }, label, buttons),
       text,
       failure,
       h("div", { class: "row spread" }, h("div", { class: "row" }, save, discard), remove),

@@ -1,0 +1,115 @@
+"""The cluster page, on a single node and through failures in `sos demo`."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from playwright.sync_api import expect
+
+from sos.admin.client import request_json
+from sos.net.address import Address
+from tests.support.browser import visit
+from tests.support.demo import running_demo
+
+NAMES = ("n1", "n2", "n3")
+MARKUP = "<img src=x onerror=alert(1)>"
+
+
+@pytest.fixture(scope="module")
+def demo(browser):
+    with running_demo() as running:
+        yield running
+
+
+def card(page, title):
+    return page.get_by_role("region", name=title, exact=True)
+
+
+def figure(page, label):
+    return page.get_by_role("group", name=label, exact=True)
+
+
+def watch_from_a_follower(open_console, demo):
+    """Return a follower's cluster page, and the names of that follower and the leader."""
+    address = Address(host="127.0.0.1", port=demo.admin_port)
+    leader = request_json(address, "GET", "/status")["leader"]
+    own = next(name for name in NAMES if name != leader)
+    page = open_console(demo.keys, admin_port=demo.admin_port_of(own))
+    visit(page, "/cluster")
+    expect(figure(page, "Health")).to_contain_text("Healthy")
+    return page, own, leader
+
+
+def test_single_node_shows_its_traffic_and_runs_a_scrub(page, node, s3, bucket):
+    visit(page, "/cluster")
+    expect(card(page, "Node n1")).to_contain_text("Leader")
+    expect(card(page, "Node n1")).to_contain_text("free")
+    expect(page.get_by_role("button", name="Kill")).to_have_count(0)
+    s3.put_object(Bucket=bucket, Key="a", Body=bytes(1 << 20))
+    expect(figure(page, "Data stored")).to_contain_text("1 MiB")
+    for chart in ("Requests", "Latency"):
+        name = re.compile(f"{chart} in the last .* at most (0\\.|[1-9])")
+        expect(page.get_by_role("img", name=name)).to_be_visible()
+    with page.expect_response("**/api/admin") as started:
+        page.get_by_role("button", name="Start scrub").click()
+    assert started.value.json()["request"]
+    expect(card(page, "Scrub")).to_contain_text("Finished")
+
+
+def test_resync_progress_and_findings_show_as_text(page):
+    def with_resync(route):
+        overview = route.fetch().json()
+        resync = {"bytes_done": 1 << 20, "bytes_total": 4 << 20, "bytes_s": 1}
+        overview["status"]["members"][0] |= {"resync": resync, "eta_s": 180, "version": MARKUP}
+        route.fulfill(json=overview)
+
+    finding = {"severity": "at risk", "text": MARKUP, "advice": f"`{MARKUP}`", "runbook": "a"}
+    page.route("**/api/cluster", with_resync)
+    page.route("**/api/doctor", lambda route: route.fulfill(json={"findings": [finding]}))
+    visit(page, "/cluster")
+    expect(card(page, "Node n1")).to_contain_text("Resync: 1 MiB of 4 MiB3 min left")
+    expect(card(page, "Doctor")).to_contain_text(f"At risk {MARKUP}{MARKUP}")
+    expect(page.locator("main img")).to_have_count(0)
+    page.unroute_all(behavior="ignoreErrors")
+
+
+def test_failover_is_started_and_watched_in_the_demo(open_console, demo):
+    page, _, leader = watch_from_a_follower(open_console, demo)
+    page.get_by_role("button", name=f"Kill {leader}").press("Enter")
+    expect(card(page, f"Node {leader}")).to_contain_text("Down")
+    expect(figure(page, "Leader")).to_contain_text(re.compile(rf"(?!{leader})n\d"))
+    expect(figure(page, "Health")).to_contain_text("Degraded")
+    expect(card(page, "Doctor")).to_contain_text(leader)
+    expect(page.get_by_role("button", name=f"Restart {leader}")).to_be_focused()
+    page.keyboard.press("Enter")
+    expect(figure(page, "Health")).to_contain_text("Healthy")
+
+
+def test_lost_majority_is_explained_and_restored(open_console, demo):
+    page, own, _ = watch_from_a_follower(open_console, demo)
+    others = [name for name in NAMES if name != own]
+    for name in others:
+        page.get_by_role("button", name=f"Kill {name}").click()
+    expect(figure(page, "Health")).to_contain_text("Unavailable")
+    expect(page.get_by_text("The cluster has no majority.")).to_be_visible()
+    page.reload()
+    expect(card(page, "Doctor")).to_contain_text("Broken")
+    for name in others:
+        page.get_by_role("button", name=f"Restart {name}").click()
+    expect(figure(page, "Health")).to_contain_text("Healthy")
+
+
+def test_page_whose_node_is_killed_points_to_the_other_consoles(open_console, demo):
+    page, own, leader = watch_from_a_follower(open_console, demo)
+    page.get_by_role("button", name=f"Kill {own}").click()
+    page.get_by_role("dialog").get_by_role("button", name="Kill").click()
+    outage = page.get_by_role("alert").filter(has_text="which serves this page, does not answer")
+    expect(outage).to_be_visible()
+    expect(figure(page, "Health")).to_contain_text("Unknown")
+
+    other = open_console(demo.keys, admin_port=demo.admin_port_of(leader))
+    other.goto(outage.get_by_role("link", name=f"Console of {leader}").get_attribute("href"))
+    other.get_by_role("button", name=f"Restart {own}").click()
+    expect(figure(other, "Health")).to_contain_text("Healthy")
+    expect(page.get_by_role("button", name="Sign in")).to_be_visible()  # Logins are in memory.
