@@ -106,7 +106,12 @@ PARTS = (
         shards=(3, 12),
         mostly_waits=True,
     ),
-    _layer("console", "the web console, in Chromium", "test_harness.py", shards=(1, 2)),
+    _layer(
+        "console",
+        "the web console, in Chromium",
+        "test_harness.py test_keys.py::test_revoked_key_stops_working"
+        " test_cluster.py::test_single_node_shows_its_traffic_and_runs_a_scrub",
+    ),
     _layer(
         "crash",
         "the states that a crash can leave on disk",

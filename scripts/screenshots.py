@@ -141,10 +141,12 @@ def _readme_pictures(browser: Browser, demo: Demo) -> None:
     with _signed_in(browser, demo, viewport={"width": 1280, "height": 720}) as page:
         _open(page, "objects")
         _save(page, images / "console-objects.png")
-    with _signed_in(browser, demo, color_scheme="dark") as page:
+    tall = {"width": 1280, "height": 980}
+    with _signed_in(browser, demo, viewport=tall, color_scheme="dark") as page:
         _open(page, "cluster")
+        say(f"collecting {CHART_HISTORY_S} s of traffic for the charts")
         page.wait_for_timeout(CHART_HISTORY_S * 1000)  # Nodes sample only while the page is open.
-        _save(page, images / "console-cluster.png", full_page=True)
+        _save(page, images / "console-cluster.png")
 
 
 def _review_pictures(browser: Browser, demo: Demo, directory: Path) -> None:
@@ -176,7 +178,7 @@ def main() -> None:
     if program is None:
         fail("Chromium is not installed; install it, or name it in SOS_TEST_CHROMIUM")
     say("starting a demo cluster and filling it")
-    with running_demo() as demo, launch_chromium(program) as browser, _traffic(_fill(demo)):
+    with running_demo() as demo, _traffic(_fill(demo)), launch_chromium(program) as browser:
         if arguments.review:
             _review_pictures(browser, demo, arguments.review)
         else:

@@ -58,7 +58,7 @@ def test_first_bucket_is_created_by_keyboard_after_a_refused_name(open_console, 
     assert admin("GET", "/buckets/info", {"name": "first"})["account"] == "empty"
 
 
-def test_root_creates_a_bucket_in_another_account(page, admin):
+def test_root_creates_and_publishes_a_bucket_in_another_account(page, admin):
     admin("POST", "/accounts", {"name": "sales"})
     visit(page, "/buckets")
     press(page, "Create bucket")
@@ -67,6 +67,11 @@ def test_root_creates_a_bucket_in_another_account(page, admin):
     press(page, "Create")
     expect(page.get_by_role("link", name="leads", exact=True)).to_be_visible()
     assert admin("GET", "/buckets/info", {"name": "leads"})["account"] == "sales"
+    page.get_by_role("link", name="Settings of leads").click()
+    press(page, "Make public")
+    press(page.get_by_role("dialog"), "Make public")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    expect(card(page, "Public access")).to_contain_text("Anyone can read every object")
 
 
 def test_list_shows_usage_against_the_quota_and_filters(page, s3, admin, bucket):

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import re
+import urllib.request
 
 import pytest
 from playwright.sync_api import expect
 
-from sos.admin.client import request_json
-from sos.net.address import Address
 from tests.support.browser import visit
 from tests.support.demo import running_demo
 
@@ -32,8 +32,8 @@ def figure(page, label):
 
 def watch_from_a_follower(open_console, demo):
     """Return a follower's cluster page, and the names of that follower and the leader."""
-    address = Address(host="127.0.0.1", port=demo.admin_port)
-    leader = request_json(address, "GET", "/status")["leader"]
+    with urllib.request.urlopen(f"http://127.0.0.1:{demo.admin_port}/status") as response:
+        leader = json.load(response)["leader"].partition("@")[0]
     own = next(name for name in NAMES if name != leader)
     page = open_console(demo.keys, admin_port=demo.admin_port_of(own))
     visit(page, "/cluster")

@@ -88,5 +88,6 @@ function nameCell(bucket) {
     bucket.is_public && badge("Public", "warning"),
     bucket.versioning === "enabled" && badge("Versioned"),
     bucket.is_counting && badge("Counting…", "accent"),
+    h("div", { class: "slot phone-only" }, quotaBars(bucket)[0]),
   );
 }

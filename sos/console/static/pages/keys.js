@@ -72,6 +72,7 @@ function nameCell(key) {
     h("div", { class: "row" }, h("b", {}, name), state),
     h("span", { class: "mono muted" }, key.access_key),
     h("div", { class: "phone-only" }, accessCell(key)),
+    key.expires && h("div", { class: "phone-only hint" }, `Until ${formatTime(key.expires)}`),
   );
 }
 
@@ -83,7 +84,7 @@ function accessCell(key) {
   return h(
     "div",
     { class: "two-lines" },
-    h("span", {}, key.root ? "Everything" : ACCESS_LEVELS[key.access].label),
+    h("span", {}, key.root ? "Manage the cluster" : ACCESS_LEVELS[key.access].label),
     !key.root && h("span", { class: "hint" }, scope.join(" ")),
   );
 }

@@ -72,6 +72,9 @@ export function deleteBucketDialog(bucket) {
     isDanger: true,
     async submit(signal) {
       if (typed.value.trim() !== name) throw new Error(`Type ${name} to confirm.`);
+      if (session.is_root && count > 0 && !force.checked) {
+        throw new Error("The bucket is not empty. Select the option to delete its contents, too.");
+      }
       const deletion = session.is_root
         ? deleteAsRoot({ name, force: force.checked }, signal, report)
         : s3("DELETE", { bucket: name });

@@ -2,7 +2,7 @@
 
 import { svg } from "../../lib/dom.js";
 
-const MARGIN = { top: 8, right: 2, bottom: 22, left: 52 };
+const MARGIN = { top: 8, right: 2, bottom: 22, left: 54 };
 const WINDOWS_S = [30, 60, 120, 300];
 
 /**

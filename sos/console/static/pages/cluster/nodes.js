@@ -50,7 +50,7 @@ function nodeCard(name) {
 function roleOf(member, status) {
   if (!member.reachable) return ["Down", "danger"];
   if (member.is_waiting) return ["Waiting to be added", "warning"];
-  if (member.name === status.leader) return ["Leader", "accent"];
+  if (member.node === status.leader) return ["Leader", "accent"];
   if (member.leaving) return ["Leaving", "warning"];
   return [member.voter ? "Follower" : "Learner", ""];
 }

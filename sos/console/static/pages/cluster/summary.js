@@ -25,7 +25,7 @@ export function summaryPanel() {
     const format = (value, formatter) => (Number.isFinite(value) ? formatter(value) : "–");
     refill(
       figures,
-      stat("Leader", status.leader ?? "None", `Term ${status.term}`),
+      stat("Leader", status.leader?.split("@")[0] ?? "None", `Term ${status.term}`),
       stat("Objects", format(status.objects, formatCount), `in ${buckets(status)}`),
       stat(
         "Data stored",

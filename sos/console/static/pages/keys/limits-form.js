@@ -39,7 +39,7 @@ export function limitsForm(key = NEW_KEY) {
   const read = () => ({
     name: name.value.trim(),
     access: access.querySelector(":checked").value,
-    buckets: buckets.value.split(/[\s,]+/).filter(Boolean),
+    buckets: bucketNames(buckets.value),
     // An existing prefix may contain a line break, and splitting it would widen the key's access.
     prefixes: prefixes.value === original ? key.prefixes : prefixes.value.match(/[^\n]+/g) ?? [],
   });
@@ -58,6 +58,14 @@ export function newKeyForm(accounts) {
     expires_s: Number(lifetime.value) || undefined,
   });
   return { fields: [limits.fields, fixed], read };
+}
+
+/** The admin API accepts any text, so a mistyped name would give a key that can do nothing. */
+function bucketNames(text) {
+  const names = text.split(/[\s,]+/).filter(Boolean);
+  const invalid = names.find((name) => !/^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/.test(name));
+  if (invalid) throw new Error(`No bucket can have the name ${invalid}.`);
+  return names;
 }
 
 function linesInput(lines, placeholder) {

@@ -1,9 +1,10 @@
 /** The card that lets anyone read a bucket, or a prefix of it, without a key. */
 
-import { api } from "../../lib/api.js";
+import { admin, api, session } from "../../lib/api.js";
 import { formDialog } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
 import { visible } from "../../lib/format.js";
+import { icon } from "../../lib/icons.js";
 import { badge, button, card, field, notice } from "../../lib/ui.js";
 import { attempt, textInput } from "../shared/widgets.js";
 
@@ -13,7 +14,7 @@ const STILL_PUBLIC = "The bucket is still public. Remove the grants above to mak
 export function publicAccessCard(bucket, describe, onChange) {
   const [state, failure] = [h("div"), h("div", { class: "slot" })];
   const explanation = h("div", { class: "muted" });
-  const open = button("Make public", { icon: "globe", onclick: makePublic });
+  const open = button("", { onclick: makePublic });
   const close = button("Make private", {
     icon: "lock",
     onclick: () => attempt(close, failure, makePrivate),
@@ -23,6 +24,7 @@ export function publicAccessCard(bucket, describe, onChange) {
     const isKnown = typeof bucket.is_public === "boolean";
     fill(state, isKnown && (bucket.is_public ? badge("Public", "warning") : badge("Private")));
     fill(explanation, isKnown ? explain(bucket) : "This key may not see who has access.");
+    fill(open, icon("globe"), bucket.is_public ? "Publish more" : "Make public");
     close.hidden = bucket.is_public === false;
   }
 
@@ -31,13 +33,18 @@ export function publicAccessCard(bucket, describe, onChange) {
     show();
   }
 
-  async function change(options) {
-    await api("POST", "public", { body: { bucket: bucket.name, ...options } });
-    await Promise.all([refresh(), onChange()]);
+  async function change(isPublic, prefix) {
+    const { name } = bucket;
+    // Through S3, the root key could not change the buckets of other accounts.
+    await (session.is_root
+      ? admin("POST", `/buckets/${isPublic ? "public" : "private"}`, { body: { name, prefix } })
+      : api("POST", "public", { body: { bucket: name, is_public: isPublic, prefix } }));
+    const ignoreDenial = (error) => error.status === 403 || Promise.reject(error);
+    await Promise.all([refresh(), onChange().catch(ignoreDenial)]);
   }
 
   async function makePrivate() {
-    await change({ is_public: false });
+    await change(false);
     if (bucket.is_public) throw new Error(STILL_PUBLIC);
     open.focus();
   }
@@ -52,7 +59,7 @@ export function publicAccessCard(bucket, describe, onChange) {
         field("Prefix (optional)", prefix, "Leave this empty to publish the whole bucket."),
       ],
       submitLabel: "Make public",
-      submit: () => change({ is_public: true, prefix: prefix.value }),
+      submit: () => change(true, prefix.value),
     });
   }
 
@@ -62,8 +69,13 @@ export function publicAccessCard(bucket, describe, onChange) {
   return { element, refresh };
 }
 
-function explain({ is_public: isPublic, public_grants: grants }) {
+function explain({ is_public: isPublic, public_prefixes: prefixes, public_grants: grants }) {
   if (!isPublic) return "Reading an object needs a key or a presigned link.";
   const items = grants.map((grant) => h("li", {}, visible(grant)));
-  return ["Access without a key is granted by:", h("ul", { class: "grants" }, items)];
+  const scope = prefixes.includes("") ? "every object" : `below ${visible(prefixes.join(", "))}`;
+  return [
+    prefixes.length > 0 && `Anyone can read ${scope}. `,
+    "Public grants:",
+    h("ul", { class: "grants" }, items),
+  ];
 }
