@@ -45,6 +45,7 @@ nav:
       - Versioning, lifecycle and locks: guides/versioning.md
       - The web console: guides/console.md
       - Objects in the console: guides/console-objects.md
+      - Buckets, keys and cluster in the console: guides/console-administration.md
       - Usage and quotas: guides/quotas.md
       - Testing your application: guides/testing.md
       - Checking a store with sos prove: guides/prove.md
