@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import enum
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from typing import Final, NamedTuple
 
 from aiohttp import HttpVersion10, web
@@ -34,7 +33,6 @@ from sos.s3.http.proxies import Origin
 _ROOT: Final = "/console/"
 _API: Final = "/console/api/"
 _CLEANUP_INTERVAL_S: Final = 1.0
-_LAST_CLEANUP_S_MAX: Final = 2.0
 # Values of Sec-Fetch-Dest. Scripts, styles and workers are missing, so that the page's policy
 # (script-src 'self') cannot be satisfied with a stored object.
 _API_DESTINATIONS: Final = ("empty", "document", "iframe", "embed", "object", "image")
@@ -68,7 +66,7 @@ class Console:
         self._s3 = s3 = S3Client(backend.s3_socket, signer, clock)
         self._sessions = Sessions(clock)
         self._logins = Logins(self._sessions, s3, admin, clock)
-        self._uploads = UploadTracker(self._sessions, s3, admin, clock)
+        self._uploads = UploadTracker(self._sessions, s3, admin, clock, directory=config.node.data)
         proxy = S3Proxy(s3, self._logins, self._uploads)
         buckets = BucketRoutes(s3, admin, self._logins)
         cluster = ClusterRoutes(config, admin, self._logins, clock)
@@ -98,12 +96,8 @@ class Console:
             return respond_error(error)
 
     async def close(self) -> None:
-        """Abort the unfinished uploads, because their sessions end with this process."""
         self._cleanup.cancel()
         await asyncio.wait([self._cleanup])
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_LAST_CLEANUP_S_MAX):
-                await self._uploads.abort_all()
         await self._s3.close()
 
     async def _serve(self, raw: web.BaseRequest) -> web.StreamResponse:

@@ -1,23 +1,34 @@
-"""Aborts the multipart uploads that a browser has started and abandoned."""
+"""Aborts the multipart uploads that a browser has started and abandoned.
+
+The open uploads are also listed in DATA/console-uploads. A node stops its gateways before the
+console, so only the console's next process can abort the uploads that a restart has interrupted.
+"""
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 from typing import Final, NamedTuple
+
+import msgspec
 
 from sos.base.clock import Clock
 from sos.base.telemetry import log
 from sos.console.admin_client import AdminClient
 from sos.console.call import Call, Caller
+from sos.console.origin import Browser
 from sos.console.responses import ConsoleError
 from sos.console.s3_client import S3Client, S3Request
 from sos.console.sessions import Session, Sessions
 
 ABANDONED_AFTER_S: Final = 60.0
 SESSION_UPLOADS_MAX: Final = 256
+_FILE_NAME: Final = "console-uploads"
+_NODE_ITSELF: Final = Browser(
+    address="127.0.0.1", scheme="http", host="localhost", port=80, sign_in_refusal=""
+)
 
 
 class Upload(NamedTuple):
@@ -45,12 +56,19 @@ class _Uploader:
 class UploadTracker:
     """An upload is abandoned once its session has ended, or has stopped sending data."""
 
-    def __init__(self, sessions: Sessions, s3: S3Client, admin: AdminClient, clock: Clock) -> None:
+    def __init__(
+        self, sessions: Sessions, s3: S3Client, admin: AdminClient, clock: Clock, *, directory: str
+    ) -> None:
         self._sessions = sessions
         self._s3 = s3
         self._admin = admin
         self._clock = clock
         self._uploaders: dict[Session, _Uploader] = {}
+        self._file = Path(directory, _FILE_NAME)
+        self._saved: set[Upload] = set()
+        with suppress(OSError, ValueError, msgspec.MsgspecError):
+            self._saved = msgspec.json.decode(self._file.read_bytes(), type=set[Upload])
+        self._interrupted = set(self._saved)  # by the end of an earlier process
 
     @contextmanager
     def activity(self, call: Call) -> Iterator[None]:
@@ -72,6 +90,7 @@ class UploadTracker:
 
     def add(self, session: Session, upload: Upload) -> None:
         self._uploaders[session].uploads.add(upload)
+        self._save()
 
     def remove(self, session: Session, upload: Upload) -> None:
         self._uploaders[session].uploads.discard(upload)
@@ -82,23 +101,38 @@ class UploadTracker:
             idle_s = self._clock.monotonic() - uploader.active_s
             is_idle = not uploader.running_requests and idle_s >= ABANDONED_AFTER_S
             if is_idle or not self._sessions.is_open(session):
-                await self.abort_uploads_of(session)
+                await self._abort_each(uploader.caller, uploader.uploads)
+        if self._interrupted:
+            with suppress(ConsoleError):
+                await self._abort_each(self._admin.as_root(_NODE_ITSELF), self._interrupted)
         self._uploaders = {
             session: uploader
             for session, uploader in self._uploaders.items()
             if uploader.uploads or uploader.running_requests
         }
+        self._save()
 
-    async def abort_all(self) -> None:
-        await asyncio.gather(*map(self.abort_uploads_of, self._uploaders))
-
-    async def abort_uploads_of(self, session: Session) -> None:
-        if (uploader := self._uploaders.get(session)) is None:
+    def _save(self) -> None:
+        """Update the file. It is not synced, because its loss leaves only unfinished uploads."""
+        uploads = self._interrupted.union(*(each.uploads for each in self._uploaders.values()))
+        if uploads == self._saved:
             return
+        with suppress(OSError):  # The next call tries again.
+            if uploads:
+                temporary = self._file.with_suffix(".tmp")
+                temporary.touch(mode=0o600)
+                temporary.write_bytes(msgspec.json.encode(uploads))
+                temporary.replace(self._file)
+            else:
+                self._file.unlink(missing_ok=True)
+            self._saved = uploads
+
+    async def _abort_each(self, caller: Caller, uploads: set[Upload]) -> None:
+        """Abort uploads, and remove them from ``uploads``."""
         with suppress(ConsoleError):
-            for upload in list(uploader.uploads):
-                if await self._abort(uploader.caller, upload):
-                    uploader.uploads.discard(upload)
+            for upload in list(uploads):
+                if await self._abort(caller, upload):
+                    uploads.discard(upload)
 
     async def _abort(self, caller: Caller, upload: Upload) -> bool:
         """Return whether S3's answer is final. Raises: NodeUnavailable."""

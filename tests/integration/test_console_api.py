@@ -274,6 +274,21 @@ def test_key_checks_are_not_logged_and_users_cannot_hide_requests(cluster, root)
     assert cluster.wait(operations, "the request is logged") == ["HeadBucket"]
 
 
+def test_upload_that_a_restart_interrupts_is_aborted(tmp_path):
+    with Cluster(tmp_path, count=1) as single:
+        single.start()
+        (node,) = single.nodes
+        before = ConsoleClient(node).sign_in()
+        before.s3("PUT", "files")
+        start_upload(before, "interrupted")
+        assert single.stop_node(node) == 0
+        single.start()
+        assert before.api("GET", "session").status == 401
+        after = ConsoleClient(node).sign_in()
+        single.wait(lambda: not open_uploads(after), "the upload is aborted")
+        single.wait(lambda: not (node.data / "console-uploads").exists(), "the list is removed")
+
+
 def test_root_sees_the_diagnosis_without_a_majority(tmp_path):
     with Cluster(tmp_path, count=2) as pair:
         pair.start()

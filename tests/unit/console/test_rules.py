@@ -86,7 +86,7 @@ def test_sign_in_limit_remembers_a_bounded_number_of_clients():
     limit.take("192.0.2.1")
 
 
-def test_upload_is_aborted_once_its_tab_has_gone():
+def test_upload_is_aborted_once_its_tab_has_gone(tmp_path):
     statuses, aborted = [503, 204], []
 
     async def fetch(caller, request):
@@ -95,7 +95,7 @@ def test_upload_is_aborted_once_its_tab_has_gone():
 
     clock = ManualClock()
     table = Sessions(clock)
-    tracker = UploadTracker(table, SimpleNamespace(fetch=fetch), None, clock)
+    tracker = UploadTracker(table, SimpleNamespace(fetch=fetch), None, clock, directory=tmp_path)
     call = Call(raw=None, browser=browser(), session=table.start(KEY))
     with tracker.activity(call):
         tracker.add(call.session, Upload("bucket", "key", "id"))
