@@ -338,7 +338,8 @@ def test_core_without_descriptors_restarts_without_a_disk_error(tmp_path: Path) 
         leader = three.leader()
         node, other = (one for one in three.nodes if one is not leader)
         core = node.children()["core"]
-        resource.prlimit(core, resource.RLIMIT_NOFILE, (64, 64))
+        for pid in (core, node.children()["admin"]):
+            resource.prlimit(pid, resource.RLIMIT_NOFILE, (64, 64))
         with ExitStack() as stack:
             for port in (node.node_port, node.admin_port):
                 flood = [
