@@ -1,4 +1,4 @@
-"""Decides where a console request comes from, and whether it may carry a secret key. Pure."""
+"""Decides where a console request comes from, and whether it may carry a secret key."""
 
 from __future__ import annotations
 

@@ -6,13 +6,13 @@ Source: IAM User Guide, "Create a signed AWS API request".
 from __future__ import annotations
 
 import hashlib
-import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import quote
 
 from sos.s3.auth.sigv4 import ALGORITHM, UNSIGNED_PAYLOAD, SigningKeys
+from sos.s3.protocol.dates import format_iso
 
 Query = Sequence[tuple[str, str]]  # names and values that are not percent-encoded
 
@@ -112,7 +112,7 @@ class Signer:
 
 
 def _timestamp(now_ms: int) -> str:
-    return time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(now_ms // 1000))
+    return format_iso(now_ms // 1000).replace("-", "").replace(":", "").replace(".000", "")
 
 
 def _canonical_request(
