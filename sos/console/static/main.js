@@ -1,6 +1,6 @@
 /** Starts the console: shows the sign-in page, or the page that the address names. */
 
-import { api, session } from "./lib/api.js";
+import { api, session, unreachableError } from "./lib/api.js";
 import { closeDialogs, formDialog } from "./lib/dialog.js";
 import { fill, h } from "./lib/dom.js";
 import { currentRoute } from "./lib/router.js";
@@ -50,8 +50,13 @@ async function showPage() {
     fill(container, emptyState("search", "Page not found", "This address has no page.", home));
     return;
   }
+  const page = await import(`./pages/${route.page}.js`).catch(() => null);
+  if (!page) {
+    // The browser remembers a failed import until the document is reloaded.
+    fill(container, errorState(unreachableError(), () => location.reload()));
+    return;
+  }
   try {
-    const page = await import(`./pages/${route.page}.js`);
     if (!signal.aborted) await page.render(container, route.params, signal);
   } catch (error) {
     if (!signal.aborted) fill(container, errorState(error, showPage));

@@ -2,6 +2,7 @@
 
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 const TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+const EXACT_TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
 
 /** Formats a size in binary units: "1.5 MiB". */
 export function formatBytes(bytes) {
@@ -23,6 +24,11 @@ export function plural(count, noun) {
 export function formatTime(time) {
   const date = new Date(typeof time === "number" ? time * 1000 : time);
   return time && !Number.isNaN(date.getTime()) ? TIME.format(date) : "";
+}
+
+/** Formats a date string with its seconds. */
+export function formatExactTime(time) {
+  return EXACT_TIME.format(new Date(time));
 }
 
 /** Shows control characters and direction overrides as escapes, so that no name hides them. */

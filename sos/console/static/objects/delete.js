@@ -22,7 +22,6 @@ const CONSEQUENCES = {
 
 /** Asks, then deletes the entries of a listing. Resolves to whether a deletion was attempted. */
 export async function deleteEntries(bucket, entries) {
-  const versioning = await versioningOf(bucket).catch(() => "Unknown");
   const progress = h("p", { class: "slot muted", role: "status" });
   const tally = { deleted: 0, failed: 0, failures: [] };
   let attempt = null;
@@ -41,7 +40,7 @@ export async function deleteEntries(bucket, entries) {
 
   const isComplete = await formDialog({
     title: `Delete ${describe(entries)}?`,
-    content: [nameList(entries), notice(...CONSEQUENCES[versioning]), progress],
+    content: [nameList(entries), consequence(bucket), progress],
     submitLabel: "Delete",
     isDanger: true,
     submit: (signal) => (attempt = run(signal)),
@@ -53,6 +52,14 @@ export async function deleteEntries(bucket, entries) {
   else if (isComplete) toast(`Deleted ${plural(tally.deleted, "object")}.`);
   else toast(`Stopped after deleting ${plural(tally.deleted, "object")}.`, "danger");
   return true;
+}
+
+/** Says whether the deletion can be undone, and assumes the worst until the node has answered. */
+function consequence(bucket) {
+  const element = h("div", {}, notice(...CONSEQUENCES.Unknown));
+  const show = (versioning) => fill(element, notice(...CONSEQUENCES[versioning]));
+  versioningOf(bucket).then(show, () => show("Unknown"));
+  return element;
 }
 
 function describe(entries) {

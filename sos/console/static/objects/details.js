@@ -38,6 +38,10 @@ export function openDetails(bucket, { key, isDeleted }, onChange) {
   });
   const content = [!isDeleted && actions, tabs.elements];
   const drawer = openDialog({ title: nameOf(key), kind: "drawer", content });
+  // A press on the backdrop arrives at the dialog itself, left of its edge.
+  drawer.addEventListener("mousedown", (event) => {
+    if (event.target === drawer && event.offsetX < 0) drawer.close();
+  });
   tabs.select(isDeleted ? "Versions" : "Preview");
 }
 

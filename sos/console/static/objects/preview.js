@@ -20,7 +20,7 @@ export async function previewTab(object) {
   if (/gzip|br|zstd|deflate/.test(headers["content-encoding"] ?? "")) {
     return noPreview("The object is compressed.");
   }
-  if (kind === "pdf") return pdf(object, url);
+  if (kind === "pdf") return pdf(object, `${url}#navpanes=0`);
   if (kind !== "image") return text(object, size);
   if (size > IMAGE_BYTES_MAX) return noPreview("The image is too large to show here.");
   return image(object, url);

@@ -2,7 +2,7 @@
 
 import { formDialog } from "../lib/dialog.js";
 import { fill, h } from "../lib/dom.js";
-import { formatBytes, formatTime } from "../lib/format.js";
+import { formatBytes, formatExactTime } from "../lib/format.js";
 import { s3 } from "../lib/s3.js";
 import { toast } from "../lib/toast.js";
 import { badge, button, emptyState, iconButton, notice, progressBar, table } from "../lib/ui.js";
@@ -14,10 +14,12 @@ import { restoreVersion } from "./restore.js";
 export async function versionsTab({ bucket, key }, onChange) {
   const container = h("div", { class: "stack" });
   const versions = [];
+  const versioning = await versioningOf(bucket);
+  const actionsOf = (version) => actions({ bucket, ...version }, versioning, onChange);
   const columns = [
     { label: "Version", class: "grow", cell: describe },
     { label: "Size", class: "number", cell: (v) => (v.isDeleted ? "" : formatBytes(v.size)) },
-    { label: "Actions", class: "actions", cell: (v) => actions({ bucket, ...v }, onChange) },
+    { label: "Actions", class: "actions", cell: actionsOf },
   ];
 
   async function loadMore(cursor) {
@@ -32,7 +34,7 @@ export async function versionsTab({ bucket, key }, onChange) {
     fill(container, table("Versions", columns, versions), next && more);
   }
 
-  const [versioning] = await Promise.all([versioningOf(bucket), loadMore()]);
+  await loadMore();
   if (versions.length === 0) return emptyState("history", "No versions", "The object is gone.");
   const advice = "This bucket keeps no older versions. Turn on versioning in its settings.";
   return [versioning === "Off" && notice("info", advice), container];
@@ -41,14 +43,14 @@ export async function versionsTab({ bucket, key }, onChange) {
 function describe({ modified, versionId, isLatest, isDeleted }) {
   const badges = [isLatest && badge("Current", "accent"), isDeleted && badge("Delete marker")];
   return [
-    h("div", { class: "row version-time" }, formatTime(modified), badges),
+    h("div", { class: "row version-time" }, formatExactTime(modified), badges),
     h("div", { class: "mono muted version-id" }, versionId),
   ];
 }
 
-function actions(version, onChange) {
+function actions(version, versioning, onChange) {
   const run = (action) => async () => {
-    if (await action(version)) onChange();
+    if (await action(version, versioning)) onChange();
   };
   const canRestore = !version.isLatest && !version.isDeleted;
   return h(
@@ -60,15 +62,14 @@ function actions(version, onChange) {
   );
 }
 
-async function restore(version) {
-  const versioning = await versioningOf(version.bucket).catch(() => "Unknown");
+async function restore(version, versioning) {
   const progress = h("div", { class: "slot" });
   const showProgress = (fraction) => fill(progress, progressBar("Restore", fraction, 1));
   const warning = "Unless versioning is on, the copy replaces the version “null” for good.";
   const isRestored = await formDialog({
     title: "Restore this version?",
     content: [
-      h("p", {}, `A copy of the version of ${formatTime(version.modified)} becomes current.`),
+      h("p", {}, `A copy of the version of ${formatExactTime(version.modified)} becomes current.`),
       versioning === "Enabled" ? h("p", {}, "All versions are kept.") : notice("warning", warning),
       progress,
     ],
@@ -84,7 +85,7 @@ async function remove(version) {
   const isDeleted = await formDialog({
     title: `Delete this ${subject}?`,
     content: [
-      h("p", {}, `The ${subject} of ${formatTime(version.modified)} is deleted for good.`),
+      h("p", {}, `The ${subject} of ${formatExactTime(version.modified)} is deleted for good.`),
       version.isLatest && h("p", {}, "The previous version, if there is one, becomes current."),
     ],
     submitLabel: "Delete",
