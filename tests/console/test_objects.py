@@ -40,14 +40,14 @@ def test_paging_and_search_each_cost_one_bounded_listing(page, s3, bucket):
     expect(names(page)).to_have_text(["100", "101", "102", "103", "104"])
     click(page, "Previous")
     expect(names(page)).to_have_count(100)
-    page.get_by_label("Search by prefix").fill("104")
+    page.get_by_label("Prefix search").fill("104")
     expect(names(page)).to_have_text(["104"])
     assert len(listings) == 5
     assert all("max-keys%3D100" in url for url in listings)
 
     page.reload()
     expect(names(page)).to_have_text(["104"])
-    page.get_by_label("Search by prefix").fill("x")
+    page.get_by_label("Prefix search").fill("x")
     expect(page.get_by_text("No matches")).to_be_visible()
 
 
@@ -160,6 +160,15 @@ def test_old_version_of_a_deleted_object_is_restored(page, s3, bucket):
     confirm(page, "Delete")
     expect(versions).to_have_count(3)
     assert stored_keys(s3, bucket) == [key + "2"]
+
+
+def test_listing_with_deleted_objects_shows_each_name_once(page, s3, bucket):
+    keep_versions(s3, bucket)
+    put(s3, bucket, "a", "a", "a", "b098/y", *(f"b{number:03}/x" for number in range(101)))
+    visit(page, f"/buckets/{bucket}/objects?deleted=1")
+    expect(names(page)).to_have_count(100)
+    click(page, "Next")
+    expect(names(page)).to_have_text(["b099/", "b100/"])
 
 
 def test_version_above_the_copy_limit_is_restored_in_parts(page, s3, bucket):

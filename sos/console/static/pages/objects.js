@@ -79,8 +79,8 @@ class ObjectBrowser {
   filters() {
     const search = h("input", {
       type: "search",
-      "aria-label": "Search by prefix",
-      placeholder: "Search by prefix",
+      "aria-label": "Prefix search",
+      placeholder: "Prefix search",
       spellcheck: "false",
       autocapitalize: "off",
       value: this.prefix.slice(this.folder.length),
