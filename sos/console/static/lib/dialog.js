@@ -47,6 +47,7 @@ export function formDialog({ title, content, submitLabel, isDanger, kind, submit
       dialog.close();
     } catch (error) {
       fill(failure, notice("danger", error.message));
+      failure.scrollIntoView({ block: "nearest" });
     } finally {
       confirm.ariaBusy = null;
     }
