@@ -1,7 +1,7 @@
 /** Keeps parts of a page up to date. */
 
 import { unreachableError } from "../../lib/api.js";
-import { fill, h } from "../../lib/dom.js";
+import { fill } from "../../lib/dom.js";
 
 // A paused or partitioned node accepts the connection and never answers.
 const ANSWER_MS_MAX = 10000;
@@ -22,6 +22,6 @@ export async function poll(request, pauseMs, signal, onAnswer, onError) {
 
 /** Like `fill`, but keeps equal content, so that selected text stays and is not read out again. */
 export function refill(element, ...children) {
-  const next = h("div", {}, children);
-  if (next.innerHTML !== element.innerHTML) fill(element, [...next.childNodes]);
+  const next = fill(element.cloneNode(), children);
+  if (!next.isEqualNode(element)) fill(element, [...next.childNodes]);
 }

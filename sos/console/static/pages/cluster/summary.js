@@ -52,7 +52,8 @@ function whyUnavailable(status) {
     return notice("warning", h("b", {}, "This node is not part of a cluster yet."), reasons);
   }
   if (status.quorum_impossible) {
-    const advice = `Requests fail until enough of ${status.quorum_impossible.join(", ")} are back.`;
+    const missing = status.quorum_impossible.join(", ");
+    const advice = `This node cannot reach ${missing}, so its requests fail.`;
     return notice("danger", h("b", {}, "The cluster has no majority. "), advice);
   }
   // An election ends within moments, and a notice would only make the page jump.
