@@ -7,9 +7,14 @@ import { button, iconButton, notice } from "./ui.js";
 export function openDialog({ title, content, actions, kind = "" }) {
   const id = uniqueId();
   const close = iconButton("close", "Close", { onclick: () => dialog.close() });
+  const onclose = () => {
+    // A toast that confirms the dialog's action must outlive the dialog.
+    document.getElementById("toasts").append(...dialog.querySelectorAll(".toast"));
+    dialog.remove();
+  };
   const dialog = h(
     "dialog",
-    { class: kind, "aria-labelledby": id, onclose: () => dialog.remove() },
+    { class: kind, "aria-labelledby": id, onclose },
     h("header", {}, h("h2", { id }, title), close),
     h("div", { class: "dialog-body stack" }, content),
     actions && h("footer", {}, actions),
