@@ -14,9 +14,10 @@ export function hasUsage(bucket) {
 export function quotaBars(bucket) {
   if (!hasUsage(bucket)) return [];
   const objects = (count) => plural(count, "object");
+  const { quota } = bucket;
   const limits = [
-    ["Size quota", bucket.bytes + bucket.upload_bytes, bucket.quota.bytes, formatBytes, formatBytes],
-    ["Object quota", bucket.objects + bucket.versions, bucket.quota.objects, formatCount, objects],
+    ["Size quota", bucket.bytes + bucket.upload_bytes, quota.bytes, formatBytes, formatBytes],
+    ["Object quota", bucket.objects + bucket.versions, quota.objects, formatCount, objects],
   ];
   return limits
     .filter(([, , limit]) => Number.isFinite(limit))
