@@ -151,3 +151,24 @@ def test_retry_of_the_conditional_write_that_filled_the_bucket_succeeds(cluster,
         proxy.drop_next_response()
 
         retried(s3.put_object(Bucket=bucket, Key="lock", Body=BODY, IfNoneMatch="*"))
+
+
+def test_concurrent_changes_of_different_limits_are_both_kept(cluster, bucket):
+    first, second, third = cluster.nodes
+    address = Address(host="127.0.0.1", port=third.admin_port)
+    with ThreadPoolExecutor(2) as pool:
+        for limit in range(1, 21):
+            changes = [
+                pool.submit(set_quota, first, bucket, bytes=limit),
+                pool.submit(set_quota, second, bucket, objects=limit),
+            ]
+            for change in changes:
+                change.result()
+            row = request_json(
+                address,
+                "GET",
+                "/buckets/info",
+                body={"name": bucket},
+                root_secret_key=ROOT_SECRET_KEY,
+            )
+            assert row["quota"] == {"bytes": limit, "objects": limit}

@@ -30,7 +30,12 @@ def decide_set_bucket_quota(
         return Decision(Rejection.NO_SUCH_BUCKET)
     if command.quota.size_bytes is not None and view.usage(bucket).is_counting:
         return Decision(Rejection.USAGE_BEING_COUNTED)
-    quota = None if command.quota == Quota() else command.quota
+    old, new = bucket.quota or Quota(), command.quota
+    merged = Quota(
+        size_bytes=(old if command.keeps_size_bytes else new).size_bytes,
+        object_count=(old if command.keeps_object_count else new).object_count,
+    )
+    quota = None if merged == Quota() else merged
     writes = [] if quota == bucket.quota else [PutBucket(replace(bucket, quota=quota))]
     return Decision(Done(existed=bucket.quota is not None), tuple(writes))
 

@@ -178,10 +178,12 @@ class PutBucketSetting:
 @command(38, Version(1, LEVEL_QUOTAS))
 @value()
 class SetBucketQuota:
-    """Replace both limits of a bucket. A quota without limits removes the bucket's quota."""
+    """Replace the limits of a bucket, except those that it keeps. None removes a limit."""
 
     bucket: BucketName
     quota: Quota
+    keeps_size_bytes: bool = False
+    keeps_object_count: bool = False
 
 
 # --- objects --------------------------------------------------------------------------------------

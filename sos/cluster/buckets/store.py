@@ -95,13 +95,16 @@ class Buckets:
     async def set_quota(self, name: str, change: QuotaChange) -> None:
         async with self._catalog.bucket(name) as (view, bucket):
             old = view.usage(bucket).quota
-        quota = Quota(
-            size_bytes=change.get("bytes", old.size_bytes),
-            object_count=change.get("objects", old.object_count),
-        )
-        if quota == old:
+        wanted = change.get("bytes", old.size_bytes), change.get("objects", old.object_count)
+        if wanted == (old.size_bytes, old.object_count):
             return
-        command = SetBucketQuota(bucket=name, quota=quota)
+        # Apply fills in an omitted limit, because another request may change that limit first.
+        command = SetBucketQuota(
+            bucket=name,
+            quota=Quota(size_bytes=change.get("bytes"), object_count=change.get("objects")),
+            keeps_size_bytes="bytes" not in change,
+            keeps_object_count="objects" not in change,
+        )
         for _ in range(_QUOTA_ATTEMPTS):
             if await self._catalog.propose(name, command) is not Rejection.USAGE_BEING_COUNTED:
                 return
