@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import http.client
 import json
+import time
+from contextlib import closing
+from urllib.parse import urlsplit
 
 import pytest
 
-from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster
+from sos.s3.auth.signer import Credentials, Signer
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.console_client import ConsoleClient
 
 PROXY = "127.0.0.2"
@@ -240,3 +245,28 @@ def test_expiry_and_root_rotation_end_the_login_on_every_route(tmp_path):
         assert_every_route_ends_its_login(clients)
         client = ConsoleClient(node).sign_in(**new_root)
         cluster.wait(lambda: client.api("GET", "session").json["is_root"], "the new key is root")
+
+
+def test_s3_port_does_not_echo_the_session_cookie(node, root):
+    # A browser also sends the cookie to the S3 port, where a stored page can read the response.
+    target = Signer("us-east-1").presign(
+        Credentials(ROOT_ACCESS_KEY, "wrong"),
+        method="GET",
+        host="localhost",
+        path="/console/api/a",
+        expires_s=60,
+        now_ms=int(time.time() * 1000),
+    )
+    target = target.replace("SignedHeaders=host", "SignedHeaders=cookie%3Bhost")
+    cookie = root.headers["Cookie"]
+    with closing(http.client.HTTPConnection(urlsplit(node.endpoint).netloc)) as connection:
+        connection.request("GET", target, headers={"Cookie": cookie})
+        error = connection.getresponse().read().decode()
+    assert "SignatureDoesNotMatch" in error
+    assert cookie not in error
+    assert cookie.encode().hex(" ") not in error
+
+
+def test_admin_port_does_not_serve_the_consoles_own_calls(node):
+    for method, path in (("GET", "/console-calls/buckets"), ("POST", "/console-calls/abort")):
+        assert ConsoleClient(node).request(method, path, b"{}").status in (404, 405)

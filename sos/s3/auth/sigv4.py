@@ -582,6 +582,11 @@ def string_to_sign(claim: Claim, canonical: bytes) -> str:
 def _mismatch(claim: Claim, head: RequestHead, *, minio_compat: bool) -> SignatureDoesNotMatch:
     canonical = next(canonical_requests(head, claim.signed_headers, claim.payload.text))
     to_sign = string_to_sign(claim, canonical)
+    if "cookie" in head.headers:
+        # Browsers send the console's HttpOnly cookie to every port of the host, and a stored page
+        # could read it from this error.
+        masked = head._replace(headers=head.headers | {"cookie": "(hidden)"})
+        canonical = next(canonical_requests(masked, claim.signed_headers, claim.payload.text))
     message = SignatureDoesNotMatch.default_message
     sent = {name for name, _ in head.raw_headers}
     if not minio_compat and "transfer-encoding" in set(claim.signed_headers) - sent:
