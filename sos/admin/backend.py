@@ -189,6 +189,9 @@ class BucketStore(Protocol):
     ) -> DeletionProgress:
         """Take the next steps of a deletion. Raises: Conflict, if the bucket must be kept."""
 
+    async def abort_upload(self, bucket: str, key: str, upload_id: str) -> None:
+        """Abort a multipart upload, unless it has already ended."""
+
     async def set_quota(self, name: str, change: QuotaChange) -> None:
         """Change the quota of a bucket."""
 

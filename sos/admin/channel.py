@@ -19,6 +19,7 @@ from sos.base.telemetry import log
 from sos.net.listener import Listener, adopt
 
 _LENGTH: Final = struct.Struct(">I")
+_REQUEST_FIELDS: Final = ("method", "path", "headers", "body", "client", "is_console_call")
 _REQUEST_BYTES_MAX: Final = 1024 * 1024
 _RESPONSE_BYTES_MAX: Final = 1024 * 1024 * 1024
 _ACCEPTS_PER_TURN: Final = 8  # so that a burst of probes cannot delay a heartbeat
@@ -41,9 +42,7 @@ class ChannelClient:
             return error_response(503, f"cannot reach the core of this node: {error.strerror}")
         reader, writer = await _open_stream(connected)
         with closing(writer):
-            _write(
-                writer, request.method, request.path, request.headers, request.body, request.client
-            )
+            _write(writer, *(getattr(request, name) for name in _REQUEST_FIELDS))
             status, body, content_type = await _read(reader, _RESPONSE_BYTES_MAX)
         return Response(status=status, body=body, content_type=content_type)
 
@@ -76,14 +75,15 @@ class ChannelServer:
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with closing(writer), suppress(ConnectionError):
-            method, path, headers, body, client = await _read(reader, _REQUEST_BYTES_MAX)
-            request = Request(method=method, path=path, headers=headers, body=body, client=client)
+            values = await _read(reader, _REQUEST_BYTES_MAX)
+            request = Request(**dict(zip(_REQUEST_FIELDS, values, strict=True)))
             answering = asyncio.create_task(self._answer(request, writer))
             disconnected = asyncio.create_task(_wait_for_close(reader))
             try:
                 # A read ends with its connection, so evicted clients leave no work behind. Any
                 # other request runs to its end, and so reaches the audit log.
-                awaited = {answering, disconnected} if method in READ_METHODS else {answering}
+                is_read = request.method in READ_METHODS
+                awaited = {answering, disconnected} if is_read else {answering}
                 await asyncio.wait(awaited, return_when=asyncio.FIRST_COMPLETED)
             finally:
                 answering.cancel()

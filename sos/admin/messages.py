@@ -22,6 +22,7 @@ class Request:
     headers: dict[str, str]  # ASCII, with lower-case names
     body: bytes
     client: str = ""  # the peer's IP address
+    is_console_call: bool = False  # see console_calls.py; no HTTP request can set this
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -8,6 +8,7 @@ from typing import Final
 from sos.admin.audit import AuditLog
 from sos.admin.authentication import AdminAuthenticator, NotAuthenticated
 from sos.admin.backend import AdminBackend
+from sos.admin.console_calls import answer_console
 from sos.admin.messages import (
     READ_METHODS,
     Refusal,
@@ -46,6 +47,8 @@ class AdminServer:
         self._audit = AuditLog(clock)
 
     async def handle(self, request: Request) -> Response:
+        if request.is_console_call:
+            return await self._map_errors(request, answer_console(self._backend, request))
         route = ROUTES.find(request.method, request.path)
         if isinstance(route, PublicRoute):
             work = route.handler(PublicCall(backend=self._backend, challenges=self._challenges))

@@ -4,49 +4,39 @@ from __future__ import annotations
 
 import json
 import secrets
-from dataclasses import replace
+from dataclasses import asdict, replace
 
+from sos.admin import console_calls
 from sos.admin.messages import JsonObject, Request, RequestHandler, Response
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
-from sos.config import root_keys_file
 from sos.console.call import Caller
-from sos.console.origin import Browser
 from sos.console.responses import ConsoleError, NodeUnavailable
 from sos.s3.auth.signer import Credentials
 
 
 class AdminClient:
-    """The core authenticates and audits these requests like those of the command line."""
+    """The core authenticates and audits a user's requests like those of the command line."""
 
-    def __init__(self, send: RequestHandler, *, directory: str) -> None:
+    def __init__(self, send: RequestHandler) -> None:
         self._send = send
-        self._directory = directory
 
-    def root_credentials(self) -> Credentials | None:
-        """Return the root key from DATA/root-keys, which the core keeps current."""
-        try:
-            pair = root_keys_file.read_file(self._directory)
-        except (OSError, ValueError):
-            return None
-        return Credentials(pair.access_key, pair.secret_key)
+    async def is_root(self, credentials: Credentials) -> bool:
+        """Whether this is the valid root key in the node's catalog. Raises: ConsoleError."""
+        answer = await self.ask_core("GET", console_calls.IS_ROOT, asdict(credentials))
+        return bool(answer["is_root"])
 
-    def as_root(self, browser: Browser) -> Caller:
-        """Return the caller for what the console does on its own behalf. Raises: ConsoleError."""
-        credentials = self.root_credentials()
-        if credentials is None:
-            raise NodeUnavailable("The console cannot read DATA/root-keys. Restart the node.")
-        return Caller(credentials=credentials, browser=browser)
+    async def ask_core(self, method: str, path: str, arguments: JsonObject) -> JsonObject:
+        """Make one of ``console_calls``, which no key signs. Raises: ConsoleError."""
+        body = json.dumps(arguments).encode()
+        request = Request(method=method, path=path, headers={}, body=body, is_console_call=True)
+        document: JsonObject = json.loads(_checked(await self._exchange(request)).body)
+        return document
 
     async def get_public(self, path: str) -> Response:
         """Read a route that needs no credential. Raises: ConsoleError."""
         return _checked(
             await self._exchange(Request(method="GET", path=path, headers={}, body=b""))
         )
-
-    async def get_json(self, caller: Caller, path: str, body: JsonObject) -> JsonObject:
-        """Read a route that needs the root key. Raises: ConsoleError."""
-        document: JsonObject = json.loads(_checked(await self.send(caller, "GET", path, body)).body)
-        return document
 
     async def send(self, caller: Caller, method: str, path: str, body: JsonObject) -> Response:
         """Send a signed request, and return the unsealed response. Raises: ConsoleError."""

@@ -59,7 +59,7 @@ class Console:
         config = backend.config
         clock = node_clock(config.test.clock_file)
         signer = Signer(config.s3.region)
-        admin = AdminClient(backend.admin, directory=config.node.data)
+        self._admin = admin = AdminClient(backend.admin)
         self._origins = OriginPolicy(
             config.s3.trusted_proxies, listen_host=config.admin.listen.host
         )
@@ -68,7 +68,7 @@ class Console:
         self._logins = Logins(self._sessions, s3, admin, clock)
         self._uploads = UploadTracker(self._sessions, s3, admin, clock, directory=config.node.data)
         proxy = S3Proxy(s3, self._logins, self._uploads)
-        buckets = BucketRoutes(s3, admin, self._logins)
+        buckets = BucketRoutes(s3, admin)
         cluster = ClusterRoutes(config, admin, self._logins, clock)
         sharing = Sharing(config.s3, s3, signer, clock)
         self._routes = {
@@ -152,7 +152,7 @@ class Console:
         return respond_json(
             {
                 "access_key": session.credentials.access_key,
-                "is_root": self._logins.is_root(session.credentials),
+                "is_root": await self._admin.is_root(session.credentials),
                 **await self._logins.limits_of(call.caller),
                 "csrf_token": session.csrf_token,
                 "node": config.node.name,

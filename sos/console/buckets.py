@@ -9,10 +9,10 @@ from typing import Annotated, Final
 import msgspec
 from aiohttp import web
 
+from sos.admin import console_calls
 from sos.admin.messages import JsonObject
 from sos.console.admin_client import AdminClient
 from sos.console.call import Call, Caller, read_json
-from sos.console.logins import Logins
 from sos.console.responses import ConsoleError, respond_json
 from sos.console.s3_client import S3Client, S3Request
 from sos.s3.access import public_read
@@ -38,23 +38,21 @@ class _PublicAccess(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class BucketRoutes:
     """Serves the routes ``buckets`` and ``public``."""
 
-    def __init__(self, s3: S3Client, admin: AdminClient, logins: Logins) -> None:
+    def __init__(self, s3: S3Client, admin: AdminClient) -> None:
         self._s3 = s3
         self._admin = admin
-        self._logins = logins
         # S3 has no conditional write of a policy, so two changes could overwrite each other.
         self._changing_access = asyncio.Lock()
 
     async def list_buckets(self, call: Call) -> web.StreamResponse:
         """Return the buckets that the key may list, or only the one in the parameter ``name``."""
         name = call.raw.query.get("name", "")
-        if self._logins.is_root(call.session.credentials):
-            return respond_json({"buckets": await self._rows_with_usage(call.caller, name)})
+        if await self._admin.is_root(call.session.credentials):
+            return respond_json({"buckets": await self._rows_with_usage(name)})
         rows = await self._listed_rows(call.caller, name)
-        with suppress(ConsoleError):  # The names are useful alone, as when root is revoked.
+        with suppress(ConsoleError):  # The names are useful alone.
             # Only the core has the counters. S3 decides which of them the key may see.
-            root = self._admin.as_root(call.browser)
-            usage = {row["name"]: row for row in await self._rows_with_usage(root, name)}
+            usage = {row["name"]: row for row in await self._rows_with_usage(name)}
             slots = asyncio.Semaphore(_CONCURRENT_CHECKS_MAX)
             await asyncio.gather(*(self._add_usage(call.caller, row, usage, slots) for row in rows))
         return respond_json({"buckets": rows})
@@ -75,20 +73,21 @@ class BucketRoutes:
                 await self._make_private(caller, bucket, policy, block)
         return respond_json({})
 
-    async def _rows_with_usage(self, root: Caller, name: str) -> list[JsonObject]:
+    async def _rows_with_usage(self, name: str) -> list[JsonObject]:
         if name:
             try:
-                return [await self._admin.get_json(root, "/buckets/info", {"name": name})]
+                return [await self._admin.ask_core("GET", console_calls.BUCKET, {"name": name})]
             except ConsoleError as error:
                 if error.status == 404:
                     return []
                 raise
         rows: list[JsonObject] = []
-        after = ""
-        while page := (await self._admin.get_json(root, "/buckets", {"after": after}))["buckets"]:
-            rows += page
-            after = page[-1]["name"]
-        return rows
+        while True:
+            after = rows[-1]["name"] if rows else ""
+            page = await self._admin.ask_core("GET", console_calls.BUCKETS, {"after": after})
+            if not page["buckets"]:
+                return rows
+            rows += page["buckets"]
 
     async def _listed_rows(self, caller: Caller, name: str) -> list[JsonObject]:
         rows: list[JsonObject] = []

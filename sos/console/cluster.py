@@ -71,7 +71,7 @@ class ClusterRoutes:
 
     async def admin(self, call: Call) -> web.StreamResponse:
         """Call one admin route. The core checks the session's secret again."""
-        self._require_root(call)
+        await self._require_root(call)
         request = await read_json(call.raw, _AdminRequest)
         reply = await self._admin.send(
             call.caller, request.method, request.path, request.body or {}
@@ -84,7 +84,7 @@ class ClusterRoutes:
         """Kill or start a node of `sos demo`."""
         if not is_demo(self._config):
             raise ConsoleError(404, "Nodes can be killed and started only under `sos demo`.")
-        self._require_root(call)
+        await self._require_root(call)
         request = await read_json(call.raw, _DemoAction)
         try:
             await control_node(self._config, request.action, request.node)
@@ -94,8 +94,8 @@ class ClusterRoutes:
             raise NodeUnavailable(str(error)) from error
         return respond_json({})
 
-    def _require_root(self, call: Call) -> None:
-        if not self._logins.is_root(call.session.credentials):
+    async def _require_root(self, call: Call) -> None:
+        if not await self._admin.is_root(call.session.credentials):
             raise ConsoleError(403, "Only the root key may manage keys, quotas and the cluster.")
 
     async def _document(self, path: str) -> JsonObject:

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import hmac
-import json
 from contextlib import suppress
 from typing import Final
 
 import msgspec
 from aiohttp import web
 
-from sos.admin.authentication import ROOT_REVOKED_WORDS
+from sos.admin import console_calls
 from sos.admin.messages import JsonObject
 from sos.base.clock import Clock
 from sos.base.telemetry import RateLimitedLog, log
@@ -97,26 +96,17 @@ class Logins:
         except NodeUnavailable:
             self._is_available = False
 
-    def is_root(self, credentials: Credentials) -> bool:
-        root = self._admin.root_credentials()
-        return (
-            root is not None
-            and root.access_key == credentials.access_key
-            and _is_equal(root.secret_key, credentials.secret_key)
-        )
-
     async def limits_of(self, caller: Caller) -> JsonObject:
         """Return the key's ``buckets`` and ``prefixes``, which tell the page where to start.
 
         S3 enforces the limits, so they are left empty if the core does not answer promptly.
         """
-        row: JsonObject = {}
-        if not self.is_root(caller.credentials):
-            with suppress(ConsoleError, TimeoutError):
-                async with asyncio.timeout(_LOOKUP_S_MAX):
-                    root = self._admin.as_root(caller.browser)
-                    row = await self._find_key(caller.credentials.access_key, root)
-        return {name: row.get(name, []) for name in ("buckets", "prefixes")}
+        arguments = {"access_key": caller.credentials.access_key}
+        with suppress(ConsoleError, TimeoutError):
+            async with asyncio.timeout(_LOOKUP_S_MAX):
+                if not await self._admin.is_root(caller.credentials):
+                    return await self._admin.ask_core("GET", console_calls.KEY_LIMITS, arguments)
+        return {"buckets": [], "prefixes": []}
 
     async def _check_key(self, call: Call, timeout_s: float) -> None:
         if not await self._is_valid(call.caller, timeout_s):
@@ -128,14 +118,12 @@ class Logins:
         for text in (credentials.access_key, credentials.secret_key):
             if not 0 < len(text) <= _KEY_CHARS_MAX or not text.isprintable():
                 return False
-        if not self.is_root(credentials):
+        if not await self._admin.is_root(credentials):
             return await self._is_valid(caller, _CHECK_S_MAX)
         try:
             return await self._is_valid(caller, _LOOKUP_S_MAX)
         except NodeUnavailable:
-            # The operator needs the cluster page most when there is no majority.
-            status = json.loads((await self._admin.get_public("/status")).body)
-            return not any(ROOT_REVOKED_WORDS in warning for warning in status["warnings"])
+            return True  # The operator needs the cluster page most when there is no majority.
 
     async def _is_valid(self, caller: Caller, timeout_s: float) -> bool:
         """Raises: NodeUnavailable."""
@@ -144,17 +132,6 @@ class Logins:
             raise NodeUnavailable(f"This node cannot check the key now. {reply.text('Message')}")
         self._is_available = True
         return reply.status == 200
-
-    async def _find_key(self, access_key: str, root: Caller) -> JsonObject:
-        after = access_key[:-1]
-        while after < access_key:
-            rows: list[JsonObject]
-            rows = (await self._admin.get_json(root, "/keys", {"after": after}))["keys"]
-            for row in rows:
-                if row["access_key"] == access_key:
-                    return row
-            after = rows[-1]["access_key"] if rows else access_key
-        return {}
 
     def _session_of(self, raw: web.BaseRequest, browser: Browser) -> Session | None:
         return self._sessions.use(raw.cookies.get(_cookie_name(browser), ""))

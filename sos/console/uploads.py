@@ -8,17 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
 
+from sos.admin import console_calls
 from sos.base.clock import Clock
 from sos.base.telemetry import log
 from sos.console.admin_client import AdminClient
 from sos.console.call import Call, Caller
-from sos.console.origin import Browser
 from sos.console.responses import ConsoleError
 from sos.console.s3_client import S3Client, S3Request
 from sos.console.sessions import Session, Sessions
@@ -26,9 +26,6 @@ from sos.console.sessions import Session, Sessions
 ABANDONED_AFTER_S: Final = 60.0
 SESSION_UPLOADS_MAX: Final = 256
 _FILE_NAME: Final = "console-uploads"
-_NODE_ITSELF: Final = Browser(
-    address="127.0.0.1", scheme="http", host="localhost", port=80, sign_in_refusal=""
-)
 
 
 class Upload(NamedTuple):
@@ -102,9 +99,7 @@ class UploadTracker:
             is_idle = not uploader.running_requests and idle_s >= ABANDONED_AFTER_S
             if is_idle or not self._sessions.is_open(session):
                 await self._abort_each(uploader.caller, uploader.uploads)
-        if self._interrupted:
-            with suppress(ConsoleError):
-                await self._abort_each(self._admin.as_root(_NODE_ITSELF), self._interrupted)
+        await self._abort_each(None, self._interrupted)
         self._uploaders = {
             session: uploader
             for session, uploader in self._uploaders.items()
@@ -127,27 +122,32 @@ class UploadTracker:
                 self._file.unlink(missing_ok=True)
             self._saved = uploads
 
-    async def _abort_each(self, caller: Caller, uploads: set[Upload]) -> None:
-        """Abort uploads, and remove them from ``uploads``."""
+    async def _abort_each(self, caller: Caller | None, uploads: set[Upload]) -> None:
+        """Abort uploads, and remove them from ``uploads``. Without a caller, the core aborts."""
         with suppress(ConsoleError):
             for upload in list(uploads):
-                if await self._abort(caller, upload):
+                status = 403 if caller is None else await self._abort_through_s3(caller, upload)
+                if status == 403:  # A revoked key cannot abort its own upload.
+                    status = await self._abort_through_core(upload)
+                if status == 204:
+                    log.info("console.upload.aborted", **upload._asdict())
+                if status < 500:
                     uploads.discard(upload)
 
-    async def _abort(self, caller: Caller, upload: Upload) -> bool:
-        """Return whether S3's answer is final. Raises: NodeUnavailable."""
+    async def _abort_through_s3(self, caller: Caller, upload: Upload) -> int:
+        """Return S3's status. Raises: NodeUnavailable."""
         request = S3Request(
             method="DELETE",
             bucket=upload.bucket,
             key=upload.key,
             query=(("uploadId", upload.upload_id),),
         )
-        reply = await self._s3.fetch(caller, request)
-        if reply.status == 403 and (root := self._admin.root_credentials()) is not None:
-            # A revoked key cannot abort its own upload.
-            reply = await self._s3.fetch(replace(caller, credentials=root), request)
-        if reply.status == 204:
-            log.info("console.upload.aborted", **upload._asdict())
-        elif reply.status == 403:
-            log.warning("console.upload.left", **upload._asdict(), why=reply.text("Message"))
-        return reply.status < 500
+        return (await self._s3.fetch(caller, request)).status
+
+    async def _abort_through_core(self, upload: Upload) -> int:
+        """Return the status that S3 would have given."""
+        try:
+            await self._admin.ask_core("POST", console_calls.ABORT_UPLOAD, upload._asdict())
+        except ConsoleError as error:
+            return error.status
+        return 204

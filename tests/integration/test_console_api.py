@@ -302,3 +302,28 @@ def test_root_sees_the_diagnosis_without_a_majority(tmp_path):
         assert all(finding["advice"] for finding in pair.wait(broken, "the doctor reports it"))
         assert client.api("GET", "session").json["is_root"]
         assert client.api("GET", "cluster").status == 200
+
+
+def test_console_needs_neither_the_root_keys_file_nor_the_root_key(tmp_path):
+    with Cluster(tmp_path, count=1) as single:
+        single.start()
+        (node,) = single.nodes
+        (node.data / "root-keys").unlink()
+        root = ConsoleClient(node).sign_in()
+        assert root.api("GET", "session").json["is_root"]
+        root.admin("POST", "/accounts", {"name": "team"})
+        root.admin("POST", "/buckets", {"name": "files", "account": "team"})
+        key = root.new_key(account="team", buckets=["files"])
+        user = ConsoleClient(node).sign_in(**key)
+        start_upload(user, "revoked")
+        assert user.api("GET", "session").json["buckets"] == ["files"]
+        assert user.api("GET", "buckets").json["buckets"][0]["uploads"] == 1
+        log = node.log_path.read_text()
+        assert "key.list" not in log
+        assert "bucket.list" not in log
+        root.admin("POST", "/keys/revoke", {"access_key": key["access_key"]})
+        assert user.api("GET", "session").status == 401
+        single.wait(
+            lambda: not root.api("GET", "buckets").json["buckets"][0]["uploads"],
+            "the upload is aborted",
+        )

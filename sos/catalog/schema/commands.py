@@ -768,7 +768,7 @@ COMMAND_REGISTRY.declare_wrapper(
     join=_join_expiry,
 )
 
-OperatorCommand = CreateBucket | DeleteBucket | PutBucketSetting | DeleteObjects
+OperatorCommand = CreateBucket | DeleteBucket | PutBucketSetting | DeleteObjects | AbortUpload
 
 
 def _join_operator(inner: OperatorCommand, account: object) -> Command:

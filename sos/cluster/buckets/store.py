@@ -19,8 +19,8 @@ from sos.base.bucket_names import check_bucket_name
 from sos.base.clock import Clock
 from sos.base.errors import FeatureNotEnabled, Unavailable
 from sos.catalog.rules.versions import has_lock
-from sos.catalog.schema.commands import CreateBucket, PutBucketSetting, SetBucketQuota
-from sos.catalog.schema.model import BucketRecord, BucketSetting, Quota, account_number
+from sos.catalog.schema.commands import AbortUpload, CreateBucket, PutBucketSetting, SetBucketQuota
+from sos.catalog.schema.model import BucketRecord, BucketSetting, Quota, UploadId, account_number
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.views import View
 from sos.cluster.access_keys import AccessKeys
@@ -91,6 +91,20 @@ class Buckets:
         self, name: str, *, force: bool, position: DeletionPosition | None
     ) -> DeletionProgress:
         return await self._deletion.advance(name, force=force, position=position)
+
+    async def abort_upload(self, bucket: str, key: str, upload_id: str) -> None:
+        async with self._catalog.bucket(bucket) as (view, record):
+            signer = signer_for(view, record.owner)
+        command = AbortUpload(
+            access_key=signer,
+            bucket=bucket,
+            key=key,
+            upload=UploadId(bytes.fromhex(upload_id)),
+            aborted_ms=self._clock.wall_ms(),
+            access_epoch=record.access_epoch,
+        )
+        if await self._catalog.propose(bucket, command) is Rejection.ACCESS_CHANGED:
+            raise Unavailable(f"the access settings of {bucket} have just changed: try again")
 
     async def set_quota(self, name: str, change: QuotaChange) -> None:
         async with self._catalog.bucket(name) as (view, bucket):
