@@ -59,6 +59,18 @@ def _nodes_are_forked(request: pytest.FixtureRequest) -> Iterator[None]:
         yield
 
 
+@pytest.fixture(scope="module")
+def minio(tmp_path_factory: pytest.TempPathFactory) -> Iterator[object]:
+    """A real MinIO server for the tests of one file."""
+    # Imported late, because boto3 slows the start of every test run.
+    from tests.support.s3.minio import PROGRAM, serve_minio
+
+    if not PROGRAM.exists():
+        pytest.skip("MinIO is not installed: run python3 scripts/clients.py --install")
+    with serve_minio(tmp_path_factory.mktemp("minio")) as server:
+        yield server
+
+
 def pytest_unconfigure() -> None:
     FORK_SERVERS.close()
 
