@@ -1,0 +1,5 @@
+"""Stores versions that keep the Last-Modified and ETag of another store or of a backup.
+
+``messages`` defines what `sos import` and `sos restore --bucket` send, and ``versions`` stores it.
+Only the root-only bulk routes call this package. See docs/internals/catalog.md.
+"""

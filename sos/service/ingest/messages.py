@@ -1,0 +1,210 @@
+"""The messages of the ingest routes, which the gateway and the transfer tools share. Pure.
+
+An *origin* identifies a version at its source. It is stored with the imported version, so a later
+run can tell what it has copied from what a client wrote.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from enum import Enum
+from functools import cache
+from typing import Any, Final, TypeVar
+
+from sos.base.limits import KIB
+from sos.base.packing import PackingError, pack, unpack
+from sos.base.values import value
+from sos.catalog.schema.fields import NO_HEADERS, ORIGIN_BYTES, Codec, Tags
+from sos.catalog.schema.layout import codec_of
+from sos.catalog.schema.model import (
+    BucketSetting,
+    Checksum,
+    ObjectLock,
+    StoredHeaders,
+    Versioning,
+    VersionNumber,
+)
+
+_Message = TypeVar("_Message")
+
+CHANGES_MAX: Final = 1000  # The limit of versions, revisions or removals in one request.
+# A body up to this size travels with its version, and the gateway stores many of them at once. A
+# larger body follows as a stream, which ends with a message that says whether it is complete.
+WHOLE_BYTES_MAX: Final = 256 * KIB
+
+
+def origin_of(*identity: str | int | bytes) -> bytes:
+    """Return the origin of a version, from values that change whenever its bytes do."""
+    return hashlib.blake2b(pack(identity), digest_size=ORIGIN_BYTES).digest()
+
+
+# --- versions -------------------------------------------------------------------------------------
+@value()
+class Part:
+    """One part of a multipart version. Every part but the last has at least 5 MiB."""
+
+    number: int
+    size_bytes: int
+
+
+@value()
+class NewVersion:
+    """An object version or a delete marker, which becomes the current version of its key.
+
+    ``follows`` is the origin of the version that is current before this one, or None if the key
+    has no version. Any other state gives OUT_OF_ORDER, so a failed version holds back the newer
+    versions of its key.
+
+    The server verifies the body against ``size_bytes``, ``checksum`` and ``etag``. It cannot verify
+    a multipart ETag without ``parts``, and skips the ETag unless ``is_etag_digest`` is set. Without
+    a ``checksum``, the version gets a CRC64NVME, as in a PUT.
+    """
+
+    key: str
+    origin: bytes
+    follows: bytes | None
+    modified_ms: int
+    # The source's version id is "null", as it always is in a bucket that was never versioned. This
+    # replaces the key's null version, whatever the bucket's versioning state.
+    is_null: bool
+    is_marker: bool = False
+    size_bytes: int = 0
+    etag: str = ""  # Without quotes.
+    is_etag_digest: bool = True  # False if the ETag is not made of MD5s, as with SSE-KMS.
+    checksum: Checksum | None = None
+    is_composite: bool = False  # ``checksum`` is computed from the checksums of ``parts``.
+    parts: tuple[Part, ...] = ()  # If empty, the server splits a version above 5 GiB.
+    headers: StoredHeaders = NO_HEADERS
+    tags: Tags = ()
+    acl: str = ""  # Encoded like ``ObjectRecord.acl``.
+    owner: str = ""  # Encoded like ``ObjectRecord.owner``.
+    lock: ObjectLock | None = None  # The retention may have expired.
+
+
+@value()
+class ImportedVersion:
+    """Names an imported version. ``version`` and ``origin`` come from a ``ListedVersion``."""
+
+    key: str
+    version: VersionNumber
+    origin: bytes
+
+
+@value()
+class Revision:
+    """New tags or a new lock for an imported version. None keeps the present value."""
+
+    target: ImportedVersion
+    tags: Tags | None = None
+    lock: ObjectLock | None = None  # ``ObjectLock()`` removes the legal hold and expired retention.
+
+
+@value()
+class ListedVersion:
+    """A version in the cluster. ``origin`` is None if a client or a lifecycle rule wrote it."""
+
+    key: str
+    version: VersionNumber  # 0 for the null version.
+    origin: bytes | None
+    is_marker: bool
+    modified_ms: int
+    size_bytes: int
+    etag: str
+    tags: Tags
+    lock: ObjectLock | None
+    has_client_tags: bool  # A client changed the tags after the import.
+    has_client_lock: bool
+
+
+class Status(Enum):
+    """What happened to one version or setting."""
+
+    DONE = 1
+    UNCHANGED = 2  # An earlier attempt or run has already made this change.
+    CLIENT_WROTE = 3  # The change would replace, bury or delete what a client wrote.
+    OUT_OF_ORDER = 4  # The current version is not the one that ``follows`` names.
+    LOCKED = 5  # The change would delete a locked version or weaken its retention.
+    INVALID = 6  # SOS does not accept the key, the metadata or the document.
+    BAD_DIGEST = 7  # The body differs from its size, ETag or checksum.
+    QUOTA_EXCEEDED = 8
+    NOT_FOUND = 9  # The bucket or the version does not exist.
+    BODY_FAILED = 10  # The caller's body raised an exception. Nothing was stored.
+
+
+@value()
+class Outcome:
+    """The result of one change. ``reason`` explains a failure to a person."""
+
+    status: Status
+    reason: str = ""
+
+    @property
+    def is_ok(self) -> bool:
+        return self.status in (Status.DONE, Status.UNCHANGED)
+
+
+# --- buckets --------------------------------------------------------------------------------------
+@value()
+class Setting:
+    """A configuration document of a bucket, as an S3 client sends it.
+
+    With ``is_stored``, ``document`` has the catalog's encoding, as in a backup. Only that form can
+    give an ACL, or the empty document of a deleted public access block or ownership control.
+    """
+
+    setting: BucketSetting
+    document: bytes
+    is_stored: bool = False
+
+
+@value()
+class BucketInfo:
+    """A bucket in the cluster. ``settings`` have the catalog's encoding."""
+
+    owner: str  # A canonical id, or "" for the root account.
+    versioning: Versioning
+    has_lock: bool
+    is_empty: bool
+    settings: tuple[Setting, ...]
+
+
+@value()
+class BucketLookup:
+    """The canonical id of the cluster's root account, and a bucket if it exists."""
+
+    root_id: str
+    bucket: BucketInfo | None
+
+
+@value()
+class NewBucket:
+    """A bucket to create. ``account`` is a canonical id or number, or "" for the root account."""
+
+    name: str
+    account: str = ""
+    versioning: Versioning = Versioning.NEVER
+    has_lock: bool = False
+    created_ms: int | None = None  # None means now.
+
+
+# --- encoding -------------------------------------------------------------------------------------
+@cache
+def _codec(kind: type) -> Codec:
+    return codec_of(kind)
+
+
+def encode(message: object) -> bytes:
+    """Return the bytes of a message."""
+    to_array: Any = _codec(type(message)).encode
+    return pack(to_array(message))
+
+
+def decode(kind: type[_Message], data: bytes) -> _Message:
+    """Return the message in ``data``. Raises: PackingError."""
+    try:
+        message: _Message = _codec(kind).decode(unpack(data))
+    except PackingError:
+        raise
+    except (ValueError, TypeError, LookupError) as error:
+        raise PackingError(f"not a valid {kind.__name__}") from error
+    return message

@@ -1,0 +1,179 @@
+"""The client of the ingest routes, through which `sos import` and `sos restore --bucket` write.
+
+Every method is idempotent and retries while the cluster is unavailable. It then raises
+``BulkInterrupted``. ``BulkRefused`` means that the whole request is refused, for example because
+the bucket does not exist or the disk is full. Any other failure is the ``Outcome`` of one change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import aclosing
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from sos.base.errors import SosError
+from sos.base.limits import BLOCK_BYTES
+from sos.service.ingest.messages import (
+    CHANGES_MAX,
+    WHOLE_BYTES_MAX,
+    BucketLookup,
+    ImportedVersion,
+    ListedVersion,
+    NewBucket,
+    NewVersion,
+    Outcome,
+    Revision,
+    Setting,
+    Status,
+    decode,
+    encode,
+)
+
+if TYPE_CHECKING:
+    from sos.tools.transfer.bulk_client import BulkClient, ClientCall
+
+_Change = TypeVar("_Change")
+
+# The bytes of a version, or a function that opens them. The function is called again for a retry.
+# If the generator raises SosError or OSError, even after its last byte, the version is not stored
+# and gets BODY_FAILED. Any other exception ends the call.
+Body = bytes | Callable[[], AsyncGenerator[bytes, None]]
+
+_BODY_ERRORS: Final = (SosError, OSError)
+
+
+class IngestClient:
+    """Creates buckets, and lists, stores, revises and deletes imported versions."""
+
+    def __init__(self, bulk: BulkClient) -> None:
+        self._bulk = bulk
+
+    # --- buckets ----------------------------------------------------------------------------------
+    async def find_bucket(self, name: str) -> BucketLookup:
+        """Return the bucket, if it exists, and the cluster's root account."""
+        (found,) = await self._bulk.request("ingest.find_bucket", [name])
+        return decode(BucketLookup, found)
+
+    async def create_bucket(self, bucket: NewBucket) -> Outcome:
+        """Create a bucket, or give an existing one the versioning and object lock that it lacks.
+
+        The status is UNCHANGED if the bucket existed. It is CLIENT_WROTE if the bucket belongs to
+        another account.
+        """
+        (outcome,) = await self._bulk.request("ingest.create_bucket", [encode(bucket)])
+        return decode(Outcome, outcome)
+
+    async def put_setting(
+        self, bucket: str, setting: Setting, *, replaces: bool = False
+    ) -> Outcome:
+        """Validate a configuration document as S3 does, and store it.
+
+        Without ``replaces``, a different document that the bucket already has gives CLIENT_WROTE.
+        Set the public access block and the ownership controls before a policy or an ACL.
+        """
+        arguments = [bucket, encode(setting), replaces]
+        (outcome,) = await self._bulk.request("ingest.put_setting", arguments)
+        return decode(Outcome, outcome)
+
+    # --- versions ---------------------------------------------------------------------------------
+    async def list_versions(self, bucket: str, prefix: str = "") -> AsyncIterator[ListedVersion]:
+        """Yield all versions, by key in UTF-8 byte order and then newest first.
+
+        Each page of up to 1,000 versions is consistent in itself.
+        """
+        after: list[Any] | None = None
+        while True:
+            rows, after = await self._bulk.request("ingest.list", [bucket, prefix, after])
+            for row in rows:
+                yield decode(ListedVersion, row)
+            if after is None:
+                return
+
+    async def store(
+        self, bucket: str, versions: Sequence[tuple[NewVersion, Body]]
+    ) -> list[Outcome]:
+        """Store the versions, and return the outcome of each. A delete marker has the body b"".
+
+        Give the versions of a key oldest first, and never in two calls that run at once. Bodies
+        are opened one after the other. So fetch small ones beforehand and pass a few hundred in a
+        call, and pass large ones in several concurrent calls.
+        """
+        return await self._in_batches(partial(self._store, bucket), versions)
+
+    async def revise(self, bucket: str, revisions: Sequence[Revision]) -> list[Outcome]:
+        """Change the tags or locks of imported versions, except those that a client changed."""
+        return await self._in_batches(partial(self._change, "ingest.revise", bucket), revisions)
+
+    async def delete(self, bucket: str, versions: Sequence[ImportedVersion]) -> list[Outcome]:
+        """Permanently delete imported versions, unless they are locked or a client changed them."""
+        return await self._in_batches(partial(self._change, "ingest.delete", bucket), versions)
+
+    async def _in_batches(
+        self,
+        send: Callable[[Sequence[_Change]], Awaitable[list[Outcome]]],
+        changes: Sequence[_Change],
+    ) -> list[Outcome]:
+        outcomes: list[Outcome] = []
+        for at in range(0, len(changes), CHANGES_MAX):
+            outcomes += await self._bulk.retrying(partial(send, changes[at : at + CHANGES_MAX]))
+        return outcomes
+
+    async def _change(self, route: str, bucket: str, changes: Sequence[object]) -> list[Outcome]:
+        async with self._bulk.call(route, [bucket]) as call:
+            for change in changes:
+                await call.send_message([_encoded(change)])
+            return await _outcomes(call)
+
+    async def _store(
+        self, bucket: str, versions: Sequence[tuple[NewVersion, Body]]
+    ) -> list[Outcome]:
+        failures: dict[int, Outcome] = {}
+        async with self._bulk.call("ingest.store", [bucket]) as call:
+            for at, (version, body) in enumerate(versions):
+                if (error := await _send_version(call, version, body)) is not None:
+                    failures[at] = Outcome(status=Status.BODY_FAILED, reason=str(error))
+            outcomes = await _outcomes(call)
+        return [
+            outcome if outcome.is_ok else failures.get(at, outcome)
+            for at, outcome in enumerate(outcomes)
+        ]
+
+
+async def _send_version(call: ClientCall, version: NewVersion, body: Body) -> Exception | None:
+    """Send a version and its body. Return the error of the body, if it failed."""
+    if isinstance(body, bytes) and len(body) <= WHOLE_BYTES_MAX:
+        await call.send_message([_encoded(version), body])
+        return None
+    await call.send_message([_encoded(version), None])
+    failure = None
+    async with aclosing(_one_chunk(body) if isinstance(body, bytes) else body()) as chunks:
+        while True:
+            try:
+                chunk = await anext(chunks, None)
+            except _BODY_ERRORS as error:
+                failure = error
+                break
+            if chunk is None:
+                break
+            for start in range(0, len(chunk), BLOCK_BYTES):
+                await call.send_bytes(chunk[start : start + BLOCK_BYTES])
+    await call.send_message([failure is None])
+    return failure
+
+
+async def _one_chunk(data: bytes) -> AsyncGenerator[bytes, None]:
+    yield data
+
+
+def _encoded(change: object) -> bytes:
+    """Encode a change. If that is impossible, return bytes that the gateway reports as INVALID."""
+    try:
+        return encode(change)
+    except (ValueError, OverflowError):
+        return b""
+
+
+async def _outcomes(call: ClientCall) -> list[Outcome]:
+    await call.finish()
+    return [decode(Outcome, outcome) for outcome in await call.receive_message()]
