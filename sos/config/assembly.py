@@ -31,6 +31,7 @@ from sos.config.model import (
 )
 from sos.config.node_name import default_name
 from sos.config.parsers import Seed
+from sos.config.region_file import recorded_region
 from sos.config.rendering import toml_value
 from sos.host.memory_budget import gateways_for, memory_bytes
 from sos.host.user_files import read_file
@@ -207,6 +208,8 @@ def _check_ports(node: NodeConfig, s3: Address, admin: Address, problems: list[s
 def _assemble_s3(draft: Draft) -> S3Config:
     """An explicit value always overrides a default that another setting implies."""
     given = draft.given["s3"]
+    if (data := draft.given["node"].get("data")) and (region := recorded_region(data)):
+        given.setdefault("region", region)
     implied = _COMPAT_DEFAULTS[given.get("compat", "aws")]
     s3 = S3Config(**(implied | {"any_region": "region" not in given} | given))
     if s3.compat == "minio":

@@ -76,7 +76,7 @@ def repair_catalog(directory: Path, others: Sequence[View]) -> CatalogRepairResu
             state = view.state()
         adds_up = (copied + left_out) % SUM_MODULUS == state.record_sum
         transaction = begin(new, write=True)
-        repair = _BodyRepair(RowWriter(transaction, replace(state, record_sum=copied)))
+        repair = BodyRepair(RowWriter(transaction, replace(state, record_sum=copied)))
         found, count = repair.repair_missing(others)
         # A wrong sum is tolerated only if a body was damaged, since its checksum may be damaged
         # too.
@@ -118,7 +118,9 @@ def _is_damaged_body(row_key: bytes, value: bytes) -> bool:
     return True
 
 
-class _BodyRepair:
+class BodyRepair:
+    """Handles the rows that reference an inline body which is missing from the catalog."""
+
     def __init__(self, rows: RowWriter) -> None:
         self._rows = rows
         self._blobs = BlobRowWriter(rows)

@@ -40,6 +40,7 @@ __all__ = [
     "LOCK_NAME",
     "MARK_NAME",
     "PARTS",
+    "RESTORING_NAME",
     "DataDirectory",
     "Empty",
     "Formation",
@@ -55,11 +56,13 @@ __all__ = [
     "lock_directory",
     "lock_stopped",
     "read_identity",
+    "unfinished_restore_message",
 ]
 
 IDENTITY_NAME: Final = "identity"
 LOCK_NAME: Final = "lock"
 MARK_NAME: Final = "incarnation"
+RESTORING_NAME: Final = "restoring"  # This file exists until `sos restore` has finished.
 PARTS: Final = ("journal", "catalog", "blobs")
 INCARNATION_BYTES: Final = 8
 NAME_PATTERN: Final = re.compile(r"[a-z0-9-]{1,32}")
@@ -462,9 +465,16 @@ def damaged_message(why: str) -> str:
     )
 
 
+def unfinished_restore_message(path: str) -> str:
+    """Return the message for a directory that `sos restore` has not completed."""
+    return f"{path} holds an unfinished restore: wait for `sos restore`, or run it again"
+
+
 def lock_directory(disk: Disk, path: str) -> Lock:
     """Lock ``path`` against other processes. Raises: StartRefused."""
     try:
+        if disk.exists(os.path.join(path, RESTORING_NAME)):
+            raise StartRefused(unfinished_restore_message(path))
         return disk.lock(os.path.join(path, LOCK_NAME))
     except OSError as error:
         unusable = StartRefused(f"data directory {path} cannot be used: {error.strerror}")

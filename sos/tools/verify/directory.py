@@ -29,10 +29,12 @@ from sos.cluster.bootstrap.identity import (
     LOCK_NAME,
     MARK_NAME,
     PARTS,
+    RESTORING_NAME,
     Empty,
     Formed,
     Identity,
     read_identity,
+    unfinished_restore_message,
 )
 from sos.cluster.recovery import quarantine
 from sos.host.process.child import child_command
@@ -104,6 +106,8 @@ def _locked(path: Path) -> Iterator[None]:
     """Hold the directory's lock through a read-only descriptor, so that no node can start."""
     if not path.is_dir():
         raise NotVerifiable(f"{path}: no such directory")
+    if os.path.lexists(path / RESTORING_NAME):
+        raise NotVerifiable(unfinished_restore_message(str(path)))
     try:
         descriptor = os.open(path / LOCK_NAME, os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
