@@ -13,6 +13,7 @@ from sos.base.errors import FatalStop
 
 ROOT_ACCOUNT: Final = "root"  # the account that every cluster has from its formation
 ACCESS_LEVELS: Final = ("read", "write", "admin")
+HOLD_LEASE_S: Final = 300  # the default time for which a GC hold outlives its last renewal
 
 
 class KeyPair(NamedTuple):
@@ -140,6 +141,7 @@ class BucketRow:
     public_grants: tuple[str, ...]
     public_prefixes: tuple[str, ...]
     allows_public_acls: bool
+    lifecycle_paused: Literal["bucket", "cluster"] | None = None
 
 
 # JavaScript clients would round a 63-bit number.
@@ -202,6 +204,59 @@ class BucketStore(Protocol):
         """Undo ``make_public`` for every prefix."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HoldRow:
+    """A hold on garbage collection."""
+
+    hold: str
+    index: int
+    lease_s: int
+
+
+class HoldStore(Protocol):
+    """The GC holds of backups. Methods raise Unavailable or OutcomeUnknown."""
+
+    async def begin(self, lease_s: int) -> HoldRow:
+        """Add a hold. Raises: Conflict, if a member is too old or there are too many holds."""
+
+    async def renew(self, hold: bytes) -> None:
+        """Start the lease again. Raises: NotFound, if the hold has expired or ended."""
+
+    async def release(self, hold: bytes) -> None:
+        """End a hold, if it exists."""
+
+    async def complete(self, hold: bytes, *, index: int, size_bytes: int) -> None:
+        """End a hold, if it exists, and record a successful backup."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PauseRow:
+    """A pause of lifecycle rules. ``name`` is the bucket, or empty for the whole cluster."""
+
+    name: str
+    reason: str
+    since: str
+
+
+class PauseStore(Protocol):
+    """The pauses of lifecycle rules. A ``bucket`` of None stands for the whole cluster.
+
+    Methods raise Unavailable or OutcomeUnknown, and NotFound if the bucket does not exist.
+    """
+
+    async def of_cluster(self) -> PauseRow | None:
+        """Return the pause of the whole cluster."""
+
+    async def of_buckets(self, after: str) -> list[PauseRow]:
+        """Return the page of paused buckets after the name ``after``. An empty page is the end."""
+
+    async def pause(self, bucket: str | None, reason: str) -> bool:
+        """Pause the rules, and return whether that changed anything."""
+
+    async def resume(self, bucket: str | None, reason: str | None) -> bool:
+        """End a pause that has ``reason``, or any pause. Return whether one was ended."""
+
+
 class AdminBackend(Protocol):
     """The core process, as the routes see it."""
 
@@ -219,6 +274,12 @@ class AdminBackend(Protocol):
 
     def buckets(self) -> BucketStore | None:
         """Return the bucket store, or None until the node belongs to a cluster."""
+
+    def holds(self) -> HoldStore | None:
+        """Return the GC holds, or None until the node belongs to a cluster."""
+
+    def pauses(self) -> PauseStore | None:
+        """Return the lifecycle pauses, or None until the node belongs to a cluster."""
 
     def scrub_states(self) -> list[JsonObject]:
         """Return each member's scrub progress, or nothing until the node belongs to a cluster."""

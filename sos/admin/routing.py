@@ -12,11 +12,12 @@ import msgspec
 
 from sos.admin.audit import Audit
 from sos.admin.authentication import ROOT_KEY_ONLY, AuthPolicy, Caller
-from sos.admin.backend import AdminBackend, BucketStore, KeyStore
+from sos.admin.backend import AdminBackend, BucketStore, HoldStore, KeyStore, PauseStore
 from sos.admin.messages import READ_METHODS, JsonObject, Response, error_response
 from sos.admin.signing import Challenges
 
 Body = TypeVar("Body")
+_Store = TypeVar("_Store")
 
 
 class NotInCluster(Exception):
@@ -42,10 +43,23 @@ class Call:
     @property
     def buckets(self) -> BucketStore:
         """The bucket store. Raises: NotInCluster."""
-        buckets = self.backend.buckets()
-        if buckets is None:
-            raise NotInCluster
-        return buckets
+        return _formed(self.backend.buckets())
+
+    @property
+    def holds(self) -> HoldStore:
+        """The GC holds. Raises: NotInCluster."""
+        return _formed(self.backend.holds())
+
+    @property
+    def pauses(self) -> PauseStore:
+        """The lifecycle pauses. Raises: NotInCluster."""
+        return _formed(self.backend.pauses())
+
+
+def _formed(store: _Store | None) -> _Store:
+    if store is None:
+        raise NotInCluster
+    return store
 
 
 PublicHandler = Callable[[PublicCall], Awaitable[Response]]

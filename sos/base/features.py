@@ -26,7 +26,7 @@ LEVEL_RECOVERY_EPOCH: Final = (
 LEVEL_DEFERRED_CLEANUP: Final = 6  # The uploads of a deleted bucket are removed incrementally.
 # Exactly-once conditional writes, storage classes, keys for objects only, root key rotation.
 LEVEL_IDEMPOTENT_WRITES: Final = 7
-# Bucket usage counters, quotas, and access keys that expire.
+# Bucket usage counters, quotas, access keys that expire, backups and lifecycle pauses.
 LEVEL_QUOTAS: Final = 8
 LEVEL: Final = LEVEL_QUOTAS  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.

@@ -9,6 +9,7 @@ from sos.base.clock import Clock
 from sos.base.errors import Corruption
 from sos.catalog.schema.model import NodeId
 from sos.cluster.access_keys import AccessKeys
+from sos.cluster.backups import GcHolds, LifecyclePauses
 from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.identity import DataDirectory, Empty
 from sos.cluster.buckets.store import Buckets
@@ -91,6 +92,14 @@ class CoreAdminBackend:
             return None
         is_open = self._config.s3.new_bucket_acl == "open"
         return Buckets(member, keys, clock=self._clock, opens_new_buckets=is_open)
+
+    def holds(self) -> GcHolds | None:
+        member = self._state.member
+        return None if member is None else GcHolds(member, self._clock)
+
+    def pauses(self) -> LifecyclePauses | None:
+        member = self._state.member
+        return None if member is None else LifecyclePauses(member, self._clock)
 
     async def change_members(self, document: object, access_key: str) -> dict[str, Any] | None:
         member = self._state.member

@@ -9,20 +9,21 @@ from sos.base import features
 from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
-from sos.catalog.schema.commands import RaiseLevel, RaiseSweepFloor
+from sos.catalog.schema.commands import EndHold, RaiseLevel, RaiseSweepFloor
 from sos.cluster import messages
 from sos.cluster.health.member_status import leader_table, member_views, reporting_members
 from sos.cluster.health.under_replication import ReplicaSummary
 from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
 from sos.cluster.local_member import LocalMember
 from sos.cluster.schedulers.gc_watermark import WatermarkSamples
+from sos.cluster.schedulers.hold_expiry import HoldLeases
 from sos.cluster.schedulers.resync import MemberView
 from sos.raft.epochs import count_of
 from sos.raft.messages import encode_members
 
 
 class LeaderTasks:
-    """Drives membership, resync, lifecycle, the GC watermark and leadership transfer.
+    """Drives membership, resync, lifecycle, the GC watermark, holds and leadership transfer.
 
     One instance serves all terms, because the transfer back-off and the GC samples must outlive a
     term. ``reset`` clears the state that belongs to a single term.
@@ -37,6 +38,7 @@ class LeaderTasks:
         self._upgraded_at_s: float | None = None  # Since when all members have supported level 8.
         self._transfer_policy = LeaderTransferPolicy(clock)
         self._gc_samples = WatermarkSamples(clock=clock, age_s=gc_age_s)
+        self._hold_leases = HoldLeases(clock)
         self._proposals: dict[type, asyncio.Task[None]] = {}  # Keyed by the command's type.
         self._loop = asyncio.get_running_loop()
 
@@ -51,6 +53,7 @@ class LeaderTasks:
         member.under_replication.reset()
         member.reconciler.reset()
         member.partitions.reset()
+        self._hold_leases.reset()
         self._upgraded_at_s = None
 
     def run(self, own_disk: DiskReport, peers: Sequence[str]) -> None:
@@ -65,6 +68,7 @@ class LeaderTasks:
         self._transfer_if_disk_is_bad(own_disk, views)
         self._schedule_resyncs(views)
         member.lifecycle.update()
+        self._expire_holds()
         self._update_under_replication(views)
         member.partitions.update(reporting_members(member), member.peers.unreached())
         frame = messages.encode_table(leader_table(member, views))
@@ -112,6 +116,15 @@ class LeaderTasks:
             return False
         log.info("core.leader.hands_over", to=target, why="the leader is compacting its catalog")
         return True
+
+    def _expire_holds(self) -> None:
+        """End a hold whose backup has stopped renewing it. The next run ends the next one."""
+        with self._member.store.view() as view:
+            expired = self._hold_leases.expired(view.backups().holds)
+        if expired and self._propose(
+            EndHold(hold=expired[0].hold, if_renewals=expired[0].renewals)
+        ):
+            log.warning("backup.hold.expired", hold=expired[0].hold.hex(), index=expired[0].index)
 
     def _activate_part_counters(self) -> None:
         """Raise an upgraded cluster to level 8 if it has parts to count.
@@ -205,16 +218,19 @@ class LeaderTasks:
         log.warning("core.recovered", members=nodes, epoch=count_of(survivors.epoch))
         raft.propose(encode_members(survivors), lambda _: None)
 
-    def _propose(self, command: RaiseLevel | RaiseSweepFloor) -> None:
+    def _propose(self, command: RaiseLevel | RaiseSweepFloor | EndHold) -> bool:
         """Propose in the background, unless one of this type is in flight or disks are full.
 
-        A skipped or failed proposal is not retried here, because the next run repeats it.
+        Return whether the command was proposed. A skipped or failed proposal is not retried here,
+        because the next run repeats it.
         """
         kind = type(command)
-        if kind not in self._proposals and not self._member.proposer.is_blocked_by_full_disks:
-            self._proposals[kind] = self._loop.create_task(self._commit(command))
+        if kind in self._proposals or self._member.proposer.is_blocked_by_full_disks:
+            return False
+        self._proposals[kind] = self._loop.create_task(self._commit(command))
+        return True
 
-    async def _commit(self, command: RaiseLevel | RaiseSweepFloor) -> None:
+    async def _commit(self, command: RaiseLevel | RaiseSweepFloor | EndHold) -> None:
         try:
             await self._member.propose(command)
         except (Unavailable, OutcomeUnknown) as error:

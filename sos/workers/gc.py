@@ -2,7 +2,8 @@
 
 Unlinking depends only on the local applied catalog. A blob whose last reference was dropped
 ("forgotten") is never referenced again, and an unreferenced blob below the GC watermark
-(``sweep_floor``) never will be. See docs/internals/blob-lifecycle.md, "Garbage collection".
+(``sweep_floor``) never will be. A backup's hold delays both. See docs/internals/blob-lifecycle.md,
+"Garbage collection".
 """
 
 from __future__ import annotations
@@ -76,8 +77,8 @@ class GarbageCollector:
         self._partials_at_s = clock.monotonic()
         self._clean_at_s = clock.monotonic()
         self._unpin_at_s = clock.monotonic()
-        # Orphans, with the time at which a sweep found them.
-        self._orphans: deque[tuple[float, BlobId]] = deque()
+        # Orphans, with the time and the applied index at which a sweep found them.
+        self._orphans: deque[tuple[float, int, BlobId]] = deque()
         self.unlinked = 0
         self.swept = 0
 
@@ -117,7 +118,7 @@ class GarbageCollector:
         index, floor = self._access.peek(lambda view: (view.applied_index, view.sweep_floor()))
         # The first sweep removes the blobs that were deleted below the watermark.
         if self._read_to is None:
-            self._read_to = ForgottenBlob(index=floor, blob=BlobId(b""))
+            self._read_to = ForgottenBlob(index=self._before_holds(floor), blob=BlobId(b""))
         if not self._applied or self._applied[-1][1] != index:
             self._applied.append((now, index))
         seen_by = now - self._unlink_delay_s
@@ -128,7 +129,16 @@ class GarbageCollector:
                 break
             await self._unlink(self._kept.popleft()[1])
         if self._applied[0][0] <= seen_by:
-            await self._unlink_up_to(self._applied[0][1])
+            await self._unlink_up_to(self._before_holds(self._applied[0][1]))
+
+    def _before_holds(self, index: int) -> int:
+        """Lower the applied ``index`` to the oldest hold.
+
+        No backup needs a blob that was unreferenced at the result. That stays true, because a new
+        hold begins above every applied index.
+        """
+        held = self._access.peek(lambda view: view.hold_index())
+        return index if held is None else min(index, held)
 
     async def _unlink_up_to(self, index: int) -> None:
         """Unlink all blobs deleted up to ``index``. A cap could let garbage outgrow collection."""
@@ -208,11 +218,12 @@ class GarbageCollector:
         state = self._access.link.state
         limit = view.sweep_floor().to_bytes(_INDEX_BYTES, "big")
         staying = {member.node for member in self._members.staying()}
+        is_held = view.hold_index() is not None
         found = []
         for copy in page:
             record = view.blob_file(copy.blob)
             if record is None:
-                is_needed = copy.blob[:_INDEX_BYTES] >= limit
+                is_needed = is_held or copy.blob[:_INDEX_BYTES] >= limit
             else:
                 holders = staying.intersection(record.holders)
                 if copy.blob in absent:  # The loss may not have reached the catalog yet.
@@ -226,11 +237,15 @@ class GarbageCollector:
         """Unlink the unreferenced files below the applied GC watermark.
 
         Orphans get the same delay as deleted blobs, because an old blob that was deleted a moment
-        ago also looks like an orphan.
+        ago also looks like an orphan. For the same reason, they wait for every hold that began
+        before they were found.
         """
         now = self._clock.monotonic()
         while self._orphans and now - self._orphans[0][0] >= self._unlink_delay_s:
-            _, blob = self._orphans.popleft()
+            _, index, blob = self._orphans[0]
+            if self._before_holds(index) < index:
+                return
+            self._orphans.popleft()
             if not await self._files.absent([blob]) and await self._files.drop(blob):
                 self.swept += 1
                 log.info("upkeep.orphan.swept", blob=blob.hex())
@@ -250,14 +265,14 @@ class GarbageCollector:
         while True:
             page = await self._files.inventory(after, _PAGE)
             below = [blob for blob in page if blob[:_INDEX_BYTES] < limit]
-            unnamed = self._access.peek(partial(_unnamed, blobs=below))
+            index, unnamed = self._access.peek(partial(_unnamed, blobs=below))
             found_at = self._clock.monotonic()
-            self._orphans.extend((found_at, blob) for blob in unnamed)
+            self._orphans.extend((found_at, index, blob) for blob in unnamed)
             if len(page) < _PAGE or len(below) < len(page):
                 break
             after = page[-1]
         self._swept_floor, self._sweep_at_s = floor, self._clock.monotonic() + self._sweep_s
 
 
-def _unnamed(view: View, blobs: list[BlobId]) -> list[BlobId]:
-    return [blob for blob in blobs if view.blob_file(blob) is None]
+def _unnamed(view: View, blobs: list[BlobId]) -> tuple[int, list[BlobId]]:
+    return view.applied_index, [blob for blob in blobs if view.blob_file(blob) is None]

@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from sos.base.telemetry import log
-from sos.catalog.rules.lifecycle import EXPIRED_MAX
+from sos.catalog.rules.lifecycle import EXPIRED_MAX, is_paused
 from sos.catalog.rules.versions import lifecycle
 from sos.catalog.schema.commands import DueUpload, DueVersion, Expire
 from sos.catalog.schema.lifecycle import DAY_MS, LifecycleRule, is_due
@@ -60,7 +60,7 @@ class LifecycleScan:
         self._done: dict[int, tuple[Rules, int]] = {}
 
     async def run(self, now_ms: int) -> dict[str, Any]:
-        """Scan every bucket that has rules, and propose what has expired at ``now_ms``.
+        """Scan every bucket whose rules are not paused, and propose what has expired at ``now_ms``.
 
         Raises: Unavailable, OutcomeUnknown.
         """
@@ -74,6 +74,8 @@ class LifecycleScan:
                 if count:
                     log.info("expiry.bucket.done", bucket=bucket.name, proposed=count)
                 proposed += count
+                if self._access.peek(partial(is_paused, bucket=bucket.name)):
+                    continue  # Apply ignored the proposals that followed the pause.
                 if any(is_due(rule.date_ms, now_ms) for rule in rules):
                     # A rule's date has passed, so new objects expire at once. Scan again next time.
                     continue
@@ -123,7 +125,9 @@ class LifecycleScan:
 def _buckets_with_rules(view: View) -> list[tuple[BucketRecord, Rules]]:
     bit = 1 << BucketSetting.LIFECYCLE.value
     return [
-        (bucket, lifecycle(view, bucket)) for bucket in view.buckets() if bucket.configured & bit
+        (bucket, lifecycle(view, bucket))
+        for bucket in view.buckets()
+        if bucket.configured & bit and not is_paused(view, bucket.name)
     ]
 
 

@@ -299,10 +299,10 @@ class Puller:
         """Report the current state of ``finished``. Return None if the report did not commit."""
         gained = [pulled.blob for pulled in finished if pulled.is_here]
         # Garbage collection may have handled a deleted blob before its file arrived, so drop the
-        # file here.
+        # file here. During a hold, a backup may need the file, so the collector gets it later.
         named = self._access.peek(lambda view: {b for b in gained if view.has_blob_file(b)})
         for blob in gained:
-            if blob not in named:
+            if blob not in named and self._access.peek(lambda view: view.hold_index()) is None:
                 await self._files.drop(blob)
         # While earlier reports waited for a leader, a read may have quarantined a new replica and
         # reported the loss.

@@ -9,7 +9,17 @@ docs/reference/admin-api.md.
 """
 
 # Importing a module declares its routes.
-from sos.admin.routes import accounts, buckets, keys, members, monitoring, scrub
+from sos.admin.routes import accounts, backups, buckets, keys, lifecycle, members, monitoring, scrub
 from sos.admin.routes.table import ROUTES
 
-__all__ = ["ROUTES", "accounts", "buckets", "keys", "members", "monitoring", "scrub"]
+__all__ = [
+    "ROUTES",
+    "accounts",
+    "backups",
+    "buckets",
+    "keys",
+    "lifecycle",
+    "members",
+    "monitoring",
+    "scrub",
+]

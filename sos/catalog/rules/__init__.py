@@ -13,6 +13,7 @@ from __future__ import annotations
 # Importing a module registers its rules.
 from sos.catalog.rules import (  # noqa: F401
     access_keys,
+    backups,
     blob,
     bucket,
     invocation,

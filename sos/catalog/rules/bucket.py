@@ -11,6 +11,7 @@ from sos.catalog.rules.view import (
     AbandonUploads,
     CatalogView,
     Decision,
+    DeleteRow,
     DropUploads,
     PutBucket,
     PutSetting,
@@ -33,6 +34,7 @@ from sos.catalog.schema.model import (
     Versioning,
 )
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES
 
 # Authorization depends on these settings. A request that was authorized before one of them changed
 # must be authorized again.
@@ -127,6 +129,8 @@ def decide_delete_bucket(view: CatalogView, command: DeleteBucket, position: Pos
         for setting in BucketSetting
         if bucket.configured >> setting.value & 1
     )
+    if view.get(LIFECYCLE_PAUSES, bucket.name) is not None:
+        writes.append(DeleteRow(LIFECYCLE_PAUSES, bucket.name))
     if bucket.upload_count:
         ending = AbandonUploads if command.abandons_uploads else DropUploads
         writes.append(ending(bucket.bucket_id))

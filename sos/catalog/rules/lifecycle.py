@@ -1,4 +1,4 @@
-"""The rule for lifecycle expiration (S3 User Guide, Expiring objects). Pure.
+"""The rules for lifecycle expiration (S3 User Guide, Expiring objects) and its pauses. Pure.
 
 The lifecycle scan only proposes candidates. This module decides whether each is due, from the
 scan's clock reading and from the rules, tags and versions at this log position. Changes made since
@@ -15,17 +15,56 @@ from sos.catalog.rules.versions import BucketChange, lifecycle
 from sos.catalog.rules.view import (
     CatalogView,
     Decision,
+    DeleteRow,
     FinishUpload,
+    PutRow,
     ReleaseParts,
     Write,
 )
-from sos.catalog.schema.commands import DueVersion, Expire, Position
+from sos.catalog.schema.backups import PauseReason
+from sos.catalog.schema.commands import (
+    DueVersion,
+    Expire,
+    PauseLifecycle,
+    Position,
+    ResumeLifecycle,
+)
 from sos.catalog.schema.lifecycle import LifecycleRule, is_due
 from sos.catalog.schema.model import BucketRecord, FinishedUpload, UploadId, UploadRecord
 from sos.catalog.schema.object_lock import is_locked
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
 
 EXPIRED_MAX: Final = 250  # The limit per command, which takes a few milliseconds to apply.
+
+
+def is_paused(view: CatalogView, bucket: str) -> bool:
+    """Return whether lifecycle rules are paused for this bucket or for the whole cluster."""
+    return any(view.get(LIFECYCLE_PAUSES, scope) is not None for scope in (WHOLE_CLUSTER, bucket))
+
+
+@rule_for(PauseLifecycle)
+def decide_pause(view: CatalogView, command: PauseLifecycle, position: Position) -> Decision:
+    """Record a pause. An existing one is replaced only if the end of an import would lift it."""
+    if command.bucket is not None and view.bucket(command.bucket) is None:
+        return Decision(Rejection.NO_SUCH_BUCKET)
+    scope = command.bucket or WHOLE_CLUSTER
+    old = view.get(LIFECYCLE_PAUSES, scope)
+    if old is None or (old.reason is PauseReason.IMPORT and command.pause.reason is not old.reason):
+        return Decision(Done(), [PutRow(LIFECYCLE_PAUSES, scope, command.pause)])
+    return Decision(Done(existed=False))
+
+
+@rule_for(ResumeLifecycle)
+def decide_resume(view: CatalogView, command: ResumeLifecycle, position: Position) -> Decision:
+    """End the pause of one bucket or of the cluster. Neither one ends the other."""
+    if command.bucket is not None and view.bucket(command.bucket) is None:
+        return Decision(Rejection.NO_SUCH_BUCKET)
+    scope = command.bucket or WHOLE_CLUSTER
+    old = view.get(LIFECYCLE_PAUSES, scope)
+    if old is None or command.if_reason not in (None, old.reason):
+        return Decision(Done(existed=False))
+    return Decision(Done(), [DeleteRow(LIFECYCLE_PAUSES, scope)])
 
 
 @rule_for(Expire)
@@ -34,6 +73,8 @@ def decide_expire(view: CatalogView, command: Expire, position: Position) -> Dec
     bucket = view.bucket(command.bucket)
     if bucket is None:
         return Decision(Rejection.NO_SUCH_BUCKET)
+    if is_paused(view, bucket.name):
+        return Decision(Done(existed=False))
     rules = lifecycle(view, bucket)
     change = BucketChange(view, bucket, position)
     # Handle noncurrent versions first. Expiring a current version makes it noncurrent, or replaces

@@ -3,7 +3,7 @@
 A command carries everything that varies between nodes, such as times and random ids. The codec and
 the validation are derived from the declaration (see ``layout``). Tags and field positions are never
 reused. Tags 1-10 are the base commands, 11-19 versioning, 20-29 multipart uploads, 30-39 settings
-and wrappers, and 40-49 keys and access control.
+and wrappers, 40-49 keys and access control, and 50-59 backup, restore and import.
 
 These fields mean the same in every command:
 
@@ -31,6 +31,7 @@ from sos.base.features import (
     LEVEL_RECOVERY_EPOCH,
 )
 from sos.base.values import value
+from sos.catalog.schema.backups import CompletedBackup, HoldId, LifecyclePause, PauseReason
 from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
     ALGORITHMS,
@@ -43,6 +44,7 @@ from sos.catalog.schema.fields import (
     PartNumber,
     Tags,
     account_id,
+    bucket_name,
     check_checksum_type,
     checksum_digest,
     etag_field,
@@ -620,6 +622,60 @@ class RaiseLevel:
     level: int = LEVEL_PAGED_INLINE
 
 
+# --- backups and lifecycle pauses -----------------------------------------------------------------
+@command(50, Version(1, LEVEL_QUOTAS))
+@value()
+class BeginHold:
+    """Hold garbage collection from this log index on."""
+
+    hold: HoldId
+    lease_s: int
+
+
+@command(51, Version(1, LEVEL_QUOTAS))
+@value()
+class RenewHold:
+    """Start the lease of a hold again."""
+
+    hold: HoldId
+
+
+@command(52, Version(1, LEVEL_QUOTAS))
+@value()
+class EndHold:
+    """End a hold, and record ``backup`` as the last one.
+
+    The leader expires a hold with ``if_renewals``, so that a renewal which commits first wins.
+    """
+
+    hold: HoldId
+    backup: CompletedBackup | None = None
+    if_renewals: int | None = None
+
+
+_BucketOrCluster = Annotated[
+    str | None, Codec(lambda item: None if item is None else bucket_name(item))
+]
+
+
+@command(53, Version(1, LEVEL_QUOTAS))
+@value()
+class PauseLifecycle:
+    """Pause the lifecycle rules of a bucket, or of the whole cluster if ``bucket`` is None."""
+
+    bucket: _BucketOrCluster
+    pause: LifecyclePause
+
+
+@command(54, Version(1, LEVEL_QUOTAS))
+@value()
+class ResumeLifecycle:
+    """End a pause. With ``if_reason``, a pause that has another reason stays."""
+
+    bucket: _BucketOrCluster
+    if_reason: PauseReason | None = None
+
+
 # --- access keys and accounts ---------------------------------------------------------------------
 _OptionalAccount = Annotated[
     AccountId,
@@ -817,6 +873,11 @@ Command = (
     | ReportHolders
     | RaiseSweepFloor
     | RaiseLevel
+    | BeginHold
+    | RenewHold
+    | EndHold
+    | PauseLifecycle
+    | ResumeLifecycle
     | CreateAccessKey
     | SetKeyLimits
     | RevokeAccessKey

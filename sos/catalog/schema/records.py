@@ -127,7 +127,7 @@ def _unknown_record_error(row_key: bytes, fields: object, tag: int, known: int) 
 
 
 # Record tags: 32-41 base records, 48-51 metadata, 60-64 versions, 65-69 multipart uploads, 70-72
-# settings, 73-75 keys and access control, 76-77 usage counters.
+# settings, 73-75 keys and access control, 76-77 usage counters, 80-81 backups and pauses.
 # --- records --------------------------------------------------------------------------------------
 def encode_bucket(record: BucketRecord) -> bytes:
     plain = (

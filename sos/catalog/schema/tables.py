@@ -14,6 +14,7 @@ from sos.base.errors import Corruption
 from sos.base.packing import pack
 from sos.base.values import value
 from sos.catalog.schema import keys, upload_records
+from sos.catalog.schema.backups import BackupState, LifecyclePause
 from sos.catalog.schema.layout import Layout
 from sos.catalog.schema.model import AccountRecord, Manifest, PartRecord, UploadId
 from sos.catalog.schema.records import unseal_fields
@@ -87,6 +88,16 @@ UPLOAD_PART_BYTES: Final[Table[UploadId, PartBytes]] = declare_table(
 BUCKET_PART_BYTES: Final[Table[int, PartBytes]] = declare_table(
     0x69, "bucket_part_bytes", PartBytes, tag=77, key=lambda bucket_id: bucket_id.to_bytes(8, "big")
 )
+
+# This table has at most one row.
+BACKUPS: Final[Table[None, BackupState]] = declare_table(
+    0x44, "backups", BackupState, tag=80, key=lambda _: b"state"
+)
+# The key is the name of a bucket, or ``WHOLE_CLUSTER``.
+LIFECYCLE_PAUSES: Final[Table[str, LifecyclePause]] = declare_table(
+    0x45, "lifecycle_pauses", LifecyclePause, tag=81, key=str.encode
+)
+WHOLE_CLUSTER: Final = ""
 
 # These two tables have compact released encodings that cannot be derived from the record type.
 PARTS: Final[Table[tuple[UploadId, int], PartRecord]] = Table(

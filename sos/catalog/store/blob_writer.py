@@ -135,6 +135,10 @@ class BlobRowWriter:
             row_key = self._rows.first_key(keys.FORGOTTEN)
             if row_key is None or row_key >= end:
                 return
+            # Nodes need the rows of held blobs to find the files when the hold ends.
+            held = self._rows.hold_index()
+            if held is not None and row_key >= keys.forgotten_key(held, BlobId(b"")):
+                return
             self._rows.take(row_key)
             self._rows.state.forgotten_count -= 1
 

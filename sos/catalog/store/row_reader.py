@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import islice
 from typing import TypeVar
 
 from sos.base.errors import Corruption
@@ -11,6 +12,7 @@ from sos.base.features import LEVEL_BASE, LEVEL_QUOTAS
 from sos.base.limits import PARTS_MAX
 from sos.base.packing import PackingError
 from sos.catalog.schema import keys, records, upload_records
+from sos.catalog.schema.backups import BackupState, LifecyclePause
 from sos.catalog.schema.codec import decode_formation, decode_member_list, decode_result
 from sos.catalog.schema.model import (
     AccessKeyId,
@@ -38,7 +40,9 @@ from sos.catalog.schema.records import unseal
 from sos.catalog.schema.results import BucketUsage, MemberList, MemberReplicas, SavedResult
 from sos.catalog.schema.tables import (
     ACCOUNTS,
+    BACKUPS,
     BUCKET_PART_BYTES,
+    LIFECYCLE_PAUSES,
     MANIFESTS,
     PARTS,
     Key,
@@ -276,6 +280,22 @@ class RowReader:
         id.
         """
         return self._unchecked_row(keys.tombstone_key(blob), records.decode_tombstone) is not None
+
+    def backups(self) -> BackupState:
+        """Return the GC holds and the last backup."""
+        return self.get(BACKUPS, None) or BackupState()
+
+    def hold_index(self) -> int | None:
+        """Return the index of the oldest GC hold. Blobs that were forgotten after it must stay."""
+        return min((hold.index for hold in self.backups().holds), default=None)
+
+    def paused_buckets(self, *, after: str = "", limit: int) -> list[tuple[str, LifecyclePause]]:
+        """Return the buckets after the name ``after`` that have a lifecycle pause of their own."""
+        rows = self.scan_rows(LIFECYCLE_PAUSES.prefix, LIFECYCLE_PAUSES.row_key(after) + b"\0")
+        return [
+            (row_key[keys.PREFIX_BYTES :].decode(), LIFECYCLE_PAUSES.decode(row_key, stored))
+            for row_key, stored in islice(rows, limit)
+        ]
 
     def access_key(self, access_key: AccessKeyId) -> AccessKeyRecord | None:
         """Return the access key with this id, even if it is revoked."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from sos.admin.backend import (
     ROOT_ACCOUNT,
@@ -22,6 +22,7 @@ from sos.catalog.rules.versions import has_lock
 from sos.catalog.schema.commands import AbortUpload, CreateBucket, PutBucketSetting, SetBucketQuota
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Quota, UploadId, account_number
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
 from sos.catalog.store.views import View
 from sos.cluster.access_keys import AccessKeys
 from sos.cluster.buckets.catalog import OperatorCatalog, signer_for
@@ -207,4 +208,11 @@ def _row(view: View, bucket: BucketRecord) -> BucketRow:
         public_grants=tuple(grants),
         public_prefixes=tuple(public_read.public_prefixes(policy, bucket.name) if grants else ()),
         allows_public_acls=allows_public_acls,
+        lifecycle_paused=_pause_scope(view, bucket.name),
     )
+
+
+def _pause_scope(view: View, name: str) -> Literal["bucket", "cluster"] | None:
+    if view.get(LIFECYCLE_PAUSES, name) is not None:
+        return "bucket"
+    return None if view.get(LIFECYCLE_PAUSES, WHOLE_CLUSTER) is None else "cluster"

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from sos.catalog.schema.commands import (
+    BeginHold,
     CompleteUpload,
     CopyObject,
     CreateAccessKey,
@@ -17,12 +18,16 @@ from sos.catalog.schema.commands import (
     CreateBucket,
     CreateUpload,
     DeleteObject,
+    EndHold,
     Expire,
     Idempotent,
+    PauseLifecycle,
     PutObject,
     RaiseLevel,
     RaiseSweepFloor,
+    RenewHold,
     ReportHolders,
+    ResumeLifecycle,
     RevokeAccessKey,
     RotateRootKey,
     SetBucketQuota,
@@ -66,6 +71,8 @@ def with_token(command: Command, token: FencingToken) -> Command:
         case SetBucketQuota():
             return command
         case SetKeyLimits():
+            return command
+        case BeginHold() | RenewHold() | EndHold() | PauseLifecycle() | ResumeLifecycle():
             return command
         case Idempotent():
             raise AssertionError("a write is fenced before it is wrapped")

@@ -1,0 +1,63 @@
+"""The records of GC holds, of the last backup and of lifecycle pauses. Pure.
+
+See docs/internals/blob-lifecycle.md, "Holds".
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import Annotated, Final
+
+from sos.base.values import value
+from sos.catalog.schema.fields import ID_BYTES, fixed_bytes
+
+HOLDS_MAX: Final = 64
+
+HoldId = Annotated[bytes, fixed_bytes(ID_BYTES)]
+
+
+@value()
+class GcHold:
+    """Keeps the file of every blob that was referenced at or after log ``index``."""
+
+    hold: HoldId
+    index: int
+    lease_s: int
+    renewals: int = 0
+
+
+@value()
+class CompletedBackup:
+    """A backup of the catalog at ``index``. It omits the destination, which may hold a secret."""
+
+    finished_ms: int
+    index: int
+    size_bytes: int
+
+
+@value()
+class BackupState:
+    """The holds of the running backups, oldest first, and the backup that completed last."""
+
+    holds: tuple[GcHold, ...] = ()
+    last: CompletedBackup | None = None
+
+    def find(self, hold: bytes) -> GcHold | None:
+        """Return the hold with this id, unless it has ended."""
+        return next((each for each in self.holds if each.hold == hold), None)
+
+
+class PauseReason(Enum):
+    """What paused lifecycle rules. Values are stored: never reuse one."""
+
+    OPERATOR = 1
+    RESTORE = 2
+    IMPORT = 3
+
+
+@value()
+class LifecyclePause:
+    """While this row exists, lifecycle rules expire nothing in its bucket, or in the cluster."""
+
+    reason: PauseReason
+    since_ms: int

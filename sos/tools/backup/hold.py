@@ -1,0 +1,157 @@
+"""Holds the cluster's garbage collection while a backup runs."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from typing import Final
+
+from sos.admin.backend import HOLD_LEASE_S
+from sos.admin.client import AdminRefused, AdminResponse, AdminUnreachable, send_request
+from sos.admin.messages import JsonObject
+from sos.base.errors import SosError
+from sos.net.address import Address
+
+_RENEWALS_PER_LEASE: Final = 10
+_BEGIN_S_MAX: Final = 10.0  # This outlasts an election.
+_RELEASE_S_MAX: Final = 3.0  # Ctrl-C waits for this. An unreleased hold expires.
+_REQUEST_S_MAX: Final = 10.0
+_RETRY_S: Final = 0.25
+
+
+class HoldLost(SosError):
+    """The hold expired or could not be renewed, so the backup must not complete."""
+
+    def __init__(self, cause: object) -> None:
+        super().__init__(
+            f"the backup lost its hold on garbage collection ({cause}): run it again to resume"
+        )
+
+
+class _Nodes:
+    """Sends signed requests to the node that answered last, or else to the others in turn."""
+
+    def __init__(self, admins: Sequence[Address], root_secret_key: str) -> None:
+        self._admins = deque(admins)
+        self._secret = root_secret_key
+
+    async def post(self, path: str, body: JsonObject, *, within_s: float) -> JsonObject:
+        """Retry until ``within_s`` has passed and every node was tried.
+
+        Raises: AdminRefused; AdminUnreachable, if no node could carry out the request.
+        """
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + within_s
+        while True:
+            for admin in list(self._admins):
+                try:
+                    return await asyncio.to_thread(self._post, admin, path, body, within_s)
+                except AdminUnreachable as error:
+                    failure = error
+                    self._admins.rotate(-1)
+            if loop.time() >= deadline:
+                raise failure
+            await asyncio.sleep(_RETRY_S)
+
+    def _post(self, admin: Address, path: str, body: JsonObject, within_s: float) -> JsonObject:
+        timeout_s = min(_REQUEST_S_MAX, within_s)
+        response = send_request(
+            admin, "POST", path, body=body, root_secret_key=self._secret, timeout_s=timeout_s
+        )
+        if response.status != 200:
+            raise _error_of(admin, response)
+        document: JsonObject = response.body
+        return document
+
+
+def _error_of(admin: Address, response: AdminResponse) -> SosError:
+    if response.status == 405:
+        return AdminRefused(
+            f"the node at {admin} runs an older release: a backup needs every member upgraded"
+        )
+    kind = AdminUnreachable if response.status >= 500 or response.status == 429 else AdminRefused
+    return kind(f"the node at {admin} answered {response.status}: {response.message}")
+
+
+class Hold:
+    """A hold that keeps every blob which was referenced at or after log ``index``."""
+
+    def __init__(self, nodes: _Nodes, *, hold_id: str, index: int, lease_s: int) -> None:
+        self.index = index
+        self._nodes = nodes
+        self._id = hold_id
+        self._lease_s = lease_s
+        self._has_ended = False
+
+    async def confirm(self) -> None:
+        """Renew the hold, which proves that it was never lost. Raises: HoldLost.
+
+        Call this after the last body was read, and before writing the manifest.
+        """
+        try:
+            await self._nodes.post("/backup/renew", {"hold": self._id}, within_s=self._lease_s)
+        except (AdminRefused, AdminUnreachable) as error:
+            if not self._has_ended:  # A renewal can overlap with ``complete``.
+                raise HoldLost(error) from error
+
+    async def complete(self, *, index: int, size_bytes: int) -> None:
+        """End the hold and record the backup in the cluster, once the manifest is durable.
+
+        Raises: AdminRefused, AdminUnreachable. The backup is complete nevertheless.
+        """
+        self._has_ended = True
+        body = {"hold": self._id, "index": index, "size_bytes": size_bytes}
+        await self._nodes.post("/backup/end", body, within_s=self._lease_s)
+
+    async def release(self) -> None:
+        """Try to end the hold without recording a backup, unless it has ended."""
+        if not self._has_ended:
+            self._has_ended = True
+            with suppress(AdminRefused, AdminUnreachable):
+                await self._nodes.post("/backup/abort", {"hold": self._id}, within_s=_RELEASE_S_MAX)
+
+    async def renew_until_lost(self) -> HoldLost:
+        """Renew the hold periodically, and return the error of the first renewal that fails."""
+        while True:
+            await asyncio.sleep(self._lease_s / _RENEWALS_PER_LEASE)
+            try:
+                await self.confirm()
+            except HoldLost as error:
+                return error
+
+
+@asynccontextmanager
+async def hold_garbage(
+    admins: Sequence[Address], root_secret_key: str, *, lease_s: int = HOLD_LEASE_S
+) -> AsyncIterator[Hold]:
+    """Hold garbage collection for the block, and renew the hold through any of ``admins``.
+
+    Take the snapshot inside the block. If the hold is lost, the block is cancelled.
+
+    Raises: HoldLost; AdminRefused or AdminUnreachable, if the hold cannot begin.
+    """
+    nodes = _Nodes(admins, root_secret_key)
+    begun = await nodes.post("/backup/begin", {"lease_s": lease_s}, within_s=_BEGIN_S_MAX)
+    hold = Hold(nodes, hold_id=begun["hold"], index=begun["index"], lease_s=lease_s)
+    # Unlike a task group, a timeout cancels the block without wrapping the block's own errors.
+    scope = asyncio.timeout(None)
+
+    async def watch() -> HoldLost:
+        error = await hold.renew_until_lost()
+        scope.reschedule(0)
+        return error
+
+    watcher = asyncio.create_task(watch())
+    try:
+        async with scope:
+            yield hold
+    except TimeoutError:
+        if not scope.expired():
+            raise
+        lost = watcher.result()
+        raise lost from lost.__cause__
+    finally:
+        watcher.cancel()
+        await hold.release()
