@@ -1,0 +1,53 @@
+"""Opens the destination that a command-line argument names."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from typing import Final
+
+from sos.base.errors import StartRefused
+from sos.tools.transfer.destination import Destination
+from sos.tools.transfer.directory_destination import DirectoryDestination
+from sos.tools.transfer.s3_client import S3Client
+from sos.tools.transfer.s3_destination import S3Destination
+from sos.tools.transfer.s3_settings import settings_from_environment
+
+_PREFIX_BYTES_MAX: Final = 800  # Leaves room for a file's name in a key of 1024 bytes.
+_S3_URL: Final = re.compile(r"s3://([\w-][\w.-]{0,254})(?:/(.*))?", re.ASCII | re.IGNORECASE)
+# Also matches a mistyped URL such as s3:/bucket, which must not become a local directory.
+_ANY_URL: Final = re.compile(r"s3:|[a-z][a-z0-9+.-]+:/", re.IGNORECASE)
+
+
+@asynccontextmanager
+async def open_destination(
+    location: str, *, endpoint: str | None = None, environ: Mapping[str, str] = os.environ
+) -> AsyncIterator[Destination]:
+    """Open a directory or ``s3://BUCKET[/PREFIX]``. ``endpoint`` is the value of ``--endpoint``.
+
+    Nothing is read or written yet. The first ``put`` creates a missing directory, but no bucket.
+
+    Raises: StartRefused.
+    """
+    url = _S3_URL.fullmatch(location)
+    if url is None:
+        if not location or _ANY_URL.match(location):
+            raise StartRefused(
+                f"{location!r} is not a backup location: give a directory or s3://BUCKET/PREFIX,"
+                " and the address of an S3 store with --endpoint"
+            )
+        if endpoint:
+            raise StartRefused(
+                f"--endpoint does not apply to the directory {location!r}: write s3://BUCKET/PREFIX"
+            )
+        yield DirectoryDestination(location)
+        return
+    prefix = (url[2] or "").strip("/")
+    if not prefix.isprintable() or len(prefix.encode()) > _PREFIX_BYTES_MAX:
+        raise StartRefused(
+            f"the prefix of an S3 location must be text of at most {_PREFIX_BYTES_MAX} bytes"
+        )
+    async with S3Client(settings_from_environment(endpoint, environ)) as client:
+        yield S3Destination(client, url[1], f"{prefix}/" if prefix else "")

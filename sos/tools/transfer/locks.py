@@ -1,0 +1,238 @@
+"""Locks on a destination that need neither conditional writes nor agreeing clocks.
+
+A command stores a *claim* and then lists all claims. Of two commands that conflict, at least one
+sees the other and withdraws. The holder rewrites a separate *heartbeat* file, and never its claim.
+Another command removes the claim if the heartbeat stops, or if the holder's process has ended.
+
+Expiry can therefore be wrong, as for a suspended laptop, and safety does not depend on it. A holder
+first stores what it is about to rely on, and then calls ``Lock.check``. If its claim still exists,
+every later holder will see what it stored.
+
+Both files are empty, so that a full destination can still be locked and pruned.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import re
+import secrets
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from enum import Enum
+from typing import Final
+
+from sos.tools.transfer.destination import (
+    Destination,
+    DestinationDenied,
+    DestinationError,
+    DestinationFull,
+    FileMissing,
+)
+from sos.tools.transfer.process_identity import ProcessIdentity, this_process
+
+LOCKS_FOLDER: Final = "locks/"
+EXPIRY_S: Final = 300.0
+WAIT_S_DEFAULT: Final = 600.0  # Longer than the expiry, so that a dead holder fails no command.
+_HEARTBEAT_S: Final = 30.0
+_HEARTBEAT_SUFFIX: Final = ".heartbeat"
+_RELEASE_S_MAX: Final = 5.0
+_POLL_S_MIN: Final = 0.1
+_POLL_S_MAX: Final = 5.0
+_TIE_S: Final = 1.0  # Two commands that start together need this long to pick a winner.
+_CLAIM: Final = re.compile(r"locks/(read|backup|prune)-(\w+)-(\d{1,9})-(\d+)-\w+", re.ASCII)
+
+
+class LockKind(Enum):
+    """Readers run beside each other and beside one backup. A prune runs alone."""
+
+    READ = "read"
+    BACKUP = "backup"
+    PRUNE = "prune"
+
+    def conflicts_with(self, other: LockKind) -> bool:
+        return LockKind.PRUNE in (self, other) or self is other is LockKind.BACKUP
+
+
+_ACTIVITIES: Final = {
+    LockKind.READ: "a restore or verification",
+    LockKind.BACKUP: "a backup",
+    LockKind.PRUNE: "a prune",
+}
+
+
+class DestinationBusy(DestinationError):
+    """Another command holds a conflicting lock. Nothing was changed."""
+
+
+class LockLost(DestinationError):
+    """Another command has removed this command's lock."""
+
+
+class Lock:
+    """A held lock. A reader of a destination that it cannot write to has no claim."""
+
+    def __init__(self, destination: Destination, claim: str | None) -> None:
+        self._destination = destination
+        self._claim = claim
+        self._is_lost = False
+
+    async def check(self) -> None:
+        """Confirm that the lock has been held without interruption. Raises: LockLost."""
+        if self._claim is not None and not self._is_lost:
+            try:
+                await self._destination.get(self._claim)
+            except FileMissing:
+                self._is_lost = True
+        self.raise_if_lost()
+
+    def raise_if_lost(self) -> None:
+        """Stop long work early if a heartbeat has noticed the loss. This sends no request."""
+        if self._is_lost:
+            raise LockLost(
+                f"lost the lock on {self._destination.location}: another command took it over"
+                " while this one was suspended or disconnected; run this command again"
+            )
+
+    async def commit(self, name: str, data: bytes) -> None:
+        """Store a file that may exist only if the lock was never lost. Raises: LockLost."""
+        await self.check()
+        await self._destination.put(name, data)
+        try:
+            await self.check()
+        except LockLost:
+            await self._destination.delete(name)
+            raise
+
+    async def keep_alive(self) -> None:
+        """Send heartbeats until the lock is lost."""
+        while self._claim is not None and not self._is_lost:
+            await asyncio.sleep(_HEARTBEAT_S)
+            with suppress(DestinationError):  # The next heartbeat may still be in time.
+                await self._destination.put(self._claim + _HEARTBEAT_SUFFIX, b"")
+                await self.check()
+
+
+@asynccontextmanager
+async def hold_lock(
+    destination: Destination,
+    kind: LockKind,
+    *,
+    wait_s: float = WAIT_S_DEFAULT,
+    on_wait: Callable[[str], None] = lambda _: None,
+) -> AsyncIterator[Lock]:
+    """Hold a lock for the block. List the destination's files only inside the block.
+
+    The call waits up to ``wait_s`` for a command of another kind, and reports that once to
+    ``on_wait``. It does not wait for a command of the same kind, which does the same work.
+
+    Raises: DestinationBusy, DestinationError.
+    """
+    owner = this_process()
+    claim = (
+        f"{LOCKS_FOLDER}{kind.value}-{owner.machine}-{owner.pid}-{owner.start_ticks}"
+        f"-{secrets.token_hex(8)}"
+    )
+    try:
+        try:
+            await _Contender(destination, kind, claim).acquire(wait_s, on_wait)
+            lock = Lock(destination, claim)
+        except (DestinationDenied, DestinationFull):
+            if kind is not LockKind.READ:
+                raise
+            lock = Lock(destination, None)
+        heartbeats = asyncio.create_task(lock.keep_alive())
+        try:
+            yield lock
+        finally:
+            heartbeats.cancel()
+            await asyncio.wait([heartbeats])
+    finally:
+        with suppress(DestinationError, TimeoutError):  # A claim that stays behind expires.
+            async with asyncio.timeout(_RELEASE_S_MAX):
+                await _remove(destination, claim)
+
+
+@dataclass(frozen=True, slots=True)
+class _Rival:
+    kind: LockKind
+    owner: ProcessIdentity
+    idle_s: float
+
+    def describe(self) -> str:
+        if self.owner.machine == this_process().machine:
+            return f"{_ACTIVITIES[self.kind]} (process {self.owner.pid} on this machine)"
+        return (
+            f"{_ACTIVITIES[self.kind]} on another machine or in another container (if that has"
+            f" ended, its lock expires in {EXPIRY_S - self.idle_s:.0f} s)"
+        )
+
+
+class _Contender:
+    """One command's attempts to acquire a lock."""
+
+    def __init__(self, destination: Destination, kind: LockKind, claim: str) -> None:
+        self._destination = destination
+        self._kind = kind
+        self._claim = claim
+        # The monotonic time of each claim's heartbeat, by the claim and the heartbeat's timestamp.
+        self._heartbeats: dict[tuple[str, int], float] = {}
+
+    async def acquire(self, wait_s: float, on_wait: Callable[[str], None]) -> None:
+        location = self._destination.location
+        started = time.monotonic()
+        pause_s = _POLL_S_MIN
+        is_reported = False
+        rival = await self._try_claim()
+        while rival is not None:
+            waited_s = time.monotonic() - started
+            if waited_s >= (min(wait_s, _TIE_S) if rival.kind is self._kind else wait_s):
+                raise DestinationBusy(
+                    f"{location} is in use by {rival.describe()}: try again when that has finished"
+                )
+            if not is_reported and rival.kind is not self._kind:
+                on_wait(f"waiting up to {wait_s:.0f} s: {location} is in use by {rival.describe()}")
+                is_reported = True
+            await asyncio.sleep(pause_s * random.uniform(0.5, 1))  # noqa: S311 - only jitter
+            pause_s = min(_POLL_S_MAX, pause_s * 1.5)
+            rival = await self._find_rival() or await self._try_claim()
+
+    async def _try_claim(self) -> _Rival | None:
+        await self._destination.put(self._claim, b"")
+        rival = await self._find_rival()
+        if rival is not None:
+            await self._destination.delete(self._claim)
+        return rival
+
+    async def _find_rival(self) -> _Rival | None:
+        """Remove the locks of dead commands, and return a remaining one that conflicts."""
+        times = {f.name: f.modified_ms async for f in self._destination.list(LOCKS_FOLDER)}
+        now = time.monotonic()
+        rival = None
+        for name, claimed_ms in times.items():
+            if name.endswith(_HEARTBEAT_SUFFIX):
+                claim = name.removesuffix(_HEARTBEAT_SUFFIX)
+                if claim not in times and _CLAIM.fullmatch(claim):
+                    await self._destination.delete(name)
+            found = _CLAIM.fullmatch(name)
+            if found is None or name == self._claim:
+                continue
+            kind = LockKind(found[1])
+            owner = ProcessIdentity(found[2], int(found[3]), int(found[4]))
+            heartbeat_ms = times.get(name + _HEARTBEAT_SUFFIX, claimed_ms)
+            # Both timestamps come from the destination. From then on, the monotonic clock counts.
+            age_s = max(0, times.get(self._claim, heartbeat_ms) - heartbeat_ms) / 1000
+            idle_s = now - self._heartbeats.setdefault((name, heartbeat_ms), now - age_s)
+            conflicts = kind.conflicts_with(self._kind)
+            if owner.has_ended() or (conflicts and idle_s >= EXPIRY_S):
+                await _remove(self._destination, name)
+            elif conflicts:
+                rival = _Rival(kind, owner, idle_s)
+        return rival
+
+
+async def _remove(destination: Destination, claim: str) -> None:
+    await destination.delete(claim)
+    await destination.delete(claim + _HEARTBEAT_SUFFIX)

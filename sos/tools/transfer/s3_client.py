@@ -1,0 +1,317 @@
+"""An asyncio client for any S3 store, with retries, region discovery and resumed downloads.
+
+The client sends keys exactly as given, in path style, and never decodes a body. It retries every
+request, so callers must send only idempotent ones.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import random
+import re
+import time
+from base64 import b64encode
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
+from typing import Final, Self
+from urllib.parse import quote
+
+import aiohttp
+from aiohttp.http import HttpProcessingError
+from yarl import URL
+
+from sos.base.log_text import printable
+from sos.s3.auth.signer import Query, Signer, encode_query
+from sos.s3.auth.sigv4 import EMPTY_SHA256, UNSIGNED_PAYLOAD
+from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused, S3Unreachable
+from sos.tools.transfer.s3_settings import REGION_NAME, S3Settings
+
+_DOCUMENT_BYTES_MAX: Final = 64 * 1024 * 1024
+_ERROR_BYTES_MAX: Final = 1024 * 1024
+_SLICE_BYTES: Final = 256 * 1024
+_HEADER_BYTES_MAX: Final = 64 * 1024
+_HEADERS_MAX: Final = 4096  # Each item of user metadata is a header.
+_REGION_CHANGES_MAX: Final = 2
+_CONTENT_RANGE: Final = re.compile(r"bytes (\d{1,20})-(\d{1,20})/")
+_NETWORK_ERRORS: Final = (aiohttp.ClientError, HttpProcessingError, OSError)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RetryPolicy:
+    """When the client repeats a request. The pause doubles after each failure, with jitter."""
+
+    attempts: int = 14  # These take one to two minutes.
+    first_contact_attempts: int = 3  # A store that has never answered is probably misaddressed.
+    first_pause_s: float = 0.1
+    pause_s_max: float = 20.0
+    connect_s: float = 10.0
+    stall_s: float = 60.0  # The longest time without a byte in either direction.
+
+
+@dataclass(frozen=True, slots=True)
+class _Request:
+    method: str
+    bucket: str
+    key: str
+    query: Query
+    headers: Mapping[str, str]
+    body: bytes = b""
+
+
+class S3Client:
+    """A pool of connections to one store. Use it with ``async with``.
+
+    All methods raise S3Refused for an error reply, and S3Unreachable if no reply arrives. Callers
+    limit their own concurrency.
+    """
+
+    def __init__(self, settings: S3Settings, retry: RetryPolicy | None = None) -> None:
+        self.endpoint = settings.endpoint
+        self.retries = 0  # The number of attempts that were repeated.
+        self._settings = settings
+        self._retry = retry or RetryPolicy()
+        self._regions: dict[str, str] = {}  # by bucket
+        self._signers: dict[str, Signer] = {}  # by region
+        self._has_answered = False
+        self._session = aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(limit=0, ssl=settings.tls or True),
+            timeout=aiohttp.ClientTimeout(
+                connect=self._retry.connect_s, sock_read=self._retry.stall_s
+            ),
+            cookie_jar=aiohttp.DummyCookieJar(),
+            headers={"User-Agent": "sos", "Accept-Encoding": "identity"},
+            auto_decompress=False,
+            read_bufsize=_SLICE_BYTES,
+            max_line_size=_HEADER_BYTES_MAX,
+            max_field_size=_HEADER_BYTES_MAX,
+            max_headers=_HEADERS_MAX,
+        )
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._session.close()
+
+    async def request(
+        self,
+        method: str,
+        bucket: str = "",
+        key: str = "",
+        *,
+        query: Query = (),
+        headers: Mapping[str, str] | None = None,
+        body: bytes = b"",
+        reply_bytes_max: int = _DOCUMENT_BYTES_MAX,
+    ) -> Reply:
+        """Send one request and return its whole 2xx reply. The store verifies ``body`` by MD5."""
+        headers = dict(headers or {})
+        if method in ("PUT", "POST"):
+            is_large = len(body) > _SLICE_BYTES
+            headers["content-md5"] = await asyncio.to_thread(_md5, body) if is_large else _md5(body)
+            headers["content-length"] = str(len(body))
+        request = _Request(method, bucket, key, query, headers, body)
+        failures = 0
+        while True:
+            try:
+                return await _read_reply(await self._send(request), reply_bytes_max)
+            except (S3Refused, *_NETWORK_ERRORS) as error:
+                failures += 1
+                await self._back_off(request, error, failures)
+
+    @asynccontextmanager
+    async def download(
+        self, bucket: str, key: str, *, query: Query = (), headers: Mapping[str, str] | None = None
+    ) -> AsyncIterator[Download]:
+        """Start a GET whose body is streamed. A Range header and ``partNumber`` are allowed."""
+        request = _Request("GET", bucket, key, query, headers or {})
+        response = await self._open(request)
+        chunks = self._stream(request, response)
+        try:
+            yield Download(
+                status=response.status,
+                headers=response.headers,
+                raw_headers=response.raw_headers,
+                size=response.content_length,
+                chunks=chunks,
+            )
+        finally:
+            await chunks.aclose()
+            response.release()
+
+    async def _stream(
+        self, request: _Request, response: aiohttp.ClientResponse
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield the body. After a broken connection, request the rest of the same object."""
+        etag = response.headers.get("etag")
+        offset, last = _range_of(response)
+        failures = 0
+        while True:
+            try:
+                while chunk := await response.content.readany():
+                    offset += len(chunk)
+                    failures = 0
+                    yield chunk
+                return
+            except _NETWORK_ERRORS as error:
+                if etag is None:
+                    raise self._unreachable(request, error) from error
+                failures += 1
+                await self._back_off(request, error, failures)
+            finally:
+                response.release()
+            query = [pair for pair in request.query if pair[0] != "partNumber"]
+            headers = {name.lower(): value for name, value in request.headers.items()}
+            headers |= {"range": f"bytes={offset}-{last}", "if-match": etag}
+            response = await self._open(replace(request, query=query, headers=headers))
+            if _range_of(response)[0] != offset or response.headers.get("etag") != etag:
+                response.release()
+                raise S3Unreachable(f"{self._describe(request)}: cannot resume the download")
+
+    async def _open(self, request: _Request) -> aiohttp.ClientResponse:
+        failures = 0
+        while True:
+            try:
+                return await self._send(request)
+            except (S3Refused, *_NETWORK_ERRORS) as error:
+                failures += 1
+                await self._back_off(request, error, failures)
+
+    async def _send(self, request: _Request) -> aiohttp.ClientResponse:
+        """Make one attempt, in the bucket's region. Returns a 2xx response with an unread body."""
+        changes = 0
+        while True:
+            region = self._regions.get(request.bucket, self._settings.region)
+            response = await self._send_to(region, request)
+            self._has_answered = True
+            if 200 <= response.status < 300:
+                return response
+            reply = await _read_reply(response, _ERROR_BYTES_MAX)
+            refusal = S3Refused(self._describe(request), reply)
+            is_elsewhere = refusal.region != region and REGION_NAME.fullmatch(refusal.region)
+            if not is_elsewhere or reply.status not in (301, 307, 400):
+                raise refusal
+            if changes == _REGION_CHANGES_MAX:
+                raise refusal
+            changes += 1
+            self._regions[request.bucket] = refusal.region
+
+    async def _send_to(self, region: str, request: _Request) -> aiohttp.ClientResponse:
+        settings = self._settings
+        if region not in self._signers:
+            self._signers[region] = Signer(region)
+        endpoint = settings.endpoint_for(region)
+        path = f"/{quote(request.bucket, safe='')}"
+        if request.key:
+            path += f"/{quote(request.key)}"
+        headers = request.headers
+        if settings.session_token:
+            headers = {**headers, "x-amz-security-token": settings.session_token}
+        signed = self._signers[region].sign(
+            settings.credentials,
+            method=request.method,
+            host=endpoint.partition("://")[2],
+            path=path,
+            query=request.query,
+            headers=headers,
+            payload_hash=UNSIGNED_PAYLOAD if request.body else EMPTY_SHA256,
+            now_ms=time.time_ns() // 1_000_000,
+        )
+        query = f"?{encode_query(request.query)}" if request.query else ""
+        stall_s = self._retry.stall_s
+        async with asyncio.timeout(self._retry.connect_s + stall_s) as deadline:
+            is_waiting = True
+
+            async def slices() -> AsyncIterator[memoryview]:
+                # aiohttp has no timeout for writes, so each slice extends the deadline.
+                view = memoryview(request.body)
+                for start in range(0, len(view), _SLICE_BYTES):
+                    if is_waiting and not deadline.expired():
+                        deadline.reschedule(asyncio.get_running_loop().time() + stall_s)
+                    yield view[start : start + _SLICE_BYTES]
+
+            try:
+                return await self._session.request(
+                    request.method,
+                    URL(f"{endpoint}{path}{query}", encoded=True),  # Keeps "." and ".." segments.
+                    headers=signed,
+                    data=slices() if len(request.body) > _SLICE_BYTES else request.body or None,
+                    allow_redirects=False,
+                )
+            finally:
+                is_waiting = False
+
+    async def _back_off(self, request: _Request, error: Exception, failures: int) -> None:
+        """Pause before the next attempt, or raise if there must be none."""
+        retry = self._retry
+        attempts = retry.attempts if self._has_answered else retry.first_contact_attempts
+        if isinstance(error, S3Refused):
+            if not error.is_transient or failures >= attempts:
+                raise error
+        elif isinstance(error, aiohttp.ClientSSLError) or failures >= attempts:
+            raise self._unreachable(request, error) from error
+        self.retries += 1
+        pause_s = min(retry.pause_s_max, retry.first_pause_s * 2 ** (failures - 1))
+        await asyncio.sleep(pause_s * random.uniform(0.5, 1))  # noqa: S311 - only jitter
+
+    def _unreachable(self, request: _Request, error: Exception) -> S3Unreachable:
+        step = "check the endpoint and that the store is running"
+        if isinstance(error, aiohttp.ClientConnectorCertificateError):
+            cause = str(error.certificate_error)
+            step = "for a private certificate authority, set AWS_CA_BUNDLE"
+        elif isinstance(error, aiohttp.ClientSSLError):
+            cause, step = "the TLS handshake failed", "check whether the endpoint uses http://"
+        elif isinstance(error, TimeoutError):
+            cause = "the store did not answer in time"
+        elif isinstance(error, aiohttp.ClientConnectorError):
+            cause = f"cannot connect ({error.os_error.strerror or error.os_error})"
+        else:
+            cause = "the connection broke, or the reply is not valid HTTP"
+        return S3Unreachable(f"{self._describe(request)}: {printable(cause)}; {step}")
+
+    def _describe(self, request: _Request) -> str:
+        path = f"{request.bucket}/{request.key}" if request.key else request.bucket
+        return printable(f"{request.method} {self.endpoint}/{path}")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Download:
+    """A reply whose body is still arriving. ``chunks`` yields all of the body or raises."""
+
+    status: int
+    headers: Mapping[str, str]
+    raw_headers: Sequence[tuple[bytes, bytes]]
+    size: int | None  # None if the store sent no Content-Length.
+    chunks: AsyncIterator[bytes]
+
+
+async def _read_reply(response: aiohttp.ClientResponse, bytes_max: int) -> Reply:
+    chunks, size = [], 0
+    try:
+        while chunk := await response.content.readany():
+            size += len(chunk)
+            if size > bytes_max:
+                raise S3ClientError(
+                    f"{response.method} {response.url}: the reply exceeds {bytes_max} bytes"
+                )
+            chunks.append(chunk)
+    finally:
+        response.release()
+    return Reply(
+        status=response.status,
+        headers=response.headers,
+        raw_headers=response.raw_headers,
+        body=b"".join(chunks),
+    )
+
+
+def _range_of(response: aiohttp.ClientResponse) -> tuple[int, str]:
+    """The offsets of the body's first and last byte. The last is empty for a whole object."""
+    found = _CONTENT_RANGE.match(response.headers.get("content-range", ""))
+    return (int(found[1]), found[2]) if found else (0, "")
+
+
+def _md5(body: bytes) -> str:
+    return b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()

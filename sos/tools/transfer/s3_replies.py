@@ -1,0 +1,111 @@
+"""The replies and errors of an S3 store, as the tools' S3 client reports them. Pure."""
+
+from __future__ import annotations
+
+import html
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, TypeAlias
+
+from lxml import etree
+
+from sos.base.errors import SosError
+from sos.base.log_text import printable
+
+XmlElement: TypeAlias = "etree._Element"  # noqa: SLF001 - the stubs have no public name
+
+_QUOTED_CHARS_MAX: Final = 300
+_TRANSIENT_STATUSES: Final = frozenset({408, 429, 500, 502, 503, 504})
+_TRANSIENT_CODES: Final = frozenset({"RequestTimeout", "OperationAborted", "SlowDown"})
+# Codes of SOS, MinIO and Ceph. Some arrive with a 5xx status, but a retry does not help.
+_FULL_CODES: Final = frozenset(
+    {"InsufficientStorage", "QuotaExceeded", "XMinioStorageFull", "XMinioAdminBucketQuotaExceeded"}
+)
+_CHECK_KEYS: Final = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+_NEXT_STEPS: Final = {
+    "InvalidAccessKeyId": _CHECK_KEYS,
+    "SignatureDoesNotMatch": _CHECK_KEYS,
+    "AccessDenied": "check the permissions of the key in AWS_ACCESS_KEY_ID",
+    "ExpiredToken": "renew AWS_SESSION_TOKEN and its keys",
+    "InvalidToken": "check AWS_SESSION_TOKEN",
+    "RequestTimeTooSkewed": "correct this machine's clock",
+    "NoSuchBucket": "check the bucket's name, or create the bucket",
+}
+
+
+class S3ClientError(SosError):
+    """A request failed for good. The message is one line for a person."""
+
+
+class S3Unreachable(S3ClientError):
+    """No complete and valid reply arrived, in spite of retries."""
+
+
+class S3Refused(S3ClientError):
+    """The store answered with an error. ``code`` is empty if the reply has no error document."""
+
+    def __init__(self, request: str, reply: Reply) -> None:
+        self.status = reply.status
+        self.headers = reply.headers
+        self.code = _error_field(reply.body, "Code")
+        self.region = reply.headers.get("x-amz-bucket-region") or _error_field(reply.body, "Region")
+        text = f"{request}: {reply.status} {self.code}".rstrip()
+        if message := _error_field(reply.body, "Message"):
+            text += f": {message.rstrip('.')}"
+        if self.code in _NEXT_STEPS:
+            text += f"; {_NEXT_STEPS[self.code]}"
+        super().__init__(text)
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the store lacks space or quota."""
+        return self.status == 507 or self.code in _FULL_CODES
+
+    @property
+    def is_transient(self) -> bool:
+        """Whether the same request may succeed later."""
+        is_busy = self.status in _TRANSIENT_STATUSES or self.code in _TRANSIENT_CODES
+        return is_busy and not self.is_full
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reply:
+    """A complete reply. ``headers`` ignores case, and ``raw_headers`` has the bytes as sent."""
+
+    status: int
+    headers: Mapping[str, str]
+    raw_headers: Sequence[tuple[bytes, bytes]]
+    body: bytes
+
+    def xml(self, root: str) -> XmlElement:
+        """Parse the body, whose top element must be ``root``. Tags lose their namespaces.
+
+        Raises: S3ClientError.
+        """
+        parser = etree.XMLParser(
+            resolve_entities=False, no_network=True, remove_comments=True, remove_pis=True
+        )
+        try:
+            top = etree.fromstring(self.body.lstrip(), parser)
+        except etree.XMLSyntaxError as error:
+            raise _unexpected_document(root) from error
+        for element in top.iter("{*}*"):
+            element.tag = element.tag.rpartition("}")[2]
+        if top.tag != root:
+            raise _unexpected_document(root)
+        return top
+
+
+def _unexpected_document(root: str) -> S3ClientError:
+    return S3ClientError(
+        f"the reply is not a valid {root} document: check that the endpoint is an S3 port"
+    )
+
+
+def _error_field(body: bytes, name: str) -> str:
+    """One field of an error document. Such documents quote keys, so they may be invalid XML."""
+    found = re.search(f"<{name}>([^<]*)</".encode(), body)
+    if found is None:
+        return ""
+    return printable(html.unescape(found[1].decode(errors="replace"))[:_QUOTED_CHARS_MAX])
