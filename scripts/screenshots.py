@@ -1,6 +1,6 @@
 """Takes the README's pictures of the console, from a demo cluster with made-up data.
 
-    python3 scripts/screenshots.py                 renews docs/images/console-*.png
+    python3 scripts/screenshots.py                 renews the README's pictures
     python3 scripts/screenshots.py --review DIR    every page, in light, dark and phone width
 
 The script needs the system's Chromium, which `scripts/check.py console` installs on Debian.

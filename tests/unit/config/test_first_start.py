@@ -1,5 +1,7 @@
 """The settings of a first start: DIR, the default name, --buckets, the banner and text lines."""
 
+import os
+
 import pytest
 from click.testing import CliRunner
 
@@ -18,7 +20,8 @@ def config(data, **flags):
 
 
 def check(*arguments):
-    return CliRunner().invoke(sos, ["config", "check", *map(str, arguments)])
+    unset = {name: None for name in os.environ if name.startswith("SOS_")}
+    return CliRunner(env=unset).invoke(sos, ["config", "check", *map(str, arguments)])
 
 
 def test_new_single_node_is_named_n1(tmp_path):

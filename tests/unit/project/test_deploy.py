@@ -78,6 +78,7 @@ def test_containers_use_valid_settings() -> None:
         "SOS_CLUSTER_KEY": "a secret of sixteen and more",
         "SOS_ROOT_ACCESS_KEY": "",
         "SOS_ROOT_SECRET_KEY": "",
+        "SOS_BUCKETS": "",
     }
     services = re.findall(r"environment: \{<<: \*environment, (SOS_\w+): (\w+)\}", compose)
 

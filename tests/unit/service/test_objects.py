@@ -170,6 +170,13 @@ class Body:
         return UploadDigests(md5=b"m" * 16, checksum=CHECKSUM)
 
 
+class CatalogWithoutQuotas(CatalogClient):
+    """The only local read in these tests is the early quota check, which finds no refusal."""
+
+    def peek(self, query):
+        return None
+
+
 def build(
     link: ScriptedLink,
     writer: RecordingWriter,
@@ -178,7 +185,7 @@ def build(
     copier: Copier | None = None,
 ) -> Services:
     return Services.build(
-        CatalogClient(link, cast("Any", None)),
+        CatalogWithoutQuotas(link, cast("Any", None)),
         members=MemberAddresses(link),
         blob_writer=cast("BlobWriter", writer),
         blob_reader=cast("BlobReader", reader or ScriptedReader()),
