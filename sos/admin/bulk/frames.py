@@ -1,0 +1,164 @@
+"""The encrypted frames of a bulk session. The client and the gateway both use this module.
+
+A frame is a u32 length, a kind byte and an AES-256-GCM ciphertext that also authenticates the
+kind. Each direction of a session has its own key, and the nonce counts the frames. So a frame that
+is altered, repeated, left out or taken from another session fails to decrypt. A stream ends with an
+END or an ERROR frame, so a cut is detected too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import enum
+import hmac
+import struct
+from typing import Any, Final
+
+from sos.admin.signing import RequestSignature
+from sos.base.cipher import AESGCM, InvalidTag
+from sos.base.limits import MIB
+from sos.base.packing import PackingError, unpack
+
+SESSION_PATH: Final = "/bulk/session"
+PROTOCOL: Final = "sos-bulk/1"  # the value of the Upgrade header
+FRAME_BYTES_MAX: Final = 8 * MIB  # of plaintext
+BUFFER_BYTES: Final = MIB  # of each stream's read buffer and write buffer
+STALL_S_MAX: Final = 120.0  # for a client to send or take the next frame
+HEARTBEAT_INTERVAL_S: Final = 5.0
+
+_HEADER: Final = struct.Struct(">IB")
+_TAG_BYTES: Final = 16
+_NONCE_BYTES: Final = 12
+
+Message = list[Any]  # a msgpack array
+Buffer = bytes | bytearray | memoryview
+
+
+class Kind(enum.IntEnum):
+    """What a frame contains."""
+
+    CALL = 1  # [route, arguments]; starts a call
+    MESSAGE = 2
+    BYTES = 3
+    END = 4  # ends a request or a successful response
+    ERROR = 5  # [HTTP status, text]; ends a failed response
+    HEARTBEAT = 6  # the gateway has accepted the session, or is still working on a call
+
+
+class InvalidFrame(ConnectionError):
+    """A frame is not authentic or breaks the protocol. The session cannot continue."""
+
+
+class FrameStream:
+    """Sends and receives the frames of one session. One task may send while another receives.
+
+    Every failure, including a timeout, raises ConnectionError.
+    """
+
+    def __init__(
+        self,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        proof: RequestSignature,
+        *,
+        is_client: bool,
+        timeout_s: float,
+    ) -> None:
+        """``proof`` signed the request that opened the session."""
+        self._reader = reader
+        self._writer = writer
+        self._timeout_s = timeout_s
+        up, down = (
+            AESGCM(hmac.digest(proof.response_key, f"{PROTOCOL} {sender}".encode(), "sha256"))
+            for sender in ("client", "gateway")
+        )
+        self._send_cipher, self._receive_cipher = (up, down) if is_client else (down, up)
+        self._sent = self._received = 0
+        writer.transport.set_write_buffer_limits(BUFFER_BYTES)
+
+    @property
+    def is_open(self) -> bool:
+        return not (self._writer.is_closing() or self._reader.at_eof())
+
+    def abort(self) -> None:
+        self._writer.transport.abort()
+
+    def write(self, kind: Kind, payload: Buffer = b"") -> None:
+        """Queue a frame without waiting for the peer. Does nothing on a closed connection."""
+        assert len(payload) <= FRAME_BYTES_MAX, "the payload does not fit in a frame"
+        if self._writer.is_closing():
+            return
+        header = _HEADER.pack(len(payload), kind)
+        sealed = self._send_cipher.encrypt(self._sent.to_bytes(_NONCE_BYTES), payload, header)
+        self._sent += 1
+        self._writer.writelines((header, sealed))
+
+    async def send(self, kind: Kind, payload: Buffer = b"") -> None:
+        """Queue a frame, and wait while the write buffer is full."""
+        if self._writer.is_closing():
+            raise ConnectionResetError("the connection is closed")
+        self.write(kind, payload)
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                await self._writer.drain()
+        except OSError as error:
+            raise _lost(error) from error
+
+    async def receive(self) -> tuple[Kind, bytes]:
+        """Return the kind and the plaintext of the next frame."""
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                header = await self._reader.readexactly(_HEADER.size)
+            length, kind = _HEADER.unpack(header)
+            if length > FRAME_BYTES_MAX:
+                raise InvalidFrame("a frame is too long")
+            sealed = await self._read(length + _TAG_BYTES)
+        except InvalidFrame:
+            raise
+        except (OSError, asyncio.IncompleteReadError) as error:
+            raise _lost(error) from error
+        nonce = self._received.to_bytes(_NONCE_BYTES)
+        self._received += 1
+        try:
+            return Kind(kind), self._receive_cipher.decrypt(nonce, sealed, header)
+        except (InvalidTag, ValueError) as error:
+            raise InvalidFrame("a frame was altered in transit") from error
+
+    async def _read(self, size_bytes: int) -> bytes:
+        """Read a ciphertext. Each piece has its own deadline, because a link may be slow."""
+        pieces = []
+        while size_bytes:
+            async with asyncio.timeout(self._timeout_s):
+                piece = await self._reader.read(size_bytes)
+            if not piece:
+                raise asyncio.IncompleteReadError(b"", size_bytes)
+            pieces.append(piece)
+            size_bytes -= len(piece)
+        return b"".join(pieces)
+
+
+def decode_message(payload: bytes) -> Message:
+    """Return the array in a frame. Raises: InvalidFrame."""
+    try:
+        message = unpack(payload)
+    except PackingError as error:
+        raise InvalidFrame("a message is not msgpack") from error
+    if not isinstance(message, list):
+        raise InvalidFrame("a message is not an array")
+    return message
+
+
+def decode_item(kind: Kind, payload: bytes) -> Message | bytes | None:
+    """Return the content of a frame within a call, or None for END. Raises: InvalidFrame."""
+    if kind is Kind.BYTES:
+        return payload
+    if kind is Kind.MESSAGE:
+        return decode_message(payload)
+    if kind is Kind.END:
+        return None
+    raise InvalidFrame(f"unexpected {kind.name} frame")
+
+
+def _lost(error: Exception) -> ConnectionError:
+    is_timeout = isinstance(error, TimeoutError)
+    return ConnectionResetError(f"the connection {'stalled' if is_timeout else 'was closed'}")

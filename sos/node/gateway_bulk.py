@@ -1,0 +1,40 @@
+"""Builds a gateway's server for the bulk channel, and registers its routes."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+from sos.admin.bulk.export import ExportRoutes
+from sos.admin.bulk.server import BulkServer
+from sos.admin.bulk.snapshots import ExportSnapshots
+from sos.catalog.store.views import View
+from sos.config.disk_sizes import disk_sizes
+from sos.node.gateway_jobs import run_in_background
+from sos.node.gateway_services import Gateway
+from sos.service.services import Services
+
+
+def open_bulk(
+    gateway: Gateway, services: Services, listener: socket.socket, stack: AsyncExitStack
+) -> None:
+    """Serve the sessions that the admin process relays to ``listener``."""
+    server = BulkServer(listener, lambda: gateway.access.peek(View.root_key))
+    snapshots = ExportSnapshots(
+        Path(gateway.config.node.data) / "catalog",
+        reader=gateway.reader,
+        siblings=gateway.siblings,
+        reserve_bytes=disk_sizes(gateway.config).reserve,
+    )
+    if gateway.number == 0:
+        run_in_background(snapshots.delete_expired_forever, stack)
+    ExportRoutes(
+        snapshots,
+        catalog=gateway.access,
+        members=gateway.members,
+        blobs=gateway.blob_reader,
+        find_original=gateway.elsewhere.find_original,
+    ).serve(server)
+    server.start()
+    stack.push_async_callback(server.close)
