@@ -37,10 +37,10 @@ class ChannelClient:
         There is no deadline, so a probe of a stopped core gets no answer and fails.
         """
         try:
-            connected = _connect(self._path)
+            connected = connect_now(self._path)
         except OSError as error:
             return error_response(503, f"cannot reach the core of this node: {error.strerror}")
-        reader, writer = await _open_stream(connected)
+        reader, writer = await open_stream(connected)
         with closing(writer):
             _write(writer, *(getattr(request, name) for name in _REQUEST_FIELDS))
             status, body, content_type = await _read(reader, _RESPONSE_BYTES_MAX)
@@ -69,7 +69,7 @@ class ChannelServer:
 
     async def _accept(self, connected: socket.socket) -> None:
         with suppress(OSError):
-            task = asyncio.create_task(self._serve(*await _open_stream(connected)))
+            task = asyncio.create_task(self._serve(*await open_stream(connected)))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
 
@@ -101,7 +101,7 @@ class ChannelServer:
         _write(writer, response.status, response.body, response.content_type)
 
 
-def _connect(path: str) -> socket.socket:
+def connect_now(path: str) -> socket.socket:
     """Connect without waiting. Raises: OSError, also if the backlog is full."""
     connected = socket.socket(socket.AF_UNIX)
     try:
@@ -113,8 +113,11 @@ def _connect(path: str) -> socket.socket:
     return connected
 
 
-async def _open_stream(sock: socket.socket) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    reader = asyncio.StreamReader()
+async def open_stream(
+    sock: socket.socket, buffer_bytes: int = 64 * 1024
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Hand a connected socket to the loop. Raises: OSError."""
+    reader = asyncio.StreamReader(buffer_bytes)
     writers: list[asyncio.StreamWriter] = []
     await adopt(sock, asyncio.StreamReaderProtocol(reader, lambda _, new: writers.append(new)))
     return reader, writers[0]

@@ -85,7 +85,7 @@ def send_request(
         source = fixed_secret(root_secret_key)
         return send_signed(address, method, path, payload, source, timeout_s=timeout_s)
     with closing(_Connection(address, timeout_s)) as connection:
-        return _decode(*connection.request(method, path, payload, {}))
+        return decode_response(*connection.request(method, path, payload, {}))
 
 
 def send_signed(
@@ -116,7 +116,7 @@ def send_signed(
         raise AdminRefused(
             f"the server at {address} is not a node of this cluster: {_ADDRESS_ADVICE}"
         )
-    return _decode(status, plaintext)
+    return decode_response(status, plaintext)
 
 
 def request_json(
@@ -142,7 +142,7 @@ def request_json(
     if response.status != 200:
         raise AdminRefused(f"the node at {address} answered {response.status}: {response.message}")
     if not isinstance(response.body, dict) or (has is not None and has not in response.body):
-        raise _not_a_node(address)
+        raise not_a_node(address)
     return response.body
 
 
@@ -169,34 +169,39 @@ class _Connection:
             ) from error
         if body.startswith(b"<?xml"):
             raise AdminUnreachable(f"{self._address} is an S3 port: {_ADDRESS_ADVICE}")
-        if status == 503 and (response := _decode(status, body)).field(WAITING_FIELD):
+        if status == 503 and (response := decode_response(status, body)).field(WAITING_FIELD):
             raise WaitingForDiskSpace(response.message)
         return status, body
 
     def challenge(self) -> str:
         """Fetch a challenge. Raises: AdminUnreachable, AdminRefused."""
-        response = _decode(*self.request("GET", CHALLENGE_PATH, b"", {}))
-        challenge = response.field("challenge")
-        if isinstance(challenge, str) and challenge.isascii() and challenge.isalnum():
-            return challenge
-        # The client never falls back to the older signature without a challenge. Any server could
-        # obtain such a signature by claiming to be old, and then replay it.
-        if response.field("error") == "no such route":
-            raise AdminRefused(
-                f"the node at {self._address} runs an older release: ask an upgraded node, or use "
-                "the `sos` of that release"
-            )
-        raise _not_a_node(self._address)
+        response = decode_response(*self.request("GET", CHALLENGE_PATH, b"", {}))
+        return challenge_of(response, self._address)
 
     def close(self) -> None:
         self._http.close()
 
 
-def _not_a_node(address: Address) -> AdminRefused:
+def challenge_of(response: AdminResponse, address: Address) -> str:
+    """Return the challenge in the response to `GET /challenge`. Raises: AdminRefused."""
+    challenge = response.field("challenge")
+    if isinstance(challenge, str) and challenge.isascii() and challenge.isalnum():
+        return challenge
+    # The client never falls back to the older signature without a challenge. Any server could
+    # obtain such a signature by claiming to be old, and then replay it.
+    if response.field("error") == "no such route":
+        raise AdminRefused(
+            f"the node at {address} runs an older release: ask an upgraded node, or use "
+            "the `sos` of that release"
+        )
+    raise not_a_node(address)
+
+
+def not_a_node(address: Address) -> AdminRefused:
     return AdminRefused(f"the server at {address} is not a node: {_ADDRESS_ADVICE}")
 
 
-def _decode(status: int, body: bytes) -> AdminResponse:
+def decode_response(status: int, body: bytes) -> AdminResponse:
     try:
         return AdminResponse(status=status, body=json.loads(body))
     except (ValueError, RecursionError):

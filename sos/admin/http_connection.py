@@ -46,7 +46,7 @@ class ConnectionTable:
             self._tasks.pop(evicted).cancel()
 
     def protect_transfer(self, connection: Connection) -> None:
-        """Exempt a console request from eviction, unless half of the slots are exempt already."""
+        """Exempt a transfer from eviction, unless half of the slots are exempt already."""
         if sum(other.is_protected for other in self._tasks) < _slots() // 2:
             connection.is_protected = True
 

@@ -14,6 +14,8 @@ from typing import Final, Protocol
 
 from aiohttp import HttpVersion10, HttpVersion11, web
 
+from sos.admin.bulk.frames import PROTOCOL, SESSION_PATH
+from sos.admin.bulk.relay import relay
 from sos.admin.http_connection import (
     BROWSER_HEAD_BYTES_MAX,
     Connection,
@@ -21,7 +23,7 @@ from sos.admin.http_connection import (
     encode,
     refusal,
 )
-from sos.admin.messages import READ_METHODS, Request, RequestHandler, Response
+from sos.admin.messages import READ_METHODS, Request, RequestHandler, Response, error_response
 from sos.base.limits import GIB, LISTEN_BACKLOG
 from sos.base.telemetry import log
 
@@ -49,7 +51,8 @@ class HttpServer:
     Requests for the paths in ``immediate`` are exempt from the rate limit. Concurrent reads of a
     path in ``coalesced`` share one response, which is computed after all of them have arrived.
     ``open_console`` is called at the first request for the console. If ``handler`` raises
-    ConnectionError, the client gets no response.
+    ConnectionError, the client gets no response. Bulk sessions that ``handler`` accepts are relayed
+    to the gateways at ``bulk_socket``.
     """
 
     def __init__(
@@ -60,6 +63,7 @@ class HttpServer:
         immediate: Collection[str] = (),
         coalesced: Collection[str] = (),
         open_console: Callable[[], ConsoleApp] | None = None,
+        bulk_socket: str | None = None,
         request_interval_s: float = _REQUEST_INTERVAL_S,
         transfer_s_max: float = _TRANSFER_S_MAX,
         stall_s_max: float = _STALL_S_MAX,
@@ -68,6 +72,7 @@ class HttpServer:
         self._listener = listener
         self._immediate = immediate
         self._open_console = open_console
+        self._bulk_socket = bulk_socket
         self._console: ConsoleApp | None = None
         self._console_lock = asyncio.Lock()  # the console takes its turns like one host
         self._stall_s_max = stall_s_max
@@ -158,9 +163,28 @@ class HttpServer:
         await self._wait_for_turn(request, connection.host_lock)
         connection.is_protected = request.method not in READ_METHODS
         try:
-            return encode(await self._handler(request))
+            response = await self._handler(request)
         finally:
             connection.is_protected = False
+        if response.status == 200 and _opens_bulk_session(request):
+            return await self._serve_bulk(connection, request)
+        return encode(response)
+
+    async def _serve_bulk(self, connection: Connection, request: Request) -> web.StreamResponse:
+        """Relay a session that the core has authenticated. Raises: ConnectionError at its end."""
+        assert self._bulk_socket is not None
+        if connection.transport is None:
+            raise ConnectionResetError("the client has disconnected")
+        self._connections.protect_transfer(connection)
+        if not connection.is_protected:
+            return encode(error_response(503, "too many transfers are running on this node"))
+        try:
+            await relay(connection.transport, request, self._bulk_socket)
+        except OSError as error:
+            return encode(error_response(503, f"cannot reach a gateway: {error.strerror}"))
+        finally:
+            connection.is_protected = False
+        raise ConnectionResetError("the session has ended")
 
     async def _wait_for_turn(self, request: Request, host_lock: asyncio.Lock) -> None:
         if request.path in self._immediate:
@@ -210,6 +234,11 @@ class _RateLimit:
         async with self._queue:
             await asyncio.sleep(self._next_s - loop.time())
             self._next_s = loop.time() + self._interval_s
+
+
+def _opens_bulk_session(request: Request) -> bool:
+    is_session = (request.method, request.path) == ("POST", SESSION_PATH)
+    return is_session and request.headers.get("upgrade") == PROTOCOL
 
 
 def _is_for_console(raw: web.BaseRequest) -> bool:

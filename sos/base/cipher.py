@@ -1,13 +1,20 @@
-"""Wraps ``cryptography``: ChaCha20-Poly1305 (RFC 8439) and certificate fields. Pure."""
+"""Wraps ``cryptography``: AES-GCM, ChaCha20-Poly1305 (RFC 8439) and certificate fields. Pure."""
 
 from __future__ import annotations
 
 from datetime import datetime
 
 from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 
-__all__ = ["ChaCha20Poly1305", "InvalidTag", "certificate_hosts", "is_self_signed", "validity"]
+__all__ = [
+    "AESGCM",
+    "ChaCha20Poly1305",
+    "InvalidTag",
+    "certificate_hosts",
+    "is_self_signed",
+    "validity",
+]
 
 
 def validity(pem: bytes) -> tuple[datetime, datetime] | None:

@@ -99,6 +99,7 @@ async def _run(inheritance: Inheritance) -> None:
         immediate=ROUTES.public_paths(Scheduling.IMMEDIATE),
         coalesced=ROUTES.public_paths(Scheduling.COALESCED),
         open_console=open_console,
+        bulk_socket=descriptor_path(inheritance.addresses["private-bulk"]),
     )
     await server.start()
     await stop.wait()

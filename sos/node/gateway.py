@@ -42,6 +42,7 @@ from sos.host.thread_pool import ThreadPool
 from sos.link import CoreLink
 from sos.link.address import LinkAddress
 from sos.net.tls import Certificate
+from sos.node.gateway_bulk import open_bulk
 from sos.node.gateway_jobs import open_jobs, run_in_background
 from sos.node.gateway_services import GatewayPlatform, memory_sizes, open_app, open_gateway
 from sos.node.inheritance import Inheritance, receive
@@ -176,7 +177,8 @@ async def _run(inheritance: Inheritance) -> None:
         run_in_background(gateway.files.retry_unlinks_forever, stack)
         if gateway.number == 0:
             open_jobs(gateway, stack)
-        open_app(app, gateway, settings, stack)
+        services = open_app(app, gateway, settings, stack)
+        open_bulk(gateway, services, inheritance.sockets["private-bulk"], stack)
         link.set_serving()
         # The last callback runs first, so requests drain before the components close.
         stack.push_async_callback(server.close, _DRAIN_S)

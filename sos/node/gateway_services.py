@@ -81,6 +81,8 @@ class Gateway:
     platform: GatewayPlatform
     number: int
     link: CoreLink
+    reader: CatalogReader
+    siblings: GatewayLocks
     access: CatalogClient
     members: MemberAddresses
     files: BlobFiles
@@ -193,6 +195,8 @@ async def open_gateway(
         platform=platform,
         number=inheritance.gateway,
         link=link,
+        reader=reader,
+        siblings=siblings,
         access=access,
         members=members,
         files=files,
@@ -241,7 +245,7 @@ async def _open_files(
     return files
 
 
-def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExitStack) -> None:
+def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExitStack) -> Services:
     """Connect the S3 handlers to ``app``, which then starts serving requests."""
     executor = ThreadPool(_HASH_THREADS, thread_name_prefix="hash")
     stack.callback(executor.shutdown)
@@ -256,6 +260,7 @@ def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExi
     )
     app.open(gate, handlers.dispatch, cors=handlers.settings, forms=handlers.forms)
     app.probes.open(gateway.access)
+    return services
 
 
 def open_services(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -> Services:

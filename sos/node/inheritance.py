@@ -26,8 +26,8 @@ class Inheritance:
     """Everything that a child process receives from its supervisor.
 
     - ``gateway`` is the index of a gateway.
-    - ``sockets`` are keyed by role: "node" and "private-admin" for a core; "s3", "private-s3" and
-      "blob" for a gateway; "admin" for the admin process.
+    - ``sockets`` are keyed by role: "node" and "private-admin" for a core; "s3", "private-s3",
+      "private-bulk" and "blob" for a gateway; "admin" for the admin process.
     - ``addresses`` are the descriptors through which the admin process reaches the private sockets.
     - ``link_token`` authenticates a gateway to its core. The core thus rejects the gateways of a
       second supervisor that was started on the same directory.

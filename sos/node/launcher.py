@@ -30,8 +30,8 @@ from sos.node.inheritance import prepare
 _PORT_RELEASE_S: Final = 5.0
 _OWN_NAME_IP: Final = "127.0.1.1"  # Debian maps the machine's own name to this address.
 _PORT_FLAGS: Final = {"s3": "--s3", "admin": "--admin", "node": "--listen", "blob": "--blob-listen"}
-_GATEWAY_PORTS: Final = ("s3", "private-s3", "blob")
-_PRIVATE_SOCKETS: Final = ("private-s3", "private-admin")
+_GATEWAY_PORTS: Final = ("s3", "private-s3", "private-bulk", "blob")
+_PRIVATE_SOCKETS: Final = ("private-s3", "private-bulk", "private-admin")
 _CORE_MODULE: Final = "sos.node.core_main"
 _GATEWAY_MODULE: Final = "sos.node.gateway"
 _ADMIN_MODULE: Final = "sos.node.admin_main"

@@ -9,7 +9,17 @@ docs/reference/admin-api.md.
 """
 
 # Importing a module declares its routes.
-from sos.admin.routes import accounts, backups, buckets, keys, lifecycle, members, monitoring, scrub
+from sos.admin.routes import (
+    accounts,
+    backups,
+    buckets,
+    bulk,
+    keys,
+    lifecycle,
+    members,
+    monitoring,
+    scrub,
+)
 from sos.admin.routes.table import ROUTES
 
 __all__ = [
@@ -17,6 +27,7 @@ __all__ = [
     "accounts",
     "backups",
     "buckets",
+    "bulk",
     "keys",
     "lifecycle",
     "members",
