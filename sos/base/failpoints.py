@@ -81,6 +81,15 @@ NAMES: Final = frozenset(
         "wipe.after_identity",
         "wipe.after_part",
         "wipe.before_note_removed",
+        "backup.config.written",
+        "backup.hold.begun",
+        "backup.snapshot.taken",
+        "backup.rows.written",
+        "backup.pack.before_write",
+        "backup.pack.written",
+        "backup.index.written",
+        "backup.manifest.before_write",
+        "backup.manifest.written",
     }
 )
 _REPORT_KEY: Final = "told"

@@ -20,6 +20,7 @@ class _Commands(click.Group):
     _LAZY: Final = {
         "demo": ("sos.cli.demo", "demo"),
         "account": ("sos.cli.account", "account"),
+        "backup": ("sos.cli.backup", "backup"),
         "bucket": ("sos.cli.bucket", "bucket"),
         "status": ("sos.cli.status", "status"),
         "doctor": ("sos.cli.doctor", "doctor"),

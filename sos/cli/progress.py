@@ -14,6 +14,7 @@ from rich.status import Status
 from sos.admin.client import AdminUnreachable, WaitingForDiskSpace, send_request
 from sos.base.errors import StartRefused
 from sos.net.address import Address
+from sos.tools.transfer.meter import Meter
 
 READY: Final = "ready"
 _POLL_S: Final = 0.05
@@ -21,6 +22,8 @@ _ANSWER_S_MAX: Final = 5.0  # /status runs a read barrier, which may wait for a 
 _REPEAT_S: Final = 2.0  # Print a plain line at least this often, so the command does not seem hung.
 _CHANGE_S: Final = 0.5  # Print a changed state at most this often.
 _REFRESH_S: Final = 0.02
+_TRANSFER_REFRESH_S: Final = 0.25
+_TRANSFER_LOG_S: Final = 5.0  # A transfer can take hours, and its output often goes to a log.
 
 
 class Watched(Protocol):
@@ -91,6 +94,30 @@ class LiveLine:
         elif now - self._shown_at > (_CHANGE_S if text != self._shown else _REPEAT_S):
             self._console.print(f"  {elapsed:.1f} s: {text}", markup=False, soft_wrap=True)
             self._shown, self._shown_at = text, now
+
+
+class TransferProgress:
+    """Shows a ``Meter`` on stderr, from a thread: ``with TransferProgress() as meter``."""
+
+    def __init__(self) -> None:
+        self._meter = Meter()
+        self._done = threading.Event()
+        self._thread = threading.Thread(target=self._show, daemon=True)
+
+    def __enter__(self) -> Meter:
+        self._thread.start()
+        return self._meter
+
+    def __exit__(self, *_: object) -> None:
+        self._done.set()
+        self._thread.join()
+
+    def _show(self) -> None:
+        console = Console(stderr=True, highlight=False)
+        interval_s = _TRANSFER_REFRESH_S if console.is_terminal else _TRANSFER_LOG_S
+        with LiveLine(console) as line:
+            while not self._done.wait(interval_s):
+                line.show(self._meter.describe())
 
 
 def keep_cursor(console: Console) -> None:

@@ -1,0 +1,13 @@
+"""`sos backup`: the group of commands that make and maintain backups."""
+
+from __future__ import annotations
+
+import click
+
+
+@click.group(short_help="Create, list, verify and prune backups.")
+def backup() -> None:
+    """Back up the whole cluster while it serves, and maintain the backups.
+
+    DEST is a directory or s3://BUCKET/PREFIX. `sos restore` reads it.
+    """

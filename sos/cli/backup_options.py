@@ -1,0 +1,66 @@
+"""The options that name and unlock backups, for `sos backup` and `sos restore`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import Any, Final, TypeVar
+
+import click
+
+from sos.base.text_input import decode_text
+from sos.cli.options import TRIMMED, UserPath, fail
+from sos.host.user_files import read_file
+from sos.tools.backup.repository import Repository
+from sos.tools.transfer.locations import open_destination
+
+Function = TypeVar("Function", bound=Callable[..., Any])
+
+PASSPHRASE_VARIABLE: Final = "SOS_BACKUP_PASSPHRASE"  # noqa: S105 - only its name
+
+
+def destination_options(function: Function) -> Function:
+    """Add ``--endpoint`` and ``--passphrase-file``. The command declares its own location."""
+    function = click.option(
+        "--passphrase-file",
+        metavar="FILE",
+        type=UserPath(readable=False),
+        help=f"Read the passphrase from this file instead of {PASSPHRASE_VARIABLE}.",
+    )(function)
+    return click.option(
+        "--endpoint",
+        metavar="URL",
+        type=TRIMMED,
+        help="The S3 store of an s3:// location. Its keys come from AWS_ACCESS_KEY_ID and "
+        "AWS_SECRET_ACCESS_KEY. [default: AWS_ENDPOINT_URL]",
+    )(function)
+
+
+def read_passphrase(path: str | None) -> str | None:
+    """Return the passphrase from the file ``path`` or the environment, or None if there is none.
+
+    Line ends at its end do not count, so that both sources give the same passphrase.
+    """
+    if path is None:
+        text = os.environ.get(PASSPHRASE_VARIABLE, "")
+        if text.encode(errors="replace").decode() != text:
+            fail(f"{PASSPHRASE_VARIABLE} is not UTF-8 text", 2)
+        return text.rstrip("\r\n") or None
+    try:
+        text = decode_text(read_file(path)).rstrip("\n")
+    except ValueError as error:
+        fail(f"--passphrase-file {path}: {error}", 2)
+    if not text:
+        fail(f"--passphrase-file {path}: the file is empty", 2)
+    return text
+
+
+@asynccontextmanager
+async def open_repository(
+    location: str, endpoint: str | None, passphrase_file: str | None
+) -> AsyncIterator[Repository]:
+    """Open the existing backups that a command's arguments name."""
+    passphrase = read_passphrase(passphrase_file)
+    async with open_destination(location, endpoint=endpoint) as destination:
+        yield await Repository.open(destination, passphrase)

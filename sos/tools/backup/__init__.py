@@ -1,0 +1,5 @@
+"""`sos backup`: the backup format, its readers and its writers.
+
+docs/internals/backup-format.md specifies the files. A reader opens a ``Repository``, picks a
+``Manifest``, and then calls ``runs.read_rows`` and ``body_reader.read_bodies``.
+"""

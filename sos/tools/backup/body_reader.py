@@ -1,0 +1,167 @@
+"""Reads bodies from packs. Nearby pieces share one request, and the next ones are read ahead."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
+from itertools import groupby
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from sos.base.limits import MIB
+from sos.catalog.schema.model import BlobId
+from sos.tools.backup.body_index import BodyIndex, Location
+from sos.tools.backup.errors import DamagedFile
+from sos.tools.backup.packs import Piece, piece_count, read_trailer
+from sos.tools.backup.repository import Repository
+
+__all__ = ["Piece", "Unreadable", "check_pack", "read_bodies", "read_pieces"]
+
+_WINDOW_BYTES: Final = 16 * MIB
+_WINDOW_PIECES: Final = 4096
+_GAP_BYTES_MAX: Final = 256 * 1024  # Reading this much is cheaper than another request.
+_READS_MAX: Final = 4
+
+
+class Unreadable(NamedTuple):
+    """The destination cannot supply the rest of a body. Discard its earlier pieces."""
+
+    blob: BlobId
+    reason: str
+
+
+_Step = Location | Unreadable
+
+
+async def read_bodies(
+    repository: Repository, index: BodyIndex, blobs: Iterable[BlobId]
+) -> AsyncGenerator[Piece | Unreadable]:
+    """Yield the verified pieces of each body, in the order of ``blobs``.
+
+    A body ends with a piece that ``is_last``, or with ``Unreadable``. ``blobs`` is read ahead.
+    """
+    windows = _windows(step for blob in blobs for step in _plan(index, blob))
+
+    def read_ahead() -> tuple[list[_Step], asyncio.Task[dict[Location, Piece]]]:
+        window = next(windows, [])
+        wanted = [step for step in window if isinstance(step, Location)]
+        return window, asyncio.create_task(read_pieces(repository, wanted))
+
+    upcoming, reading = read_ahead()
+    has_failed = False  # Whether the current body has ended as unreadable.
+    try:
+        while window := upcoming:
+            pieces = await reading
+            upcoming, reading = read_ahead()
+            for step in window:
+                if isinstance(step, Unreadable):
+                    yield step
+                elif not has_failed or step.number == 0:
+                    item = pieces.get(step) or await _read_duplicate(repository, index, step)
+                    has_failed = isinstance(item, Unreadable)
+                    yield item
+    finally:
+        reading.cancel()
+        await asyncio.gather(reading, return_exceptions=True)
+
+
+async def read_pieces(
+    repository: Repository, locations: Iterable[Location]
+) -> dict[Location, Piece]:
+    """Read pieces into memory. The result lacks those that are damaged."""
+    pieces: dict[Location, Piece] = {}
+    spans = _spans(locations, repository.sealing.overhead_bytes)
+
+    async def read_spans() -> None:
+        for span in spans:
+            pieces.update(await _read_span(repository, span))
+
+    readers = [asyncio.create_task(read_spans()) for _ in range(_READS_MAX)]
+    try:
+        await asyncio.gather(*readers)
+    finally:
+        for reader in readers:
+            reader.cancel()
+    return pieces
+
+
+async def check_pack(repository: Repository, index: BodyIndex, pack: str, size_bytes: int) -> bool:
+    """Read a whole pack and return whether it is intact. ``index`` forgets its damaged pieces."""
+    locations = index.pieces_of(pack)
+    pieces = await read_pieces(repository, locations)
+    for location in locations:
+        if location not in pieces:
+            index.discard(location)
+    try:
+        await read_trailer(repository, pack, size_bytes)
+    except DamagedFile:
+        return False
+    return len(pieces) == len(locations)
+
+
+def _plan(index: BodyIndex, blob: BlobId) -> Sequence[_Step]:
+    """Return the best location of each piece of a body."""
+    best = [next(same) for _, same in groupby(index.locations(blob), attrgetter("number"))]
+    if not best or len(best) != piece_count(best[0].size_bytes):
+        return [Unreadable(blob, "no pack holds all of it")]
+    return best
+
+
+def _windows(steps: Iterable[_Step]) -> Iterator[list[_Step]]:
+    window: list[_Step] = []
+    size_bytes = 0
+    for step in steps:
+        window.append(step)
+        size_bytes += step.data_bytes if isinstance(step, Location) else 0
+        if size_bytes >= _WINDOW_BYTES or len(window) >= _WINDOW_PIECES:
+            yield window
+            window, size_bytes = [], 0
+    if window:
+        yield window
+
+
+def _spans(locations: Iterable[Location], overhead_bytes: int) -> Iterator[list[Location]]:
+    """Group the pieces that are close together in one pack."""
+    span: list[Location] = []
+    end = 0
+    for location in sorted(set(locations), key=attrgetter("pack", "offset")):
+        if span and (location.pack != span[0].pack or location.offset - end > _GAP_BYTES_MAX):
+            yield span
+            span = []
+        span.append(location)
+        end = location.offset + location.data_bytes + overhead_bytes
+    if span:
+        yield span
+
+
+async def _read_span(repository: Repository, span: list[Location]) -> dict[Location, Piece]:
+    pack, start, overhead_bytes = span[0].pack, span[0].offset, repository.sealing.overhead_bytes
+    end = span[-1].offset + span[-1].data_bytes + overhead_bytes
+    try:
+        content = memoryview(await repository.read_range(pack, start, end - start))
+    except DamagedFile:
+        return {}
+
+    def unseal() -> dict[Location, Piece]:
+        sealer, pieces = repository.sealing.of_file(pack), {}
+        for location in span:
+            at = location.offset - start
+            block = content[at : at + location.data_bytes + overhead_bytes]
+            if (data := sealer.unseal(location.offset, block)) is not None:
+                pieces[location] = Piece(
+                    location.blob, location.size_bytes, location.body_offset, data
+                )
+        return pieces
+
+    return await asyncio.to_thread(unseal)
+
+
+async def _read_duplicate(
+    repository: Repository, index: BodyIndex, damaged: Location
+) -> Piece | Unreadable:
+    for location in index.locations(damaged.blob):
+        if location.number == damaged.number and location != damaged:
+            pieces = await _read_span(repository, [location])
+            if pieces:
+                return pieces[location]
+    return Unreadable(damaged.blob, f"the backup file {damaged.pack} is damaged")

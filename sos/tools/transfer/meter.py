@@ -1,0 +1,78 @@
+"""Counts the progress of a long transfer. The command line displays it."""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from typing import Final
+
+_RATE_WINDOW_S: Final = 20.0
+_UNITS: Final = ("KiB", "MiB", "GiB", "TiB", "PiB")
+
+
+class Meter:
+    """The current phase of a transfer. One other thread may call ``describe``."""
+
+    def __init__(self) -> None:
+        self.begin("starting")
+
+    def begin(
+        self, phase: str, *, total_bytes: int = 0, total_count: int = 0, unit: str = "objects"
+    ) -> None:
+        """Start a phase. A total of 0 means that it is unknown."""
+        self._samples = deque([(time.monotonic(), 0, 0)])
+        self.done_bytes = self.done_count = 0
+        self.total_bytes, self.total_count = total_bytes, total_count
+        self._phase, self._unit = phase, unit
+
+    def add_total(self, size_bytes: int = 0, count: int = 0) -> None:
+        """Add work that was discovered after the phase began."""
+        self.total_bytes += size_bytes
+        self.total_count += count
+
+    def advance(self, size_bytes: int = 0, count: int = 0) -> None:
+        """Count finished work."""
+        self.done_bytes += size_bytes
+        self.done_count += count
+
+    def describe(self) -> str:
+        """Return the phase, the work done, the recent rate and the time left."""
+        now, samples = time.monotonic(), self._samples
+        samples.append((now, self.done_bytes, self.done_count))
+        while len(samples) > 2 and now - samples[1][0] > _RATE_WINDOW_S:
+            samples.popleft()
+        since, bytes_before, count_before = samples[0]
+        window_s = max(now - since, 1e-3)
+        bytes_s = (self.done_bytes - bytes_before) / window_s
+        count_s = (self.done_count - count_before) / window_s
+        parts = []
+        if self.done_count or self.total_count:
+            total = f" of {self.total_count:,}" if self.total_count else ""
+            parts.append(f"{self.done_count:,}{total} {self._unit}")
+        if self.done_bytes or self.total_bytes:
+            total = f" of {format_bytes(self.total_bytes)}" if self.total_bytes else ""
+            parts += [f"{format_bytes(self.done_bytes)}{total}", f"{format_bytes(bytes_s)}/s"]
+        if self.total_bytes > self.done_bytes and bytes_s > 0:
+            parts.append(f"{format_duration((self.total_bytes - self.done_bytes) / bytes_s)} left")
+        elif self.total_count > self.done_count and count_s > 0:
+            parts.append(f"{format_duration((self.total_count - self.done_count) / count_s)} left")
+        return f"{self._phase}: {', '.join(parts)}" if parts else self._phase
+
+
+def format_bytes(size_bytes: float) -> str:
+    """Format a size such as ``512 B`` or ``1.5 GiB``."""
+    text = f"{size_bytes:.0f} B"
+    for unit in _UNITS:
+        if size_bytes < 1024:
+            break
+        size_bytes /= 1024
+        text = f"{size_bytes:.1f} {unit}"
+    return text
+
+
+def format_duration(seconds: float) -> str:
+    """Format a duration such as ``40 s``, ``12 min`` or ``3 h 5 min``."""
+    if seconds < 120:
+        return f"{seconds:.0f} s"
+    hours, minutes = divmod(round(seconds / 60), 60)
+    return f"{hours} h {minutes} min" if hours else f"{minutes} min"
