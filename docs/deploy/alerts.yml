@@ -152,3 +152,12 @@ groups:
           summary: "p99 of object requests is over one second (large objects count too)"
           action: "If sos_barrier_seconds is high too, check the network and the leader. Otherwise, check the disks."
           runbook: docs/operating/runbooks.md#requests-are-slow
+      - alert: SosBackupTooOld
+        # The timestamp is 0 until the first backup. Remove `> 0` to alert on that too.
+        expr: time() - (max by (cluster) (sos_backup_last_success_timestamp_seconds) > 0) > 2 * 86400
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The last successful backup ended {{ $value | humanizeDuration }} ago"
+          action: "Read the log of the backup job, and run sos backup create again."
+          runbook: docs/operating/runbooks.md#backup-is-too-old

@@ -25,6 +25,7 @@ class _Commands(click.Group):
         "status": ("sos.cli.status", "status"),
         "doctor": ("sos.cli.doctor", "doctor"),
         "key": ("sos.cli.key", "key"),
+        "lifecycle": ("sos.cli.lifecycle", "lifecycle"),
         "member": ("sos.cli.member", "member"),
         "prove": ("sos.cli.prove", "prove"),
         "recover": ("sos.cli.recover", "recover"),

@@ -140,6 +140,7 @@ def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
         Text(f"{name} is in no list: it went down during a rebuild, or `sos recover` left it out")
         for name in state.may_come_back
     ]
+    parts += [Text(line) for line in (_backup_line(state), state.describe_pauses()) if line]
     parts += [Text(f"warning: {warning}") for warning in state.warnings]
     return Group(*parts)
 
@@ -159,6 +160,16 @@ def _summary_line(state: ClusterStatus) -> Text:
         facts.append(f"{decimal(state.usable_bytes)} usable")
     advice = "" if health == "healthy" else "  (see `sos doctor`)"
     return _health_word(health).append(f"  {', '.join(facts)}{advice}")
+
+
+def _backup_line(state: ClusterStatus) -> str:
+    facts = []
+    if (last := state.last_backup) is not None:
+        size = decimal(last.size_bytes)
+        facts.append(f"last backup {last.describe_age()}: {size} at index {last.index}")
+    if count := state.backups_running:
+        facts.append("a backup is running" if count == 1 else f"{count} backups are running")
+    return "; ".join(facts)
 
 
 def _resync_line(row: MemberStatus, resync: ResyncProgress) -> str:

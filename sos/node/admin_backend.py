@@ -76,7 +76,8 @@ class CoreAdminBackend:
         is_ready = can_serve and await member.is_ready(within_s=_STATUS_BARRIER_S)
         try:
             warnings = self.node_warnings() + self.connection_warnings()
-            return formed_status(member, is_ready=is_ready, warnings=warnings)
+            now_ms = self._clock.wall_ms()
+            return formed_status(member, is_ready=is_ready, warnings=warnings, now_ms=now_ms)
         except Corruption as error:
             self._stop(error)
 

@@ -252,3 +252,10 @@ def test_pages_fit_a_phone_with_the_longest_names(open_console, s3, admin):
         box = landmark.bounding_box()
         assert box["x"] + box["width"] <= PHONE["width"], route
         assert not overflows_sideways(page), route
+
+
+def test_settings_say_that_lifecycle_rules_are_paused(page, admin, bucket):
+    admin("POST", "/lifecycle/pause", {"bucket": bucket})
+    visit(page, f"/buckets/{bucket}/settings")
+    expect(page.get_by_text("Lifecycle rules are paused in this bucket.")).to_be_visible()
+    expect(page.get_by_text(f"sos lifecycle resume {bucket}")).to_be_visible()

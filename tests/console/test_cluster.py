@@ -113,3 +113,12 @@ def test_page_whose_node_is_killed_points_to_the_other_consoles(open_console, de
     other.get_by_role("button", name=f"Restart {own}").click()
     expect(figure(other, "Health")).to_contain_text("Healthy")
     expect(page.get_by_role("button", name="Sign in")).to_be_visible()  # Logins are in memory.
+
+
+def test_last_backup_is_shown(page, admin):
+    visit(page, "/cluster")
+    expect(figure(page, "Last backup")).to_contain_text("Never")
+    hold = admin("POST", "/backup/begin", {})["hold"]
+    expect(figure(page, "Last backup")).to_contain_text("1 backup running")
+    admin("POST", "/backup/end", {"hold": hold, "index": 5, "size_bytes": 2048})
+    expect(figure(page, "Last backup")).to_contain_text("Just now2 KiB")

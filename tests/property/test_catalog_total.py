@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from sos.base.features import LEVEL
 from sos.base.packing import PackingError
 from sos.catalog.integrity.audit import audit
+from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseReason
 from sos.catalog.schema.codec import (
     command_level,
     decode_command,
@@ -21,6 +22,7 @@ from sos.catalog.schema.codec import (
 )
 from sos.catalog.schema.commands import (
     AbortUpload,
+    BeginHold,
     Command,
     CompleteUpload,
     CopyObject,
@@ -34,11 +36,13 @@ from sos.catalog.schema.commands import (
     DeleteObjects,
     DueUpload,
     DueVersion,
+    EndHold,
     Expire,
     Idempotent,
     ListedPart,
     NewBytes,
     Operation,
+    PauseLifecycle,
     PutBucketSetting,
     PutObject,
     PutObjectAcl,
@@ -46,7 +50,9 @@ from sos.catalog.schema.commands import (
     PutObjectTags,
     RaiseLevel,
     RaiseSweepFloor,
+    RenewHold,
     ReportHolders,
+    ResumeLifecycle,
     RevokeAccessKey,
     RotateRootKey,
     SetBucketQuota,
@@ -403,6 +409,18 @@ seventh_level = st.one_of(
     ),
 )
 
+holds = st.sampled_from([b"1" * 16, b"2" * 16])
+reasons = st.sampled_from(PauseReason)
+backups = st.builds(CompletedBackup, finished_ms=numbers, index=numbers, size_bytes=numbers)
+pauses = st.builds(LifecyclePause, reason=reasons, since_ms=numbers)
+hold_and_pause_commands = st.one_of(
+    st.builds(BeginHold, hold=holds, lease_s=numbers),
+    st.builds(RenewHold, hold=holds),
+    st.builds(EndHold, hold=holds, backup=st.none() | backups, if_renewals=st.none() | numbers),
+    st.builds(PauseLifecycle, bucket=st.none() | buckets, pause=pauses),
+    st.builds(ResumeLifecycle, bucket=st.none() | buckets, if_reason=st.none() | reasons),
+)
+
 key_and_operator_commands = st.one_of(
     st.builds(
         SetKeyLimits,
@@ -487,6 +505,7 @@ commands: st.SearchStrategy[Command] = (
         st.builds(ReportHolders, node=nodes, sequence=numbers, gained=many_blobs, lost=many_blobs),
         st.builds(RaiseSweepFloor, floor_index=numbers),
         st.builds(RaiseLevel),
+        hold_and_pause_commands,
         st.builds(
             SetBucketQuota,
             bucket=buckets,

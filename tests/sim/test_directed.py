@@ -103,7 +103,7 @@ def test_two_diverged_catalogs_are_reported_until_a_third_decides(
 
     def is_reported(machine: Machine) -> bool:
         assert machine.member is not None
-        status = formed_status(machine.member, is_ready=True, warnings=[])
+        status = formed_status(machine.member, is_ready=True, warnings=[], now_ms=0)
         return any("differ at log index" in found.what for found in diagnose(status))
 
     monkeypatch.setattr(View, "digests", others)

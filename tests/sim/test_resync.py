@@ -76,7 +76,7 @@ def test_status_and_metrics_report_resync_progress(run: Run) -> None:
     metrics.observe(member, list)
 
     def row() -> dict[str, Any]:
-        rows = formed_status(member, is_ready=True, warnings=[])["members"]
+        rows = formed_status(member, is_ready=True, warnings=[], now_ms=0)["members"]
         return next(row for row in rows if row["name"] == target.name)
 
     async def scrape() -> None:

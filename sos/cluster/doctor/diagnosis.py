@@ -30,6 +30,8 @@ _PEER_DOWN_WORDS: Final = (
 )
 _REMOVED_WORDS: Final = "this node was removed"
 
+_BACKUP_AGE_S_MAX: Final = 2 * 86_400  # The threshold of the alert SosBackupTooOld.
+
 _SPLIT_CLUSTER_ADVICE: Final = (
     "it is serving nevertheless. If that lasts, there are two clusters, and each accepts writes "
     "that the other never sees: removed nodes were started from backups, or after a `sos recover`. "
@@ -65,6 +67,8 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
         *_check_replicas(status),
         *_check_versions(status),
         *_check_settings(status),
+        *_check_backups(status),
+        *_check_lifecycle(status),
     ]
     if all(finding.severity is Severity.NOTE for finding in findings):
         findings += _pending_checks(status)
@@ -308,6 +312,37 @@ def _check_settings(status: ClusterStatus) -> Iterator[Finding]:
                 do="restart all with the same value, one node at a time; until then, nodes answer "
                 "the same request differently",
             )
+
+
+def _check_backups(status: ClusterStatus) -> Iterator[Finding]:
+    """Report an old backup, and a running one while a disk is short of space.
+
+    These are only notes, because neither one makes it unsafe to restart a node.
+    """
+    if status.last_backup is not None and status.last_backup.age_s > _BACKUP_AGE_S_MAX:
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.BACKUP_TOO_OLD,
+            what=f"the last successful backup ended {status.last_backup.describe_age()}",
+            do="read the log of the backup job, and run `sos backup create` again",
+        )
+    if status.backups_running and any(row.is_short_of_space for row in status.members):
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.DISK_LOW,
+            what="a backup is running, so deleting objects frees no disk space until it ends",
+            do="if you need the space now, interrupt the backup; its next run resumes",
+        )
+
+
+def _check_lifecycle(status: ClusterStatus) -> Iterator[Finding]:
+    if pauses := status.describe_pauses():
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.LIFECYCLE_PAUSED,
+            what=pauses,
+            do="see `sos lifecycle status`; `sos lifecycle resume` lets the rules delete again",
+        )
 
 
 def _version_key(version: str) -> tuple[int, ...]:

@@ -34,6 +34,8 @@ class Runbook(Enum):
     ROOT_KEY_REVOKED = "root-key-is-revoked"
     MEMBERS_DIFFER = "versions-or-settings-differ"
     CHECKS_PENDING = "checks-are-pending"
+    BACKUP_TOO_OLD = "backup-is-too-old"
+    LIFECYCLE_PAUSED = "lifecycle-rules-are-paused"
     OTHER_WARNINGS = "other-warnings"
 
     @property

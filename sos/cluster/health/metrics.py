@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from sos import __version__
 from sos.base.metrics import Metrics, render
+from sos.cluster.health.backup_metrics import observe_backups
 from sos.cluster.health.bucket_metrics import BucketMetrics
 from sos.cluster.health.status import all_warnings, leader_rows, under_replication
 from sos.cluster.health.status_types import MemberStatus
@@ -50,6 +51,7 @@ class CoreMetrics:
         self._observe_members(member)
         self._observe_risk(member)
         self._observe_storage(member)
+        observe_backups(self._metrics, member.store.view)
         self._buckets = BucketMetrics(self._metrics, member.store.view)
         self._metrics.gauges(
             "sos_build_info",

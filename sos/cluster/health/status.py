@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from sos import __version__
 from sos.base.advice import DAMAGED_BLOBS_TEXT, OTHER_REPLICAS_ADVICE
+from sos.catalog.schema.backups import CompletedBackup
 from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
 from sos.cluster.health.member_status import member_rows, member_views, waiting_nodes
 from sos.cluster.health.stalls import leader_warnings
 from sos.cluster.health.status_types import (
+    BackupStatus,
     ClusterStatus,
     DigestStatus,
     DiskStatus,
@@ -27,8 +30,12 @@ from sos.cluster.health.under_replication import UnderReplication
 from sos.cluster.local_member import LocalMember
 from sos.host.disk import name_exists
 
+_PAUSES_COUNTED_MAX: Final = 500  # The status is built on Raft's event loop.
 
-def formed_status(member: LocalMember, *, is_ready: bool, warnings: list[str]) -> dict[str, Any]:
+
+def formed_status(
+    member: LocalMember, *, is_ready: bool, warnings: list[str], now_ms: int
+) -> dict[str, Any]:
     """Return the status JSON of a node that knows its cluster.
 
     The member rows come from the leader, so that every node shows the same ones. ``warnings`` are
@@ -45,6 +52,9 @@ def formed_status(member: LocalMember, *, is_ready: bool, warnings: list[str]) -
     with member.store.view() as view:
         counters = view.counters()
         digests = view.digests()
+        backups = view.backups()
+        is_paused = view.get(LIFECYCLE_PAUSES, WHOLE_CLUSTER) is not None
+        paused_buckets = len(view.paused_buckets(limit=_PAUSES_COUNTED_MAX))
     waiting = _table(member).waiting
     if waiting is None:
         waiting = waiting_nodes(member)
@@ -85,6 +95,10 @@ def formed_status(member: LocalMember, *, is_ready: bool, warnings: list[str]) -
         warnings=all_warnings(member, warnings),
         used_bytes=counters.size_bytes,
         usable_bytes=usable_bytes(rows, reserve_bytes=member.disk.reserve_bytes),
+        last_backup=None if backups.last is None else _backup_status(backups.last, now_ms),
+        backups_running=len(backups.holds),
+        lifecycle_paused=is_paused,
+        lifecycle_paused_buckets=paused_buckets,
     )
     return to_document(replace(status, health=health_of(status)))
 
@@ -131,6 +145,15 @@ def all_warnings(member: LocalMember, process_warnings: list[str]) -> list[str]:
         *_unreadable_replica_warnings(member),
         *_deleted_file_warnings(member),
     ]
+
+
+def _backup_status(backup: CompletedBackup, now_ms: int) -> BackupStatus:
+    return BackupStatus(
+        finished_ms=backup.finished_ms,
+        age_s=max(0, now_ms - backup.finished_ms) // 1000,
+        index=backup.index,
+        size_bytes=backup.size_bytes,
+    )
 
 
 def _table(member: LocalMember) -> LeaderTable:

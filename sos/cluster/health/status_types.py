@@ -121,6 +121,22 @@ class DigestStatus(Struct, frozen=True, kw_only=True):
     chain: str = ""
 
 
+class BackupStatus(Struct, frozen=True, kw_only=True):
+    """The last successful backup. ``age_s`` is measured by the node that answered."""
+
+    finished_ms: int = 0
+    age_s: int = 0
+    index: int = 0
+    size_bytes: int = 0
+
+    def describe_age(self) -> str:
+        """Return the age in its largest whole unit, such as "3 hours ago"."""
+        for unit, unit_s in (("day", 86_400), ("hour", 3600), ("minute", 60)):
+            if count := self.age_s // unit_s:
+                return f"{count} {unit}{'' if count == 1 else 's'} ago"
+        return "less than a minute ago"
+
+
 class ClusterStatus(Struct, frozen=True, kw_only=True):
     """The status of a node that knows its cluster."""
 
@@ -156,6 +172,18 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     health: str = ""  # See ``sos.cluster.health.summary``.
     used_bytes: int | None = None  # The size of all objects and their old versions, counted once.
     usable_bytes: int | None = None  # How many more bytes fit on the fullest member.
+    last_backup: BackupStatus | None = None
+    backups_running: int = 0
+    lifecycle_paused: bool = False  # The pause of the whole cluster.
+    lifecycle_paused_buckets: int = 0
+
+    def describe_pauses(self) -> str:
+        """Return a sentence that says where lifecycle rules are paused, or "" if nowhere."""
+        if self.lifecycle_paused:
+            return "lifecycle rules are paused in the whole cluster"
+        if count := self.lifecycle_paused_buckets:
+            return f"lifecycle rules are paused in {count} bucket{'' if count == 1 else 's'}"
+        return ""
 
 
 class UnformedStatus(Struct, frozen=True, kw_only=True):

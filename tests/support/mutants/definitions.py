@@ -902,4 +902,17 @@ MUTANTS: Final = (
             "integration": ["test_concurrent_writers_on_all_nodes_cannot_exceed_the_quota"],
         },
     ),
+    # Backups
+    Mutant(
+        name="M57",
+        bug="Garbage collection ignores the hold of a running backup.",
+        promises=("P13",),
+        edits=[Edit("GarbageCollector._before_holds", "return ...", "return index")],
+        tests={
+            "unit": ["test_hold_keeps_the_blobs_that_were_deleted_after_it"],
+            "integration": [
+                "test_hold_outlives_its_leader_and_its_garbage_is_collected_afterwards"
+            ],
+        },
+    ),
 )

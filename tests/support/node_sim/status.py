@@ -11,7 +11,7 @@ from tests.support.node_sim.machine import Machine
 def status(machine: Machine) -> dict[str, Any]:
     """Return a serving node's status, without the warnings of its process."""
     assert machine.member is not None
-    return formed_status(machine.member, is_ready=True, warnings=[])
+    return formed_status(machine.member, is_ready=True, warnings=[], now_ms=0)
 
 
 def warnings(machine: Machine) -> list[str]:

@@ -7,9 +7,11 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
+from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseReason
 from sos.catalog.schema.codec import decode_result, encode_command, encode_entry
 from sos.catalog.schema.commands import (
     AbortUpload,
+    BeginHold,
     Command,
     CompleteUpload,
     CopyObject,
@@ -23,11 +25,13 @@ from sos.catalog.schema.commands import (
     DeleteObjects,
     DueUpload,
     DueVersion,
+    EndHold,
     Expire,
     Idempotent,
     ListedPart,
     NewBytes,
     Operation,
+    PauseLifecycle,
     PutBucketSetting,
     PutObject,
     PutObjectAcl,
@@ -35,7 +39,9 @@ from sos.catalog.schema.commands import (
     PutObjectTags,
     RaiseLevel,
     RaiseSweepFloor,
+    RenewHold,
     ReportHolders,
+    ResumeLifecycle,
     RevokeAccessKey,
     RotateRootKey,
     SeenSource,
@@ -482,6 +488,16 @@ SEVENTH_COMMANDS: dict[str, Command] = {
 
 EIGHTH_COMMANDS: dict[str, Command] = {
     "raise_level_8": RaiseLevel(level=8),
+    "begin_hold": BeginHold(hold=b"h" * 16, lease_s=300),
+    "renew_hold": RenewHold(hold=b"h" * 16),
+    "expire_hold": EndHold(hold=b"h" * 16, if_renewals=2),
+    "complete_backup": EndHold(
+        hold=b"h" * 16, backup=CompletedBackup(finished_ms=5, index=6, size_bytes=7)
+    ),
+    "pause_lifecycle": PauseLifecycle(
+        bucket=None, pause=LifecyclePause(reason=PauseReason.RESTORE, since_ms=5)
+    ),
+    "resume_lifecycle": ResumeLifecycle(bucket="bucket", if_reason=PauseReason.IMPORT),
     "set_quota": SetBucketQuota(bucket="bucket", quota=Quota(size_bytes=1 << 40, object_count=5)),
     "clear_quota": SetBucketQuota(bucket="bucket", quota=Quota()),
     "create_expiring_key": CreateAccessKey(

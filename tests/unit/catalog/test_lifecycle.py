@@ -12,15 +12,19 @@ from pathlib import Path
 import pytest
 
 from sos.base.clock import ManualClock
+from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.commands import (
     Command,
     CreateUpload,
+    DeleteBucket,
     DeleteObject,
     DueUpload,
     DueVersion,
     Expire,
+    PauseLifecycle,
     PutBucketSetting,
     PutObjectTags,
+    ResumeLifecycle,
     SetVersioning,
 )
 from sos.catalog.schema.lifecycle import (
@@ -473,3 +477,41 @@ def test_the_walk_reads_the_tags_of_a_version_once(tmp_path: Path) -> None:
     harness.store.close()
 
     assert calls[1] < 5 * calls[0]
+
+
+def _pause(bucket: str | None, reason: PauseReason = PauseReason.OPERATOR) -> PauseLifecycle:
+    return PauseLifecycle(bucket=bucket, pause=LifecyclePause(reason=reason, since_ms=NOON))
+
+
+@pytest.mark.parametrize("scope", [None, "bucket"])
+def test_nothing_expires_until_a_pause_ends(tmp_path: Path, scope: str | None) -> None:
+    """Apply also ignores the proposal of a scan that began before the pause."""
+    harness, later_ms = Harness(tmp_path / "catalog"), NOON + 9 * DAY_MS
+    with closing(harness.store):
+        harness.put("key")
+        harness.do(_lifecycle(rule(days=1)))
+        harness.do(_pause(scope))
+        assert asyncio.run(harness.walk.run(later_ms)) == {"proposed": 0}
+        harness.do(Expire(bucket="bucket", now_ms=later_ms, versions=(DueVersion("key", 0, None),)))
+        with harness.store.view() as view:
+            assert view.counters().object_count == 1
+
+        harness.do(ResumeLifecycle(bucket=scope))
+        asyncio.run(harness.walk.run(later_ms))
+        with harness.store.view() as view:
+            assert view.counters().object_count == 0
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_operators_pause_outlasts_an_import_but_not_its_bucket(tmp_path: Path, order: int) -> None:
+    harness = Harness(tmp_path / "catalog")
+    with closing(harness.store):
+        for reason in (PauseReason.OPERATOR, PauseReason.IMPORT)[::order]:
+            harness.do(_pause("bucket", reason))
+        harness.do(ResumeLifecycle(bucket="bucket", if_reason=PauseReason.IMPORT))
+        with harness.store.view() as view:
+            assert [name for name, _ in view.paused_buckets(limit=9)] == ["bucket"]
+
+        harness.do(DeleteBucket(access_key=ROOT, bucket="bucket"))
+        with harness.store.view() as view:
+            assert not view.paused_buckets(limit=9)

@@ -36,6 +36,7 @@ class FakeCatalog:
     forgotten_rows: list[ForgottenBlob] = field(default_factory=list)
     holders: tuple[NodeId, ...] = ()
     floor: int = 0
+    hold: int | None = None
     has_leader: bool = True
     link: SimpleNamespace = field(
         default_factory=lambda: SimpleNamespace(state=SimpleNamespace(write_quorum=2, node=N1))
@@ -59,6 +60,9 @@ class FakeCatalog:
     @property
     def applied_index(self) -> int:
         return max((row.index for row in self.forgotten_rows), default=0)
+
+    def hold_index(self) -> int | None:
+        return self.hold
 
     def sweep_floor(self) -> int:
         return self.floor
@@ -410,3 +414,36 @@ def test_partial_download_stays_while_no_member_holds_the_blob(
 
     assert (blob(1) in bed.files.unnamed) == stays
     assert (blob(2) in bed.files.unnamed) != has_leader
+
+
+def test_hold_keeps_the_blobs_that_were_deleted_after_it() -> None:
+    """P13, P14: neither the list of deleted blobs nor the sweep unlinks a held blob."""
+    bed = Bed()
+    before, after = blob(1), blob(2)
+    bed.files.here = {before, after}
+    bed.catalog.hold, bed.catalog.floor = 5, 4
+    bed.catalog.forgotten_rows = [
+        ForgottenBlob(index=5, blob=before),
+        ForgottenBlob(index=6, blob=after),
+    ]
+    bed.unlink()
+    bed.sweep()
+    bed.unlink()
+    assert bed.files.here == {after}, "P13"
+
+    bed.catalog.hold = None
+    bed.unlink()
+    assert not bed.files.here, "P14"
+
+
+def test_sweep_waits_only_for_holds_that_began_before_it() -> None:
+    bed = Bed()
+    bed.files.here = {blob(1)}
+    bed.catalog.forgotten_rows = [ForgottenBlob(index=6, blob=blob(1))]
+    bed.catalog.hold, bed.catalog.floor = 5, 6
+    bed.sweep()
+    assert bed.files.here, "P13"
+
+    bed.catalog.hold = 7
+    bed.sweep()
+    assert not bed.files.here, "P14"

@@ -90,6 +90,9 @@ class FakeCatalog:
     def holders(self, name: BlobId) -> tuple[NodeId, ...]:
         return self.rows[name].holders if name in self.rows else ()
 
+    def hold_index(self) -> int | None:
+        return None
+
     def has_blob_file(self, name: BlobId) -> bool:
         return name in self.rows
 

@@ -8,6 +8,7 @@ import { bucketHeader, button, card, emptyState, load } from "../lib/ui.js";
 import { deleteBucketDialog } from "./buckets/dialogs.js";
 import { CORS, LIFECYCLE, POLICY } from "./settings/documents.js";
 import { editorCard } from "./settings/editor.js";
+import { lifecyclePauseNotice } from "./settings/lifecycle-pause.js";
 import { publicAccessCard } from "./settings/public-access.js";
 import { quotaCard } from "./settings/quota.js";
 import { versioningCard } from "./settings/versioning.js";
@@ -36,6 +37,7 @@ export async function render(container, { bucket: name }, signal) {
       h("div", { class: "grid wide-columns" }, versioningCard(name, signal), access.element),
       policy.element,
       editorCard(name, CORS, signal).element,
+      lifecyclePauseNotice(bucket),
       editorCard(name, LIFECYCLE, signal).element,
       deleteCard(name, describe),
     ];

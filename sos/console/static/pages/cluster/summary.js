@@ -1,7 +1,7 @@
 /** The figures at the top of the cluster page. */
 
 import { h } from "../../lib/dom.js";
-import { formatBytes, formatCount, plural } from "../../lib/format.js";
+import { formatBytes, formatCount, formatTime, plural } from "../../lib/format.js";
 import { notice } from "../../lib/ui.js";
 import { stat, withCode } from "../shared/widgets.js";
 import { refill } from "./poll.js";
@@ -32,6 +32,7 @@ export function summaryPanel() {
         format(status.used_bytes, formatBytes),
         Number.isFinite(status.usable_bytes) && `Room for ${formatBytes(status.usable_bytes)} more`,
       ),
+      backupStat(status),
     );
     refill(explanation, whyUnavailable(status));
   }
@@ -39,6 +40,17 @@ export function summaryPanel() {
   const tiles = h("div", { class: "stats tiles" }, health, figures);
   const showUnknown = () => showHealth(["Unknown", ""], "No answer");
   return { element: h("div", { class: "stack" }, tiles, explanation), update, showUnknown };
+}
+
+const AGE_UNITS = [[86400, "day"], [3600, "hour"], [60, "minute"]];
+
+function backupStat({ last_backup: last, backups_running: running }) {
+  const activity = running > 0 && `${plural(running, "backup")} running`;
+  if (!last) return stat("Last backup", last === null ? "Never" : "–", activity);
+  const [unitS, unit] = AGE_UNITS.find(([seconds]) => last.age_s >= seconds) ?? [];
+  const age = unit ? `${plural(Math.floor(last.age_s / unitS), unit)} ago` : "Just now";
+  const detail = `${formatBytes(last.size_bytes)}, ${formatTime(last.finished_ms / 1000)}`;
+  return stat("Last backup", age, activity || detail);
 }
 
 function buckets(status) {

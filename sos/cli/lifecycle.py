@@ -1,0 +1,84 @@
+"""`sos lifecycle`: shows, pauses and resumes the expiration by lifecycle rules."""
+
+from __future__ import annotations
+
+import json
+from typing import Final
+
+import click
+
+from sos.admin.messages import JsonObject
+from sos.cli.credentials import data_option, request_as_root
+from sos.cli.options import TRIMMED, admin_option
+from sos.net.address import Address
+
+_CAUSES: Final = {"operator": "an operator", "restore": "a restore", "import": "an import"}
+
+_json_option = click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+_bucket_argument = click.argument("bucket", type=TRIMMED, required=False)
+
+
+@click.group()
+def lifecycle() -> None:
+    """Pause and resume lifecycle rules."""
+
+
+@lifecycle.command()
+@admin_option
+@data_option
+@_json_option
+@_bucket_argument
+def status(admin: Address, data: str | None, as_json: bool, bucket: str | None) -> None:
+    """Show the pauses of the cluster and of every bucket, or those that affect BUCKET."""
+    if bucket is not None:  # This fails if the bucket does not exist.
+        request_as_root(admin, data, "GET", "/buckets/info", {"name": bucket})
+    _show_pauses(admin, data, bucket, as_json=as_json)
+
+
+@lifecycle.command()
+@admin_option
+@data_option
+@_json_option
+@_bucket_argument
+def pause(admin: Address, data: str | None, as_json: bool, bucket: str | None) -> None:
+    """Stop lifecycle rules from deleting anything, in BUCKET or in the whole cluster."""
+    request_as_root(admin, data, "POST", "/lifecycle/pause", {"bucket": bucket})
+    _show_pauses(admin, data, bucket, as_json=as_json)
+
+
+@lifecycle.command()
+@admin_option
+@data_option
+@_json_option
+@_bucket_argument
+def resume(admin: Address, data: str | None, as_json: bool, bucket: str | None) -> None:
+    """End the pause of BUCKET or of the cluster. Neither one ends the other.
+
+    Everything that has become due meanwhile is deleted within an hour.
+    """
+    request_as_root(admin, data, "POST", "/lifecycle/resume", {"bucket": bucket})
+    _show_pauses(admin, data, bucket, as_json=as_json)
+
+
+def _show_pauses(admin: Address, data: str | None, bucket: str | None, *, as_json: bool) -> None:
+    rows: list[JsonObject] = []
+    after = ""
+    while (page := request_as_root(admin, data, "GET", "/lifecycle", {"after": after}))["buckets"]:
+        rows += [row for row in page["buckets"] if bucket in (None, row["name"])]
+        after = page["buckets"][-1]["name"]
+    cluster = page["cluster"]
+    if as_json:
+        click.echo(json.dumps({"cluster": cluster, "buckets": rows}, indent=2))
+    elif cluster is None and not rows:
+        click.echo(f"lifecycle rules are active in {bucket or 'every bucket'}")
+    else:
+        click.echo("\n".join(_describe(row) for row in (cluster, *rows) if row is not None))
+
+
+def _describe(row: JsonObject) -> str:
+    cause = _CAUSES.get(row["reason"], row["reason"])
+    command = f"sos lifecycle resume {row['name']}".rstrip()
+    return (
+        f"lifecycle rules are paused in {row['name'] or 'the whole cluster'} by {cause}, "
+        f"since {row['since']}: `{command}` ends that"
+    )
