@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import click
 
+from sos.cli.backup_create import create
+
 
 @click.group(short_help="Create, list, verify and prune backups.")
 def backup() -> None:
@@ -11,3 +13,6 @@ def backup() -> None:
 
     DEST is a directory or s3://BUCKET/PREFIX. `sos restore` reads it.
     """
+
+
+backup.add_command(create)

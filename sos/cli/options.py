@@ -96,6 +96,22 @@ def admin_option(function: Function) -> Function:
     )(function)
 
 
+def admins_option(function: Function) -> Function:
+    """Add ``--admin HOST:PORT`` for a command that can continue through another node."""
+    return click.option(
+        "--admin",
+        "admins",
+        metavar="HOST:PORT",
+        multiple=True,
+        default=lambda: [os.environ.get("SOS_ADMIN", str(ADMIN_DEFAULT))],
+        help="The admin address of any node. Repeat it to name nodes that take over if the first "
+        f"fails. [default: SOS_ADMIN, else {ADMIN_DEFAULT}]",
+        callback=lambda context, parameter, values: tuple(
+            _parse_admin(context, parameter, value) for value in values
+        ),
+    )(function)
+
+
 def _parse_admin(context: click.Context, parameter: click.Parameter, value: str) -> Address:
     try:
         return parse_http_listener("127.0.0.1" + trim(value) if trim(value)[:1] == ":" else value)

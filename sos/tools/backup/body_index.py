@@ -37,6 +37,7 @@ _SCHEMA: Final = """
     ) WITHOUT ROWID;
     CREATE TABLE marked (name TEXT PRIMARY KEY);
     CREATE TABLE used (blob BLOB PRIMARY KEY) WITHOUT ROWID;
+    CREATE TABLE queue (blob BLOB PRIMARY KEY, size INTEGER, found INTEGER) WITHOUT ROWID;
     CREATE VIEW locations AS
         SELECT blob, pieces.size, number, name, offset, is_suspect, pack
         FROM pieces JOIN packs ON pack = id;
@@ -126,9 +127,9 @@ class BodyIndex:
         query = _SELECT + "WHERE blob = ? ORDER BY number, is_suspect, pack"
         return list(map(Location._make, self._database.execute(query, (blob,))))
 
-    def has(self, blob: BlobId) -> bool:
-        """Whether every piece of a body has a location."""
-        found = self.locations(blob)
+    def has(self, blob: BlobId, *, reliably: bool = False) -> bool:
+        """Whether every piece of a body has a location. A reliable one is not suspect."""
+        found = [each for each in self.locations(blob) if not (reliably and each.is_suspect)]
         numbers = {location.number for location in found}
         return bool(found) and len(numbers) == piece_count(found[0].size_bytes)
 
@@ -168,12 +169,26 @@ class BodyIndex:
             used = self.pieces_of(pack.name, only_used=True)
             yield PackUsage(*pack, len(used), sum(location.data_bytes for location in used))
 
-    def used_pages(self) -> Iterator[list[BlobId]]:
-        """Yield the ids passed to ``mark_used`` in pages, in order."""
-        query, after = "SELECT blob FROM used WHERE blob > ? ORDER BY blob LIMIT ?", b""
-        while page := [blob for (blob,) in self._database.execute(query, (after, _PAGE_ROWS))]:
-            after = page[-1]
-            yield page
+    def queue_missing(self, bodies: Iterable[tuple[BlobId, int]]) -> None:
+        """Queue those of the (id, size) pairs that lack a reliable piece."""
+        self._database.executemany(
+            "INSERT OR IGNORE INTO queue SELECT * FROM (SELECT :blob, :size, count(DISTINCT number)"
+            " AS found FROM locations WHERE blob = :blob AND NOT is_suspect) WHERE found < :count",
+            ({"blob": blob, "size": size, "count": piece_count(size)} for blob, size in bodies),
+        )
+
+    def queued(self) -> Iterator[tuple[BlobId, int, int]]:
+        """Yield the id, size and number of reliable pieces of each queued body, in order."""
+        query, after = "SELECT * FROM queue WHERE blob > ? ORDER BY blob LIMIT ?", b""
+        while page := self._database.execute(query, (after, _PAGE_ROWS)).fetchall():
+            after = page[-1][0]
+            yield from page
+
+    def queued_totals(self) -> tuple[int, int]:
+        """Return the number of queued bodies, and about how many of their bytes are missing."""
+        query = "SELECT count(*), total(max(0, size - found * ?)) FROM queue"
+        count, size_bytes = self._database.execute(query, (PIECE_BYTES,)).fetchone()
+        return count, int(size_bytes)
 
     async def index_loose_packs(self) -> None:
         """Write index files for the packs that an interrupted backup left without one."""

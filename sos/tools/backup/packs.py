@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from sos.base import failpoints
@@ -140,17 +140,18 @@ class PackWriter:
         name = random_name(PACKS)
         sealer = self._repository.sealing.of_file(name)
         content, trailer = await asyncio.to_thread(_encode_pack, sealer, pieces)
-        pieces.clear()  # The upload may be slow, and needs only the sealed bytes.
         failpoints.hit("backup.pack.before_write")
         await self._repository.write_sealed(name, content)
         failpoints.hit("backup.pack.written")
         await self._index.add(PackContents(name, len(content), trailer))
 
 
-def _encode_pack(sealer: Sealer, pieces: Sequence[Piece]) -> tuple[bytes, bytes]:
-    """Return the content of a pack, and its trailer before sealing."""
+def _encode_pack(sealer: Sealer, pieces: list[Piece]) -> tuple[bytes, bytes]:
+    """Return the content of a pack, and its trailer before sealing. Empties ``pieces``."""
     blocks, entries, offset = [], [], 0
-    for piece in pieces:
+    pieces.reverse()
+    while pieces:
+        piece = pieces.pop()  # This frees each piece once it is sealed.
         blocks.append(sealer.seal(offset, piece.data))
         number = piece.offset // PIECE_BYTES
         entries.append(_ENTRY.pack(piece.blob, piece.size_bytes, number, offset))

@@ -25,6 +25,7 @@ from sos.tools.transfer.destination import (
     FileUnreadable,
     StoredFile,
 )
+from sos.tools.transfer.locks import LOCKS_FOLDER, Lock
 
 MANIFESTS: Final = "manifests/"
 ROWS: Final = "rows/"
@@ -32,7 +33,6 @@ PACKS: Final = "packs/"
 INDEXES: Final = "indexes/"
 DAMAGED: Final = "damaged/"
 CONDEMNED: Final = "condemned/"
-LOCKS: Final = "locks/"
 _RANDOM_NAME: Final = re.compile(r"[0-9a-f]{32}")
 _CONFIG_BYTES_MAX: Final = 1 << 16
 
@@ -90,9 +90,12 @@ class Repository:
         name = MANIFESTS + backup_id
         return decode_manifest(name, await self.read(name))
 
-    async def write_manifest(self, manifest: Manifest) -> None:
-        """Complete a backup. Every file that it needs must be durable."""
-        await self.write(MANIFESTS + manifest.backup_id, encode_manifest(manifest))
+    async def write_manifest(self, manifest: Manifest, lock: Lock) -> None:
+        """Complete a backup. Every file that it needs must be durable. Raises: LockLost."""
+        name = MANIFESTS + manifest.backup_id
+        content = self.sealing.of_file(name).seal(0, encode_manifest(manifest))
+        await lock.commit(name, content)
+        self.written_bytes += len(content)
 
     async def mark_damaged(self, pack: str) -> None:
         """Record that a pack is damaged, so that the next backup sends its bodies again."""
@@ -135,7 +138,7 @@ async def require_empty(destination: Destination) -> None:
     """Raise BackupRefused unless the destination can be initialized."""
     async for file in destination.list():
         folder, _, rest = file.name.partition("/")
-        if not rest or f"{folder}/" not in (LOCKS, TEMPORARY_FOLDER):
+        if not rest or f"{folder}/" not in (LOCKS_FOLDER, TEMPORARY_FOLDER):
             raise BackupRefused(
                 f"{destination.location} holds other files, such as {file.name[:100]!r}, and no "
                 "backups: give an empty or new directory or prefix"

@@ -1,0 +1,233 @@
+"""`sos backup create`: the order of the steps that make one backup.
+
+The command locks the destination, holds garbage collection, and takes a snapshot. It writes the
+changed rows and the missing bodies, confirms the hold and the lock, and writes the manifest last.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field
+from typing import Final
+
+from sos import __version__
+from sos.admin.client import AdminRefused, AdminUnreachable
+from sos.base import failpoints
+from sos.catalog.schema import keys, records
+from sos.catalog.schema.codec import decode_formation
+from sos.net.address import Address
+from sos.tools.backup.body_copier import BodyCopier
+from sos.tools.backup.body_index import BodyIndex
+from sos.tools.backup.errors import BackupError, BackupRefused, DamagedFile, NoBackups
+from sos.tools.backup.hold import Hold, hold_garbage
+from sos.tools.backup.manifest import Manifest, Run, next_backup_id
+from sos.tools.backup.repository import Repository, require_empty
+from sos.tools.backup.row_copier import CopiedRows, copy_rows
+from sos.tools.backup.runs import runs_to_extend
+from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted
+from sos.tools.transfer.destination import Destination
+from sos.tools.transfer.export_client import Export, SnapshotGone, open_export
+from sos.tools.transfer.locks import Lock, LockKind, hold_lock
+from sos.tools.transfer.meter import Meter
+from sos.tools.transfer.rate_limit import RateLimiter
+
+_SNAPSHOTS_MAX: Final = 5  # A node that restarts loses its snapshot.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupRequest:
+    """What to back up, and how."""
+
+    admins: Sequence[Address]
+    root_secret: str = field(repr=False)
+    passphrase: str | None = field(repr=False)
+    bytes_s: int = 0  # 0 means no limit.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupResult:
+    """A backup whose manifest is written."""
+
+    manifest: Manifest
+    is_encrypted: bool
+    written_bytes: int
+    copied_count: int  # The bodies that the destination lacked.
+    lost_objects: Sequence[str]
+
+
+async def create_backup(
+    destination: Destination, request: BackupRequest, meter: Meter, warn: Callable[[str], None]
+) -> BackupResult:
+    """Make one backup. After an error or a cancellation, the next call reuses the packs.
+
+    A backup that lacks lost bodies is written, but the cluster does not record it as a success.
+    """
+    meter.begin("opening the destination")
+    # A destination that is refused must not even get a lock file.
+    repository = await _open_existing(destination, request.passphrase)
+    async with (
+        hold_lock(destination, LockKind.BACKUP, on_wait=warn) as lock,
+        hold_garbage(request.admins, request.root_secret) as hold,
+    ):
+        failpoints.hit("backup.hold.begun")
+        # Another backup may have initialized the destination before the lock was taken.
+        repository = repository or await _open_existing(destination, request.passphrase)
+        if repository is None:
+            repository = await Repository.initialize(destination, request.passphrase)
+            failpoints.hit("backup.config.written")
+        return await _Backup(repository, request, lock, hold, meter, warn).run()
+
+
+async def _open_existing(destination: Destination, passphrase: str | None) -> Repository | None:
+    """Return the destination's backups, or None if it is empty."""
+    try:
+        return await Repository.open(destination, passphrase)
+    except NoBackups:
+        await require_empty(destination)
+        return None
+
+
+class _Backup:
+    """One backup, within its lock and its hold."""
+
+    def __init__(
+        self,
+        repository: Repository,
+        request: BackupRequest,
+        lock: Lock,
+        hold: Hold,
+        meter: Meter,
+        warn: Callable[[str], None],
+    ) -> None:
+        self._repository = repository
+        self._request = request
+        self._lock = lock
+        self._hold = hold
+        self._meter = meter
+        self._warn = warn
+        self._limiter = RateLimiter(request.bytes_s)
+        self._copied_count = 0
+
+    async def run(self) -> BackupResult:
+        manifest = await self._copy_from_any_node()
+        self._meter.begin("finishing")
+        await self._hold.confirm()
+        failpoints.hit("backup.manifest.before_write")
+        await self._repository.write_manifest(manifest, self._lock)
+        failpoints.hit("backup.manifest.written")
+        if not manifest.lost_count:
+            try:
+                await self._hold.complete(index=manifest.index, size_bytes=manifest.size_bytes)
+            except (AdminRefused, AdminUnreachable) as error:
+                self._warn(f"the backup is complete, but the cluster did not record it: {error}")
+        return BackupResult(
+            manifest=manifest,
+            is_encrypted=self._repository.sealing.is_encrypted,
+            written_bytes=self._repository.written_bytes,
+            copied_count=self._copied_count,
+            lost_objects=[],
+        )
+
+    async def _copy_from_any_node(self) -> Manifest:
+        admins, failures = self._request.admins, 0
+        while True:
+            admin = admins[failures % len(admins)]
+            try:
+                async with BulkClient(admin, self._request.root_secret) as client:
+                    return await self._copy_from(client)
+            except (SnapshotGone, BulkInterrupted) as error:
+                failures += 1
+                # The client has already retried an interrupted request for a long time.
+                failures_max = _SNAPSHOTS_MAX if isinstance(error, SnapshotGone) else len(admins)
+                if failures >= failures_max:
+                    raise BackupError(f"{error}; run the backup again to resume it") from error
+                self._warn(f"{error}; continuing with a new snapshot")
+
+    async def _copy_from(self, client: BulkClient) -> Manifest:
+        """Store everything that one snapshot needs, and return its manifest."""
+        repository = self._repository
+        backup_ids = await repository.backup_ids()
+        self._meter.begin("taking a snapshot")
+        created_ms = time.time_ns() // 10**6
+        async with open_export(client) as export:
+            failpoints.hit("backup.snapshot.taken")
+            if export.info.index < self._hold.index:
+                raise BackupError("the snapshot is older than its hold: check --admin")
+            lineage, bucket_count = await _read_identity(export)
+            base = await self._choose_base(backup_ids, lineage)
+            self._meter.begin("reading the destination's index")
+            async with await BodyIndex.load(repository) as index:
+                await index.index_loose_packs()
+                rows = await self._copy_rows(export, index, base)
+                bodies = BodyCopier(
+                    export,
+                    repository,
+                    index,
+                    lock=self._lock,
+                    meter=self._meter,
+                    limiter=self._limiter,
+                )
+                try:
+                    await bodies.run()
+                finally:
+                    self._copied_count += bodies.copied_count
+        return Manifest(
+            backup_id=next_backup_id(backup_ids),
+            created_ms=created_ms,
+            sos_version=__version__,
+            cluster_id=export.info.cluster_id.hex(),
+            lineage=lineage,
+            index=export.info.index,
+            feature_level=export.info.level,
+            bucket_count=bucket_count,
+            object_count=export.info.object_count,
+            size_bytes=export.info.size_bytes,
+            row_count=rows.row_count,
+            body_count=rows.body_count,
+            body_bytes=rows.body_bytes,
+            lost_count=bodies.lost_count,
+            written_bytes=repository.written_bytes,
+            runs=rows.runs,
+        )
+
+    async def _choose_base(self, backup_ids: Sequence[str], lineage: str) -> tuple[Run, ...]:
+        """Return the runs to extend. Raises: BackupRefused, for another cluster's backups."""
+        for backup_id in reversed(backup_ids):
+            try:
+                previous = await self._repository.read_manifest(backup_id)
+            except DamagedFile as error:
+                self._warn(f"{error}, so the whole catalog is written again")
+                continue
+            if previous.lineage != lineage:
+                raise BackupRefused(
+                    f"{self._repository.destination.location} holds the backups of another "
+                    f"cluster ({previous.cluster_id}): give each cluster its own destination"
+                )
+            # A prune that has lost its lock may still delete the files of older backups.
+            return runs_to_extend(previous.runs) if backup_id == backup_ids[-1] else ()
+        return ()
+
+    async def _copy_rows(self, export: Export, index: BodyIndex, base: Sequence[Run]) -> CopiedRows:
+        try:
+            return await copy_rows(
+                export, self._repository, index, base, meter=self._meter, limiter=self._limiter
+            )
+        except DamagedFile as error:
+            assert base, "only the base is read"
+            self._warn(f"{error}, so the whole catalog is written again")
+            return await self._copy_rows(export, index, ())
+
+
+async def _read_identity(export: Export) -> tuple[str, int]:
+    """Return the cluster's lineage and its number of buckets, from the first table."""
+    meta: dict[bytes, bytes] = {}
+    async with aclosing(export.rows()) as batches:
+        async for batch in batches:
+            meta |= {row.key: row.value for row in batch if row.key.startswith(keys.META)}
+            if keys.FORMATION_KEY in meta and keys.STATE_KEY in meta:
+                break
+    formation = decode_formation(records.unseal(keys.FORMATION_KEY, meta[keys.FORMATION_KEY]))
+    state = records.decode_state(keys.STATE_KEY, meta[keys.STATE_KEY])
+    return formation.owner_id, state.bucket_count
