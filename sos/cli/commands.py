@@ -30,6 +30,7 @@ class _Commands(click.Group):
         "prove": ("sos.cli.prove", "prove"),
         "recover": ("sos.cli.recover", "recover"),
         "rejoin": ("sos.cli.rejoin", "rejoin"),
+        "restore": ("sos.cli.restore", "restore"),
         "scrub": ("sos.cli.scrub", "scrub"),
         "verify": ("sos.cli.verify", "verify"),
     }

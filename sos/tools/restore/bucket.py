@@ -1,0 +1,166 @@
+"""Restores one bucket, or a prefix of it, into a running cluster."""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+
+from sos.base.errors import StartRefused
+from sos.base.features import check_level
+from sos.base.values import value
+from sos.catalog.schema import keys, records
+from sos.catalog.schema.model import BucketRecord
+from sos.catalog.store.row_reader import RowReader
+from sos.net.address import Address
+from sos.tools.backup.body_index import BodyIndex
+from sos.tools.backup.manifest import Manifest
+from sos.tools.backup.repository import Repository
+from sos.tools.backup.runs import read_row_batches, read_rows
+from sos.tools.restore.bucket_setup import BucketSetup
+from sos.tools.restore.staging import (
+    OnOmission,
+    Staging,
+    current_versions,
+    decoding_rows,
+    history,
+    open_staging,
+)
+from sos.tools.restore.versions import VersionCopier
+from sos.tools.transfer.bulk_client import BulkClient
+from sos.tools.transfer.ingest_client import IngestClient
+from sos.tools.transfer.meter import Meter
+
+
+@value()
+class BucketRequest:
+    """What to restore, and the cluster that receives it."""
+
+    bucket: str
+    into: str
+    prefix: str
+    skips_damaged: bool
+    admin: Address
+    root_secret: str
+
+
+@value()
+class RestoredBucket:
+    """The result of a bucket restore. The counts include delete markers."""
+
+    bucket: str
+    into: str
+    prefix: str
+    restored_count: int
+    restored_bytes: int
+    present_count: int  # The versions that the bucket already had.
+    notes: tuple[str, ...]
+
+
+async def restore_bucket(
+    repository: Repository,
+    manifest: Manifest,
+    request: BucketRequest,
+    *,
+    meter: Meter,
+    on_omission: OnOmission,
+) -> RestoredBucket:
+    """Create or prepare the bucket, and store the versions that it lacks. This can be repeated.
+
+    Raises: StartRefused if nothing was changed; SosError, OSError.
+    """
+    check_level(f"the backup {manifest.backup_id}", manifest.feature_level)
+    source = await _find_bucket(repository, manifest, request.bucket)
+    async with BulkClient(request.admin, request.root_secret) as bulk:
+        ingest = IngestClient(bulk)
+        setup = BucketSetup(
+            ingest,
+            source,
+            request.into,
+            admin=request.admin,
+            root_secret=request.root_secret,
+            backup_ms=manifest.created_ms,
+        )
+        await setup.check()
+        with (
+            tempfile.TemporaryDirectory(prefix="sos-restore-") as directory,
+            open_staging(Path(directory)) as staging,
+        ):
+            meter.begin("reading the backup's catalog", unit="rows")
+            await _stage(repository, manifest, source, staging, meter)
+            async with await BodyIndex.load(repository) as index:
+                with staging.reading() as rows:
+                    count, size_bytes = _totals(rows, source, request)
+                    await setup.prepare(rows, on_omission)
+                    meter.begin(
+                        "restoring", total_bytes=size_bytes, total_count=count, unit="versions"
+                    )
+                    copier = VersionCopier(
+                        repository,
+                        index,
+                        ingest,
+                        rows,
+                        source=source,
+                        into=request.into,
+                        skips_damaged=request.skips_damaged,
+                        meter=meter,
+                        on_omission=on_omission,
+                    )
+                    await copier.copy(request.prefix)
+        await setup.finish()
+    return RestoredBucket(
+        bucket=request.bucket,
+        into=request.into,
+        prefix=request.prefix,
+        restored_count=copier.restored_count,
+        restored_bytes=copier.restored_bytes,
+        present_count=copier.present_count,
+        notes=tuple(setup.notes),
+    )
+
+
+async def _find_bucket(repository: Repository, manifest: Manifest, name: str) -> BucketRecord:
+    row_key = keys.bucket_key(name)
+    rows = [row async for row in read_rows(repository, manifest, row_key, row_key + b"\x00")]
+    if not rows:
+        raise StartRefused(
+            f"the backup {manifest.backup_id} has no bucket {name!r}: if the bucket was deleted "
+            "before that backup, choose an earlier one with --backup"
+        )
+    with decoding_rows():
+        return records.decode_bucket(*rows[0])
+
+
+async def _stage(
+    repository: Repository, manifest: Manifest, source: BucketRecord, staging: Staging, meter: Meter
+) -> None:
+    """Copy the rows that may belong to the bucket. Long keys and parts are not sorted by bucket."""
+    with decoding_rows():
+        own = keys.root_node(source.bucket_id)[keys.PREFIX_BYTES :]
+    for start in (
+        keys.FORMATION_KEY,
+        keys.SETTING + own,
+        keys.OBJECT + own,
+        keys.OBJECT_DEEP,
+        keys.VERSION + own,
+        keys.PART,
+        keys.MANIFEST,
+    ):
+        async for batch in read_row_batches(repository, manifest, start, keys.successor(start)):
+            staging.append(batch)
+            meter.advance(count=len(batch))
+
+
+def _totals(rows: RowReader, source: BucketRecord, request: BucketRequest) -> tuple[int, int]:
+    """Return the number and size of the versions. Raises: StartRefused for an unused prefix."""
+    if not request.prefix:
+        return source.object_count + source.version_count, source.size_bytes
+    count = size_bytes = 0
+    for key, current in current_versions(rows, source.bucket_id, request.prefix):
+        for record in history(rows, source.bucket_id, key, current):
+            count += 1
+            size_bytes += record.size_bytes
+    if not count:
+        raise StartRefused(
+            f"in this backup, no key of the bucket {source.name} starts with {request.prefix!r}"
+        )
+    return count, size_bytes

@@ -1,0 +1,192 @@
+"""Creates the bucket of a bucket restore, with its owner, settings and quota.
+
+A bucket that the restore did not create keeps all of these. The restore gives its own bucket the
+backup's time as the creation date, by which a repeated run recognizes the bucket.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from typing import Final
+
+from sos.admin.client import request_json
+from sos.admin.messages import JsonObject
+from sos.base.errors import SosError, StartRefused
+from sos.base.failpoints import hit
+from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
+from sos.catalog.store.row_reader import RowReader
+from sos.net.address import Address
+from sos.s3.access.bucket_settings import BLOCKED, Ownership, pack_block
+from sos.s3.access.policy import ARN_PREFIX
+from sos.s3.access.policy_conditions import Pattern
+from sos.s3.protocol.dates import format_iso_ms
+from sos.service.ingest.messages import BucketInfo, NewBucket, Setting
+from sos.tools.restore.staging import Omission, OnOmission, decoding_rows
+from sos.tools.transfer.ingest_client import IngestClient
+
+# These come first, because they decide whether a public policy or an ACL is accepted.
+# The values are what their absence means. A new bucket of this cluster may be more open than that.
+_GUARDS: Final = {
+    BucketSetting.PUBLIC_ACCESS_BLOCK: pack_block(BLOCKED),
+    BucketSetting.OWNERSHIP: Ownership.ENFORCED.value.encode(),
+}
+
+
+class BucketSetup:
+    """Prepares the bucket ``name``. ``notes`` describes each decision for the operator."""
+
+    def __init__(
+        self,
+        ingest: IngestClient,
+        source: BucketRecord,
+        name: str,
+        *,
+        admin: Address,
+        root_secret: str,
+        backup_ms: int,
+    ) -> None:
+        self._ingest = ingest
+        self._source = source
+        self._name = name
+        self._admin = admin
+        self._root_secret = root_secret
+        self._backup_ms = backup_ms
+        self._has_lock = bool(source.configured >> BucketSetting.OBJECT_LOCK.value & 1)
+        self._existing: BucketInfo | None = None
+        self._is_own = True
+        self.notes: list[str] = []
+
+    async def check(self) -> None:
+        """Look at the cluster without changing it. Raises: StartRefused, SosError."""
+        self._existing = existing = (await self._ingest.find_bucket(self._name)).bucket
+        if existing is None:
+            return
+        self._is_own = await self._has_backup_time()
+        is_versioned = self._source.versioning is not Versioning.NEVER
+        for feature, is_lacking in (
+            ("versioning", is_versioned and existing.versioning is Versioning.NEVER),
+            ("object lock", self._has_lock and not existing.has_lock),
+        ):
+            if is_lacking and not self._is_own:
+                raise StartRefused(
+                    f"the bucket {self._name} exists without {feature}, which {self._source.name} "
+                    f"has in the backup: enable {feature} first, or give a new name to --into"
+                )
+
+    async def prepare(self, rows: RowReader, on_omission: OnOmission) -> None:
+        """Create the bucket, pause its lifecycle rules, and then give it its settings."""
+        # The settings precede the first version, so a bucket with versions already has them.
+        is_unfinished = self._is_own and (self._existing is None or self._existing.is_empty)
+        if is_unfinished:
+            await self._create()
+            hit("restore.bucket.created")
+        await self._request("POST", "/lifecycle/pause", {"bucket": self._name, "reason": "restore"})
+        if is_unfinished:
+            hit("restore.bucket.before_settings")
+            await self._put_settings(rows, on_omission)
+        if not self._is_own:
+            self.notes.append(f"{self._name} existed, and keeps its owner, settings and quota.")
+        if count := self._source.upload_count:
+            self.notes.append(f"Unfinished multipart uploads ({count:,}) were not restored.")
+
+    async def finish(self) -> None:
+        """Set the quota. This is last, because a bucket may be above its quota."""
+        quota = self._source.quota
+        if quota is None or not self._is_own:
+            return
+        if (await self._describe())["quota"] == {"bytes": None, "objects": None}:
+            limits = {"bytes": quota.size_bytes, "objects": quota.object_count}
+            await self._request("POST", "/buckets/quota", {"name": self._name, **limits})
+            self.notes.append(f"{self._name} has the quota that {self._source.name} had.")
+
+    async def _create(self) -> None:
+        owner: str = self._source.owner
+        account = await self._account_name(owner) if owner else "root"
+        if account is None:
+            owner = ""
+            self.notes.append(
+                f"The account {self._source.owner} does not exist in this cluster, so "
+                f"{self._name} belongs to the root account."
+            )
+        else:
+            self.notes.append(f"{self._name} belongs to the account {account}, as in the backup.")
+        outcome = await self._ingest.create_bucket(
+            NewBucket(
+                name=self._name,
+                account=owner if self._existing is None else self._existing.owner,
+                versioning=self._source.versioning,
+                has_lock=self._has_lock,
+                created_ms=self._backup_ms,
+            )
+        )
+        if not outcome.is_ok:
+            raise SosError(f"the bucket {self._name} cannot be created: {outcome.reason}")
+        if not await self._has_backup_time():
+            raise SosError(f"a client has just created the bucket {self._name}: run this again")
+
+    async def _account_name(self, canonical_id: str) -> str | None:
+        after = ""
+        while rows := (await self._request("GET", "/accounts", {"after": after}))["accounts"]:
+            for row in rows:
+                if row["canonical_id"] == canonical_id:
+                    return str(row["name"])
+            after = rows[-1]["number"]
+        return None
+
+    async def _put_settings(self, rows: RowReader, on_omission: OnOmission) -> None:
+        source = self._source
+        for setting in (*_GUARDS, *(each for each in BucketSetting if each not in _GUARDS)):
+            with decoding_rows():
+                document = rows.setting(source.bucket_id, setting)
+                if document and setting is BucketSetting.POLICY and source.name != self._name:
+                    document = renamed_policy(document, self._name)
+                    self.notes.append(
+                        f"The policy now names {self._name}. Access keys that are limited to "
+                        f"{source.name} were not changed."
+                    )
+            if document is None and (document := _GUARDS.get(setting)) is None:
+                continue
+            stored = Setting(setting=setting, document=document, is_stored=True)
+            outcome = await self._ingest.put_setting(self._name, stored, replaces=True)
+            if not outcome.is_ok:
+                reason = f"the setting {setting.name.lower()} was refused: {outcome.reason}"
+                on_omission(Omission(bucket=source.name, reason=reason))
+
+    async def _has_backup_time(self) -> bool:
+        with decoding_rows():
+            created = format_iso_ms(self._backup_ms)
+        return bool((await self._describe())["created"] == created)
+
+    async def _describe(self) -> JsonObject:
+        return await self._request("GET", "/buckets/info", {"name": self._name})
+
+    async def _request(self, method: str, path: str, body: JsonObject) -> JsonObject:
+        return await asyncio.to_thread(
+            request_json, self._admin, method, path, body=body, root_secret_key=self._root_secret
+        )
+
+
+def renamed_policy(document: bytes, bucket: str) -> bytes:
+    """Make each resource name ``bucket``. In a valid policy, each matches the old bucket.
+
+    Raises: ValueError, LookupError or TypeError if ``document`` is not a policy.
+    """
+
+    def renamed(resource: str) -> list[str]:
+        name, slash, key = str(resource).removeprefix(ARN_PREFIX).partition("/")
+        arn = f"{ARN_PREFIX}{bucket}"
+        if name.startswith("*") and Pattern(name).matches(bucket):
+            return [resource]
+        if name.endswith("*") and not slash:  # This covers the bucket and its objects.
+            return [arn, f"{arn}/*"]
+        return [f"{arn}{slash}{key}"]
+
+    policy = json.loads(document)
+    statements = policy["Statement"]
+    for statement in statements if isinstance(statements, list) else [statements]:
+        for field in {"Resource", "NotResource"}.intersection(statement):
+            old = statement[field]
+            new = [arn for one in (old if isinstance(old, list) else [old]) for arn in renamed(one)]
+            statement[field] = new if isinstance(old, list) or len(new) > 1 else new[0]
+    return json.dumps(policy, ensure_ascii=False, separators=(",", ":")).encode()

@@ -1,0 +1,210 @@
+"""Turns a backup's rows into the catalog of a new cluster with one member.
+
+Rows about the old cluster's members, log and replicas are dropped. All other rows are copied, even
+those of tables that this module does not know.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import AsyncIterator, Callable, Iterator
+from dataclasses import replace
+from itertools import groupby
+from typing import Final
+
+from sos.base.clock import IdSource
+from sos.base.failpoints import hit
+from sos.base.features import LEVEL_BASE, check_level, check_version
+from sos.base.values import value
+from sos.catalog.integrity.audit import audit
+from sos.catalog.integrity.repair import BodyRepair
+from sos.catalog.rules.view import AddMissingReplica
+from sos.catalog.schema import keys, records
+from sos.catalog.schema.backups import LifecyclePause, PauseReason
+from sos.catalog.schema.codec import (
+    decode_formation,
+    decode_member_list,
+    encode_formation,
+    encode_members,
+)
+from sos.catalog.schema.commands import Position
+from sos.catalog.schema.model import FormationRecord, Member, ObjectRecord, PartRecord
+from sos.catalog.schema.records import CatalogState
+from sos.catalog.schema.tables import BACKUPS, LIFECYCLE_PAUSES, WHOLE_CLUSTER
+from sos.catalog.store.apply import CHAIN_BYTES, FORMAT_VERSION
+from sos.catalog.store.blob_writer import BlobRowWriter
+from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.writer import RowWriter
+from sos.config.parsers import REGION
+from sos.tools.backup.manifest import Manifest
+from sos.tools.backup.repository import Repository
+from sos.tools.backup.runs import read_rows
+from sos.tools.restore.bodies import BodyRestorer
+from sos.tools.restore.staging import (
+    DAMAGED,
+    InvalidCatalog,
+    Omission,
+    Row,
+    Staging,
+    current_versions,
+    decoding_rows,
+    history,
+    omitted_version,
+    parts_of,
+)
+
+_DROPPED_TABLES: Final = frozenset(
+    {
+        *(keys.MEMBER, keys.OWED, keys.FORGOTTEN, keys.TOMBSTONE, keys.DIGEST),
+        *(keys.REQUEST, keys.REQUESTS_OF, keys.INVOCATION, keys.INVOCATION_EXPIRY),
+        BACKUPS.prefix,
+    }
+)
+_DROPPED_ROWS: Final = frozenset(
+    {keys.STATE_KEY, keys.FORMATION_KEY, keys.MEMBERS_KEY, keys.REMOVED_KEY, keys.DROPPING_KEY}
+)
+_BATCH_ROWS: Final = 2048  # One transaction, with at most 32 MiB of inline bodies.
+# The old cluster may have issued version ids after the backup. The new log starts at least this
+# many entries later, so none of those ids is issued again.
+_INDEX_GAP: Final = 1 << 32
+_INDEX_MAX: Final = 1 << 46  # See ``Position.number``.
+_FIRST_TERM: Final = 1
+
+
+@value()
+class NewCluster:
+    """The formation record and the first state of the restored cluster."""
+
+    formation: FormationRecord
+    state: CatalogState
+    level: int
+
+    @property
+    def member(self) -> Member:
+        return self.formation.members[0]
+
+
+async def plan_cluster(
+    repository: Repository, manifest: Manifest, member: Member, ids: IdSource
+) -> NewCluster:
+    """Derive the new cluster from the backup's metadata. Raises: InvalidCatalog, NewerFormat."""
+    rows = read_rows(repository, manifest, keys.META, keys.behind(keys.META))
+    meta = {row_key: stored async for row_key, stored in rows}
+    with decoding_rows():
+        version, _ = records.decode_number_and_bytes(keys.FORMAT_KEY, meta[keys.FORMAT_KEY])
+        check_version("the backup's catalog", version, FORMAT_VERSION)
+        level = LEVEL_BASE
+        if keys.LEVEL_KEY in meta:
+            level = records.decode_level(keys.LEVEL_KEY, meta[keys.LEVEL_KEY])
+        check_level("the backup's catalog", level)
+        formation = decode_formation(records.unseal(keys.FORMATION_KEY, meta[keys.FORMATION_KEY]))
+        REGION.parse(formation.region)
+        state = records.decode_state(keys.STATE_KEY, meta[keys.STATE_KEY])
+        _, members = records.decode_number_and_bytes(keys.MEMBERS_KEY, meta[keys.MEMBERS_KEY])
+        epoch, _ = decode_member_list(members)
+        # The new cluster has epoch 0, so its index takes over the old epoch's share of each number.
+        # The random part keeps two restores of one backup from issuing the same version ids.
+        last = Position(index=state.index, ordinal=0, epoch=epoch).number >> 16
+        index = last + _INDEX_GAP + int.from_bytes(ids.random_bytes(4), "big")
+    if not _INDEX_GAP < index < _INDEX_MAX:
+        raise InvalidCatalog(f"its log index {last} is out of range")
+    cluster_id = ids.random_bytes(16)
+    return NewCluster(
+        formation=replace(formation, cluster_id=cluster_id, members=(member,)),
+        state=replace(
+            state,
+            index=index,
+            term=_FIRST_TERM,
+            chain=hashlib.blake2b(cluster_id, digest_size=CHAIN_BYTES).digest(),
+            sweep_floor=index,  # This rejects every old blob id, so no tombstone is needed.
+            forgotten_count=0,
+        ),
+        level=level,
+    )
+
+
+async def copy_rows(rows: AsyncIterator[Row], staging: Staging, bodies: BodyRestorer) -> None:
+    """Append the rows that the new cluster keeps, and restore the bodies that they name."""
+    batch: list[Row] = []
+    async for row_key, stored in rows:
+        if row_key[: keys.PREFIX_BYTES] not in _DROPPED_TABLES and row_key not in _DROPPED_ROWS:
+            batch.append((row_key, stored))
+        if len(batch) == _BATCH_ROWS:
+            await _copy_batch(batch, staging, bodies)
+            batch = []
+    await _copy_batch(batch, staging, bodies)
+
+
+async def _copy_batch(batch: list[Row], staging: Staging, bodies: BodyRestorer) -> None:
+    restored: list[Row] = []
+    for table, rows in groupby(batch, lambda row: row[0][: keys.PREFIX_BYTES]):
+        if table == keys.BLOB:
+            restored += await bodies.restore_blobs(list(rows))
+        elif table == keys.INLINE:
+            restored += await bodies.restore_inline(list(rows))
+        else:
+            restored += rows
+    staging.append(restored)
+    hit("restore.rows.written")
+
+
+def complete_catalog(
+    staging: Staging,
+    cluster: NewCluster,
+    *,
+    now_ms: int,
+    has_lost_bodies: bool,
+    on_rows: Callable[[int], None],
+) -> None:
+    """Add the new cluster's rows, and audit the catalog as `sos verify` does.
+
+    Raises: InvalidCatalog.
+    """
+    index, member = cluster.state.index, cluster.member
+    with staging.writing() as transaction, decoding_rows():
+        rows = RowWriter(transaction, replace(cluster.state, record_sum=staging.record_sum))
+        rows.add(keys.FORMATION_KEY, encode_formation(cluster.formation))
+        rows.add(keys.MEMBERS_KEY, records.encode_number_and_bytes(index, encode_members([member])))
+        rows.set_copies(member.node, (index, 0, 0, 0))
+        pause = LifecyclePause(reason=PauseReason.RESTORE, since_ms=now_ms)
+        rows.replace(LIFECYCLE_PAUSES.row_key(WHOLE_CLUSTER), LIFECYCLE_PAUSES.encode(pause))
+        if has_lost_bodies:
+            _record_lost_bodies(rows, member)
+        rows.finish()
+        rows.root_key()  # Without this row, the node could not start.
+        audit(transaction, _refuse, on_rows)
+
+
+def _record_lost_bodies(rows: RowWriter, member: Member) -> None:
+    """Make each lost body a missing replica without holders, as a salvage does."""
+    blobs = BlobRowWriter(rows)
+    for row in rows.scan_rows(keys.BLOB, keys.BLOB):
+        blob = records.decode_blob(*row)
+        if not blob.holders:
+            blobs.perform(AddMissingReplica(member.node, blob.blob, blob.size_bytes))
+    BodyRepair(rows).repair_missing(())
+
+
+def _refuse(where: str, what: str) -> None:
+    raise InvalidCatalog(f"{where} {what}".strip())
+
+
+def damaged_objects(rows: RowReader) -> Iterator[Omission]:
+    """Yield the versions and unfinished uploads of a completed catalog that have a lost body."""
+
+    def is_lost(record: ObjectRecord | PartRecord) -> bool:
+        return record.blob is not None and not record.inline and not rows.holders(record.blob)
+
+    secret = rows.formation().token_secret
+    for row in rows.scan_rows(keys.BUCKET, keys.BUCKET):
+        bucket = records.decode_bucket(*row)
+        for key, current in current_versions(rows, bucket.bucket_id):
+            for record in history(rows, bucket.bucket_id, key, current):
+                if is_lost(record) or any(map(is_lost, parts_of(rows, record))):
+                    yield omitted_version(secret, bucket.name, key, record, DAMAGED)
+        for name, upload in rows.uploads_of_bucket(bucket.bucket_id):
+            if any(map(is_lost, rows.parts(upload).values())):
+                reason = "a part of an unfinished upload is missing or damaged in the backup"
+                yield Omission(
+                    bucket=bucket.name, key=name.decode(), reason=reason, is_damaged=True
+                )

@@ -1,0 +1,213 @@
+"""Builds the data directory of a single node from a backup."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from typing import Final
+
+from sos.base.clock import SystemClock, SystemIds
+from sos.base.failpoints import hit
+from sos.base.features import check_level
+from sos.base.values import value
+from sos.blob.store.layout import prepare_directories
+from sos.catalog.schema.codec import encode_formation
+from sos.catalog.schema.model import AccessKeyRecord, Member, NodeId
+from sos.catalog.store.environment import make_generation, write_pointer
+from sos.cluster.bootstrap.identity import (
+    INCARNATION_BYTES,
+    MARK_NAME,
+    PARTS,
+    DataDirectory,
+    Empty,
+    Identity,
+    check_name,
+)
+from sos.cluster.recovery.only_member import OnlyMember
+from sos.config import region_file, root_keys_file
+from sos.config.assembly import NODE_PORT_DEFAULT
+from sos.config.model import S3Config
+from sos.host.atomic_file import write_file
+from sos.raft.engine import NO_OP
+from sos.raft.log.journal import open_journal
+from sos.tools.backup.body_index import BodyIndex
+from sos.tools.backup.manifest import Manifest
+from sos.tools.backup.repository import Repository
+from sos.tools.backup.runs import read_rows
+from sos.tools.restore.bodies import BodyRestorer
+from sos.tools.restore.catalog import (
+    NewCluster,
+    complete_catalog,
+    copy_rows,
+    damaged_objects,
+    plan_cluster,
+)
+from sos.tools.restore.staging import DamagedBackup, OnOmission, Staging, open_staging
+from sos.tools.restore.target import Target
+from sos.tools.transfer.meter import Meter
+
+_GENERATION: Final = 1
+_DEFAULTS: Final = S3Config(superset=False, new_bucket_acl="enforced", any_region=True)
+# Estimates for the check of free space. A body takes whole pages or blocks.
+_ROW_BYTES: Final = 256
+_BODY_OVERHEAD_BYTES: Final = 2048
+
+
+@value()
+class RestoredNode:
+    """The result of a full restore. ``index`` is the first log index of the new cluster."""
+
+    data: str
+    node: str
+    cluster_id: str
+    index: int
+    region: str
+    root_access_key: str
+    lost_count: int
+    warnings: tuple[str, ...]
+
+
+async def restore_node(
+    repository: Repository,
+    manifest: Manifest,
+    data: str,
+    *,
+    name: str,
+    skips_damaged: bool,
+    meter: Meter,
+    on_omission: OnOmission,
+) -> RestoredNode:
+    """Fill the new or empty directory ``data``. No node can start on it unless this returns.
+
+    Raises: DamagedBackup, after ``on_omission`` has named every damaged object; StartRefused,
+    SosError, OSError.
+    """
+    check_name(name)
+    check_level(f"the backup {manifest.backup_id}", manifest.feature_level)
+    target = Target(data, manifest.backup_id)
+    target.check_space(
+        manifest.body_bytes
+        + manifest.body_count * _BODY_OVERHEAD_BYTES
+        + manifest.row_count * _ROW_BYTES
+    )
+    ids = SystemIds()
+    identity = Identity(
+        name=name,
+        incarnation=ids.random_bytes(INCARNATION_BYTES).hex(),
+        boot=0,
+        epoch=0,
+        formation=Empty(),
+    )
+    cluster = await plan_cluster(repository, manifest, _member(identity.node, name), ids)
+    meter.begin("reading the backup's index")
+    async with await BodyIndex.load(repository) as index:
+        with target.filling():
+            blobs, catalog = str(target.path / "blobs"), target.path / "catalog"
+            prepare_directories(blobs)
+            bodies = BodyRestorer(
+                repository,
+                index,
+                directory=blobs,
+                node=identity.node,
+                level=cluster.level,
+                meter=meter,
+            )
+            with open_staging(make_generation(catalog, _GENERATION)) as staging:
+                meter.begin(
+                    "restoring",
+                    total_bytes=manifest.body_bytes,
+                    total_count=manifest.body_count,
+                    unit="bodies",
+                )
+                await copy_rows(read_rows(repository, manifest), staging, bodies)
+                meter.begin("checking the catalog", total_count=manifest.row_count, unit="rows")
+                await _complete(staging, cluster, bodies.lost_count, meter, on_omission)
+                with staging.reading() as rows:
+                    root = rows.root_key()
+            if bodies.lost_count and not skips_damaged:
+                raise DamagedBackup(
+                    "the backup is damaged, so the restore is unfinished: try another --backup, "
+                    "or add --skip-damaged to restore everything except the objects listed"
+                )
+            meter.begin("syncing the disk")
+            write_pointer(catalog, _GENERATION)
+            _write_node(target, identity, cluster, root)
+    return RestoredNode(
+        data=str(target.path),
+        node=identity.node,
+        cluster_id=cluster.formation.cluster_id.hex(),
+        index=cluster.state.index,
+        region=cluster.formation.region,
+        root_access_key=root.access_key,
+        lost_count=bodies.lost_count,
+        warnings=tuple(target.warnings),
+    )
+
+
+def _member(node: NodeId, name: str) -> Member:
+    """Use the default addresses. The only member of a cluster corrects them when it starts."""
+    return Member(
+        node=node,
+        name=name,
+        address=f"127.0.0.1:{NODE_PORT_DEFAULT}",
+        blob_address=f"127.0.0.1:{NODE_PORT_DEFAULT + 1}",
+        s3_address=str(_DEFAULTS.listen),
+    )
+
+
+async def _complete(
+    staging: Staging, cluster: NewCluster, lost_count: int, meter: Meter, on_omission: OnOmission
+) -> None:
+    """Complete the catalog and name its damaged objects, in a thread that a signal can stop."""
+    is_cancelled = threading.Event()
+
+    def on_rows(count: int) -> None:
+        meter.done_count = count
+        if is_cancelled.is_set():
+            raise asyncio.CancelledError
+
+    def complete() -> None:
+        now_ms = SystemClock().wall_ms()
+        complete_catalog(
+            staging, cluster, now_ms=now_ms, has_lost_bodies=lost_count > 0, on_rows=on_rows
+        )
+        if lost_count:
+            with staging.reading() as rows:
+                for omission in damaged_objects(rows):
+                    on_omission(omission)
+
+    with ThreadPoolExecutor(1) as pool:  # Its exit waits, because the thread uses the environment.
+        try:
+            await asyncio.get_running_loop().run_in_executor(pool, complete)
+        finally:
+            is_cancelled.set()
+
+
+def _write_node(
+    target: Target, identity: Identity, cluster: NewCluster, root: AccessKeyRecord
+) -> None:
+    """Write the journal and the small files. The identity is last."""
+    disk, path, formation = target.disk, str(target.path), cluster.formation
+    directory = DataDirectory(disk, path, identity)
+    for part in PARTS:
+        write_file(disk, directory.part(part), MARK_NAME, f"{identity.incarnation}\n".encode())
+    index, term = cluster.state.index, cluster.state.term
+    journal = open_journal(
+        disk,
+        directory.part("journal"),
+        incarnation=identity.incarnation,
+        segment_bytes=target.sizes().segment,
+    )
+    with closing(journal):
+        # These placeholders give a snapshot its boundary. A node that joins needs that snapshot.
+        journal.reset_to([(NO_OP, index - 1, 0), (NO_OP, index, term)])
+        journal.setCurrentTerm(term, None)
+    OnlyMember(disk, path).mark(is_only=True)
+    pair = root_keys_file.RootPair(root.access_key, root.secret_key)
+    write_file(disk, path, root_keys_file.FILE_NAME, root_keys_file.render_file(pair))
+    if formation.region != _DEFAULTS.region:
+        write_file(disk, path, region_file.FILE_NAME, f"{formation.region}\n".encode())
+    hit("restore.before_identity")
+    directory.write_formed(cluster_id=formation.cluster_id, record=encode_formation(formation))

@@ -1,0 +1,167 @@
+"""A local LMDB copy of a backup's rows, and a walk over the versions in it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Final
+
+from sos.base.errors import Corruption, SosError
+from sos.base.packing import PackingError
+from sos.base.values import value
+from sos.catalog.schema import keys, records
+from sos.catalog.schema.model import ObjectRecord, PartRecord
+from sos.catalog.store.environment import Environment, LmdbError, Transaction, begin, open_writer
+from sos.catalog.store.list_objects import rows_under
+from sos.catalog.store.row_reader import RowReader
+from sos.s3.protocol.version_ids import version_id
+
+_ROW_KEY_BYTES_MAX: Final = 511  # LMDB's limit.
+# What the catalog's decoders raise for a row that has a valid checksum but invalid fields.
+_DECODING_ERRORS: Final = (Corruption, PackingError, ValueError, LookupError, TypeError)
+
+DAMAGED: Final = "its bytes are missing or damaged in the backup"
+
+Row = tuple[bytes, bytes]
+
+
+class DamagedBackup(SosError):
+    """The backup lacks bodies, and the operator has not agreed to go on without them."""
+
+
+class InvalidCatalog(SosError):
+    """The backup's files are intact, but its rows are not a valid catalog."""
+
+    def __init__(self, why: object) -> None:
+        super().__init__(f"the catalog in this backup is invalid: {why}; try another --backup")
+
+
+@value()
+class Omission:
+    """Something that a restore could not bring back. ``key`` is empty for a bucket's setting."""
+
+    bucket: str
+    key: str = ""
+    version_id: str = ""  # The id in the backup, or "" for an unfinished upload.
+    reason: str
+    is_damaged: bool = False  # The backup lacks its bytes.
+
+
+OnOmission = Callable[[Omission], None]
+
+
+class Staging:
+    """An LMDB environment that is filled in key order. ``record_sum`` covers the appended rows."""
+
+    def __init__(self, environment: Environment) -> None:
+        self.environment = environment
+        self.record_sum = 0
+
+    def append(self, rows: Iterable[Row]) -> None:
+        """Verify and append rows, in one transaction. Raises: InvalidCatalog."""
+        with self.writing() as transaction:
+            for row_key, stored in rows:
+                if not keys.PREFIX_BYTES <= len(row_key) <= _ROW_KEY_BYTES_MAX:
+                    raise InvalidCatalog(f"a row has a key of {len(row_key)} bytes")
+                check_row(row_key, stored)
+                if not transaction.put(row_key, stored, append=True):
+                    raise InvalidCatalog(f"{keys.describe(row_key)} is out of order")
+                self.record_sum += records.record_hash(stored)
+
+    @contextmanager
+    def writing(self) -> Iterator[Transaction]:
+        """Commit the transaction if the block succeeds."""
+        transaction = begin(self.environment, write=True)
+        try:
+            yield transaction
+            transaction.commit()
+        finally:
+            transaction.abort()
+
+    @contextmanager
+    def reading(self) -> Iterator[RowReader]:
+        """Read the committed rows."""
+        transaction = begin(self.environment)
+        try:
+            yield RowReader(transaction)
+        finally:
+            transaction.abort()
+
+
+@contextmanager
+def open_staging(directory: Path) -> Iterator[Staging]:
+    """Create an environment in ``directory``. Raises: SosError, OSError."""
+    try:
+        with closing(open_writer(directory)) as environment:
+            yield Staging(environment)
+    except LmdbError as error:
+        raise SosError(f"the catalog cannot be written to {directory}: {error}") from error
+
+
+def check_row(row_key: bytes, stored: bytes) -> None:
+    """Raise InvalidCatalog unless the row's checksum is valid."""
+    if not records.is_sealed(row_key, stored):
+        raise InvalidCatalog(records.bad_row(row_key, stored))
+
+
+@contextmanager
+def decoding_rows() -> Iterator[None]:
+    """Turn the failure to decode a backup's row into InvalidCatalog."""
+    try:
+        yield
+    except _DECODING_ERRORS as error:
+        raise InvalidCatalog(error) from error
+
+
+def current_versions(
+    rows: RowReader, bucket_id: int, prefix: str = ""
+) -> Iterator[tuple[str, ObjectRecord]]:
+    """Yield each key with its current version, in byte order."""
+    start = prefix.encode()
+    with decoding_rows():
+        for key, row_key, stored in rows_under(rows.transaction, bucket_id, start, start):
+            yield key.decode(), records.decode_object(row_key, stored)
+
+
+def history(
+    rows: RowReader, bucket_id: int, key: str, current: ObjectRecord
+) -> Iterator[ObjectRecord]:
+    """Yield all versions of a key, oldest first."""
+    if current.older:
+        with decoding_rows():
+            table = keys.version_prefix(bucket_id, key.encode())
+            for row in _rows_reversed(rows.transaction, table):
+                yield records.decode_object(*row)
+    yield current
+
+
+def _rows_reversed(transaction: Transaction, table: bytes) -> Iterator[Row]:
+    cursor, end = transaction.cursor(), keys.successor(table)
+    assert end is not None
+    is_found = cursor.prev() if cursor.set_range(end) else cursor.last()
+    while is_found and cursor.key().startswith(table):
+        yield cursor.key(), cursor.value()
+        is_found = cursor.prev()
+
+
+def parts_of(rows: RowReader, record: ObjectRecord) -> list[PartRecord]:
+    """Return the parts that hold a version's bytes, or nothing if it has a body of its own."""
+    if record.manifest is None:
+        return []
+    with decoding_rows():
+        parts = rows.parts(record.manifest)
+        return [parts[number] for number in rows.manifest(record.manifest).numbers]
+
+
+def omitted_version(
+    token_secret: bytes, bucket: str, key: str, record: ObjectRecord, reason: str
+) -> Omission:
+    """Name a version by the id that it had in the cluster that was backed up."""
+    return Omission(
+        bucket=bucket,
+        key=key,
+        version_id=version_id(token_secret, record.version),
+        reason=reason,
+        is_damaged=reason == DAMAGED,
+    )

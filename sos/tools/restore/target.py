@@ -1,0 +1,146 @@
+"""The directory that a restore fills, and the marker that keeps it from starting until then.
+
+The marker names the backup. A repeated restore of the same backup keeps the blob files, and
+deletes everything else that the earlier attempt wrote.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Final
+
+from sos.base.errors import SosError, StartRefused
+from sos.base.failpoints import hit
+from sos.base.limits import MIB
+from sos.cluster.bootstrap.identity import IDENTITY_NAME, LOCK_NAME, PARTS, RESTORING_NAME
+from sos.cluster.recovery import only_member
+from sos.config import region_file, root_keys_file
+from sos.config.data_path import check_data_path
+from sos.config.disk_sizes import DiskSizes, sizes_for
+from sos.config.model import TestConfig
+from sos.host.atomic_file import write_file
+from sos.host.disk import OwnerPreservingDisk, free_bytes, give_all_to_owner
+from sos.node.launcher import prepare_directory
+
+_FILES: Final = (
+    IDENTITY_NAME,
+    only_member.MARK_NAME,
+    region_file.FILE_NAME,
+    root_keys_file.FILE_NAME,
+)
+_WRITTEN: Final = frozenset({*PARTS, *_FILES, *(f"{name}.tmp" for name in _FILES)})
+# A new file system has ``lost+found``. The others remain if a restore is killed before its marker.
+_HARMLESS: Final = frozenset({"lost+found", LOCK_NAME, f"{RESTORING_NAME}.tmp"})
+
+
+class TooLittleSpace(SosError):
+    """The restored directory would not fit on its disk."""
+
+
+class Target:
+    """The directory ``path``. Creating this object changes nothing. Raises: StartRefused."""
+
+    def __init__(self, path: str, backup_id: str) -> None:
+        self.path = Path(path).absolute()
+        self.disk = OwnerPreservingDisk()
+        self._mark = f"{backup_id}\n".encode()
+        problems, self.warnings = check_data_path(str(self.path), ())
+        if problems:
+            raise StartRefused(problems[0])
+        self._check_unused()
+
+    def _check_unused(self) -> None:
+        try:
+            names = set(os.listdir(self.path)) - _HARMLESS
+        except FileNotFoundError:
+            return
+        except OSError as error:
+            raise StartRefused(f"--data {self.path}: {error.strerror}") from error
+        if RESTORING_NAME in names:
+            names -= {RESTORING_NAME, *_WRITTEN}
+        if names:
+            raise StartRefused(
+                f"--data {self.path} is not empty (it has {min(names)!r}), and was left unchanged: "
+                "give a new or empty directory"
+            )
+
+    def _is_resumed(self) -> bool:
+        marker = self.path / RESTORING_NAME
+        return marker.is_file() and marker.read_bytes() == self._mark
+
+    def _nearest_existing(self) -> Path:
+        return next(path for path in (self.path, *self.path.parents) if path.exists())
+
+    def sizes(self) -> DiskSizes:
+        """Return the sizes that a node will use on this disk."""
+        space = os.statvfs(self._nearest_existing())
+        return sizes_for(space.f_blocks * space.f_frsize, TestConfig())
+
+    def check_space(self, needed_bytes: int) -> None:
+        """Check that ``needed_bytes`` fit beside the node's reserve. Raises: TooLittleSpace."""
+        sizes = self.sizes()
+        needed_bytes += sizes.reserve + sizes.segment
+        # The files of an earlier attempt are either kept or deleted.
+        available = free_bytes(self._nearest_existing())
+        available += sum(_used_bytes(self.path / part) for part in PARTS)
+        if available < needed_bytes:
+            raise TooLittleSpace(
+                f"--data {self.path} has {available // MIB:,} MiB of free space, but this backup "
+                f"needs about {-(-needed_bytes // MIB):,} MiB, including the node's reserve"
+            )
+
+    @contextmanager
+    def filling(self) -> Iterator[None]:
+        """Lock and mark the directory, and create its parts.
+
+        If the block succeeds, everything becomes durable before the marker is removed. Raises:
+        StartRefused, OSError.
+        """
+        path, disk = self.path, self.disk
+        prepare_directory(str(path))
+        with closing(disk.lock(str(path / LOCK_NAME))):
+            self._check_unused()  # A node may have started and stopped since the first check.
+            self._remove(_WRITTEN - {"blobs"} if self._is_resumed() else _WRITTEN)
+            write_file(disk, str(path), RESTORING_NAME, self._mark)
+            hit("restore.after_marker")
+            for part in PARTS:
+                (path / part).mkdir(mode=0o700, exist_ok=True)
+            # ``syncfs`` reports the write errors that occurred since the descriptor was opened.
+            descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            try:
+                yield
+                for part in PARTS:
+                    give_all_to_owner(str(path / part))
+                _sync_file_system(descriptor, path)
+            finally:
+                os.close(descriptor)
+            hit("restore.before_complete")
+            disk.unlink(str(path / RESTORING_NAME))
+            disk.fsync_directory(str(path))
+
+    def _remove(self, names: frozenset[str]) -> None:
+        for path in (self.path / name for name in names):
+            if path.is_dir():
+                shutil.rmtree(path)
+            else:
+                path.unlink(missing_ok=True)
+
+
+def _used_bytes(path: Path) -> int:
+    return sum(
+        os.lstat(os.path.join(directory, name)).st_blocks * 512
+        for directory, _, names in os.walk(path)
+        for name in names
+    )
+
+
+def _sync_file_system(descriptor: int, path: Path) -> None:
+    """Sync all files at once (syncfs(2)), which is much faster than one fsync for each blob."""
+    if ctypes.CDLL(None, use_errno=True).syncfs(descriptor) != 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number), str(path))

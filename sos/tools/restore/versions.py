@@ -1,0 +1,294 @@
+"""Stores the versions of a backed-up bucket that the cluster lacks, each key's oldest first.
+
+A key is continued only if its current version is one that a restore of this bucket stored. So a
+run resumes an earlier one, and never replaces or buries anything else.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice
+from typing import Final, NamedTuple
+
+from sos.base.errors import SosError, first_error
+from sos.base.failpoints import hit
+from sos.base.limits import MIB
+from sos.catalog.schema.model import BlobId, BucketRecord, ObjectRecord, PartRecord
+from sos.catalog.store.row_reader import RowReader
+from sos.service.ingest.messages import (
+    WHOLE_BYTES_MAX,
+    ListedVersion,
+    NewVersion,
+    Outcome,
+    Part,
+    Status,
+    origin_of,
+)
+from sos.tools.backup.body_index import BodyIndex
+from sos.tools.backup.body_reader import Unreadable, read_bodies
+from sos.tools.backup.repository import Repository
+from sos.tools.restore.pieces import whole_body
+from sos.tools.restore.staging import (
+    DAMAGED,
+    OnOmission,
+    current_versions,
+    decoding_rows,
+    history,
+    omitted_version,
+    parts_of,
+)
+from sos.tools.transfer.ingest_client import Body, IngestClient
+from sos.tools.transfer.meter import Meter
+
+_WORKERS: Final = 4
+_BATCH_VERSIONS: Final = 256
+_BATCH_BYTES: Final = 8 * MIB
+_OCCUPIED: Final = "the key has a newer or different version, which was left alone"
+_HELD_BACK: Final = "an older version of the key was not restored"
+
+
+class _BodyDamaged(SosError):
+    """A streamed body cannot be read from the backup."""
+
+
+@dataclass(slots=True, kw_only=True)
+class _Key:
+    """A key with versions to store. ``follows`` is the origin of its version in the cluster."""
+
+    name: str
+    current: ObjectRecord
+    done_count: int = 0  # The number of its oldest versions that need no storing.
+    follows: bytes | None = None
+    is_held_back: bool = False
+
+
+class _Version(NamedTuple):
+    key: _Key
+    record: ObjectRecord
+
+
+class VersionCopier:
+    """Copies the versions of ``source`` from the staged ``rows`` to the bucket ``into``."""
+
+    def __init__(
+        self,
+        repository: Repository,
+        index: BodyIndex,
+        ingest: IngestClient,
+        rows: RowReader,
+        *,
+        source: BucketRecord,
+        into: str,
+        skips_damaged: bool,
+        meter: Meter,
+        on_omission: OnOmission,
+    ) -> None:
+        self._read_bodies = partial(read_bodies, repository, index)
+        self._ingest = ingest
+        self._rows = rows
+        self._source = source
+        self._into = into
+        self._skips_damaged = skips_damaged
+        self._meter = meter
+        self._on_omission = on_omission
+        with decoding_rows():
+            self._formation = rows.formation()
+        self._read_error: Exception | None = None
+        self.restored_count = self.restored_bytes = self.present_count = 0
+
+    async def copy(self, prefix: str) -> None:
+        """Copy the keys that start with ``prefix``. Raises: SosError, OSError."""
+        slots = asyncio.Semaphore(_WORKERS)
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                async for group in self._groups(prefix):
+                    await slots.acquire()
+                    task = tasks.create_task(self._copy_group(group))
+                    task.add_done_callback(lambda _: slots.release())
+        except ExceptionGroup as errors:
+            raise first_error(errors) from None
+
+    # --- comparing --------------------------------------------------------------------------------
+    async def _groups(self, prefix: str) -> AsyncIterator[list[_Key]]:
+        """Merge the backup's keys with the cluster's listing, and yield those with work to do."""
+        listing = self._ingest.list_versions(self._into, prefix)
+        listed = await anext(listing, None)
+        group: list[_Key] = []
+        size_bytes = 0
+        for name, current in current_versions(self._rows, self._source.bucket_id, prefix):
+            key, newest = _Key(name=name, current=current), None
+            present: set[object] = set()
+            while listed is not None and listed.key.encode() <= name.encode():
+                if listed.key == name:
+                    newest = newest or listed
+                    present.add(listed.origin or _likeness(listed))
+                listed = await anext(listing, None)
+            if newest is not None:
+                self._compare(key, newest, present)
+            if key.done_count <= current.older:
+                group.append(key)
+                size_bytes += current.size_bytes * (current.older + 1)
+            if len(group) >= _BATCH_VERSIONS or size_bytes >= _BATCH_BYTES:
+                yield group
+                group, size_bytes = [], 0
+        if group:
+            yield group
+
+    def _compare(self, key: _Key, newest: ListedVersion, present: set[object]) -> None:
+        """Account for the versions up to the cluster's current one, or for all if it is foreign."""
+        for record in self._history(key):
+            key.done_count += 1
+            origin = self._origin(record)
+            if origin in present or _likeness(record) in present:
+                self.present_count += 1
+                self._meter.add_total(-record.size_bytes, -1)
+            else:
+                self._omit(_Version(key, record), _OCCUPIED)
+            if origin == newest.origin:
+                key.follows = origin
+                return
+
+    def _history(self, key: _Key) -> Iterator[ObjectRecord]:
+        return history(self._rows, self._source.bucket_id, key.name, key.current)
+
+    def _origin(self, record: ObjectRecord) -> bytes:
+        lineage, bucket_id = self._formation.owner_id, self._source.bucket_id
+        return origin_of(lineage, bucket_id, record.order, record.modified_ms, record.etag)
+
+    # --- storing ----------------------------------------------------------------------------------
+    async def _copy_group(self, group: Sequence[_Key]) -> None:
+        batch: list[_Version] = []
+        size_bytes = 0
+        for key in group:
+            for record in islice(self._history(key), key.done_count, None):
+                batch.append(_Version(key, record))
+                size_bytes += record.size_bytes
+                if len(batch) >= _BATCH_VERSIONS or size_bytes >= _BATCH_BYTES:
+                    await self._copy_batch(batch)
+                    batch, size_bytes = [], 0
+        await self._copy_batch(batch)
+
+    async def _copy_batch(self, batch: list[_Version]) -> None:
+        """Store a batch. The versions behind a skipped one are sent again, to follow another."""
+        while batch:
+            sent: list[_Version] = []
+            changes: list[tuple[NewVersion, Body]] = []
+            follows = {key.name: key.follows for key, _ in batch}
+            stopped: set[str] = set()
+            later: list[_Version] = []
+            for version, body in zip(batch, await self._bodies(batch), strict=True):
+                key, record = version
+                if key.name in stopped:
+                    later.append(version)
+                elif key.is_held_back:
+                    self._omit(version, _HELD_BACK)
+                elif body is None:
+                    self._omit(version, DAMAGED)
+                    if not self._skips_damaged:
+                        stopped.add(key.name)
+                else:
+                    sent.append(version)
+                    changes.append((self._new_version(version, follows[key.name]), body))
+                    follows[key.name] = self._origin(record)
+            outcomes = await self._ingest.store(self._into, changes)
+            if self._read_error is not None:
+                raise self._read_error
+            hit("restore.bucket.stored")
+            again = self._settle(sent, outcomes)
+            for key, _ in batch:
+                key.is_held_back |= key.name in stopped
+            batch = again + later
+
+    def _settle(self, sent: Sequence[_Version], outcomes: Sequence[Outcome]) -> list[_Version]:
+        """Record the outcomes, and return the versions that came after a failure of their key."""
+        failed: set[str] = set()
+        again = []
+        for version, outcome in zip(sent, outcomes, strict=True):
+            key, record = version
+            if outcome.is_ok:
+                key.follows = self._origin(record)
+                self.restored_count += 1
+                self.restored_bytes += record.size_bytes
+                self._meter.advance(record.size_bytes if _is_small(record) else 0, 1)
+            elif key.name in failed:
+                again.append(version)
+            else:
+                failed.add(key.name)
+                is_damaged = outcome.status in (Status.BODY_FAILED, Status.BAD_DIGEST)
+                key.is_held_back = not (is_damaged and self._skips_damaged)
+                self._omit(version, DAMAGED if is_damaged else outcome.reason or _OCCUPIED)
+        return again
+
+    def _new_version(self, version: _Version, follows: bytes | None) -> NewVersion:
+        key, record = version
+        parts = parts_of(self._rows, record)
+        return NewVersion(
+            key=key.name,
+            origin=self._origin(record),
+            follows=follows,
+            modified_ms=record.modified_ms,
+            is_null=record.is_null,
+            is_marker=record.is_marker,
+            size_bytes=record.size_bytes,
+            etag=record.etag,
+            is_etag_digest=False,  # An imported ETag may be opaque. The checksum is verified.
+            checksum=None if record.is_marker else record.checksum,
+            is_composite=record.composite,
+            parts=tuple(Part(number=part.number, size_bytes=part.size_bytes) for part in parts),
+            headers=record.headers,
+            tags=record.tags,
+            acl=record.acl,
+            owner=record.owner,
+            lock=record.lock,
+        )
+
+    def _omit(self, version: _Version, reason: str) -> None:
+        key, record = version
+        secret = self._formation.token_secret
+        self._on_omission(omitted_version(secret, self._source.name, key.name, record, reason))
+        self._meter.add_total(-record.size_bytes, -1)
+
+    # --- bodies -----------------------------------------------------------------------------------
+    async def _bodies(self, batch: Sequence[_Version]) -> list[Body | None]:
+        """Read the small bodies, with None for a damaged one. The others are streamed later."""
+        wanted = [record.blob for _, record in batch if record.blob and _is_small(record)]
+        bodies: list[Body | None] = []
+        async with aclosing(self._read_bodies(wanted)) as items:
+            for _, record in batch:
+                if not _is_small(record):
+                    bodies.append(partial(self._stream, record))
+                elif record.blob:
+                    bodies.append(await whole_body(items, record.size_bytes))
+                else:
+                    bodies.append(b"")
+        return bodies
+
+    async def _stream(self, record: ObjectRecord) -> AsyncGenerator[bytes, None]:
+        try:
+            owners: Sequence[ObjectRecord | PartRecord] = parts_of(self._rows, record) or [record]
+            blobs: list[BlobId] = [owner.blob for owner in owners if owner.blob]
+            async with aclosing(self._read_bodies(blobs)) as items:
+                async for item in items:
+                    if isinstance(item, Unreadable):
+                        break
+                    self._meter.advance(len(item.data))
+                    yield item.data
+                else:
+                    return
+        except (SosError, OSError) as error:
+            self._read_error = error  # An unreachable backup must not count as a damaged one.
+            raise
+        raise _BodyDamaged(DAMAGED)
+
+
+def _is_small(record: ObjectRecord) -> bool:
+    return record.manifest is None and record.size_bytes <= WHOLE_BYTES_MAX
+
+
+def _likeness(version: ObjectRecord | ListedVersion) -> tuple[int, str]:
+    """Identify a version without an origin, so that the original bucket's versions match."""
+    return version.modified_ms, "" if version.is_marker else version.etag

@@ -1,0 +1,145 @@
+"""`sos restore --bucket` copies one bucket from a backup into a running cluster."""
+
+import json
+import signal
+from types import SimpleNamespace
+
+import pytest
+
+from sos.tools.restore.bucket_setup import renamed_policy
+from tests.support.cluster.nodes import Cluster
+from tests.support.cluster.operator import error_code, run_json, s3_client
+from tests.support.cluster.restores import (
+    LARGE,
+    LONG_KEY,
+    SMALL,
+    admin_of,
+    back_up,
+    damaged_copy,
+    fill,
+    sos,
+    sos_json,
+    versions,
+)
+
+
+def policy(*resources):
+    statement = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject"}
+    arns = [f"arn:aws:s3:::{resource}" for resource in resources]
+    return {"Version": "2012-10-17", "Statement": [statement | {"Resource": arns}]}
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("site")
+    with Cluster(directory, count=1) as cluster:
+        cluster.start()
+        (node,) = cluster.nodes
+        s3 = s3_client(node)
+        fill(s3, "data")
+        s3.put_bucket_policy(Bucket="data", Policy=json.dumps(policy("data/data/*")))
+        run_json(node, "bucket", "quota", "data", "--objects", "2")
+        run_json(node, "account", "create", "team")
+        key = run_json(node, "key", "create", "--account", "team")
+        team = s3_client(node, key["access_key"], key["secret_key"])
+        team.create_bucket(Bucket="plain")
+        for number in range(300):
+            team.put_object(Bucket="plain", Key=f"{number % 2}/{number}", Body=b"%d" % number)
+        back_up(node, directory / "backup")
+        yield SimpleNamespace(
+            node=node,
+            s3=s3,
+            team=team,
+            backup=directory / "backup",
+            versions=versions(s3, "data", with_ids=False),
+        )
+
+
+def command(site, bucket, into, *more, backup=None):
+    source = backup or site.backup
+    return "restore", source, "--bucket", bucket, "--into", into, *admin_of(site.node), *more
+
+
+def test_bucket_returns_with_its_versions_and_settings_after_kills(site):
+    words, s3 = command(site, "data", "again"), site.s3
+    for point in ("created", "stored"):
+        killed = sos(*words, SOS_FAILPOINTS=f"restore.bucket.{point}=kill")
+        assert killed.returncode == -signal.SIGKILL, killed.stderr
+
+    result = sos_json(*words)
+
+    assert result["omitted"] == []
+    assert result["present_count"] > 0
+    assert versions(s3, "again", with_ids=False) == site.versions
+    assert json.loads(s3.get_bucket_policy(Bucket="again")["Policy"]) == policy("again/data/*")
+    for get, field in (
+        (s3.get_bucket_lifecycle_configuration, "Rules"),
+        (s3.get_bucket_tagging, "TagSet"),
+        (s3.get_bucket_versioning, "Status"),
+        (s3.get_object_lock_configuration, "ObjectLockConfiguration"),
+    ):
+        assert get(Bucket="again")[field] == get(Bucket="data")[field]
+    info = run_json(site.node, "bucket", "info", "again")
+    assert (info["quota"]["objects"], info["lifecycle_paused"]) == (2, "bucket")
+
+
+def test_prefix_keeps_the_owner_and_a_rerun_keeps_what_clients_wrote(site):
+    team = site.team
+    assert sos_json(*command(site, "plain", "part", "--prefix", "1/"))["restored_count"] == 150
+    assert team.list_objects_v2(Bucket="part")["KeyCount"] == 150
+    for key in ("1/1", "0/0"):
+        team.put_object(Bucket="part", Key=key, Body=b"from a client")
+
+    result = sos_json(*command(site, "plain", "part"), code=1)
+
+    assert (result["restored_count"], result["present_count"]) == (149, 149)
+    assert [row["key"] for row in result["omitted"]] == ["0/0", "1/1"]
+    for key, body in (("1/1", b"from a client"), ("0/0", b"from a client"), ("0/2", b"2")):
+        assert team.get_object(Bucket="part", Key=key)["Body"].read() == body
+
+
+def test_deleted_objects_return_to_the_original_bucket(site):
+    site.team.delete_object(Bucket="plain", Key="0/4")
+    result = sos_json(*command(site, "plain", "plain"))
+    assert (result["restored_count"], result["present_count"]) == (1, 299)
+    assert site.team.get_object(Bucket="plain", Key="0/4")["Body"].read() == b"4"
+
+
+def test_existing_bucket_keeps_its_settings(site):
+    s3, words = site.s3, command(site, "data", "mine", "--prefix", LONG_KEY[:500])
+    s3.create_bucket(Bucket="mine")
+    refused = sos(*words)
+    assert refused.returncode == 2
+    assert "without versioning" in refused.stderr
+    s3.delete_bucket(Bucket="mine")
+    s3.create_bucket(Bucket="mine", ObjectLockEnabledForBucket=True)
+
+    assert sos_json(*words)["restored_count"] == 1
+    assert error_code(s3.get_bucket_policy, Bucket="mine") == "NoSuchBucketPolicy"
+
+
+def test_damaged_version_holds_back_newer_ones_unless_it_is_skipped(site, tmp_path):
+    backup = damaged_copy(site.backup, tmp_path / "damaged", LARGE, SMALL)
+    words = command(site, "data", "rest", backup=backup)
+    omitted = sos_json(*words, code=1)["omitted"]
+    assert {row["key"] for row in omitted if row["is_damaged"]} == {"big", "doc"}
+    assert "big" not in versions(site.s3, "rest")
+    run_json(site.node, "bucket", "quota", "rest", "--objects", "100")
+
+    assert len(sos_json(*words, "--skip-damaged")["omitted"]) == 2
+
+    doc = site.versions["doc"]
+    expected = site.versions | {"big": site.versions["big"][:1], "doc": [doc[0], *doc[2:]]}
+    assert versions(site.s3, "rest", with_ids=False) == expected
+
+
+@pytest.mark.parametrize("more", [("missing", "new"), ("data", "new", "--prefix", "nothing")])
+def test_nothing_to_restore_creates_no_bucket(site, more):
+    assert sos(*command(site, *more)).returncode == 2
+    assert error_code(site.s3.head_bucket, Bucket="new") == "404"
+
+
+def test_renamed_policy_covers_the_same_keys():
+    old = json.dumps(policy("old", "old/old/*", "ol*", "*/logs/*", "*ld/a")).encode()
+    expected = policy("new", "new/old/*", "new", "new/*", "*/logs/*", "new/a")
+    assert json.loads(renamed_policy(old, "new")) == expected
