@@ -235,7 +235,7 @@ def _describe_node(manifest: Manifest, node: RestoredNode) -> Iterator[str]:
     yield f"\n  sos serve {shlex.quote(node.data)}\n"
     yield f"The keys are those of the backup. The root keys are in {node.data}/root-keys."
     yield "Keys that were revoked or rotated after the backup are valid again: revoke them again."
-    yield "Lifecycle rules are paused. Check them, and then run `sos lifecycle resume`."
+    yield "Lifecycle rules are paused. Check them, then run `sos lifecycle resume`."
     yield "Before you add nodes with --join, choose another cluster key than the old cluster's."
     if node.lost_count:
         yield "The objects listed above still exist, but cannot be read: delete or replace them."
@@ -251,6 +251,4 @@ def _describe_bucket(manifest: Manifest, bucket: RestoredBucket) -> Iterator[str
         yield f"{bucket.present_count:,} versions were already there."
     yield from bucket.notes
     yield "Restored versions have new version ids."
-    yield (
-        f"Lifecycle rules are paused. Check them, and then run `sos lifecycle resume {bucket.into}`."
-    )
+    yield f"Lifecycle rules are paused. Check them, then run `sos lifecycle resume {bucket.into}`."

@@ -156,7 +156,7 @@ def test_region_rotated_root_and_version_order_survive_a_recovered_cluster(tmp_p
         assert sos("recover", node.data, "--only", "n1", "--yes").returncode == 0
         cluster.start()
         s3.put_object(Bucket="data", Key="doc", Body=b"1")
-        run_json(node, "key", "rotate-root", "--yes")
+        run_json(node, "key", "rotate-root")
         cluster.wait(lambda: read_file(str(node.data)).access_key != "SOSTESTROOTKEY", "rotated")
         root = read_file(str(node.data))
         back_up(node, tmp_path / "backup", SOS_ROOT_SECRET_KEY=root.secret_key)
