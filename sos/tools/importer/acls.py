@@ -1,0 +1,38 @@
+"""Translates the source's ACLs, whose accounts do not exist in SOS, into canned ACLs. Pure."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from sos.s3.access.acl import CANNED
+from sos.tools.transfer.s3_replies import XmlElement
+
+_WIDEST_FIRST: Final = ("public-read-write", "public-read", "authenticated-read")
+
+
+class TranslatedAcl(NamedTuple):
+    """A canned ACL, or "" for private, and a description of the grants that it lacks."""
+
+    canned: str
+    lost: str
+
+
+def translate_acl(
+    document: XmlElement, bucket_owner_id: str, *, may_be_public: bool
+) -> TranslatedAcl:
+    """Return the widest canned ACL that grants no more than an ``AccessControlPolicy`` does."""
+    owners = (document.findtext("Owner/ID") or "", bucket_owner_id)
+    grants = set()
+    for grant in document.iterfind("AccessControlList/Grant"):
+        names = (grant.findtext(f"Grantee/{name}") for name in ("URI", "ID", "EmailAddress"))
+        grantee = next(filter(None, names), "")
+        if grantee not in owners:
+            grants.add((grantee, grant.findtext("Permission") or ""))
+    canned = ""
+    for name in _WIDEST_FIRST if may_be_public else ():
+        given = {(grantee, permission.value) for grantee, permission in CANNED[name]}
+        if given <= grants:
+            canned, grants = name, grants - given
+            break
+    lost = ", ".join(f"{permission} for {grantee}" for grantee, permission in sorted(grants))
+    return TranslatedAcl(canned, lost)

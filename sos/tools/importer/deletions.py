@@ -1,0 +1,88 @@
+"""Deletes the imported versions that the source no longer has."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from itertools import islice
+
+from sos.base import failpoints
+from sos.base.errors import first_error
+from sos.service.ingest.messages import CHANGES_MAX
+from sos.tools.importer.copier import kind_of
+from sos.tools.importer.inventory import Inventory
+from sos.tools.importer.report import BucketReport, Kind
+from sos.tools.importer.source import SourceBucket
+from sos.tools.transfer.ingest_client import IngestClient
+from sos.tools.transfer.meter import Meter
+from sos.tools.transfer.s3_replies import S3Refused
+
+
+async def apply_deletions(
+    source: SourceBucket,
+    ingest: IngestClient,
+    bucket: str,
+    inventory: Inventory,
+    report: BucketReport,
+    meter: Meter,
+    parallel: int,
+) -> None:
+    """Delete the surplus versions, after the source has confirmed each key's absence."""
+
+    async def work(keys: Iterator[str]) -> None:
+        for key in keys:
+            await asyncio.sleep(0)
+            if not _count(inventory, key) or not await _confirm(source, inventory, key, report):
+                continue
+            surplus = inventory.surplus(key)
+            while versions := list(islice(surplus, CHANGES_MAX)):
+                failpoints.hit("import.before_delete")
+                for outcome in await ingest.delete(bucket, versions):
+                    if outcome.is_ok:
+                        report.counts.deleted += 1
+                    else:
+                        message = f"a version that the source deleted was kept: {outcome.reason}"
+                        report.problem(kind_of(outcome), message, key)
+                meter.advance(count=len(versions))
+
+    keys = inventory.target_keys()
+    try:
+        async with asyncio.TaskGroup() as tasks:
+            for _ in range(parallel):
+                tasks.create_task(work(keys))
+    except ExceptionGroup as group:
+        raise first_error(group) from None
+
+
+async def count_deletions(inventory: Inventory) -> int:
+    """Return the number of imported versions that the source's listing lacks."""
+    count = 0
+    for at, key in enumerate(inventory.target_keys()):
+        count += _count(inventory, key)
+        if at % 1000 == 0:
+            await asyncio.sleep(0)  # Lets Ctrl-C through.
+    return count
+
+
+def _count(inventory: Inventory, key: str) -> int:
+    return sum(1 for _ in inventory.surplus(key))
+
+
+async def _confirm(
+    source: SourceBucket, inventory: Inventory, key: str, report: BucketReport
+) -> bool:
+    """Ask the source about one key again, because a paged listing can skip entries."""
+    count, is_listed = _count(inventory, key), False
+    try:
+        async for version in source.versions_of(key):
+            inventory.confirm(version)
+            is_listed = True
+        was_skipped = _count(inventory, key) < count or (not is_listed and await source.exists(key))
+    except S3Refused as error:
+        if error.is_transient:
+            raise
+        report.problem(Kind.UNREADABLE, f"cannot confirm its deletion, so it was kept: {error}", key)
+        return False
+    if was_skipped:
+        report.problem(Kind.LISTING, "the source has versions that its listing omitted", key)
+    return not was_skipped

@@ -1,0 +1,157 @@
+"""Merges the listings of the source and of the cluster in key order.
+
+Both listings go to a temporary SQLite database. Memory therefore depends neither on the number of
+keys nor on the versions of one key, which arrive newest first and are copied oldest first. The
+merge also does not depend on the order in which the source lists its keys.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Iterator
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from sos.s3.protocol.version_ids import NULL_ID
+from sos.service.ingest.messages import ImportedVersion, ListedVersion, decode, encode
+from sos.tools.importer.listing import SourceVersion
+
+# A lower ``position`` is a newer version of its key.
+_SCHEMA: Final = """
+PRAGMA journal_mode = OFF;
+CREATE TABLE source (
+    key TEXT, version_id TEXT, is_latest, is_marker, etag TEXT, size_bytes, modified_ms,
+    origin BLOB, position INTEGER PRIMARY KEY, UNIQUE (key, version_id));
+CREATE INDEX source_by_key ON source (key);
+CREATE TABLE target (
+    key TEXT, origin BLOB, version, is_marker, listed BLOB, position INTEGER PRIMARY KEY);
+CREATE INDEX target_by_key ON target (key);
+CREATE INDEX target_by_origin ON target (key, origin);
+CREATE TABLE pending (key TEXT);
+CREATE TABLE confirmed (key TEXT, origin BLOB, PRIMARY KEY (key, origin));
+"""
+_HISTORY: Final = """
+SELECT s.key, version_id, is_latest, s.is_marker, etag, size_bytes, modified_ms, s.position,
+    (SELECT listed FROM target t INDEXED BY target_by_origin
+     WHERE t.key = s.key AND t.origin = s.origin)
+FROM source s INDEXED BY source_by_key WHERE s.key = ? ORDER BY s.position DESC
+"""
+_NEWEST: Final = """
+SELECT min(position), min(CASE WHEN EXISTS (
+    SELECT 1 FROM target t WHERE t.key = s.key AND t.origin = s.origin) THEN position END)
+FROM source s WHERE key = ?
+"""
+_CURRENT: Final = "SELECT origin, is_marker FROM target WHERE key = ? ORDER BY position LIMIT 1"
+_TARGET_KEYS: Final = "SELECT DISTINCT key FROM target ORDER BY key"
+# A null version that the source has overwritten is replaced by its copy, and is no deletion.
+_SURPLUS: Final = """
+SELECT version, origin FROM target t INDEXED BY target_by_key
+WHERE key = ?1 AND origin IS NOT NULL
+    AND origin NOT IN (SELECT origin FROM source WHERE key = ?1)
+    AND origin NOT IN (SELECT origin FROM confirmed WHERE key = ?1)
+    AND NOT (version = 0 AND EXISTS (SELECT 1 FROM source WHERE key = ?1 AND version_id = ?2))
+ORDER BY position DESC
+"""
+
+
+class State(Enum):
+    """How a version of the source relates to the cluster."""
+
+    MISSING = auto()
+    PRESENT = auto()
+    TOO_OLD = auto()  # Missing, but the cluster has a newer version of the source's key.
+    CONFLICT = auto()  # Missing, but a client wrote the key's current version.
+
+
+class Step(NamedTuple):
+    """A version of the source, and its encoded ``ListedVersion`` if the cluster has a copy."""
+
+    version: SourceVersion
+    state: State
+    listed: bytes | None
+
+    @property
+    def copy(self) -> ListedVersion | None:
+        return None if self.listed is None else decode(ListedVersion, self.listed)
+
+
+class Inventory:
+    """Both listings of one bucket. All methods raise sqlite3.Error if the disk is full."""
+
+    def __init__(self) -> None:
+        self._database = sqlite3.connect("")  # The file has no name, so it never outlives us.
+        self._database.executescript(_SCHEMA)
+
+    def close(self) -> None:
+        self._database.close()
+
+    def add_source(self, versions: Iterable[SourceVersion]) -> None:
+        """Add versions in the order of the listing. A repeated entry is ignored."""
+        self._database.executemany(
+            "INSERT OR IGNORE INTO source VALUES (?, ?, ?, ?, ?, ?, ?, ?, NULL)",
+            [(*version, version.origin) for version in versions],
+        )
+
+    def forget_source(self, key: str) -> None:
+        """Remove a key whose versions may be listed only in part."""
+        self._database.execute("DELETE FROM source WHERE key = ?", (key,))
+
+    def add_target(self, listed: ListedVersion) -> None:
+        self._database.execute(
+            "INSERT INTO target VALUES (?, ?, ?, ?, ?, NULL)",
+            (listed.key, listed.origin, listed.version, listed.is_marker, encode(listed)),
+        )
+
+    def source_keys(self) -> Iterator[str]:
+        return self._keys("SELECT DISTINCT key FROM source ORDER BY key")
+
+    def target_keys(self) -> Iterator[str]:
+        return self._keys(_TARGET_KEYS)
+
+    def add_pending(self, key: str) -> None:
+        """Remember that a key has versions to copy or to check."""
+        self._database.execute("INSERT INTO pending VALUES (?)", (key,))
+
+    def pending_keys(self) -> Iterator[str]:
+        return self._keys("SELECT key FROM pending")
+
+    def _keys(self, query: str) -> Iterator[str]:
+        return (key for (key,) in self._database.execute(query))
+
+    def current_origin(self, key: str) -> bytes | None:
+        """Return the origin of the key's current version in the cluster, if it has one."""
+        row = self._database.execute(_CURRENT, (key,)).fetchone()
+        return None if row is None else bytes(row[0] or b"") or None
+
+    def history(self, key: str) -> Iterator[Step]:
+        """Yield the source's versions of a key, oldest first."""
+        current = self._database.execute(_CURRENT, (key,)).fetchone()
+        is_clients = current is not None and current[0] is None
+        newest = newest_present = None
+        if current is not None:
+            newest, newest_present = self._database.execute(_NEWEST, (key,)).fetchone()
+        for *fields, position, listed in self._database.execute(_HISTORY, (key,)):
+            version = SourceVersion(*fields)
+            if listed is not None:
+                state = State.PRESENT
+            elif newest_present is not None and position > newest_present:
+                state = State.TOO_OLD
+            elif not is_clients:
+                state = State.MISSING
+            elif version.is_marker and current[1] and position == newest:
+                # Both stores have deleted the key, as they do when they share a lifecycle rule.
+                state = State.PRESENT
+            else:
+                state = State.CONFLICT
+            yield Step(version, state, listed)
+
+    def surplus(self, key: str) -> Iterator[ImportedVersion]:
+        """Yield the imported versions of a key that the source no longer lists, oldest first."""
+        for version, origin in self._database.execute(_SURPLUS, (key, NULL_ID)):
+            yield ImportedVersion(key=key, version=version, origin=origin)
+
+    def confirm(self, version: SourceVersion) -> None:
+        """Record that a second listing shows the version, so that it is not surplus."""
+        self._database.execute(
+            "INSERT OR IGNORE INTO confirmed VALUES (?, ?)", (version.key, version.origin)
+        )

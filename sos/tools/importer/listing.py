@@ -1,0 +1,161 @@
+"""Lists the buckets and the versions of the source."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import AsyncGenerator, Mapping
+from typing import Final, NamedTuple
+from urllib.parse import unquote_plus
+
+from sos.s3.protocol.dates import parse_iso_ms
+from sos.s3.protocol.version_ids import NULL_ID
+from sos.service.ingest.messages import origin_of
+from sos.tools.transfer.s3_client import S3Client
+from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused, XmlElement
+
+_MARKERS_REMEMBERED: Final = 1000  # A listing that repeats one of these markers is in a loop.
+_UNSUPPORTED_CODES: Final = frozenset({"NotImplemented", "InvalidRequest", "InvalidArgument"})
+_NUMBER_MAX: Final = (1 << 63) - 1
+
+
+class SourceVersion(NamedTuple):
+    """One entry of the source's listing. ``etag`` has no quotes."""
+
+    key: str
+    version_id: str
+    is_latest: bool
+    is_marker: bool
+    etag: str
+    size_bytes: int
+    modified_ms: int
+
+    @property
+    def is_null(self) -> bool:
+        return self.version_id == NULL_ID
+
+    @property
+    def origin(self) -> bytes:
+        """The identity of the version. It omits the endpoint, which may differ between runs."""
+        return origin_of(self.version_id, self.etag, self.size_bytes, self.modified_ms)
+
+
+class SourceBuckets(NamedTuple):
+    """The owner of the source's keys, and the creation time of each of its buckets."""
+
+    owner_id: str
+    created_ms: Mapping[str, int | None]
+
+
+class NoVersionListing(S3ClientError):
+    """The source does not answer ListObjectVersions, or does not permit it."""
+
+
+def is_unsupported(error: S3Refused) -> bool:
+    """Return whether a refusal says that the store lacks the operation."""
+    return error.status in (405, 501) or (error.status == 400 and error.code in _UNSUPPORTED_CODES)
+
+
+def is_object_listing(reply: Reply) -> bool:
+    """Return whether the store ignored the request's subresource and listed the bucket."""
+    return reply.body.lstrip().startswith(b"<") and b"<ListBucketResult" in reply.body[:200]
+
+
+async def list_buckets(client: S3Client) -> SourceBuckets:
+    """Return all buckets of the source. Raises: S3ClientError."""
+    created_ms: dict[str, int | None] = {}
+    query: list[tuple[str, str]] = []
+    while True:
+        page = (await client.request("GET", query=query)).xml("ListAllMyBucketsResult")
+        count = len(created_ms)
+        for bucket in page.iterfind("Buckets/Bucket"):
+            created = parse_iso_ms(bucket.findtext("CreationDate") or "")
+            created_ms[bucket.findtext("Name") or ""] = created if created and created > 0 else None
+        token = page.findtext("ContinuationToken")
+        if not token:
+            return SourceBuckets(page.findtext("Owner/ID") or "", created_ms)
+        if query and len(created_ms) == count:
+            raise S3ClientError("the source's list of buckets does not advance")
+        query = [("continuation-token", token)]
+
+
+async def list_pages(
+    client: S3Client, bucket: str, *, has_versions: bool, prefix: str = "", page_size: int = 1000
+) -> AsyncGenerator[list[SourceVersion], None]:
+    """Yield the pages of ListObjectVersions, or else of ListObjects, in the source's order.
+
+    Raises: NoVersionListing before the first page, S3ClientError.
+    """
+    query = [("encoding-type", "url"), ("max-keys", str(page_size))]
+    if has_versions:
+        query.append(("versions", ""))
+    if prefix:
+        query.append(("prefix", prefix))
+    marker: list[tuple[str, str]] = []
+    earlier: deque[list[tuple[str, str]]] = deque(maxlen=_MARKERS_REMEMBERED)
+    while True:
+        may_fall_back = has_versions and not marker
+        try:
+            reply = await client.request("GET", bucket, query=query + marker)
+        except S3Refused as error:
+            if may_fall_back and (is_unsupported(error) or error.code == "AccessDenied"):
+                raise NoVersionListing(str(error)) from error
+            raise
+        if may_fall_back and is_object_listing(reply):
+            raise NoVersionListing("the source ignores ?versions")
+        page = reply.xml("ListVersionsResult" if has_versions else "ListBucketResult")
+        is_encoded = page.findtext("EncodingType") == "url"
+        entries = page.iterchildren("Version", "DeleteMarker", "Contents")
+        versions = [_parse_entry(entry, is_encoded) for entry in entries]
+        yield versions
+        truncated = (page.findtext("IsTruncated") or "").strip().lower()
+        if truncated == "false":
+            return
+        if truncated != "true":
+            raise S3ClientError("a page of the listing does not say whether it is the last")
+        marker = _next_marker(page, versions, has_versions, is_encoded)
+        if not marker or marker in earlier:
+            raise S3ClientError("the listing does not advance")
+        earlier.append(marker)
+
+
+def _next_marker(
+    page: XmlElement, versions: list[SourceVersion], has_versions: bool, is_encoded: bool
+) -> list[tuple[str, str]]:
+    key = _decode(page.findtext("NextKeyMarker" if has_versions else "NextMarker"), is_encoded)
+    version_id = page.findtext("NextVersionIdMarker")
+    if not key and versions:
+        key, version_id = versions[-1].key, versions[-1].version_id
+    if not key or not is_utf8(key):
+        return []
+    if not has_versions:
+        return [("marker", key)]
+    return [("key-marker", key), *([("version-id-marker", version_id)] if version_id else [])]
+
+
+def _parse_entry(entry: XmlElement, is_encoded: bool) -> SourceVersion:
+    fields = {child.tag: child.text or "" for child in entry}
+    key = _decode(fields.get("Key"), is_encoded)
+    is_marker = entry.tag == "DeleteMarker"
+    size = "0" if is_marker else fields.get("Size", "")
+    modified_ms = parse_iso_ms(fields.get("LastModified", ""))
+    has_size = size.isdecimal() and len(size) < 20 and int(size) <= _NUMBER_MAX
+    if not key or not has_size or modified_ms is None:
+        raise S3ClientError(f"the listing's entry for {key!r} lacks a valid key, size or time")
+    return SourceVersion(
+        key=key,
+        version_id=fields.get("VersionId") or NULL_ID,
+        is_latest=fields.get("IsLatest") == "true",
+        is_marker=is_marker,
+        etag="" if is_marker else fields.get("ETag", "").strip('"'),
+        size_bytes=int(size),
+        modified_ms=max(modified_ms, 0),
+    )
+
+
+def _decode(text: str | None, is_encoded: bool) -> str:
+    return unquote_plus(text or "", errors="surrogateescape") if is_encoded else text or ""
+
+
+def is_utf8(key: str) -> bool:
+    """Return whether the source's bytes of ``key`` were valid UTF-8."""
+    return key.isascii() or key.encode(errors="replace").decode() == key

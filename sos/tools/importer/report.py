@@ -1,0 +1,97 @@
+"""The outcome of an import: counts for each bucket, and everything that was not carried over."""
+
+from __future__ import annotations
+
+import json
+import tempfile
+from collections.abc import Iterator
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import NamedTuple
+
+
+class Kind(StrEnum):
+    """Why something was not carried over. The value appears in the report."""
+
+    BUCKET = "bucket"
+    LISTING = "listing"
+    SETTING = "setting"
+    UNREADABLE = "unreadable"
+    REFUSED = "refused"
+    CONFLICT = "conflict"
+    ORDER = "order"
+    ATTRIBUTE = "attribute"
+    ACL = "acl"
+
+
+class Problem(NamedTuple):
+    """Something that was not carried over. ``version_id`` is the source's id."""
+
+    kind: Kind
+    bucket: str
+    key: str | None
+    version_id: str | None
+    message: str
+
+
+@dataclass(slots=True, kw_only=True)
+class Counts:
+    """What happened to the versions of one bucket, or would happen in a dry run."""
+
+    copied: int = 0  # Includes delete markers.
+    copied_bytes: int = 0
+    delete_markers: int = 0
+    unchanged: int = 0
+    updated: int = 0  # Versions whose tags or lock changed.
+    deleted: int = 0
+    deletions_not_applied: int = 0
+    verified_by_size_only: int = 0
+
+
+class Report:
+    """Collects counts, notes and problems. Problems go to a temporary file, to bound memory."""
+
+    def __init__(self) -> None:
+        self.buckets: dict[str, Counts] = {}
+        self.notes: list[str] = []
+        self.problem_count = 0
+        self._file = tempfile.TemporaryFile("w+", encoding="ascii")  # noqa: SIM115 - see close()
+
+    def close(self) -> None:
+        self._file.close()
+
+    def add(self, problem: Problem) -> None:
+        self._file.write(json.dumps(problem) + "\n")
+        self.problem_count += 1
+
+    def problems(self) -> Iterator[Problem]:
+        """Yield the problems in the order in which they were found. Call this after the import."""
+        self._file.seek(0)
+        for line in self._file:
+            kind, *fields = json.loads(line)
+            yield Problem(Kind(kind), *fields)
+
+
+class BucketReport:
+    """The part of a report that is about one bucket."""
+
+    def __init__(self, report: Report, bucket: str) -> None:
+        self._report = report
+        self._bucket = bucket
+        self._reported: set[str] = set()
+        self.counts = report.buckets.setdefault(bucket, Counts())
+
+    def problem(
+        self, kind: Kind, message: str, key: str | None = None, version_id: str | None = None
+    ) -> None:
+        self._report.add(Problem(kind, self._bucket, key, version_id, message))
+
+    def problem_once(self, kind: Kind, message: str) -> None:
+        """Report a problem that many objects of the bucket share."""
+        if message not in self._reported:
+            self._reported.add(message)
+            self.problem(kind, message)
+
+    def note(self, text: str) -> None:
+        """Add information that is no failure."""
+        self._report.notes.append(f"{self._bucket}: {text}")

@@ -1,0 +1,107 @@
+"""Runs an import: checks both ends, and imports one bucket after another."""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+from collections.abc import Sequence
+
+from sos.admin.client import AdminUnreachable, request_json
+from sos.admin.messages import JsonObject
+from sos.base.bucket_names import is_bucket_name
+from sos.base.errors import SosError, StartRefused
+from sos.net.address import Address
+from sos.tools.importer.bucket import BucketImport, Job, Options
+from sos.tools.importer.copier import SourceDown
+from sos.tools.importer.listing import SourceBuckets, list_buckets
+from sos.tools.importer.report import BucketReport, Kind, Report
+from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted
+from sos.tools.transfer.ingest_client import IngestClient
+from sos.tools.transfer.meter import Meter
+from sos.tools.transfer.s3_client import S3Client
+from sos.tools.transfer.s3_replies import S3Refused, S3Unreachable
+from sos.tools.transfer.s3_settings import S3Settings
+
+
+async def run_import(
+    settings: S3Settings,
+    admin: Address,
+    root_secret: str,
+    accounts: Sequence[JsonObject],
+    options: Options,
+    report: Report,
+    meter: Meter,
+) -> None:
+    """Import into the cluster at ``admin``, whose ``accounts`` start with the root account.
+
+    Raises: SosError, only before anything was changed. Later failures go to ``report``.
+    """
+    owner = _find_owner(accounts, options.account)
+    async with S3Client(settings) as source, BulkClient(admin, root_secret) as bulk:
+
+        async def request(method: str, path: str, body: JsonObject) -> JsonObject:
+            async def attempt() -> JsonObject:
+                try:
+                    return await asyncio.to_thread(
+                        request_json, admin, method, path, body=body, root_secret_key=root_secret
+                    )
+                except AdminUnreachable as error:
+                    raise BulkInterrupted(str(error)) from error
+
+            return await bulk.retrying(attempt)
+
+        found = await _find_buckets(source, options)
+        if any(account["canonical_id"] == found.owner_id for account in accounts):
+            raise StartRefused(
+                f"{settings.endpoint} is the cluster at {admin}, or one of them was restored from"
+                " the other: give --from the endpoint of another store"
+            )
+        job = Job(
+            source=source,
+            ingest=IngestClient(bulk),
+            admin=request,
+            meter=meter,
+            options=options,
+            owner=owner,
+        )
+        await _import_buckets(job, found, report)
+
+
+def _find_owner(accounts: Sequence[JsonObject], name: str | None) -> str:
+    if name is None:
+        return ""
+    for at, account in enumerate(accounts):
+        if name in (account["name"], account["number"], account["canonical_id"]):
+            return str(account["canonical_id"]) if at else ""
+    raise StartRefused(f"there is no account {name!r}: create it with `sos account create`")
+
+
+async def _find_buckets(source: S3Client, options: Options) -> SourceBuckets:
+    try:
+        return await list_buckets(source)
+    except S3Refused as error:
+        if error.code != "AccessDenied":
+            raise
+        if not options.buckets:
+            raise SosError(f"{error}, or name the buckets with --bucket") from error
+        return SourceBuckets("", {})
+
+
+async def _import_buckets(job: Job, found: SourceBuckets, report: Report) -> None:
+    has_stopped = False
+    for name in dict.fromkeys(job.options.buckets or sorted(found.created_ms)):
+        part = BucketReport(report, name)
+        if has_stopped:
+            part.problem(Kind.BUCKET, "not imported, because the import stopped earlier")
+            continue
+        if not is_bucket_name(name):
+            part.problem(Kind.BUCKET, "not imported, because SOS does not accept this bucket name")
+            continue
+        try:
+            await BucketImport(job, name, found.created_ms.get(name), part).run()
+        except SosError as error:
+            part.problem(Kind.BUCKET, f"the import of the bucket did not finish: {error}")
+            has_stopped = isinstance(error, SourceDown | S3Unreachable | BulkInterrupted)
+        except sqlite3.OperationalError as error:
+            message = f"cannot keep the listings in a temporary file: {error}; free space in TMPDIR"
+            part.problem(Kind.BUCKET, message)

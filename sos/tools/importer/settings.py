@@ -1,0 +1,189 @@
+"""Reads a bucket's configuration from the source, and stores it in the cluster.
+
+A document is stored whole or not at all. Leaving out a part of a policy could widen it, and leaving
+out a part of a lifecycle rule could expire more objects.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from sos.catalog.schema.model import BucketSetting, Versioning
+from sos.service.ingest.messages import BucketInfo, Setting, Status
+from sos.tools.importer.acls import translate_acl
+from sos.tools.importer.listing import is_object_listing, is_unsupported
+from sos.tools.importer.report import BucketReport, Kind
+from sos.tools.transfer.ingest_client import IngestClient
+from sos.tools.transfer.s3_client import S3Client
+from sos.tools.transfer.s3_replies import Reply, S3Refused
+
+# In the order in which they are stored: the first two decide whether a public policy is accepted.
+_SELECTORS: Final = {
+    BucketSetting.PUBLIC_ACCESS_BLOCK: "publicAccessBlock",
+    BucketSetting.OWNERSHIP: "ownershipControls",
+    BucketSetting.POLICY: "policy",
+    BucketSetting.OBJECT_LOCK: "object-lock",
+    BucketSetting.CORS: "cors",
+    BucketSetting.TAGGING: "tagging",
+    BucketSetting.LIFECYCLE: "lifecycle",
+}
+# The configurations that SOS lacks, and the texts that show that one is in use.
+_LACKING: Final = {
+    "notification": (b"<Event>", b"<EventBridgeConfiguration"),
+    "replication": (b"<Rule>",),
+    "website": (b"<IndexDocument>", b"<RedirectAllRequestsTo>"),
+    "encryption": (b"<Rule>",),
+    "logging": (b"<TargetBucket>",),
+    "accelerate": (b">Enabled<",),
+    "requestPayment": (b">Requester<",),
+    "analytics": (b"<Id>",),
+    "inventory": (b"<Id>",),
+    "metrics": (b"<Id>",),
+    "intelligent-tiering": (b"<Id>",),
+}
+_VERSIONING: Final = {"Enabled": Versioning.ENABLED, "Suspended": Versioning.SUSPENDED}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SourceSettings:
+    """The configuration of a bucket at the source."""
+
+    versioning: Versioning | None  # None if the source's keys may not read it.
+    documents: Mapping[BucketSetting, bytes]
+    unreadable: frozenset[str]  # The selectors that the source's keys may not read.
+    acl: Reply | None  # None if ACLs have no effect at the source.
+
+    @property
+    def has_lock(self) -> bool:
+        return BucketSetting.OBJECT_LOCK in self.documents
+
+    @property
+    def owner_id(self) -> str:
+        return "" if self.acl is None else _owner_id(self.acl)
+
+
+def _owner_id(acl: Reply) -> str:
+    return acl.xml("AccessControlPolicy").findtext("Owner/ID") or ""
+
+
+async def read_settings(client: S3Client, bucket: str, report: BucketReport) -> SourceSettings:
+    """Read the configuration, and report the parts that SOS lacks. Raises: S3ClientError."""
+    selectors = ["versioning", "acl", "uploads", *_SELECTORS.values(), *_LACKING]
+    results = await asyncio.gather(
+        *(_read(client, bucket, selector) for selector in selectors), return_exceptions=True
+    )
+    replies: dict[str, Reply] = {}
+    unreadable = []
+    for selector, result in zip(selectors, results, strict=True):
+        if isinstance(result, S3Refused) and result.code == "AccessDenied":
+            unreadable.append(selector)
+        elif isinstance(result, BaseException):
+            raise result
+        elif result is not None:
+            replies[selector] = result
+    if denied := [selector for selector in unreadable if selector != "uploads"]:
+        message = f"the source's keys may not read these configurations: {', '.join(denied)}"
+        report.problem(Kind.SETTING, message)
+    for selector, texts in _LACKING.items():
+        if selector in replies and any(text in replies[selector].body for text in texts):
+            report.problem(Kind.SETTING, f"SOS has no {selector} configuration")
+    if "uploads" in replies and b"<Upload>" in replies["uploads"].body:
+        report.note("the source has unfinished multipart uploads, which are not objects yet")
+    documents = {
+        setting: replies[selector].body
+        for setting, selector in _SELECTORS.items()
+        if selector in replies
+    }
+    if b">Enabled<" not in documents.get(BucketSetting.OBJECT_LOCK, b""):
+        documents.pop(BucketSetting.OBJECT_LOCK, None)
+    acl = replies.get("acl")
+    are_acls_disabled = b"BucketOwnerEnforced" in documents.get(BucketSetting.OWNERSHIP, b"")
+    versioning = _parse_versioning(replies.get("versioning"), report)
+    return SourceSettings(
+        versioning=None if "versioning" in unreadable else versioning,
+        documents=documents,
+        unreadable=frozenset(unreadable),
+        # A store without ACLs, such as MinIO, answers with a constant document that has no owner.
+        acl=None if acl is None or are_acls_disabled or not _owner_id(acl) else acl,
+    )
+
+
+async def _read(client: S3Client, bucket: str, selector: str) -> Reply | None:
+    """Return a configuration document, or None if the bucket or the store has none."""
+    try:
+        reply = await client.request("GET", bucket, query=[(selector, "")])
+    except S3Refused as error:
+        if is_unsupported(error) or (error.status == 404 and error.code != "NoSuchBucket"):
+            return None
+        raise
+    return None if is_object_listing(reply) or not reply.body.strip() else reply
+
+
+def _parse_versioning(reply: Reply | None, report: BucketReport) -> Versioning:
+    if reply is None:
+        return Versioning.NEVER
+    document = reply.xml("VersioningConfiguration")
+    for element in document:
+        if element.tag != "Status" and element.text not in ("Disabled", "false"):
+            report.problem_once(Kind.SETTING, f"SOS has no versioning option {element.tag}")
+    return _VERSIONING.get(document.findtext("Status") or "", Versioning.NEVER)
+
+
+async def store_settings(
+    ingest: IngestClient,
+    bucket: str,
+    source: SourceSettings,
+    before: BucketInfo | None,
+    report: BucketReport,
+) -> bool:
+    """Store the configuration. ``before`` is the bucket as it was, or None if it is new.
+
+    Returns whether public ACLs may be stored. They may not without the source's policy and public
+    access block, because either can restrict them.
+    """
+
+    async def put(setting: Setting, name: str) -> bool:
+        outcome = await ingest.put_setting(bucket, setting, replaces=before is None)
+        if outcome.status is Status.CLIENT_WROTE:
+            report.problem(
+                Kind.CONFLICT,
+                f"the {name} configuration in SOS differs from the source's, and was kept:"
+                " delete it and import again to take the source's",
+            )
+        elif not outcome.is_ok:
+            message = f"no part of the {name} configuration was stored: {outcome.reason}"
+            report.problem(Kind.SETTING, message)
+        return outcome.is_ok
+
+    missing = set(source.unreadable)
+    present = {each.setting for each in before.settings if each.document} if before else set()
+    for setting, selector in _SELECTORS.items():
+        if setting in source.documents:
+            if not await put(Setting(setting=setting, document=source.documents[setting]), selector):
+                missing.add(selector)
+        elif selector in source.unreadable:
+            continue
+        elif setting in present:
+            report.note(f"SOS keeps its {selector} configuration, although the source has none")
+        elif _is_default_too_strict(setting, source) and (before is None or before.is_empty):
+            await put(Setting(setting=setting, document=b"", is_stored=True), selector)
+    may_be_public = missing.isdisjoint({"policy", "publicAccessBlock", "ownershipControls"})
+    if source.acl is not None:
+        document = source.acl.xml("AccessControlPolicy")
+        acl = translate_acl(document, source.owner_id, may_be_public=may_be_public)
+        if acl.lost:
+            report.problem(Kind.ACL, f"the bucket's grants were not stored: {acl.lost}")
+        if acl.canned:
+            stored = acl.canned.encode()
+            await put(Setting(setting=BucketSetting.ACL, document=stored, is_stored=True), "acl")
+    return may_be_public
+
+
+def _is_default_too_strict(setting: BucketSetting, source: SourceSettings) -> bool:
+    """Return whether SOS's default would block access that the source, without it, may grant."""
+    if setting is BucketSetting.PUBLIC_ACCESS_BLOCK:
+        return source.acl is not None or BucketSetting.POLICY in source.documents
+    return setting is BucketSetting.OWNERSHIP and source.acl is not None
