@@ -250,11 +250,12 @@ class Copier:
     async def _report_unreadable(self, version: SourceVersion, error: S3ClientError) -> bool:
         """Report a failed read and return True, unless the source has deleted the version."""
         status = error.status if isinstance(error, S3Refused) else None
+        is_transient = isinstance(error, S3Refused) and error.is_transient
         if status == 404 and await self._is_deleted(version):
             return False
         message = "it changed during the import: import again" if status == 412 else str(error)
         self._problem(Kind.UNREADABLE, version, message)
-        if isinstance(error, S3Unreachable) or isinstance(error, S3Refused) and error.is_transient:
+        if isinstance(error, S3Unreachable) or is_transient:
             self._outages += 1
             if self._outages >= _OUTAGES_MAX:
                 raise SourceDown(f"the source has stopped answering: {error}") from error

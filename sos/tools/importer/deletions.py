@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Iterator
 from itertools import islice
 
-from sos.base import failpoints
 from sos.base.errors import first_error
 from sos.service.ingest.messages import CHANGES_MAX
 from sos.tools.importer.copier import kind_of
@@ -36,7 +35,6 @@ async def apply_deletions(
                 continue
             surplus = inventory.surplus(key)
             while versions := list(islice(surplus, CHANGES_MAX)):
-                failpoints.hit("import.before_delete")
                 for outcome in await ingest.delete(bucket, versions):
                     if outcome.is_ok:
                         report.counts.deleted += 1
@@ -81,7 +79,9 @@ async def _confirm(
     except S3Refused as error:
         if error.is_transient:
             raise
-        report.problem(Kind.UNREADABLE, f"cannot confirm its deletion, so it was kept: {error}", key)
+        report.problem(
+            Kind.UNREADABLE, f"cannot confirm its deletion, so it was kept: {error}", key
+        )
         return False
     if was_skipped:
         report.problem(Kind.LISTING, "the source has versions that its listing omitted", key)

@@ -162,7 +162,9 @@ async def store_settings(
     present = {each.setting for each in before.settings if each.document} if before else set()
     for setting, selector in _SELECTORS.items():
         if setting in source.documents:
-            if not await put(Setting(setting=setting, document=source.documents[setting]), selector):
+            if not await put(
+                Setting(setting=setting, document=source.documents[setting]), selector
+            ):
                 missing.add(selector)
         elif selector in source.unreadable:
             continue

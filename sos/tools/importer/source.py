@@ -202,7 +202,9 @@ class SourceBucket:
         try:
             stored = parse_stored_headers(headers)
         except InvalidStorageClass:
-            self._lost(version, f"the storage class {headers.pop(STORAGE_CLASS_HEADER)} was dropped")
+            self._lost(
+                version, f"the storage class {headers.pop(STORAGE_CLASS_HEADER)} was dropped"
+            )
             stored = parse_stored_headers(headers)
         for name, message in _LOST_HEADERS.items():
             if name in headers:
