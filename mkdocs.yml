@@ -57,6 +57,7 @@ nav:
       - Membership: operating/membership.md
       - Upgrades: operating/upgrades.md
       - Backup: operating/backup.md
+      - Moving in: operating/migration.md
       - Recovery: operating/recovery.md
       - Runbooks: operating/runbooks.md
   - Reference:

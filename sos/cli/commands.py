@@ -24,6 +24,7 @@ class _Commands(click.Group):
         "bucket": ("sos.cli.bucket", "bucket"),
         "status": ("sos.cli.status", "status"),
         "doctor": ("sos.cli.doctor", "doctor"),
+        "import": ("sos.cli.importer", "import_buckets"),
         "key": ("sos.cli.key", "key"),
         "lifecycle": ("sos.cli.lifecycle", "lifecycle"),
         "member": ("sos.cli.member", "member"),
