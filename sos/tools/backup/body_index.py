@@ -79,16 +79,6 @@ class Pack(NamedTuple):
     is_suspect: bool
 
 
-class PackUsage(NamedTuple):
-    """How much of a pack holds pieces of the bodies passed to ``mark_used``."""
-
-    name: str
-    size_bytes: int
-    is_suspect: bool
-    used_count: int
-    used_bytes: int
-
-
 class BodyIndex:
     """The packs that existed at ``load``, and their pieces. Use it with ``async with``.
 
@@ -163,11 +153,10 @@ class BodyIndex:
         """Note bodies that a backup needs."""
         self._database.executemany("INSERT OR IGNORE INTO used VALUES (?)", zip(blobs))
 
-    def usage(self) -> Iterator[PackUsage]:
-        """Yield the usage of every pack. A pack with a ``used_count`` of 0 is not needed."""
-        for pack in self.packs():
-            used = self.pieces_of(pack.name, only_used=True)
-            yield PackUsage(*pack, len(used), sum(location.data_bytes for location in used))
+    def is_used(self, blob: BlobId) -> bool:
+        """Whether ``mark_used`` was called for a body."""
+        found = self._database.execute("SELECT 1 FROM used WHERE blob = ?", (blob,))
+        return found.fetchone() is not None
 
     def queue_missing(self, bodies: Iterable[tuple[BlobId, int]]) -> None:
         """Queue those of the (id, size) pairs that lack a reliable piece."""
@@ -199,7 +188,7 @@ class BodyIndex:
         await writer.flush()
 
     async def rewrite_files(self) -> None:
-        """Remove deleted packs from the index files, and delete their damage markers."""
+        """Remove deleted packs from the index files, and delete their markers."""
         repository, database = self._repository, self._database
         database.execute("CREATE TABLE remaining (name TEXT PRIMARY KEY)")
         async for file in repository.files(PACKS):
@@ -218,8 +207,9 @@ class BodyIndex:
                 for contents in kept:
                     await writer.add(contents)
         await writer.flush()
-        markers = [file.name async for file in repository.files(DAMAGED)]
-        outdated += [name for name in markers if not remains(PACKS + name.removeprefix(DAMAGED))]
+        for folder in (CONDEMNED, DAMAGED):
+            markers = [file.name async for file in repository.files(folder)]
+            outdated += [name for name in markers if not remains(PACKS + name.removeprefix(folder))]
         for name in outdated:
             await repository.destination.delete(name)
         database.execute("DROP TABLE remaining")

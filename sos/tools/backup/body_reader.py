@@ -12,10 +12,10 @@ from sos.base.limits import MIB
 from sos.catalog.schema.model import BlobId
 from sos.tools.backup.body_index import BodyIndex, Location
 from sos.tools.backup.errors import DamagedFile
-from sos.tools.backup.packs import Piece, piece_count, read_trailer
+from sos.tools.backup.packs import Piece, piece_count
 from sos.tools.backup.repository import Repository
 
-__all__ = ["Piece", "Unreadable", "check_pack", "read_bodies", "read_pieces"]
+__all__ = ["Piece", "Unreadable", "read_bodies", "read_pieces"]
 
 _WINDOW_BYTES: Final = 16 * MIB
 _WINDOW_PIECES: Final = 4096
@@ -83,20 +83,6 @@ async def read_pieces(
         for reader in readers:
             reader.cancel()
     return pieces
-
-
-async def check_pack(repository: Repository, index: BodyIndex, pack: str, size_bytes: int) -> bool:
-    """Read a whole pack and return whether it is intact. ``index`` forgets its damaged pieces."""
-    locations = index.pieces_of(pack)
-    pieces = await read_pieces(repository, locations)
-    for location in locations:
-        if location not in pieces:
-            index.discard(location)
-    try:
-        await read_trailer(repository, pack, size_bytes)
-    except DamagedFile:
-        return False
-    return len(pieces) == len(locations)
 
 
 def _plan(index: BodyIndex, blob: BlobId) -> Sequence[_Step]:
