@@ -13,6 +13,8 @@ from sos.catalog.store.views import View
 from sos.config.disk_sizes import disk_sizes
 from sos.node.gateway_jobs import run_in_background
 from sos.node.gateway_services import Gateway
+from sos.node.ingest_routes import IngestRoutes
+from sos.s3.imports import BucketImports
 from sos.service.services import Services
 
 
@@ -36,5 +38,8 @@ def open_bulk(
         blobs=gateway.blob_reader,
         find_original=gateway.elsewhere.find_original,
     ).serve(server)
+    opens_new_buckets = gateway.config.s3.new_bucket_acl == "open"
+    buckets = BucketImports(services.buckets, gateway.clock, opens_new_buckets=opens_new_buckets)
+    IngestRoutes(services, buckets).serve(server)
     server.start()
     stack.push_async_callback(server.close)

@@ -21,6 +21,7 @@ from sos.link.protocol import Job
 from sos.node.disk_errors import SCRUB_NAME
 from sos.node.gateway_services import Gateway
 from sos.s3.protocol.version_ids import version_id
+from sos.service.ingest.uploads import abort_idle_uploads
 from sos.workers.gc import GarbageCollector
 from sos.workers.inline_repair import restore_inline_bodies
 from sos.workers.lifecycle import LifecycleScan
@@ -88,6 +89,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
             case "scrub_now":
                 return await scrub.run_now(progress.report)
             case "expire":
+                await abort_idle_uploads(gateway.access, arguments["now_ms"])
                 return await expiry.run(arguments["now_ms"])
             case "fetch_snapshot":
                 return await fetcher.fetch(NodeId(arguments["peer"]), progress.report)

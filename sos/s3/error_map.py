@@ -246,6 +246,9 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             | Rejection.ACCOUNT_EXISTS
             | Rejection.NO_SUCH_ACCOUNT
             | Rejection.USAGE_BEING_COUNTED  # no S3 operation sets a quota
+            | Rejection.ALREADY_IMPORTED  # no S3 operation imports a version
+            | Rejection.IMPORT_OUT_OF_ORDER
+            | Rejection.WRITTEN_BY_CLIENT
             | Rejection.UNKNOWN_COMMAND
         ):
             return InternalError()

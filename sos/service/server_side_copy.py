@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.base.errors import QueueFull
-from sos.base.limits import BLOCK_BYTES, BODY_IDLE_S_MAX, GIB, KIB
+from sos.base.limits import BLOCK_BYTES, BODY_IDLE_S_MAX, GIB, INLINE_BYTES_MAX, KIB
 from sos.catalog.schema.model import Checksum
 from sos.service.requests import UploadDigests
 
@@ -70,7 +70,7 @@ class Copier:
 
 
 class CopiedBody:
-    """An ``UploadBody`` over bytes that have already been verified."""
+    """An ``UploadBody`` that computes the digests of a stream, and compares them with none."""
 
     def __init__(
         self,
@@ -91,7 +91,10 @@ class CopiedBody:
         loop = asyncio.get_running_loop()
         async for view in self._chunks:
             chunk = bytes(view)
-            await loop.run_in_executor(self._executor, self._update, chunk)
+            if len(chunk) <= INLINE_BYTES_MAX:  # A thread would cost more than the hashing.
+                self._update(chunk)
+            else:
+                await loop.run_in_executor(self._executor, self._update, chunk)
             yield chunk
 
     async def read_whole(self) -> bytes:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Self
 from sos.base.values import value
 from sos.service.bodies import BodyStore
 from sos.service.buckets import BucketService
+from sos.service.ingest.versions import IngestService
 from sos.service.multipart import UploadService
 from sos.service.object_copy import CopyService
 from sos.service.object_reader import ObjectReader
@@ -33,6 +34,7 @@ class Services:
     objects: ObjectService
     copies: CopyService
     uploads: UploadService
+    ingest: IngestService  # Only the bulk routes call it.
 
     @classmethod
     def build(
@@ -52,13 +54,13 @@ class Services:
             catalog.link, members=members, writer=blob_writer, reader=blob_reader, ids=ids
         )
         reader = ObjectReader(members=members, blobs=blob_reader, fallback=fallback)
+        uploads = UploadService(bodies=bodies, copier=copier, reader=reader, clock=clock, ids=ids)
         return cls(
             sessions=SessionFactory(catalog),
             buckets=BucketService(clock),
             reader=reader,
             objects=ObjectService(bodies=bodies, clock=clock),
             copies=CopyService(bodies=bodies, copier=copier, reader=reader, clock=clock),
-            uploads=UploadService(
-                bodies=bodies, copier=copier, reader=reader, clock=clock, ids=ids
-            ),
+            uploads=uploads,
+            ingest=IngestService(bodies=bodies, uploads=uploads, copier=copier, clock=clock),
         )

@@ -15,6 +15,7 @@ from sos.catalog.rules.access_keys import account_of, owner_of_object, ownership
 from sos.catalog.rules.blob import decide_body, size_of
 from sos.catalog.rules.bucket import authorized_bucket, is_still_authorized
 from sos.catalog.rules.conditions import source_allows, write_refusal
+from sos.catalog.rules.imports import with_client_changes
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange, has_lock, lock_refusal, stored
 from sos.catalog.rules.view import (
@@ -273,7 +274,7 @@ def _revise(
     changed = revised(record)
     if isinstance(changed, Rejection):
         return Decision(changed)
-    change.revise(command.key, changed)
+    change.revise(command.key, with_client_changes(record, changed))
     return Decision(stored(view, bucket, command.key, changed), change.writes())
 
 

@@ -94,11 +94,12 @@ def put_quota_refusal(
     if bucket.quota is None:
         return None
     change = BucketChange(view, bucket, Position(index=0, ordinal=0))
-    change.place(key, replace(_marker(0, 0), is_marker=False, size_bytes=size_bytes))
+    change.place(key, replace(new_marker(0, 0), is_marker=False, size_bytes=size_bytes))
     return change.quota_refusal()
 
 
-def _marker(modified_ms: int, commit_index: int) -> ObjectRecord:
+def new_marker(modified_ms: int, commit_index: int) -> ObjectRecord:
+    """Return the record of a delete marker that is not placed yet."""
     return ObjectRecord(
         blob=None,
         inline=False,
@@ -158,6 +159,7 @@ class BucketChange:
         """Make ``record`` the current version of ``key``, and return it as stored.
 
         The caller registers or references the new bytes. This method releases the replaced ones.
+        An imported record keeps its ``is_null``, and gets no default retention.
         """
         current = self.current(key)
         versioning = self._bucket.versioning
@@ -166,6 +168,8 @@ class BucketChange:
                 self._drop(current)
         else:
             is_null = versioning is Versioning.SUSPENDED
+            if record.origin is not None:
+                is_null = record.is_null
             older, null_order = 0, 0
             if current is not None:
                 older, null_order = current.older, current.null_order
@@ -196,7 +200,9 @@ class BucketChange:
         """Apply the bucket's default retention if the new version has none."""
         document = self._view.setting(self._bucket.bucket_id, BucketSetting.OBJECT_LOCK)
         default = None if document is None else unpack_retention(document)
-        if default is None or (record.lock is not None and record.lock.mode is not None):
+        if default is None or record.origin is not None:
+            return record
+        if record.lock is not None and record.lock.mode is not None:
             return record
         return replace(record, lock=default.lock(record.lock, record.modified_ms))
 
@@ -212,7 +218,7 @@ class BucketChange:
             if already and current is not None and current.is_marker:
                 # The command names the key twice.
                 return Deleted(version=current.version, is_marker=True)
-            marker = self.place(key, _marker(modified_ms, self._position.index))
+            marker = self.place(key, new_marker(modified_ms, self._position.index))
             return Deleted(version=marker.version, is_marker=True)
         if current is not None:
             self._drop(current)

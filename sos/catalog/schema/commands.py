@@ -36,6 +36,8 @@ from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
     ALGORITHMS,
     FIRST_ALGORITHMS,
+    NO_HEADERS,
+    ORIGIN_BYTES,
     BucketName,
     Codec,
     Md5,
@@ -569,6 +571,90 @@ class AbortUpload:
     access_epoch: int = 0
 
 
+# --- imports --------------------------------------------------------------------------------------
+# Only the root-only bulk routes propose these commands, so they have no access key.
+OriginDigest = Annotated[bytes, fixed_bytes(ORIGIN_BYTES)]
+
+
+@value()
+class WholeContent:
+    """The bytes of an imported version as one body, with their verified digests."""
+
+    body: Body | None
+    md5: Md5
+    checksum: Checksum
+
+
+@value()
+class PartsContent:
+    """The bytes of an imported version as all parts of an upload.
+
+    Apply verifies ``checksum`` if the upload has an algorithm. Otherwise the proposer has verified
+    it. If it is None, the version gets the CRC64NVME of its parts.
+    """
+
+    upload: UploadId
+    parts: tuple[ListedPart, ...]
+    checksum: Checksum | None
+
+
+def _check_content(fields: dict[str, Any]) -> None:
+    if fields["whole"] is not None and fields["in_parts"] is not None:
+        raise refuse("imported content")
+
+
+@command(55, Version(1, LEVEL_QUOTAS), finish=_check_content)
+@value()
+class ImportVersion:
+    """Make a version current with the time and the ETag that it has at its source.
+
+    ``follows`` is the origin of the current version, or None if the key must have none. A version
+    with neither ``whole`` nor ``in_parts`` is a delete marker.
+    """
+
+    bucket: BucketName
+    key: ObjectKey
+    origin: OriginDigest
+    follows: OriginDigest | None
+    is_null: bool
+    modified_ms: int
+    now_ms: int
+    whole: WholeContent | None = None
+    in_parts: PartsContent | None = None
+    etag: str = ""
+    headers: StoredHeaders = NO_HEADERS
+    tags: Tags = ()
+    acl: str = ""
+    owner: Annotated[AccountId, Codec(text)] = AccountId("")
+    lock: ObjectLock | None = None
+
+
+@command(56, Version(1, LEVEL_QUOTAS))
+@value()
+class ReviseImported:
+    """Replace the tags or the lock of an imported version. None keeps the present value."""
+
+    bucket: BucketName
+    key: ObjectKey
+    version: VersionNumber
+    origin: OriginDigest
+    now_ms: int
+    tags: Tags | None = None
+    lock: ObjectLock | None = None
+
+
+@command(57, Version(1, LEVEL_QUOTAS))
+@value()
+class DeleteImported:
+    """Permanently delete an imported version."""
+
+    bucket: BucketName
+    key: ObjectKey
+    version: VersionNumber
+    origin: OriginDigest
+    now_ms: int
+
+
 # --- blobs and the cluster ------------------------------------------------------------------------
 @command(
     REPORT_HOLDERS_TAG,
@@ -824,7 +910,16 @@ COMMAND_REGISTRY.declare_wrapper(
     join=_join_expiry,
 )
 
-OperatorCommand = CreateBucket | DeleteBucket | PutBucketSetting | DeleteObjects | AbortUpload
+OperatorCommand = (
+    CreateBucket
+    | DeleteBucket
+    | SetVersioning
+    | PutBucketSetting
+    | DeleteObjects
+    | CreateUpload
+    | UploadPart
+    | AbortUpload
+)
 
 
 def _join_operator(inner: OperatorCommand, account: object) -> Command:
@@ -894,6 +989,9 @@ Command = (
     | UploadPart
     | CompleteUpload
     | AbortUpload
+    | ImportVersion
+    | ReviseImported
+    | DeleteImported
     | Idempotent
 )
 

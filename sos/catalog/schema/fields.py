@@ -362,7 +362,7 @@ _DIGEST_BYTES: Final = {
     ChecksumAlgorithm.XXHASH3: 8,
     ChecksumAlgorithm.XXHASH128: 16,
 }
-_FULL_ALGORITHMS: Final = frozenset(
+FULL_ALGORITHMS: Final = frozenset(
     {ChecksumAlgorithm.CRC32, ChecksumAlgorithm.CRC32C, ChecksumAlgorithm.CRC64NVME}
 )
 
@@ -387,7 +387,7 @@ def check_checksum_type(algorithm: ChecksumAlgorithm | None, *, composite: bool)
     if composite:
         if algorithm is None or algorithm is ChecksumAlgorithm.CRC64NVME:
             raise refuse("checksum type")
-    elif algorithm is not None and algorithm not in _FULL_ALGORITHMS:
+    elif algorithm is not None and algorithm not in FULL_ALGORITHMS:
         raise refuse("checksum type")
 
 

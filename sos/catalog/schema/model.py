@@ -113,6 +113,15 @@ class ObjectLock(NamedTuple):
     legal_hold: bool | None = None
 
 
+class Origin(NamedTuple):
+    """Marks an imported version, and records which of its metadata a client has changed since."""
+
+    digest: bytes  # Identifies the version at its source.
+    has_client_tags: bool = False
+    has_client_lock: bool = False
+    has_client_acl: bool = False
+
+
 @value()
 class ObjectRecord:
     """A current or noncurrent version of a key.
@@ -142,6 +151,7 @@ class ObjectRecord:
     acl: str = ""  # The name of a canned ACL, or "" for private.
     owner: AccountId = AccountId("")  # "" means the bucket's owner.
     lock: ObjectLock | None = None
+    origin: Origin | None = None  # None unless the version was imported.
 
     @property
     def order(self) -> int:

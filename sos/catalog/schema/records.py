@@ -43,6 +43,7 @@ from sos.catalog.schema.model import (
     Checksum,
     NodeId,
     ObjectRecord,
+    Origin,
     Quota,
     Removal,
     Versioning,
@@ -204,6 +205,9 @@ def encode_object(record: ObjectRecord) -> bytes:
         record.acl,
         record.owner,
     )
+    if record.origin is not None:
+        lock = None if record.lock is None else lock_fields(record.lock)
+        return pack((33, 4, record.is_marker, *plain, *more, lock, tuple(record.origin)))
     if record.lock is not None:
         return pack((33, 3, record.is_marker, *plain, *more, lock_fields(record.lock)))
     if more == _PLAIN_OBJECT and not record.is_marker:
@@ -212,7 +216,7 @@ def encode_object(record: ObjectRecord) -> bytes:
 
 
 _PLAIN_OBJECT: Final = (0, True, 0, 0, False, 0, None, (), "", "")
-_OBJECT_COUNTS: Final = (10, 21, 22)  # The number of fields in each version.
+_OBJECT_COUNTS: Final = (10, 21, 22, 23)  # The number of fields in each version.
 
 
 def decode_object(row_key: bytes, value: bytes) -> ObjectRecord:
@@ -246,7 +250,8 @@ def decode_object(row_key: bytes, value: bytes) -> ObjectRecord:
 
 
 def _with_details(record: ObjectRecord, is_marker: bool, more: Sequence[Any]) -> ObjectRecord:
-    number, is_null, older, null_order, composite, parts, manifest, tags, acl, owner, *lock = more
+    number, is_null, older, null_order, composite, parts, manifest, tags, acl, owner, *rest = more
+    lock, origin = (*rest, None, None)[:2]
     return replace(
         record,
         number=number,
@@ -260,7 +265,8 @@ def _with_details(record: ObjectRecord, is_marker: bool, more: Sequence[Any]) ->
         tags=tags_from(tags),
         acl=acl,
         owner=owner,
-        lock=lock_from(lock[0]) if lock else None,
+        lock=None if lock is None else lock_from(lock),
+        origin=None if origin is None else Origin(*origin),
     )
 
 
@@ -290,7 +296,7 @@ def decode_listed(rows: Sequence[tuple[bytes, bytes, bytes]]) -> list[ListedObje
              number, is_null, older, _, composite, _, _, _, _, owner) = fields  # Slicing is slower.
             # fmt: on
             more = (composite, is_marker, NULL_VERSION if is_null else number, older, number, owner)
-        elif body.startswith(_LOCKED_START):  # Listings do not show the lock.
+        elif body.startswith(_LONGER_STARTS):  # Listings show neither the lock nor the origin.
             _, _, is_marker, size_bytes, modified_ms, etag, md5, algorithm = fields[:8]
             headers, number, is_null, older, _, composite, _, _, _, _, owner = fields[12:23]
             more = (composite, is_marker, NULL_VERSION if is_null else number, older, number, owner)
@@ -317,14 +323,14 @@ _PLAIN_LISTED: Final[tuple[Any, ...]] = (False, False, NULL_VERSION, 0, 0, "")
 
 def is_marker_row(value: bytes) -> bool:
     """Return whether an object row is a delete marker, from six bytes and without verifying it."""
-    return value.startswith(_MARKER_START, CHECKSUM_BYTES)
+    return value.startswith(_MARKER_STARTS, CHECKSUM_BYTES)
 
 
 # The packed array length, tag and version of each kind of object row.
 _PLAIN_START: Final = pack((33, 1, *range(10)))[:3]
 _DETAILED_START: Final = pack((33, 2, *range(21)))[:5]
-_LOCKED_START: Final = pack((33, 3, *range(22)))[:5]
-_MARKER_START: Final = pack((33, 2, True, *range(20)))[:6]
+_LONGER_STARTS: Final = (pack((33, 3, *range(22)))[:5], pack((33, 4, *range(23)))[:5])
+_MARKER_STARTS: Final = (pack((33, 2, True, *range(20)))[:6], pack((33, 4, True, *range(22)))[:6])
 # This bypasses the named tuple's constructor, which is written in Python.
 _listed_object: Final = partial(tuple.__new__, ListedObject)
 

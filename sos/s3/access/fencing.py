@@ -17,10 +17,12 @@ from sos.catalog.schema.commands import (
     CreateAccount,
     CreateBucket,
     CreateUpload,
+    DeleteImported,
     DeleteObject,
     EndHold,
     Expire,
     Idempotent,
+    ImportVersion,
     PauseLifecycle,
     PutObject,
     RaiseLevel,
@@ -28,6 +30,7 @@ from sos.catalog.schema.commands import (
     RenewHold,
     ReportHolders,
     ResumeLifecycle,
+    ReviseImported,
     RevokeAccessKey,
     RotateRootKey,
     SetBucketQuota,
@@ -74,6 +77,8 @@ def with_token(command: Command, token: FencingToken) -> Command:
             return command
         case BeginHold() | RenewHold() | EndHold() | PauseLifecycle() | ResumeLifecycle():
             return command
+        case ImportVersion() | ReviseImported() | DeleteImported():
+            raise AssertionError("no S3 request changes an import")
         case Idempotent():
             raise AssertionError("a write is fenced before it is wrapped")
         case CreateUpload():

@@ -194,6 +194,22 @@ _DOCUMENT_TYPES: Final = {
 }
 
 
+def stored_setting(setting: BucketSetting, data: bytes, bucket: str, *, is_stored: bool) -> bytes:
+    """Validate an imported document, which may have MinIO's spelling, and return its stored form.
+
+    With ``is_stored``, ``data`` is the stored form from a backup. Raises: S3Error, ValueError.
+    """
+    kind = _DOCUMENT_TYPES[setting]
+    if is_stored:
+        if data == kind.removed:
+            return data
+        try:
+            data = kind.to_document(data)
+        except (TypeError, LookupError) as error:
+            raise ValueError("the stored document cannot be decoded") from error
+    return kind.to_stored(data, bucket, True)
+
+
 class SettingHandlers:
     """Handles configuration documents, and applies a bucket's CORS rules to requests."""
 

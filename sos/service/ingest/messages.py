@@ -195,14 +195,16 @@ def _codec(kind: type) -> Codec:
 
 def encode(message: object) -> bytes:
     """Return the bytes of a message."""
-    to_array: Any = _codec(type(message)).encode
+    kind: type = type(message)
+    to_array: Any = _codec(kind).encode
     return pack(to_array(message))
 
 
 def decode(kind: type[_Message], data: bytes) -> _Message:
     """Return the message in ``data``. Raises: PackingError."""
+    declared: type = kind
     try:
-        message: _Message = _codec(kind).decode(unpack(data))
+        message: _Message = _codec(declared).decode(unpack(data))
     except PackingError:
         raise
     except (ValueError, TypeError, LookupError) as error:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from sos.base.errors import SosError
 from sos.base.limits import BLOCK_BYTES
@@ -80,9 +80,9 @@ class IngestClient:
     async def list_versions(self, bucket: str, prefix: str = "") -> AsyncIterator[ListedVersion]:
         """Yield all versions, by key in UTF-8 byte order and then newest first.
 
-        Each page of up to 1,000 versions is consistent in itself.
+        Each page of a few hundred versions is consistent in itself.
         """
-        after: list[Any] | None = None
+        after: bytes | None = None
         while True:
             rows, after = await self._bulk.request("ingest.list", [bucket, prefix, after])
             for row in rows:
@@ -147,6 +147,7 @@ async def _send_version(call: ClientCall, version: NewVersion, body: Body) -> Ex
         return None
     await call.send_message([_encoded(version), None])
     failure = None
+    pending = bytearray()  # The gateway hashes and forwards each frame, so frames should be large.
     async with aclosing(_one_chunk(body) if isinstance(body, bytes) else body()) as chunks:
         while True:
             try:
@@ -156,8 +157,15 @@ async def _send_version(call: ClientCall, version: NewVersion, body: Body) -> Ex
                 break
             if chunk is None:
                 break
+            if pending or len(chunk) < WHOLE_BYTES_MAX:
+                pending += chunk
+                if len(pending) < WHOLE_BYTES_MAX:
+                    continue
+                chunk, pending = bytes(pending), bytearray()
             for start in range(0, len(chunk), BLOCK_BYTES):
-                await call.send_bytes(chunk[start : start + BLOCK_BYTES])
+                await call.send_bytes(memoryview(chunk)[start : start + BLOCK_BYTES])
+    if pending:
+        await call.send_bytes(bytes(pending))
     await call.send_message([failure is None])
     return failure
 

@@ -1,0 +1,282 @@
+"""Applies S3's rules to imported versions and buckets, which no S3 request has parsed."""
+
+from __future__ import annotations
+
+import re
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final
+
+from sos.base.bucket_names import check_bucket_name
+from sos.base.limits import (
+    HEADER_BYTES_MAX,
+    KEY_BYTES_MAX,
+    MULTIPART_BYTES_MAX,
+    OBJECT_BYTES_MAX,
+    PART_BYTES_MIN,
+    PARTS_MAX,
+    XML_CONFIG_BYTES_MAX,
+)
+from sos.catalog.rules.versions import has_lock
+from sos.catalog.schema.commands import CreateBucket
+from sos.catalog.schema.fields import NO_HEADERS, ORIGIN_BYTES, check_checksum_type
+from sos.catalog.schema.model import (
+    CANONICAL_ID,
+    NOBODY,
+    ROOT_ACCOUNT,
+    AccountId,
+    BucketSetting,
+    Versioning,
+    account_number,
+)
+from sos.catalog.schema.object_lock import pack_retention
+from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.signers import operator_id
+from sos.s3.access.acl import OWNER_ONLY_ACLS, accounts_in, is_public
+from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
+from sos.s3.access.policy import parse_bucket_policy
+from sos.s3.documents.create_bucket import initial_settings
+from sos.s3.documents.tagging import OBJECT_TAGS_MAX, check_tags
+from sos.s3.handlers.bucket_config import stored_setting
+from sos.s3.protocol.metadata import STORAGE_CLASS_HEADER, parse_storage_class
+from sos.service.ingest.messages import BucketInfo, BucketLookup, Outcome, Setting, Status
+from sos.service.ingest.outcomes import DONE, UNCHANGED, outcome_of
+
+if TYPE_CHECKING:
+    from sos.base.clock import Clock
+    from sos.catalog.schema.model import BucketRecord, ObjectLock, StoredHeaders
+    from sos.catalog.store.views import View
+    from sos.service.buckets import BucketService
+    from sos.service.ingest.messages import ImportedVersion, NewBucket, NewVersion, Revision
+    from sos.service.session import CatalogSession
+
+_TIME_MS_MAX: Final = 253_402_300_799_999  # The end of 9999, after which no date can be rendered.
+_ACCOUNT_NUMBER: Final = re.compile(r"[0-9]{12}")
+_ETAG: Final = re.compile(r"[\w.+/=:-]{1,128}", re.ASCII)
+_HEADER_NAME: Final = re.compile(r"[0-9a-z!#$%&'*+.^_`|~-]*")  # RFC 9110, section 5.6.2
+_system_headers: Final = attrgetter(
+    *("content_type", "cache_control", "content_disposition", "content_encoding"),
+    *("content_language", "expires"),
+)
+_CONTROL: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
+
+
+# --- versions -------------------------------------------------------------------------------------
+def check_version(version: NewVersion) -> None:
+    """Raises: ValueError or S3Error unless SOS can store and serve the version."""
+    _check_identity(version.key, version.origin)
+    _require(version.follows is None or len(version.follows) == ORIGIN_BYTES, "invalid origin")
+    _check_time(version.modified_ms)
+    if version.is_marker:
+        has_content = version.size_bytes or version.tags or version.lock or version.parts
+        _require(not has_content, "a delete marker has no body, tags or lock")
+        return
+    _require(_ETAG.fullmatch(version.etag), "the ETag is empty, too long or has odd characters")
+    _require(version.size_bytes <= MULTIPART_BYTES_MAX, "the object is larger than 50 TB")
+    _check_parts(version)
+    _check_headers(version.headers)
+    check_tags(version.tags, OBJECT_TAGS_MAX)
+    _check_lock(version.lock)
+    if version.acl:
+        _check_acl(version.acl)
+    is_named = version.owner in ("", ROOT_ACCOUNT, NOBODY)
+    _require(is_named or CANONICAL_ID.fullmatch(version.owner), "the owner is no canonical id")
+
+
+def check_target(target: ImportedVersion) -> None:
+    """Raises: ValueError."""
+    _check_identity(target.key, target.origin)
+
+
+def check_revision(revision: Revision) -> None:
+    """Raises: ValueError, S3Error."""
+    check_target(revision.target)
+    check_tags(revision.tags or (), OBJECT_TAGS_MAX)
+    _check_lock(revision.lock)
+
+
+def _require(condition: object, reason: str) -> None:
+    if not condition:
+        raise ValueError(reason)
+
+
+def _check_identity(key: str, origin: bytes) -> None:
+    _require(0 < len(key.encode()) <= KEY_BYTES_MAX, f"a key has 1 to {KEY_BYTES_MAX} bytes")
+    _require(len(origin) == ORIGIN_BYTES, "invalid origin")
+
+
+def _check_time(time_ms: int) -> None:
+    _require(time_ms <= _TIME_MS_MAX, "a date is after the year 9999")
+
+
+def _check_lock(lock: ObjectLock | None) -> None:
+    if lock is not None:
+        _check_time(lock.until_ms)
+
+
+def _check_acl(acl: str) -> None:
+    try:
+        accounts_in(acl)
+    except ValueError as error:
+        raise ValueError("the ACL is neither a canned ACL nor a list of grants") from error
+
+
+def _check_parts(version: NewVersion) -> None:
+    if version.is_composite:
+        _require(version.parts, "a composite checksum needs the sizes of the parts")
+        algorithm = None if version.checksum is None else version.checksum.algorithm
+        check_checksum_type(algorithm, composite=True)
+    if not version.parts:
+        return
+    numbers = [part.number for part in version.parts]
+    sizes = [part.size_bytes for part in version.parts]
+    is_valid = numbers == sorted(set(numbers)) and numbers[0] >= 1 and numbers[-1] <= PARTS_MAX
+    has_gaps = numbers[-1] != len(numbers)
+    _require(is_valid and not (version.is_composite and has_gaps), "invalid part numbers")
+    _require(sum(sizes) == version.size_bytes, "the parts do not add up to the size")
+    _require(max(sizes) <= OBJECT_BYTES_MAX, "a part is larger than 5 GiB")
+    _require(min([PART_BYTES_MIN, *sizes[:-1]]) == PART_BYTES_MIN, "a part is smaller than 5 MiB")
+
+
+def _check_headers(headers: StoredHeaders) -> None:
+    if headers == NO_HEADERS:
+        return
+    parse_storage_class({STORAGE_CLASS_HEADER: headers.storage_class})
+    names = "".join([name for name, _ in headers.user])
+    values = "".join([value for _, value in headers.user])
+    values += "".join(filter(None, _system_headers(headers)))
+    _require(_HEADER_NAME.fullmatch(names), "a metadata name is not a lower-case header name")
+    _require(not _CONTROL.search(values), "a header has a control character")
+    # RFC 2047 encoding lengthens stored metadata, so S3's limit for a request cannot apply here.
+    _require(len(names) + len(values) <= 2 * HEADER_BYTES_MAX, "the headers are too large")
+
+
+# --- buckets --------------------------------------------------------------------------------------
+class BucketImports:
+    """Creates and configures the buckets of an import, on behalf of their owners."""
+
+    def __init__(self, buckets: BucketService, clock: Clock, *, opens_new_buckets: bool) -> None:
+        self._buckets = buckets
+        self._clock = clock
+        self._opens_new_buckets = opens_new_buckets
+
+    async def find(self, session: CatalogSession, name: str) -> BucketLookup:
+        """Return the bucket with its settings, if it exists."""
+
+        def query(view: View) -> BucketLookup:
+            bucket = view.bucket(name)
+            info = None if bucket is None else _info(view, bucket)
+            return BucketLookup(root_id=view.formation().owner_id, bucket=info)
+
+        return await session.read(query)
+
+    async def create(self, session: CatalogSession, new: NewBucket) -> Outcome:
+        """Create the bucket, or add the versioning and lock that it lacks. Raises: ValueError."""
+        check_bucket_name(new.name)
+        _check_time(new.created_ms or 0)
+        owner = await session.read(lambda view: _find_account(view, new.account))
+        if owner is None:
+            return Outcome(status=Status.NOT_FOUND, reason=f"there is no account {new.account}")
+        operator = operator_id(owner)
+        created = await session.propose(
+            CreateBucket(
+                access_key=operator,
+                bucket=new.name,
+                created_ms=self._clock.wall_ms() if new.created_ms is None else new.created_ms,
+                settings=initial_settings("", "", is_open=self._opens_new_buckets),
+            )
+        )
+        if created is Rejection.BUCKET_ALREADY_EXISTS:
+            return Outcome(status=Status.CLIENT_WROTE, reason="another account owns the bucket")
+        bucket = await session.read(lambda view: view.bucket(new.name))
+        if bucket is None:
+            return outcome_of(Rejection.NO_SUCH_BUCKET)
+        versioning = Versioning.ENABLED if new.has_lock else new.versioning
+        if bucket.versioning is Versioning.NEVER and versioning is not Versioning.NEVER:
+            result = await self._buckets.set_versioning(session, operator, new.name, versioning)
+            if not isinstance(result, Done):
+                return outcome_of(result)
+        if new.has_lock and not has_lock(bucket):
+            result = await self._buckets.put_setting(
+                session, operator, new.name, BucketSetting.OBJECT_LOCK, pack_retention(None)
+            )
+            if not isinstance(result, Done):
+                return outcome_of(result)
+        return DONE if isinstance(created, Done) else UNCHANGED
+
+    async def put_setting(
+        self, session: CatalogSession, name: str, new: Setting, *, replaces: bool
+    ) -> Outcome:
+        """Validate a document as a PUT of it does, and store it. Raises: ValueError, S3Error."""
+        _require(len(new.document) <= XML_CONFIG_BYTES_MAX, "the document is larger than 1 MiB")
+        document = _to_stored(new, name)
+        found = (await self.find(session, name)).bucket
+        if found is None:
+            return outcome_of(Rejection.NO_SUCH_BUCKET)
+        present = {one.setting: one.document for one in found.settings}
+        if present.get(new.setting) == document:
+            return UNCHANGED
+        # Object lock without a default retention is what ``create`` stores.
+        is_plain_lock = new.setting is BucketSetting.OBJECT_LOCK and (
+            present.get(new.setting) == pack_retention(None)
+        )
+        if new.setting in present and not (replaces or is_plain_lock):
+            return Outcome(status=Status.CLIENT_WROTE, reason="the bucket has another one in SOS")
+        _check_against_others(name, new.setting, present | {new.setting: document})
+        if new.setting is BucketSetting.POLICY:
+            principals = parse_bucket_policy(document, name).principals
+            unknown = await session.read(
+                lambda view: sorted(one for one in principals if _find_account(view, one) is None)
+            )
+            _require(not unknown, f"the policy names unknown accounts: {', '.join(unknown)}")
+        operator = operator_id(AccountId(found.owner))
+        result = await self._buckets.put_setting(session, operator, name, new.setting, document)
+        return DONE if isinstance(result, Done) else outcome_of(result)
+
+
+def _info(view: View, bucket: BucketRecord) -> BucketInfo:
+    settings = [
+        Setting(setting=setting, document=document, is_stored=True)
+        for setting in BucketSetting
+        if (document := view.setting(bucket.bucket_id, setting)) is not None
+    ]
+    return BucketInfo(
+        owner=bucket.owner,
+        versioning=bucket.versioning,
+        has_lock=has_lock(bucket),
+        is_empty=not (bucket.object_count or bucket.version_count),
+        settings=tuple(settings),
+    )
+
+
+def _find_account(view: View, name: str) -> AccountId | None:
+    """Return the account with this canonical id or number, where "" is the root account."""
+    root = AccountId(view.formation().owner_id)
+    if name in ("", root, account_number(root)):
+        return AccountId("")
+    number = account_number(AccountId(name)) if CANONICAL_ID.fullmatch(name) else name
+    record = view.account(number) if _ACCOUNT_NUMBER.fullmatch(number) else None
+    return record.account if record is not None and name in (record.account, number) else None
+
+
+def _to_stored(new: Setting, bucket: str) -> bytes:
+    if new.setting is not BucketSetting.ACL:
+        return stored_setting(new.setting, new.document, bucket, is_stored=new.is_stored)
+    _require(new.is_stored, "an ACL must be given in its stored form")
+    _check_acl(new.document.decode())
+    return new.document
+
+
+def _check_against_others(
+    bucket: str, changed: BucketSetting, settings: dict[BucketSetting, bytes]
+) -> None:
+    """Refuse what the bucket's public access block or its ownership controls forbid."""
+    block = block_of(settings.get(BucketSetting.PUBLIC_ACCESS_BLOCK))
+    acl = settings.get(BucketSetting.ACL, b"").decode()
+    if changed is BucketSetting.POLICY and block.block_policy:
+        is_open = parse_bucket_policy(settings[changed], bucket).is_public
+        _require(not is_open, "the policy is public, and the bucket blocks public policies")
+    if changed is BucketSetting.ACL and block.block_acls:
+        _require(not is_public(acl), "the ACL is public, and the bucket blocks public ACLs")
+    if changed in (BucketSetting.ACL, BucketSetting.OWNERSHIP) and acl not in OWNER_ONLY_ACLS:
+        ownership = ownership_of(settings.get(BucketSetting.OWNERSHIP))
+        _require(ownership is not Ownership.ENFORCED, "BucketOwnerEnforced allows no bucket ACL")

@@ -1,0 +1,201 @@
+"""Stores, revises, deletes and lists imported versions.
+
+Each change is one command. The core puts commands that wait together into one log entry, so a
+caller gets few entries by running many changes at once.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from itertools import chain, islice
+from typing import TYPE_CHECKING
+
+from sos.base.limits import LIST_KEYS_MAX
+from sos.catalog.rules.imports import import_refusal
+from sos.catalog.schema.commands import DeleteImported, ImportVersion, ReviseImported, WholeContent
+from sos.catalog.schema.model import AccountId, ChecksumAlgorithm, Origin
+from sos.catalog.schema.results import Rejection
+from sos.service.ingest.bodies import Splitter, VerifiedBody
+from sos.service.ingest.messages import CHANGES_MAX, WHOLE_BYTES_MAX, ListedVersion
+from sos.service.ingest.outcomes import UNCHANGED, ChangeRefused, outcome_of
+from sos.service.ingest.uploads import ImportUploads, parts_of
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
+    from sos.base.clock import Clock
+    from sos.catalog.schema.model import BucketRecord, ObjectRecord
+    from sos.catalog.schema.results import Result, VersionPosition
+    from sos.catalog.store.views import View
+    from sos.service.bodies import BodyStore
+    from sos.service.ingest.messages import ImportedVersion, NewVersion, Outcome, Revision
+    from sos.service.multipart import UploadService
+    from sos.service.server_side_copy import Copier
+    from sos.service.session import CatalogSession
+
+
+class IngestService:
+    """The operations on imported versions. The caller has validated their metadata."""
+
+    def __init__(
+        self, *, bodies: BodyStore, uploads: UploadService, copier: Copier, clock: Clock
+    ) -> None:
+        self._bodies = bodies
+        self._uploads = ImportUploads(uploads=uploads, copier=copier, clock=clock)
+        self._copier = copier
+        self._clock = clock
+
+    async def store(
+        self,
+        session: CatalogSession,
+        bucket: BucketRecord,
+        version: NewVersion,
+        chunks: AsyncIterator[bytes | memoryview],
+    ) -> Outcome:
+        """Verify and store one version. After a refusal, ``chunks`` may be partly unread.
+
+        Raises: Unavailable, OutcomeUnknown, and the errors of ``chunks`` except ChangeRefused.
+        """
+        command = ImportVersion(
+            bucket=bucket.name,
+            key=version.key,
+            origin=version.origin,
+            follows=version.follows,
+            is_null=version.is_null,
+            modified_ms=version.modified_ms,
+            now_ms=self._clock.wall_ms(),
+            etag=version.etag,
+            headers=version.headers,
+            tags=version.tags,
+            acl=version.acl,
+            owner=AccountId(version.owner),
+            lock=version.lock,
+        )
+        try:
+            result = await self._store(session, bucket, version, command, chunks)
+        except ChangeRefused as refusal:
+            return refusal.outcome
+        is_buried = result in (Rejection.IMPORT_OUT_OF_ORDER, Rejection.WRITTEN_BY_CLIENT)
+        if is_buried and await session.read(partial(_has_origin, bucket, version)):
+            return UNCHANGED
+        return outcome_of(result)
+
+    async def _store(
+        self,
+        session: CatalogSession,
+        bucket: BucketRecord,
+        version: NewVersion,
+        command: ImportVersion,
+        chunks: AsyncIterator[bytes | memoryview],
+    ) -> Result:
+        self._bodies.check_space()
+        if version.is_marker:
+            return await session.propose(command)
+        if version.size_bytes <= WHOLE_BYTES_MAX and not version.parts:
+            return await self._store_whole(session, version, command, chunks)
+        if refusal := await session.check(lambda view: import_refusal(view, bucket, command)):
+            return refusal
+        async with self._copier.slot(version.size_bytes):
+            if not parts_of(version):
+                return await self._store_whole(session, version, command, chunks)
+            async with self._uploads.upload(session, bucket, version, chunks) as content:
+                now_ms = self._clock.wall_ms()
+                return await session.propose(replace(command, in_parts=content, now_ms=now_ms))
+
+    async def _store_whole(
+        self,
+        session: CatalogSession,
+        version: NewVersion,
+        command: ImportVersion,
+        chunks: AsyncIterator[bytes | memoryview],
+    ) -> Result:
+        size_bytes, checksum = version.size_bytes, version.checksum
+        algorithm = ChecksumAlgorithm.CRC64NVME if checksum is None else checksum.algorithm
+        body = self._copier.body(
+            Splitter(chunks, size_bytes).take(size_bytes), size_bytes, algorithm
+        )
+        staged = await self._bodies.stage(VerifiedBody(body, version))
+        digests = staged.digests
+        while True:
+            whole = WholeContent(body=staged.body, md5=digests.md5, checksum=digests.checksum)
+            result = await staged.commit(session, replace(command, whole=whole))
+            if result is not Rejection.HOLDERS_TOO_FEW or not await staged.restage():
+                return result
+
+    async def revise(self, session: CatalogSession, bucket: str, revision: Revision) -> Outcome:
+        """Change the tags or the lock of a version. Raises: Unavailable, OutcomeUnknown."""
+        self._bodies.check_space()
+        target = revision.target
+        command = ReviseImported(
+            bucket=bucket,
+            key=target.key,
+            version=target.version,
+            origin=target.origin,
+            now_ms=self._clock.wall_ms(),
+            tags=revision.tags,
+            lock=revision.lock,
+        )
+        return outcome_of(await session.propose(command))
+
+    async def delete(
+        self, session: CatalogSession, bucket: str, target: ImportedVersion
+    ) -> Outcome:
+        """Permanently delete a version. Raises: Unavailable, OutcomeUnknown."""
+        command = DeleteImported(
+            bucket=bucket,
+            key=target.key,
+            version=target.version,
+            origin=target.origin,
+            now_ms=self._clock.wall_ms(),
+        )
+        return outcome_of(await session.propose(command))
+
+    async def list_versions(
+        self,
+        session: CatalogSession,
+        bucket: BucketRecord,
+        prefix: str,
+        after: VersionPosition | None,
+    ) -> tuple[list[ListedVersion], VersionPosition | None]:
+        """Return a page of versions, and its end if another page follows."""
+
+        def query(view: View) -> tuple[list[ListedVersion], VersionPosition | None]:
+            page = view.list_versions(
+                bucket.bucket_id, prefix=prefix, after=after, limit=LIST_KEYS_MAX // 2
+            )
+            listed = []
+            for entry in page.versions:
+                record = view.version(bucket.bucket_id, entry.key, entry.version)
+                assert record is not None, "a listed version has no row"
+                listed.append(_listed(entry.key, record))
+            return listed, page.last if page.truncated else None
+
+        return await session.read(query)
+
+
+def _has_origin(bucket: BucketRecord, version: NewVersion, view: View) -> bool:
+    """Return whether a request that is now repeated has stored the version below newer ones."""
+    current = view.object(bucket.bucket_id, version.key)
+    if current is None:
+        return False
+    older = islice(view.older_versions(bucket.bucket_id, version.key), CHANGES_MAX)
+    origins = (record.origin for record in chain([current], older))
+    return any(origin is not None and origin.digest == version.origin for origin in origins)
+
+
+def _listed(key: str, record: ObjectRecord) -> ListedVersion:
+    origin = record.origin or Origin(b"")
+    return ListedVersion(
+        key=key,
+        version=record.version,
+        origin=origin.digest or None,
+        is_marker=record.is_marker,
+        modified_ms=record.modified_ms,
+        size_bytes=record.size_bytes,
+        etag=record.etag,
+        tags=record.tags,
+        lock=record.lock,
+        has_client_tags=origin.has_client_tags,
+        has_client_lock=origin.has_client_lock,
+    )
