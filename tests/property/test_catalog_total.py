@@ -32,6 +32,7 @@ from sos.catalog.schema.commands import (
     CreateUpload,
     DeleteBucket,
     DeleteEntry,
+    DeleteImported,
     DeleteObject,
     DeleteObjects,
     DueUpload,
@@ -39,9 +40,11 @@ from sos.catalog.schema.commands import (
     EndHold,
     Expire,
     Idempotent,
+    ImportVersion,
     ListedPart,
     NewBytes,
     Operation,
+    PartsContent,
     PauseLifecycle,
     PutBucketSetting,
     PutObject,
@@ -53,12 +56,14 @@ from sos.catalog.schema.commands import (
     RenewHold,
     ReportHolders,
     ResumeLifecycle,
+    ReviseImported,
     RevokeAccessKey,
     RotateRootKey,
     SetBucketQuota,
     SetKeyLimits,
     SetVersioning,
     UploadPart,
+    WholeContent,
 )
 from sos.catalog.schema.lifecycle import LifecycleRule, pack_rules
 from sos.catalog.schema.model import (
@@ -446,8 +451,47 @@ key_and_operator_commands = st.one_of(
     ),
 )
 
+origins = st.sampled_from([b"1" * 16, b"2" * 16])
+imported = {
+    "bucket": st.just("b") | buckets,
+    "key": st.just("a") | keys,
+    "origin": origins,
+    "now_ms": numbers,
+}
+listed_parts = st.builds(ListedPart, number=st.integers(1, 2), etag=st.just((b"1" * 16).hex()))
+import_commands = st.one_of(
+    st.builds(
+        ImportVersion,
+        **imported,
+        follows=st.none() | origins,
+        is_null=st.booleans(),
+        modified_ms=numbers,
+        whole=st.none()
+        | st.builds(WholeContent, body=bodies, md5=st.just(b"1" * 16), checksum=checksums),
+        in_parts=st.none()
+        | st.builds(
+            PartsContent,
+            upload=uploads,
+            parts=st.lists(listed_parts, max_size=2).map(tuple),
+            checksum=st.none() | checksums,
+        ),
+        etag=texts,
+        tags=tags,
+        lock=st.none() | locks,
+    ),
+    st.builds(
+        ReviseImported,
+        **imported,
+        version=st.just(NULL_VERSION) | versions,
+        tags=st.none() | tags,
+        lock=st.none() | locks,
+    ),
+    st.builds(DeleteImported, **imported, version=st.just(NULL_VERSION) | versions),
+)
+
 commands: st.SearchStrategy[Command] = (
     second_level
+    | import_commands
     | seventh_level
     | key_and_operator_commands
     | third_level

@@ -13,7 +13,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import OutcomeUnknown, Unavailable
-from sos.base.failpoints import hit
 from sos.base.limits import GIB, LIST_KEYS_MAX, OBJECT_BYTES_MAX, PARTS_MAX
 from sos.catalog.rules.multipart import whole_algorithm
 from sos.catalog.schema.commands import AbortUpload, CreateUpload, ListedPart, PartsContent
@@ -140,7 +139,6 @@ class ImportUploads:
             )
             if not isinstance(stored, Stored):
                 raise _refused(stored)
-            hit("ingest.after_part")
             md5s.update(body.digests().md5)
             sent = stored.checksum if upload.composite else None
             listed.append(ListedPart(number=part.number, etag=stored.etag, checksum=sent))

@@ -21,6 +21,7 @@ from sos.catalog.schema.commands import (
     CreateUpload,
     DeleteBucket,
     DeleteEntry,
+    DeleteImported,
     DeleteObject,
     DeleteObjects,
     DueUpload,
@@ -28,9 +29,11 @@ from sos.catalog.schema.commands import (
     EndHold,
     Expire,
     Idempotent,
+    ImportVersion,
     ListedPart,
     NewBytes,
     Operation,
+    PartsContent,
     PauseLifecycle,
     PutBucketSetting,
     PutObject,
@@ -42,6 +45,7 @@ from sos.catalog.schema.commands import (
     RenewHold,
     ReportHolders,
     ResumeLifecycle,
+    ReviseImported,
     RevokeAccessKey,
     RotateRootKey,
     SeenSource,
@@ -49,6 +53,7 @@ from sos.catalog.schema.commands import (
     SetKeyLimits,
     SetVersioning,
     UploadPart,
+    WholeContent,
 )
 from sos.catalog.schema.model import (
     NULL_VERSION,
@@ -486,6 +491,7 @@ SEVENTH_COMMANDS: dict[str, Command] = {
     "idempotent": Idempotent(fingerprint=b"f" * 32, now_ms=5, write=delete("key", if_match="e")),
 }
 
+_IMPORTED = {"bucket": "bucket", "key": "key", "origin": b"o" * 16, "now_ms": 5}
 EIGHTH_COMMANDS: dict[str, Command] = {
     "raise_level_8": RaiseLevel(level=8),
     "begin_hold": BeginHold(hold=b"h" * 16, lease_s=300),
@@ -499,6 +505,33 @@ EIGHTH_COMMANDS: dict[str, Command] = {
     ),
     "resume_lifecycle": ResumeLifecycle(bucket="bucket", if_reason=PauseReason.IMPORT),
     "set_quota": SetBucketQuota(bucket="bucket", quota=Quota(size_bytes=1 << 40, object_count=5)),
+    "import_marker": ImportVersion(**_IMPORTED, follows=None, is_null=True, modified_ms=3),
+    "import_whole": ImportVersion(
+        **_IMPORTED,
+        follows=b"f" * 16,
+        is_null=False,
+        modified_ms=3,
+        whole=WholeContent(body=inline_body(1), md5=b"m" * 16, checksum=object_record().checksum),
+        etag="etag-2",
+        headers=StoredHeaders(content_type="text/plain"),
+        tags=(("a", "b"),),
+        acl="public-read",
+        owner=AccountId("root"),
+        lock=ObjectLock(LockMode.COMPLIANCE, 4, True),
+    ),
+    "import_parts": ImportVersion(
+        **_IMPORTED,
+        follows=None,
+        is_null=True,
+        modified_ms=3,
+        in_parts=PartsContent(
+            upload=UploadId(b"u" * 16), parts=(ListedPart(number=1, etag="e"),), checksum=None
+        ),
+    ),
+    "revise_imported": ReviseImported(
+        **_IMPORTED, version=NULL_VERSION, tags=(), lock=ObjectLock()
+    ),
+    "delete_imported": DeleteImported(**_IMPORTED, version=VersionNumber(9 << 16)),
     "clear_quota": SetBucketQuota(bucket="bucket", quota=Quota()),
     "create_expiring_key": CreateAccessKey(
         access_key=AccessKeyId("BRIEF"), secret_key="secret", created_ms=5, expires_ms=9
