@@ -96,7 +96,7 @@ class ExportRoutes:
     async def _rows(self, call: BulkCall) -> None:
         token, after, sum_bytes = msgspec.convert(call.arguments, tuple[str, _RowKey, _Id])
         record_sum = int.from_bytes(sum_bytes)
-        originals: dict[bytes, bytes] = {}
+        originals: dict[bytes, bytes | None] = {}
         with self._reading(token) as file:
             while True:
                 try:
@@ -138,17 +138,15 @@ class ExportRoutes:
         """Return the body of a corrupt row from another member, or the reason why it is missing."""
         if error is None:
             return "the snapshot does not name this blob"
-        try:
-            return records.decode_inline(error.row_key, await self._original(error))[1][offset:]
-        except Corruption:
+        if (original := await self._original(error)) is None:
             return "its row in the catalog is corrupt, and no other member has an intact one"
+        return records.decode_inline(error.row_key, original)[1][offset:]
 
-    async def _original(self, error: CorruptRow) -> bytes:
-        """Raises: ``error`` if no member has the intact value."""
+    async def _original(self, error: CorruptRow) -> bytes | None:
         try:
             return await self._find_original(error)
         except Unavailable:
-            raise error from None
+            return None
 
     @contextmanager
     def _reading(self, token: str) -> Iterator[SnapshotFile]:
@@ -158,8 +156,7 @@ class ExportRoutes:
         except Corruption as error:
             log.error("export.snapshot.damaged", why=str(error))
             raise Conflict(
-                f"the node's catalog is damaged ({error}): run `sos scrub start`, "
-                "or ask another node with --admin"
+                f"the node's catalog is damaged ({error}): ask another node with --admin"
             ) from error
 
 

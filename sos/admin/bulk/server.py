@@ -65,7 +65,7 @@ class BulkCall:
         """Return the next item. Raises: ValueError unless it is a message."""
         item = await self.receive()
         if not isinstance(item, list):
-            raise ValueError("the request lacks a message")  # noqa: TRY004 - invalid input
+            raise ValueError("the request lacks a message")
         return item
 
     async def send_message(self, message: Message) -> None:

@@ -72,7 +72,7 @@ class ExportSnapshots:
         self._open: dict[Path, _OpenFile] = {}
 
     async def create(self, token: str) -> None:
-        """Copy the catalog as it is now, unless the snapshot exists. Raises: NoSpace, Unavailable."""
+        """Copy the current catalog, unless the snapshot exists. Raises: NoSpace, Unavailable."""
         path = self._path(token)
         async with self._siblings.lock(_COPY_LOCK):
             if path.exists():

@@ -42,19 +42,32 @@ class SnapshotFile:
         return count
 
     def rows(
-        self, after: bytes, record_sum: int, size_bytes: int, originals: Mapping[bytes, bytes]
+        self,
+        after: bytes,
+        record_sum: int,
+        size_bytes: int,
+        originals: Mapping[bytes, bytes | None],
     ) -> RowBatch:
         """Verify about ``size_bytes`` of rows after the key ``after``. The last batch is empty.
 
         An inline body is left out of its row's key and value. ``originals`` has values to use in
-        place of corrupt ones. Raises: Corruption, only for the first row if it is a CorruptRow.
+        place of corrupt inline bodies, or None for a body that is lost. Of a lost body, only the
+        reference count and the size are taken, unverified.
+
+        Raises: Corruption. A CorruptRow after the first row ends the batch instead.
         """
         rows: list[ExportedRow] = []
         with self.view() as view:
-            for row_key, stored in view.scan_rows(b"", after + b"\x00"):
-                value = originals.get(row_key, stored)
+            # ``scan_rows`` would fail on a corrupt row before the start, which the caller has
+            # already replaced. The record sum detects a search that went wrong.
+            cursor = view.transaction.cursor()
+            is_found = cursor.set_range(after + b"\x00")
+            for row_key, stored in cursor.iternext(keys=True, values=True) if is_found else ():
+                value = readable = originals.get(row_key) or stored
+                if value is stored and row_key in originals:
+                    readable = records.seal(row_key, stored[records.CHECKSUM_BYTES :])
                 try:
-                    rows.append(_export_row(row_key, value))
+                    rows.append(_export_row(row_key, readable))
                 except CorruptRow:
                     if not rows:
                         raise
