@@ -143,17 +143,15 @@ tests:
         exp_samples:
           - {labels: '{alertname="SosBucketQuotaNearlyFull",bucket="full"}', value: 1}
 
+  # The test's clock starts at 0, so earlier backups have negative timestamps.
   - name: one cluster stops its backups, one continues, and one never made any
     interval: 1m
     input_series:
-      - {series: 'sos_backup_last_success_timestamp_seconds{cluster="stopped"}', values: 60x3000}
-      - {series: 'sos_backup_last_success_timestamp_seconds{cluster="daily"}', values: 60x1500 90000x1500}
-      - {series: 'sos_backup_last_success_timestamp_seconds{cluster="never"}', values: 0x3000}
+      - {series: 'sos_backup_last_success_timestamp_seconds{cluster="stopped"}', values: -180000x20}
+      - {series: 'sos_backup_last_success_timestamp_seconds{cluster="daily"}', values: -86400x20}
+      - {series: 'sos_backup_last_success_timestamp_seconds{cluster="never"}', values: 0x20}
     promql_expr_test:
-      - expr: &old_backups 'group by (cluster) (ALERTS{alertname="SosBackupTooOld",alertstate="firing"})'
-        eval_time: 47h
-        exp_samples: []
-      - expr: *old_backups
-        eval_time: 49h
+      - expr: 'group by (cluster) (ALERTS{alertname="SosBackupTooOld",alertstate="firing"})'
+        eval_time: 15m
         exp_samples:
           - {labels: '{cluster="stopped"}', value: 1}

@@ -153,8 +153,8 @@ groups:
           action: "If sos_barrier_seconds is high too, check the network and the leader. Otherwise, check the disks."
           runbook: docs/operating/runbooks.md#requests-are-slow
       - alert: SosBackupTooOld
-        # The timestamp is 0 until the first backup. Remove `> 0` to alert on that too.
-        expr: time() - (max by (cluster) (sos_backup_last_success_timestamp_seconds) > 0) > 2 * 86400
+        # The timestamp is 0 until the first backup. Remove `!= 0` to alert on that too.
+        expr: time() - (max by (cluster) (sos_backup_last_success_timestamp_seconds) != 0) > 2 * 86400
         for: 10m
         labels: {severity: ticket}
         annotations:
