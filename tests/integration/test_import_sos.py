@@ -1,0 +1,95 @@
+"""`sos import` from another SOS cluster, which has ACLs, CORS and keys that MinIO refuses."""
+
+import os
+
+import pytest
+
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.cluster.operator import http_status, run_json, s3_client
+from tests.support.s3.imports import (
+    histories,
+    import_report,
+    problems,
+    put_in_parts,
+    run_import,
+    versioned_bucket,
+)
+
+KEYS = {"AWS_ACCESS_KEY_ID": ROOT_ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": ROOT_SECRET_KEY}
+
+
+def serve(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("import"), count=1) as cluster:
+        cluster.start()
+        yield cluster.nodes[0]
+
+
+@pytest.fixture(scope="module")
+def source(tmp_path_factory):
+    yield from serve(tmp_path_factory)
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    yield from serve(tmp_path_factory)
+
+
+def test_histories_checksums_and_cors_are_carried_over(source, node):
+    old, new = s3_client(source), s3_client(node)
+    versioned_bucket(old, "data")
+    for key in ("/lead", "a//b", "a/../b", ".", "nul\x00", "k", "k"):
+        old.put_object(Bucket="data", Key=key, Body=key.encode(), ChecksumAlgorithm="SHA256")
+    old.delete_object(Bucket="data", Key="k")
+    put_in_parts(old, "data", "k", [os.urandom(5 << 20), b"end"], ChecksumAlgorithm="SHA1")
+    old.put_bucket_versioning(Bucket="data", VersioningConfiguration={"Status": "Suspended"})
+    old.put_object(Bucket="data", Key="a//b", Body=b"null", ContentDisposition="a; filename=é")
+    rules = [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]
+    old.put_bucket_cors(Bucket="data", CORSConfiguration={"CORSRules": rules})
+
+    assert import_report(node, source.endpoint, KEYS, "data")["problems"] == []
+
+    assert histories(new, "data") == histories(old, "data")
+    assert new.get_bucket_cors(Bucket="data")["CORSRules"] == rules
+    assert new.get_bucket_versioning(Bucket="data")["Status"] == "Suspended"
+    heads = [s3.head_object(Bucket="data", Key="k", ChecksumMode="ENABLED") for s3 in (old, new)]
+    assert heads[0]["ChecksumSHA1"] == heads[1]["ChecksumSHA1"]
+
+
+def test_deleted_versions_and_markers_are_deleted_on_request(source, node):
+    old = s3_client(source)
+    versioned_bucket(old, "undo")
+    first = old.put_object(Bucket="undo", Key="k", Body=b"1")["VersionId"]
+    old.put_object(Bucket="undo", Key="k", Body=b"2")
+    marker = old.delete_object(Bucket="undo", Key="k")["VersionId"]
+    import_report(node, source.endpoint, KEYS, "undo")
+    for version in (first, marker):
+        old.delete_object(Bucket="undo", Key="k", VersionId=version)
+
+    report = import_report(node, source.endpoint, KEYS, "undo", "--delete")
+
+    assert (report["problems"], report["totals"]["deleted"]) == ([], 2)
+    assert histories(s3_client(node), "undo") == histories(old, "undo")
+
+
+def test_public_acls_are_kept_and_grants_to_accounts_are_reported(source, node):
+    old = s3_client(source)
+    old.create_bucket(Bucket="acls", ObjectOwnership="ObjectWriter")
+    old.delete_public_access_block(Bucket="acls")
+    friend = run_json(source, "account", "create", "friend")["canonical_id"]
+    old.put_object(Bucket="acls", Key="public", ACL="public-read")
+    old.put_object(Bucket="acls", Key="shared", GrantRead=f"id={friend}")
+    run_json(node, "account", "create", "team")
+
+    report = import_report(node, source.endpoint, KEYS, "acls", "--account", "team")
+
+    assert problems(report) == [("acl", "shared")]
+    assert run_json(node, "bucket", "info", "acls")["account"] == "team"
+    assert http_status(f"{node.endpoint}/acls/public") == 200
+    assert http_status(f"{node.endpoint}/acls/shared") == 403
+
+
+def test_import_of_a_cluster_into_itself_is_refused(node):
+    done = run_import(node, node.endpoint, KEYS)
+
+    assert done.returncode == 2
+    assert "is the cluster at" in done.stderr

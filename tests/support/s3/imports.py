@@ -1,0 +1,81 @@
+"""Runs `sos import`, and reads what a client can see of a bucket."""
+
+import json
+import os
+import subprocess
+import sys
+
+from tests.support.cluster.nodes import ROOT_SECRET_KEY
+
+
+def run_import(node, url, keys, *words):
+    kept = {name: text for name, text in os.environ.items() if not name.startswith("AWS_")}
+    command = [sys.executable, "-m", "sos", "import", "--from", url, *words]
+    done = subprocess.run(
+        [*command, "--admin", f"127.0.0.1:{node.admin_port}"],
+        env={**kept, **keys, "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert "Traceback" not in done.stderr, done.stderr
+    return done
+
+
+def import_report(node, url, keys, bucket, *words):
+    """Import one bucket and return the report. The exit code must agree with the report."""
+    done = run_import(node, url, keys, "--bucket", bucket, "--json", *words)
+    assert done.stdout, done.stderr
+    report = json.loads(done.stdout)
+    assert done.returncode == (1 if report["problems"] else 0), done.stderr
+    return report
+
+
+def problems(report):
+    return sorted((problem["kind"], problem["key"] or "") for problem in report["problems"])
+
+
+def versioned_bucket(s3, name):
+    s3.create_bucket(Bucket=name)
+    s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
+
+
+def put_in_parts(s3, bucket, key, parts, **arguments):
+    target = {"Bucket": bucket, "Key": key}
+    target["UploadId"] = s3.create_multipart_upload(**target, **arguments)["UploadId"]
+    done = []
+    for number, body in enumerate(parts, 1):
+        reply = s3.upload_part(**target, PartNumber=number, Body=body)
+        names = ["ETag", *(f"Checksum{name}" for name in [arguments.get("ChecksumAlgorithm")] if name)]
+        done.append({"PartNumber": number, **{name: reply[name] for name in names}})
+    s3.complete_multipart_upload(**target, MultipartUpload={"Parts": done})
+
+
+_FIELDS = (
+    *("ETag", "LastModified", "Metadata", "ContentType", "ContentEncoding", "CacheControl"),
+    *("ContentDisposition", "ObjectLockMode", "ObjectLockRetainUntilDate"),
+    "ObjectLockLegalHoldStatus",
+)
+
+
+def histories(s3, bucket):
+    """Return each key's versions and delete markers, both newest first, without their ids."""
+    found = {}
+    for page in s3.get_paginator("list_object_versions").paginate(Bucket=bucket):
+        for entry in page.get("Versions", []):
+            target = {"Bucket": bucket, "Key": entry["Key"], "VersionId": entry["VersionId"]}
+            reply = s3.get_object(**target)
+            tags = s3.get_object_tagging(**target)["TagSet"]
+            found.setdefault(entry["Key"], []).append(
+                {
+                    **{name: reply.get(name) for name in _FIELDS},
+                    "Body": reply["Body"].read(),
+                    "Tags": {tag["Key"]: tag["Value"] for tag in tags},
+                    "IsLatest": entry["IsLatest"],
+                    "IsNull": entry["VersionId"] == "null",
+                }
+            )
+        for entry in page.get("DeleteMarkers", []):
+            marker = (entry["IsLatest"], entry["LastModified"].replace(microsecond=0))
+            found.setdefault((entry["Key"], "markers"), []).append(marker)
+    return found
