@@ -7,6 +7,7 @@ out a part of a lifecycle rule could expire more objects.
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
@@ -30,19 +31,19 @@ _SELECTORS: Final = {
     BucketSetting.TAGGING: "tagging",
     BucketSetting.LIFECYCLE: "lifecycle",
 }
-# The configurations that SOS lacks, and the texts that show that one is in use.
+# The configurations that SOS lacks, each with a pattern that shows that it is in use.
 _LACKING: Final = {
-    "notification": (b"<Event>", b"<EventBridgeConfiguration"),
-    "replication": (b"<Rule>",),
-    "website": (b"<IndexDocument>", b"<RedirectAllRequestsTo>"),
-    "encryption": (b"<Rule>",),
-    "logging": (b"<TargetBucket>",),
-    "accelerate": (b">Enabled<",),
-    "requestPayment": (b">Requester<",),
-    "analytics": (b"<Id>",),
-    "inventory": (b"<Id>",),
-    "metrics": (b"<Id>",),
-    "intelligent-tiering": (b"<Id>",),
+    "notification": rb"<Event>|<EventBridgeConfiguration",
+    "replication": rb"<Rule>",
+    "website": rb"<IndexDocument>|<RedirectAllRequestsTo>",
+    "encryption": rb"<Rule>",
+    "logging": rb"<TargetBucket>[^<]",  # MinIO always sends an empty element.
+    "accelerate": rb">Enabled<",
+    "requestPayment": rb">Requester<",
+    "analytics": rb"<Id>",
+    "inventory": rb"<Id>",
+    "metrics": rb"<Id>",
+    "intelligent-tiering": rb"<Id>",
 }
 _VERSIONING: Final = {"Enabled": Versioning.ENABLED, "Suspended": Versioning.SUSPENDED}
 
@@ -87,8 +88,8 @@ async def read_settings(client: S3Client, bucket: str, report: BucketReport) -> 
     if denied := [selector for selector in unreadable if selector != "uploads"]:
         message = f"the source's keys may not read these configurations: {', '.join(denied)}"
         report.problem(Kind.SETTING, message)
-    for selector, texts in _LACKING.items():
-        if selector in replies and any(text in replies[selector].body for text in texts):
+    for selector, pattern in _LACKING.items():
+        if selector in replies and re.search(pattern, replies[selector].body):
             report.problem(Kind.SETTING, f"SOS has no {selector} configuration")
     if "uploads" in replies and b"<Upload>" in replies["uploads"].body:
         report.note("the source has unfinished multipart uploads, which are not objects yet")

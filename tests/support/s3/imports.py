@@ -5,6 +5,9 @@ import os
 import subprocess
 import sys
 
+from click.testing import CliRunner
+
+from sos.cli.commands import sos
 from tests.support.cluster.nodes import ROOT_SECRET_KEY
 
 
@@ -24,10 +27,14 @@ def run_import(node, url, keys, *words):
 
 def import_report(node, url, keys, bucket, *words):
     """Import one bucket and return the report. The exit code must agree with the report."""
-    done = run_import(node, url, keys, "--bucket", bucket, "--json", *words)
+    variables = {name: None for name in os.environ if name.startswith("AWS_")}
+    variables |= {**keys, "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY}
+    command = ["import", "--from", url, "--bucket", bucket, "--json", *words]
+    command += ["--admin", f"127.0.0.1:{node.admin_port}"]
+    done = CliRunner().invoke(sos, command, env=variables, catch_exceptions=False)
     assert done.stdout, done.stderr
     report = json.loads(done.stdout)
-    assert done.returncode == (1 if report["problems"] else 0), done.stderr
+    assert done.exit_code == (1 if report["problems"] else 0), done.stderr
     return report
 
 
@@ -46,7 +53,10 @@ def put_in_parts(s3, bucket, key, parts, **arguments):
     done = []
     for number, body in enumerate(parts, 1):
         reply = s3.upload_part(**target, PartNumber=number, Body=body)
-        names = ["ETag", *(f"Checksum{name}" for name in [arguments.get("ChecksumAlgorithm")] if name)]
+        names = [
+            "ETag",
+            *(f"Checksum{name}" for name in [arguments.get("ChecksumAlgorithm")] if name),
+        ]
         done.append({"PartNumber": number, **{name: reply[name] for name in names}})
     s3.complete_multipart_upload(**target, MultipartUpload={"Parts": done})
 

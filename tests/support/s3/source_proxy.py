@@ -35,7 +35,9 @@ class Request:
         self.method = handler.command
         self.key = unquote(self._path[1:].partition("/")[2])
         self.query = dict(parse_qsl(query, keep_blank_values=True))
-        self.headers = {name: handler.headers[name] for name in _FORWARDED if name in handler.headers}
+        self.headers = {
+            name: handler.headers[name] for name in _FORWARDED if name in handler.headers
+        }
 
     @property
     def is_listing(self):
