@@ -93,6 +93,12 @@ NAMES: Final = frozenset(
         "backup.index.written",
         "backup.manifest.before_write",
         "backup.manifest.written",
+        "prune.planned",
+        "prune.manifest.deleted",
+        "prune.rows.deleted",
+        "prune.pack.copied",
+        "prune.pack.condemned",
+        "prune.pack.deleted",
     }
 )
 _REPORT_KEY: Final = "told"

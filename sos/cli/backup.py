@@ -5,6 +5,9 @@ from __future__ import annotations
 import click
 
 from sos.cli.backup_create import create
+from sos.cli.backup_list import list_backups
+from sos.cli.backup_prune import prune
+from sos.cli.backup_verify import verify
 
 
 @click.group(short_help="Create, list, verify and prune backups.")
@@ -16,3 +19,6 @@ def backup() -> None:
 
 
 backup.add_command(create)
+backup.add_command(list_backups)
+backup.add_command(verify)
+backup.add_command(prune)
