@@ -16,6 +16,7 @@ from sos.cli.quantities import SIZE_LIMIT
 from sos.cli.tool_runner import run_tool
 from sos.net.address import Address
 from sos.tools.backup.create import BackupRequest, BackupResult, create_backup
+from sos.tools.backup.damaged_objects import DamagedObject
 from sos.tools.transfer.locations import open_destination
 from sos.tools.transfer.meter import format_bytes, format_duration
 
@@ -73,7 +74,8 @@ def create(
     if lost_count := result.manifest.lost_count:
         fail(
             f"backup {result.manifest.backup_id} lacks {lost_count:,} of its blobs, because no "
-            "node could supply them: see `sos doctor`, then run the backup again"
+            "node could supply them: see `sos doctor`, then run the backup again; "
+            "`sos backup verify` lists all affected objects"
         )
 
 
@@ -109,7 +111,10 @@ def _as_json(result: BackupResult, elapsed_s: float) -> str:
         "blob_count": manifest.body_count,
         "new_blob_count": result.copied_count,
         "lost_blob_count": manifest.lost_count,
-        "lost_objects": result.lost_objects,
+        "lost_objects": [
+            {"bucket": lost.bucket, "key": lost.key, "version_id": lost.version_id}
+            for lost in result.lost_objects
+        ],
         "written_bytes": result.written_bytes,
         "elapsed_s": round(elapsed_s, 3),
     }
@@ -126,6 +131,11 @@ def _as_text(result: BackupResult, elapsed_s: float) -> str:
             f"size: {format_bytes(manifest.size_bytes)}",
             f"  written: {format_bytes(result.written_bytes)} in {format_duration(elapsed_s)}, "
             f"new blobs: {result.copied_count:,} of {manifest.body_count:,}",
-            *(f"  lost: {for_terminal(name)}" for name in result.lost_objects),
+            *map(_describe_lost, result.lost_objects),
         ]
     )
+
+
+def _describe_lost(lost: DamagedObject) -> str:
+    version = f"version {lost.version_id}" if lost.version_id else "unfinished upload"
+    return f"  lost: {lost.bucket}/{for_terminal(lost.key)} ({version})"

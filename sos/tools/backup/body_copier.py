@@ -6,7 +6,7 @@ Several streams receive while threads seal and write earlier packs.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import aclosing
 from typing import Final, NamedTuple
 
@@ -44,6 +44,7 @@ class BodyCopier:
         lock: Lock,
         meter: Meter,
         limiter: RateLimiter,
+        on_lost: Callable[[BlobId], None],
     ) -> None:
         self._export = export
         self._repository = repository
@@ -51,6 +52,7 @@ class BodyCopier:
         self._lock = lock
         self._meter = meter
         self._limiter = limiter
+        self._on_lost = on_lost
         self._writing = asyncio.Lock()  # All streams wait while the destination is behind.
         self.copied_count = 0
         self.lost_count = 0
@@ -103,6 +105,7 @@ class BodyCopier:
                 for item in batch:
                     if isinstance(item, MissingBody):
                         cutter = _Cutter()
+                        self._on_lost(item.blob)
                         self.lost_count += 1
                         ended_count += 1
                     else:

@@ -117,9 +117,9 @@ class BodyIndex:
         query = _SELECT + "WHERE blob = ? ORDER BY number, is_suspect, pack"
         return list(map(Location._make, self._database.execute(query, (blob,))))
 
-    def has(self, blob: BlobId, *, reliably: bool = False) -> bool:
-        """Whether every piece of a body has a location. A reliable one is not suspect."""
-        found = [each for each in self.locations(blob) if not (reliably and each.is_suspect)]
+    def has(self, blob: BlobId) -> bool:
+        """Whether every piece of a body has a location."""
+        found = self.locations(blob)
         numbers = {location.number for location in found}
         return bool(found) and len(numbers) == piece_count(found[0].size_bytes)
 

@@ -6,10 +6,12 @@ changed rows and the missing bodies, confirms the hold and the lock, and writes 
 
 from __future__ import annotations
 
+import sqlite3
 import time
 from collections.abc import Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, closing
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Final
 
 from sos import __version__
@@ -20,6 +22,7 @@ from sos.catalog.schema.codec import decode_formation
 from sos.net.address import Address
 from sos.tools.backup.body_copier import BodyCopier
 from sos.tools.backup.body_index import BodyIndex
+from sos.tools.backup.damaged_objects import DamagedObject, DamagedObjects
 from sos.tools.backup.errors import BackupError, BackupRefused, DamagedFile, NoBackups
 from sos.tools.backup.hold import Hold, hold_garbage
 from sos.tools.backup.manifest import Manifest, Run, next_backup_id
@@ -33,7 +36,9 @@ from sos.tools.transfer.locks import Lock, LockKind, hold_lock
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.rate_limit import RateLimiter
 
-_SNAPSHOTS_MAX: Final = 5  # A node that restarts loses its snapshot.
+_RETRY_S_MAX: Final = 15.0  # Then the backup takes a new snapshot, from the next node if it can.
+_SNAPSHOTS_MAX: Final = 6
+_NAMED_MAX: Final = 1000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,7 +59,7 @@ class BackupResult:
     is_encrypted: bool
     written_bytes: int
     copied_count: int  # The bodies that the destination lacked.
-    lost_objects: Sequence[str]
+    lost_objects: Sequence[DamagedObject]  # Only the first ``_NAMED_MAX``.
 
 
 async def create_backup(
@@ -111,13 +116,31 @@ class _Backup:
         self._copied_count = 0
 
     async def run(self) -> BackupResult:
-        manifest = await self._copy_from_any_node()
+        admins, secret, failures = self._request.admins, self._request.root_secret, 0
+        while True:
+            admin = admins[failures % len(admins)]
+            try:
+                with closing(sqlite3.connect("")) as database:
+                    lost = DamagedObjects(database)
+                    async with BulkClient(admin, secret, retry_s_max=_RETRY_S_MAX) as client:
+                        manifest = await self._copy_from(client, lost)
+                    return await self._complete(manifest, lost)
+            except (SnapshotGone, BulkInterrupted) as error:
+                failures += 1
+                if failures >= max(_SNAPSHOTS_MAX, len(admins)):
+                    raise BackupError(f"{error}; run the backup again to resume it") from error
+                self._warn(f"{error}; continuing with a new snapshot")
+
+    async def _complete(self, manifest: Manifest, lost: DamagedObjects) -> BackupResult:
         self._meter.begin("finishing")
         await self._hold.confirm()
         failpoints.hit("backup.manifest.before_write")
         await self._repository.write_manifest(manifest, self._lock)
         failpoints.hit("backup.manifest.written")
-        if not manifest.lost_count:
+        if manifest.lost_count:
+            self._meter.begin("finding the objects of lost blobs")
+            await lost.search(self._repository, manifest)
+        else:
             try:
                 await self._hold.complete(index=manifest.index, size_bytes=manifest.size_bytes)
             except (AdminRefused, AdminUnreachable) as error:
@@ -127,25 +150,10 @@ class _Backup:
             is_encrypted=self._repository.sealing.is_encrypted,
             written_bytes=self._repository.written_bytes,
             copied_count=self._copied_count,
-            lost_objects=[],
+            lost_objects=list(islice(lost, _NAMED_MAX)),
         )
 
-    async def _copy_from_any_node(self) -> Manifest:
-        admins, failures = self._request.admins, 0
-        while True:
-            admin = admins[failures % len(admins)]
-            try:
-                async with BulkClient(admin, self._request.root_secret) as client:
-                    return await self._copy_from(client)
-            except (SnapshotGone, BulkInterrupted) as error:
-                failures += 1
-                # The client has already retried an interrupted request for a long time.
-                failures_max = _SNAPSHOTS_MAX if isinstance(error, SnapshotGone) else len(admins)
-                if failures >= failures_max:
-                    raise BackupError(f"{error}; run the backup again to resume it") from error
-                self._warn(f"{error}; continuing with a new snapshot")
-
-    async def _copy_from(self, client: BulkClient) -> Manifest:
+    async def _copy_from(self, client: BulkClient, lost: DamagedObjects) -> Manifest:
         """Store everything that one snapshot needs, and return its manifest."""
         repository = self._repository
         backup_ids = await repository.backup_ids()
@@ -168,6 +176,7 @@ class _Backup:
                     lock=self._lock,
                     meter=self._meter,
                     limiter=self._limiter,
+                    on_lost=lost.add_body,
                 )
                 try:
                     await bodies.run()
