@@ -549,10 +549,12 @@ def print_table(figures: Figures) -> None:
 SCENARIOS = (
     *("put4k", "get4k", "list100k", "large", "memory", "big", "failover", "return", "scrub"),
     *("resync", "members", "stalled", "multipart", "versions", "many", "million", "startup"),
+    "backup",
 )
 
 
 async def run_all(arguments: argparse.Namespace, figures: Figures) -> None:
+    import _bench_backup
     import _bench_nodes
     import _bench_s3
     import _bench_startup
@@ -565,8 +567,14 @@ async def run_all(arguments: argparse.Namespace, figures: Figures) -> None:
         say("moto_server, one node and three nodes start in turn")
         with tempfile.TemporaryDirectory(prefix="sos-bench-", dir=arguments.dir) as directory:
             _bench_startup.measure_startup(figures, Path(directory), arguments.runs)
-        if set(chosen) == {"startup"}:
-            return
+    if "backup" in chosen:
+        say("backup and import, beside rclone")
+        with tempfile.TemporaryDirectory(prefix="sos-bench-", dir=arguments.dir) as directory:
+            await asyncio.to_thread(
+                _bench_backup.measure_backup, figures, Path(directory), arguments.scale
+            )
+    if set(chosen) <= {"startup", "backup"}:  # These scenarios start their own nodes.
+        return
     with (
         tempfile.TemporaryDirectory(prefix="sos-bench-", dir=arguments.dir) as directory,
         Cluster(Path(directory), test_mode=False) as cluster,

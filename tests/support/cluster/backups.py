@@ -1,0 +1,100 @@
+"""Runs `sos backup`, `sos restore` and `sos import` as processes, and serves what they restore."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+from tests.support.cluster.nodes import (
+    REPOSITORY,
+    ROOT_ACCESS_KEY,
+    ROOT_SECRET_KEY,
+    Cluster,
+    TestNode,
+)
+from tests.support.faults.points import armed
+
+PASSPHRASE: Final = "test passphrase for backups"
+COMMAND_S_MAX: Final = 240.0
+
+
+def admin(node: TestNode) -> tuple[str, str]:
+    return "--admin", f"{node.host}:{node.admin_port}"
+
+
+def environment(variables: Mapping[str, str] | None = None) -> dict[str, str]:
+    """Return the test secrets and ``variables``, without the user's own settings."""
+    return {
+        "PATH": os.environ["PATH"],
+        "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY,
+        "SOS_BACKUP_PASSPHRASE": PASSPHRASE,
+        "AWS_ACCESS_KEY_ID": ROOT_ACCESS_KEY,
+        "AWS_SECRET_ACCESS_KEY": ROOT_SECRET_KEY,
+        **(variables or {}),
+    }
+
+
+@contextmanager
+def started(
+    *words: object, failpoint: str = "", variables: Mapping[str, str] | None = None
+) -> Iterator[subprocess.Popen[str]]:
+    """Start an `sos` command, and kill it at the end of the block if it still runs."""
+    faults = {"SOS_TEST_MODE": "1", "SOS_FAILPOINTS": armed(failpoint)} if failpoint else {}
+    with subprocess.Popen(
+        [sys.executable, "-m", "sos", *map(str, words)],
+        cwd=REPOSITORY,
+        env=environment({**faults, **(variables or {})}),
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    ) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def finished(process: subprocess.Popen[str]) -> subprocess.CompletedProcess[str]:
+    """Wait for a command. No command may end with a traceback."""
+    stdout, stderr = process.communicate(timeout=COMMAND_S_MAX)
+    assert "Traceback" not in stderr, stderr
+    return subprocess.CompletedProcess(process.args, process.returncode, stdout, stderr)
+
+
+def run(*words: object, **options: Any) -> subprocess.CompletedProcess[str]:
+    with started(*words, **options) as process:
+        return finished(process)
+
+
+def succeed(*words: object, **options: Any) -> Any:
+    """Run a command that must succeed, and return its JSON output."""
+    done = run(*words, "--json", **options)
+    assert done.returncode == 0, done
+    return json.loads(done.stdout)
+
+
+def unstarted_node(directory: Path, name: str = "n1") -> Cluster:
+    """Return a cluster of one node, whose data directory a restore can fill."""
+    directory.mkdir(parents=True, exist_ok=True)
+    cluster = Cluster(directory, count=1)
+    (node,) = cluster.nodes
+    node.name = name
+    node.origin = ("--listen", f"{node.host}:{node.node_port}")
+    return cluster
+
+
+@contextmanager
+def restored(source: object, directory: Path, *flags: object) -> Iterator[TestNode]:
+    """Restore a backup below ``directory``, and serve it."""
+    with unstarted_node(directory) as cluster:
+        (node,) = cluster.nodes
+        succeed("restore", source, "--data", node.data, "--name", node.name, *flags)
+        cluster.start()
+        yield node
