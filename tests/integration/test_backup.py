@@ -1,4 +1,4 @@
-"""The commands of docs/operating/backup.md restore a lost cluster from a copy of one node."""
+"""The commands of docs/operating/backup.md work as the page says."""
 
 import re
 import shutil
@@ -8,6 +8,7 @@ import sys
 import pytest
 
 from sos.base.limits import KIB
+from tests.support.cluster import backups
 from tests.support.cluster.membership import address_of, member_done
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import (
@@ -20,6 +21,7 @@ from tests.support.cluster.objects import (
     put_ok,
     request,
 )
+from tests.support.cluster.recorded_load import read_state
 
 PAGE = REPOSITORY / "docs" / "operating" / "backup.md"
 
@@ -40,9 +42,9 @@ def run(line, node):
 
 @pytest.mark.parametrize("count", [1, 3])
 def test_copy_of_a_stopped_node_restores_the_cluster(tmp_path, count):
-    page = PAGE.read_text()
+    page = PAGE.read_text().partition("## Copy a stopped node")[2]
     blocks = re.findall(r"```sh\n(.*?)\n *```", page, re.DOTALL)
-    back_up, restore, _ = (block.splitlines() for block in blocks)
+    back_up, restore = (block.splitlines() for block in blocks)
     (scrub,) = re.findall(r"`(sos scrub .*?)`", page)
     objects = {"small": content("small", 100), "large": content("large", 300 * KIB)}
     with Cluster(tmp_path, count=count) as cluster:
@@ -77,3 +79,39 @@ def test_copy_of_a_stopped_node_restores_the_cluster(tmp_path, count):
         check_all(cluster, objects)
         assert get_settled(first, "later").status == 404
         assert request(first, "GET", f"/{BUCKET}", query="versions=").body == versions
+
+
+def test_documented_backup_and_restore(tmp_path):
+    page = PAGE.read_text().partition("## Copy a stopped node")[0]
+    lines = "".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL)).splitlines()
+    serve = lines.index("sos serve /var/lib/sos")
+    with (
+        Cluster(tmp_path, count=1) as old,
+        backups.unstarted_node(tmp_path / "new") as new,
+    ):
+        (source,), (restored,) = old.nodes, new.nodes
+
+        def run_line(line, node):
+            examples = {
+                "/var/backups/sos": tmp_path / "backups",
+                "/var/lib/sos": restored.data,
+                "https://s3.example.com": source.endpoint,
+                "127.0.0.1:9400": backups.admin(node)[1],
+            }
+            done = backups.run(*(examples.get(word, word) for word in line.split()[1:]))
+            assert done.returncode == 0, done
+
+        old.start()
+        for path in ("/backups", "/photos", "/photos/cat"):
+            body = content(path, 300 * KIB) if path.endswith("cat") else b""
+            assert request(source, "PUT", path, body=body).status == 200
+        for line in lines[:serve]:
+            run_line(line, source)
+        assert request(source, "GET", "/photos-restored/cat").body == body
+
+        new.start()
+        assert read_state(restored, "photos") == read_state(source, "photos")
+        assert restored.status()["lifecycle_paused"]
+        for line in lines[serve + 1 :]:
+            run_line(line, restored)
+        new.wait(lambda: not restored.status()["lifecycle_paused"], "lifecycle rules run")
