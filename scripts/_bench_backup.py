@@ -7,6 +7,7 @@ commands, including their start. The timed backups are encrypted and synced; rcl
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import os
 import random
 import shutil
@@ -17,6 +18,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -24,6 +26,10 @@ from _bench_s3 import Samples
 from _environment import ROOT, say
 
 from sos.base.limits import KIB, MIB
+from sos.net.address import Address
+from sos.service.ingest.messages import CHANGES_MAX, NewBucket, NewVersion, origin_of
+from sos.tools.transfer.bulk_client import BulkClient
+from sos.tools.transfer.ingest_client import IngestClient
 from tests.support.cluster import backups
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.s3.load_client import Connection, Credentials
@@ -168,6 +174,37 @@ def _compare_with_rclone(figures: Samples, parent: Path, count: int, size_bytes:
         figures.add(f"{name} of {label}: speed over rclone", baseline.seconds / ours.seconds, "x")
 
 
+async def _fill(cluster: Cluster, buckets: Mapping[str, int]) -> None:
+    """Store objects of 1 KiB through the ingest routes, which is much faster than PUTs."""
+    leader = cluster.leader()
+    address = Address(host=leader.host, port=leader.admin_port)
+
+    def new_object(number: int) -> tuple[NewVersion, bytes]:
+        body = random.randbytes(KIB)
+        version = NewVersion(
+            key=f"{number:08d}",
+            origin=origin_of(number),
+            follows=None,
+            modified_ms=time.time_ns() // 1_000_000,
+            is_null=True,
+            size_bytes=len(body),
+            etag=hashlib.md5(body).hexdigest(),
+        )
+        return version, body
+
+    async def store(ingest: IngestClient, bucket: str, numbers: Iterator[int]) -> None:
+        while batch := [new_object(number) for number in islice(numbers, CHANGES_MAX)]:
+            failed = [outcome for outcome in await ingest.store(bucket, batch) if not outcome.is_ok]
+            assert not failed, failed[0]
+
+    async with BulkClient(address, ROOT_SECRET_KEY) as bulk:
+        ingest = IngestClient(bulk)
+        for bucket, count in buckets.items():
+            assert (await ingest.create_bucket(NewBucket(name=bucket))).is_ok
+            numbers = iter(range(count))
+            await asyncio.gather(*(store(ingest, bucket, numbers) for _ in range(3)))
+
+
 async def _overwrite(cluster: Cluster, paths: Sequence[str]) -> None:
     async def write(share: Sequence[str]) -> None:
         connection = Connection("127.0.0.1", cluster.nodes[0].s3_port, _KEYS)
@@ -199,7 +236,9 @@ def _measure_incremental(figures: Samples, parent: Path, count: int) -> None:
         name = f"backup after 1% of {label} changed"
         figures.add(f"backup of {label}: written", sum(first.values()) / MIB, "MiB")
         figures.add(name, cost.seconds, "s")
-        figures.add(f"{name}: share of the first one's bytes", added / sum(first.values()) * 100, "%")
+        figures.add(
+            f"{name}: share of the first one's bytes", added / sum(first.values()) * 100, "%"
+        )
         _add_memory(figures, name, cost)
         with _new_cluster(parent) as target:
             source = ("--from", cluster.nodes[0].endpoint, "--bucket", "few")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import subprocess
@@ -75,17 +76,19 @@ def run(*words: object, **options: Any) -> subprocess.CompletedProcess[str]:
 
 def succeed(*words: object, **options: Any) -> Any:
     """Run a command that must succeed, and return its JSON output."""
-    done = run(*words, "--json", **options)
+    return output_of(run(*words, "--json", **options))
+
+
+def output_of(done: subprocess.CompletedProcess[str]) -> Any:
     assert done.returncode == 0, done
     return json.loads(done.stdout)
 
 
-def unstarted_node(directory: Path, name: str = "n1") -> Cluster:
+def unstarted_node(directory: Path) -> Cluster:
     """Return a cluster of one node, whose data directory a restore can fill."""
     directory.mkdir(parents=True, exist_ok=True)
     cluster = Cluster(directory, count=1)
     (node,) = cluster.nodes
-    node.name = name
     node.origin = ("--listen", f"{node.host}:{node.node_port}")
     return cluster
 
@@ -98,3 +101,17 @@ def restored(source: object, directory: Path, *flags: object) -> Iterator[TestNo
         succeed("restore", source, "--data", node.data, "--name", node.name, *flags)
         cluster.start()
         yield node
+
+
+def backup_ids(destination: Path) -> list[str]:
+    """Return the ids of the complete backups in a directory, oldest first."""
+    return sorted(path.name for path in destination.glob("manifests/[0-9]*"))
+
+
+def file_digests(directory: Path) -> dict[str, str]:
+    """Return a digest of each file below ``directory``, except a destination's locks."""
+    return {
+        str(path.relative_to(directory)): hashlib.sha256(path.read_bytes()).hexdigest()
+        for path in directory.rglob("*")
+        if path.is_file() and path.parent.name != "locks"
+    }

@@ -125,7 +125,7 @@ class RecordedLoad:
         last_index, version_id = math.inf, None
         try:
             if kind == "multipart":
-                reply = _upload_parts(node, path, body)
+                reply = upload_parts(node, path, body)
             else:
                 method = "DELETE" if kind == "delete" else "PUT"
                 reply = _send(node, method, path, query=query, body=body)
@@ -169,7 +169,7 @@ def _send(node: TestNode, method: str, path: str, *, query: str = "", body: byte
     return reply
 
 
-def _upload_parts(node: TestNode, path: str, body: bytes) -> Reply:
+def upload_parts(node: TestNode, path: str, body: bytes) -> Reply:
     created = ElementTree.fromstring(_send(node, "POST", path, query="uploads=").body)
     upload = f"uploadId={created.findtext('{*}UploadId')}"
     parts = ""

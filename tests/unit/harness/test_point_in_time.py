@@ -23,7 +23,9 @@ STATES = [(), *(change.versions for change in HISTORY["key"])]
     [(9, {0}), (10, {1}), (19, {1}), (20, {2}), (30, {2, 3}), (35, {3}), (99, {3, 4})],
 )
 def test_only_the_possible_states_pass(index, allowed):
-    passed = {n for n, state in enumerate(STATES) if not differences(HISTORY, {"key": state}, index)}
+    passed = {
+        n for n, state in enumerate(STATES) if not differences(HISTORY, {"key": state}, index)
+    }
     assert passed == allowed
 
 

@@ -1,0 +1,81 @@
+"""A backup that is taken under writes, GC and leader kills equals the history at its index."""
+
+from sos.base.limits import KIB
+from tests.support.checkers.point_in_time import differences
+from tests.support.cluster import backups
+from tests.support.cluster.nodes import Cluster
+from tests.support.cluster.objects import referenced_blobs
+from tests.support.cluster.recorded_load import PLAIN, VERSIONED, RecordedLoad, read_state
+
+# Without the backup's hold, a blob would be gone right after its deletion.
+EAGER_GC = ("--test-unlink-delay-s", "0.2", "--test-sweep-period-s", "0.5")
+
+
+def kill_and_restart(cluster, load, node):
+    node.kill()
+    load.wait_for_writes(40)
+    cluster.start_node(node)
+    cluster.wait_ready([node])
+
+
+def back_up_across_a_kill(cluster, load, destination, *, is_through_leader):
+    """Pause a backup after its snapshot, while blobs are deleted and the leader is killed."""
+    leader, paused = cluster.leader(), destination.with_name("paused")
+    node = next(node for node in cluster.nodes if (node is leader) == is_through_leader)
+    create = ("backup", "create", destination, "--json", *backups.admin(node))
+    with backups.started(*create, failpoint=f"backup.rows.written=pause:{paused}") as process:
+        cluster.wait(
+            lambda: paused.exists() or process.poll() is not None, "it pauses", deadline_s=120
+        )
+        assert paused.exists(), backups.finished(process)
+        before = {record.blob for record in referenced_blobs(node)}
+        load.wait_for_writes(40)
+        kill_and_restart(cluster, load, cluster.leader())
+        assert before - {record.blob for record in referenced_blobs(node)}, "no blob was deleted"
+        paused.unlink()
+        return backups.output_of(backups.finished(process))
+
+
+def back_up_while_leaders_die(cluster, load, destination):
+    """Kill one leader after another during a slow backup, at no particular step."""
+    admins = [word for node in cluster.nodes for word in backups.admin(node)]
+    create = ("backup", "create", destination, "--json", "--bytes-s", 2048 * KIB, *admins)
+    with backups.started(*create) as process:
+        for _ in range(3):
+            load.wait_for_writes(20)
+            kill_and_restart(cluster, load, cluster.leader())
+            if process.poll() is not None:
+                break
+        return backups.output_of(backups.finished(process))
+
+
+def test_each_backup_equals_the_history_at_its_index(tmp_path):
+    destination = tmp_path / "backups"
+    with Cluster(tmp_path, flags=EAGER_GC) as cluster:
+        cluster.start()
+        load = RecordedLoad(cluster, seed=1)
+        with load.running():
+            load.wait_for_writes(100)
+            results = [
+                back_up_across_a_kill(cluster, load, destination, is_through_leader=False),
+                back_up_across_a_kill(cluster, load, destination, is_through_leader=True),
+                back_up_while_leaders_die(cluster, load, destination),
+            ]
+            load.wait_for_writes(20)
+        leader = cluster.leader()
+        live = read_state(leader, PLAIN, VERSIONED)
+        assert differences(load.history, live, 2**62) == []
+        cluster.wait(lambda: leader.status()["backups_running"] == 0, "the holds have ended")
+
+    backups.succeed("backup", "verify", destination)
+    indexes = [result["index"] for result in results]
+    for backup_id, index in zip(backups.backup_ids(destination), indexes, strict=True):
+        with backups.restored(destination, tmp_path / backup_id, "--backup", backup_id) as node:
+            state = read_state(node, PLAIN, VERSIONED)
+        assert differences(load.history, state, index) == []
+
+        # The check can fail: on another index, on the later state, and on one missing object.
+        for other in {*indexes} - {index}:
+            assert differences(load.history, state, other)
+        assert differences(load.history, live, index)
+        assert any(differences(load.history, {**state, key: []}, index) for key in state)
