@@ -137,7 +137,7 @@ def _back_up_unencrypted(cluster: Cluster, destination: Path) -> _Cost:
 
 
 def _compare_with_rclone(figures: Samples, parent: Path, count: int, size_bytes: int) -> None:
-    """Import objects from MinIO and back them up to a directory, then copy both ways with rclone."""
+    """Import objects from MinIO and back them up, then make the same copies with rclone."""
     is_small = size_bytes < MIB
     size = f"{size_bytes // KIB} KiB" if is_small else f"{size_bytes // MIB} MiB"
     label = f"{count:,} x {size}"

@@ -23,7 +23,7 @@ def back_up_across_a_kill(cluster, load, destination, *, is_through_leader):
     leader, paused = cluster.leader(), destination.with_name("paused")
     node = next(node for node in cluster.nodes if (node is leader) == is_through_leader)
     create = ("backup", "create", destination, "--json", *backups.admin(node))
-    with backups.started(*create, failpoint=f"backup.rows.written=pause:{paused}") as process:
+    with backups.started(*create, failpoint=f"backup.snapshot.taken=pause:{paused}") as process:
         cluster.wait(
             lambda: paused.exists() or process.poll() is not None, "it pauses", deadline_s=120
         )

@@ -52,7 +52,16 @@ def contents(state, bucket):
     }
 
 
-@each_failpoint("backup.")
+def test_first_backup_is_killed_after_it_wrote_the_config(site, tmp_path):
+    create = ("backup", "create", tmp_path / "backups", *backups.admin(site.node))
+
+    kill_at("backup.config.written", *create)
+
+    backups.succeed(*create)
+    assert restored_state(tmp_path / "backups", tmp_path) == site.live
+
+
+@each_failpoint("backup.", but="backup.config.")
 def test_killed_backup_does_not_count_and_resumes(site, tmp_path, failpoint):
     destination = site.copy_to(tmp_path)
     files, earlier = backups.file_digests(destination), backups.backup_ids(destination)
