@@ -8,7 +8,7 @@ from tests.support.cluster.objects import referenced_blobs
 from tests.support.cluster.recorded_load import PLAIN, VERSIONED, RecordedLoad, read_state
 
 # Without the backup's hold, a blob would be gone right after its deletion.
-EAGER_GC = ("--test-unlink-delay-s", "0.2", "--test-sweep-period-s", "0.5")
+EAGER_GC = {"SOS_TEST_UNLINK_DELAY_S": "0.2", "SOS_TEST_SWEEP_PERIOD_S": "0.5"}
 
 
 def kill_and_restart(cluster, load, node):
@@ -51,7 +51,7 @@ def back_up_while_leaders_die(cluster, load, destination):
 
 def test_each_backup_equals_the_history_at_its_index(tmp_path):
     destination = tmp_path / "backups"
-    with Cluster(tmp_path, flags=EAGER_GC) as cluster:
+    with Cluster(tmp_path, environment=EAGER_GC) as cluster:
         cluster.start()
         load = RecordedLoad(cluster, seed=1)
         with load.running():
