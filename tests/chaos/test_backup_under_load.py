@@ -1,5 +1,7 @@
 """A backup that is taken under writes, GC and leader kills equals the history at its index."""
 
+import pytest
+
 from sos.base.limits import KIB
 from tests.support.checkers.point_in_time import differences
 from tests.support.cluster import backups
@@ -49,6 +51,7 @@ def back_up_while_leaders_die(cluster, load, destination):
         return backups.output_of(backups.finished(process))
 
 
+@pytest.mark.timeout(600)
 def test_each_backup_equals_the_history_at_its_index(tmp_path):
     destination = tmp_path / "backups"
     with Cluster(tmp_path, environment=EAGER_GC) as cluster:

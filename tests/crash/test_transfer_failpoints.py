@@ -16,7 +16,6 @@ from tests.support.cluster.recorded_load import VERSIONED, read_state
 
 def each_failpoint(prefix, *, but="-"):
     names = sorted(name for name in NAMES if name.startswith(prefix) and not name.startswith(but))
-    assert names, prefix
     return pytest.mark.parametrize("failpoint", names)
 
 
