@@ -15,7 +15,7 @@ EAGER_GC = {"SOS_TEST_UNLINK_DELAY_S": "0.2", "SOS_TEST_SWEEP_PERIOD_S": "0.5"}
 
 def kill_and_restart(cluster, load, node):
     node.kill()
-    load.wait_for_writes(40)
+    load.wait_for_writes(15)
     cluster.start_node(node)
     cluster.wait_ready([node])
 
@@ -31,9 +31,12 @@ def back_up_across_a_kill(cluster, load, destination, *, is_through_leader):
         )
         assert paused.exists(), backups.finished(process)
         before = {record.blob for record in referenced_blobs(node)}
-        load.wait_for_writes(40)
+        cluster.wait(
+            lambda: len(before - {record.blob for record in referenced_blobs(node)}) >= 3,
+            "blobs of the snapshot are deleted",
+            deadline_s=120,
+        )
         kill_and_restart(cluster, load, cluster.leader())
-        assert before - {record.blob for record in referenced_blobs(node)}, "no blob was deleted"
         paused.unlink()
         return backups.output_of(backups.finished(process))
 
@@ -44,7 +47,7 @@ def back_up_while_leaders_die(cluster, load, destination):
     create = ("backup", "create", destination, "--json", "--bytes-s", 2048 * KIB, *admins)
     with backups.started(*create) as process:
         for _ in range(3):
-            load.wait_for_writes(20)
+            load.wait_for_writes(10)
             kill_and_restart(cluster, load, cluster.leader())
             if process.poll() is not None:
                 break
@@ -58,7 +61,7 @@ def test_each_backup_equals_the_history_at_its_index(tmp_path):
         cluster.start()
         load = RecordedLoad(cluster, seed=1)
         with load.running():
-            load.wait_for_writes(100)
+            load.wait_for_writes(60)
             results = [
                 back_up_across_a_kill(cluster, load, destination, is_through_leader=False),
                 back_up_across_a_kill(cluster, load, destination, is_through_leader=True),

@@ -12,6 +12,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
+from click.testing import CliRunner
+
+from sos.cli.commands import sos
 from tests.support.cluster.nodes import (
     REPOSITORY,
     ROOT_ACCESS_KEY,
@@ -74,12 +77,15 @@ def run(*words: object, **options: Any) -> subprocess.CompletedProcess[str]:
         return finished(process)
 
 
-def succeed(*words: object, **options: Any) -> Any:
-    """Run a command that must succeed, and return its JSON output."""
-    return output_of(run(*words, "--json", **options))
+def succeed(*words: object) -> Any:
+    """Run a command that must succeed in this process, which is quicker, and return its JSON."""
+    done = CliRunner().invoke(sos, [*map(str, words), "--json"], env=environment())
+    assert done.exit_code == 0, (words, done.output, done.exception)
+    return json.loads(done.stdout)
 
 
 def output_of(done: subprocess.CompletedProcess[str]) -> Any:
+    """Return the JSON output of a process that must have succeeded."""
     assert done.returncode == 0, done
     return json.loads(done.stdout)
 

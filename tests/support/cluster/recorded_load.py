@@ -25,7 +25,7 @@ VERSIONED: Final = "versioned"
 _CLOCK: Final = "/clock/index"  # Reading this object returns the current log index.
 _KEYS_PER_WRITER: Final = 6
 _VERSIONS_MAX: Final = 3
-_PAUSE_S: Final = 0.02
+_PAUSE_S: Final = 0.1
 
 
 class _NotAcknowledged(Exception):
