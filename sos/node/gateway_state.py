@@ -39,7 +39,9 @@ class GatewayState:
             applied_index=member.raft.applied_index,
             leader=None if leader is None else NodeId(leader),
             is_leader=member.raft.is_leader,
-            members=member_states(members, own=member.node, connected=member.connected()),
+            members=member.discovery.with_current_addresses(
+                member_states(members, own=member.node, connected=member.connected())
+            ),
             write_quorum=members.blob_quorum,
             is_disk_low=not member.disk_admission.accepts_blobs(members),
             takes_rows=member.disk_admission.accepts_rows(members),

@@ -356,6 +356,8 @@ class PeerClient:
 
     async def _dial(self, address: str) -> BlobConnection:
         """Connect to the first of the host's addresses that accepts. Raises: OSError."""
+        if not address:  # The formation record of a restored cluster has no addresses.
+            raise ConnectionError("its address is not known yet")
         if address not in self._resolvers:
             host, _, port = address.rpartition(":")
             self._resolvers[address] = Resolver(host.strip("[]"), int(port))

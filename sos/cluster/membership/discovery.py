@@ -7,7 +7,7 @@ Members respond with the current list, because the candidate's catalog may date 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Set
+from collections.abc import Collection, Iterable, Mapping, Set
 from dataclasses import replace
 from typing import Final
 
@@ -341,7 +341,8 @@ class PeerDiscovery:
             if over.name in addresses
         }
         addresses.pop(self._config.node.name, None)
-        return addresses
+        # The formation record of a restored cluster has no addresses.
+        return {name: address for name, address in addresses.items() if address}
 
     def _known_members(self) -> tuple[RaftMember, ...]:
         """Return the effective list's members, or those of a newer list that a member sent."""
@@ -467,6 +468,18 @@ class PeerDiscovery:
         names = {node.partition("@")[0] for node in self._raft.members.nodes}
         peers = self._transport.connected() - self.announcements.known().keys() - self.removed
         return sorted({peer.partition("@")[0] for peer in peers} - names)
+
+    def with_current_addresses(self, states: Iterable[MemberState]) -> tuple[MemberState, ...]:
+        """Correct the blob addresses from the list that a member sent.
+
+        A join candidate's own list is the formation record's until it has installed a snapshot,
+        and the member that serves this snapshot may have moved since.
+        """
+        known = {member.node: member.blob_address for member in self._known_members()}
+        return tuple(
+            replace(state, blob_address=known.get(state.node) or state.blob_address)
+            for state in states
+        )
 
     def others(self, learners: Mapping[NodeId, JoinCandidate]) -> tuple[MemberState, ...]:
         """Return the unlisted nodes whose blob ports the gateways may need.

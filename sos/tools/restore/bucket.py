@@ -83,7 +83,7 @@ async def restore_bucket(
         await setup.check()
         with (
             tempfile.TemporaryDirectory(prefix="sos-restore-") as directory,
-            open_staging(Path(directory)) as staging,
+            open_staging(Path(directory), manifest) as staging,
         ):
             meter.begin("reading the backup's catalog", unit="rows")
             await _stage(repository, manifest, source, staging, meter)

@@ -78,10 +78,7 @@ class NewCluster:
     formation: FormationRecord
     state: CatalogState
     level: int
-
-    @property
-    def member(self) -> Member:
-        return self.formation.members[0]
+    member: Member
 
 
 async def plan_cluster(
@@ -109,8 +106,11 @@ async def plan_cluster(
     if not _INDEX_GAP < index < _INDEX_MAX:
         raise InvalidCatalog(f"its log index {last} is out of range")
     cluster_id = ids.random_bytes(16)
+    # The record never changes, and nodes that join would dial any address in it.
+    founder = replace(member, address="", blob_address="", s3_address="")
     return NewCluster(
-        formation=replace(formation, cluster_id=cluster_id, members=(member,)),
+        member=member,
+        formation=replace(formation, cluster_id=cluster_id, members=(founder,)),
         state=replace(
             state,
             index=index,

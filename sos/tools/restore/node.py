@@ -44,15 +44,13 @@ from sos.tools.restore.catalog import (
     damaged_objects,
     plan_cluster,
 )
-from sos.tools.restore.staging import DamagedBackup, OnOmission, Staging, open_staging
+from sos.tools.restore.staging import ROW_BYTES, DamagedBackup, OnOmission, Staging, open_staging
 from sos.tools.restore.target import Target
 from sos.tools.transfer.meter import Meter
 
 _GENERATION: Final = 1
 _DEFAULTS: Final = S3Config(superset=False, new_bucket_acl="enforced", any_region=True)
-# Estimates for the check of free space. A body takes whole pages or blocks.
-_ROW_BYTES: Final = 256
-_BODY_OVERHEAD_BYTES: Final = 2048
+_BODY_OVERHEAD_BYTES: Final = 2048  # A body takes whole pages or blocks.
 
 
 @value()
@@ -90,7 +88,7 @@ async def restore_node(
     target.check_space(
         manifest.body_bytes
         + manifest.body_count * _BODY_OVERHEAD_BYTES
-        + manifest.row_count * _ROW_BYTES
+        + manifest.row_count * ROW_BYTES
     )
     ids = SystemIds()
     identity = Identity(
@@ -114,7 +112,7 @@ async def restore_node(
                 level=cluster.level,
                 meter=meter,
             )
-            with open_staging(make_generation(catalog, _GENERATION)) as staging:
+            with open_staging(make_generation(catalog, _GENERATION), manifest) as staging:
                 meter.begin(
                     "restoring",
                     total_bytes=manifest.body_bytes,

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from sos.base.errors import Corruption, SosError
+from sos.base.limits import INLINE_BYTES_MAX
 from sos.base.packing import PackingError
 from sos.base.values import value
 from sos.catalog.schema import keys, records
@@ -16,7 +17,9 @@ from sos.catalog.store.environment import Environment, LmdbError, Transaction, b
 from sos.catalog.store.list_objects import rows_under
 from sos.catalog.store.row_reader import RowReader
 from sos.s3.protocol.version_ids import version_id
+from sos.tools.backup.manifest import Manifest
 
+ROW_BYTES: Final = 256  # An estimate of the space that a row takes without its body.
 _ROW_KEY_BYTES_MAX: Final = 511  # LMDB's limit.
 # What the catalog's decoders raise for a row that has a valid checksum but invalid fields.
 _DECODING_ERRORS: Final = (Corruption, PackingError, ValueError, LookupError, TypeError)
@@ -90,10 +93,12 @@ class Staging:
 
 
 @contextmanager
-def open_staging(directory: Path) -> Iterator[Staging]:
-    """Create an environment in ``directory``. Raises: SosError, OSError."""
+def open_staging(directory: Path, manifest: Manifest) -> Iterator[Staging]:
+    """Create an environment for a backup's rows in ``directory``. Raises: SosError, OSError."""
+    inline_bytes = min(manifest.body_bytes, manifest.body_count * INLINE_BYTES_MAX)
+    expected_bytes = max(0, manifest.row_count * ROW_BYTES + inline_bytes)
     try:
-        with closing(open_writer(directory)) as environment:
+        with closing(open_writer(directory, expected_bytes=expected_bytes)) as environment:
             yield Staging(environment)
     except LmdbError as error:
         raise SosError(f"the catalog cannot be written to {directory}: {error}") from error
