@@ -46,28 +46,34 @@ async def sizes(destination, folder=""):
     return {file.name: file.size async for file in destination.list(folder)}
 
 
-def test_put_get_list_delete(node, location):
+async def put_get_list_delete(destination):
     data = os.urandom(3_000_000)
+    assert await sizes(destination) == {}
+    for name, content in [("config", b"old"), ("config", b"c"), ("p/a", data), ("p/e", b"")]:
+        await destination.put(name, content)
+    assert await destination.get("p/a") == data
+    assert await destination.get("p/a", 5, 10) == data[5:15]
+    assert await destination.get("p/a", len(data) - 2, 10) == data[-2:]
+    assert await destination.get("p/a", len(data), 10) == b""
+    assert await destination.get("p/e") == await destination.get("p/e", 0, 4) == b""
+    assert await sizes(destination, "p/") == {"p/a": len(data), "p/e": 0}
+    await destination.delete("p/a")
+    await destination.delete("p/a")
+    assert await sizes(destination) == {"config": 1, "p/e": 0}
+    with pytest.raises(FileMissing):
+        await destination.get("p/a")
+    with pytest.raises(DestinationError, match="not a valid name"):
+        await destination.put("../outside", b"")
 
-    async def work(destination):
-        assert await sizes(destination) == {}
-        for name, content in [("config", b"old"), ("config", b"c"), ("p/a", data), ("p/e", b"")]:
-            await destination.put(name, content)
-        assert await destination.get("p/a") == data
-        assert await destination.get("p/a", 5, 10) == data[5:15]
-        assert await destination.get("p/a", len(data) - 2, 10) == data[-2:]
-        assert await destination.get("p/a", len(data), 10) == b""
-        assert await destination.get("p/e") == await destination.get("p/e", 0, 4) == b""
-        assert await sizes(destination, "p/") == {"p/a": len(data), "p/e": 0}
-        await destination.delete("p/a")
-        await destination.delete("p/a")
-        assert await sizes(destination) == {"config": 1, "p/e": 0}
-        with pytest.raises(FileMissing):
-            await destination.get("p/a")
-        with pytest.raises(DestinationError, match="not a valid name"):
-            await destination.put("../outside", b"")
 
-    use(node, location, work)
+def test_put_get_list_delete(node, location):
+    use(node, location, put_get_list_delete)
+
+
+def test_put_get_list_delete_on_minio(node, minio):
+    minio.client().create_bucket(Bucket="backups")
+    variables = minio.variables | {"AWS_ENDPOINT_URL": minio.endpoint}
+    use(node, "s3://backups/a b+é%", put_get_list_delete, **variables)
 
 
 def test_listing_has_several_pages(node, location):

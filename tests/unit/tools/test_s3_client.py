@@ -126,12 +126,12 @@ def test_only_aws_has_an_endpoint_for_each_region():
 def test_broken_download_resumes_within_its_part():
     etag = b'ETag: "e"'
     body, heads = download(
-        reply(206, b"", etag, b"Content-Range: bytes 10-15/99", length=6),
-        reply(206, b"abcdef", etag, b"Content-Range: bytes 10-15/99"),
+        reply(206, b"ab", etag, b"Content-Range: bytes 10-15/99", length=6),
+        reply(206, b"cdef", etag, b"Content-Range: bytes 12-15/99"),
         query=[("partNumber", "2")],
     )
     assert body == b"abcdef"
-    assert "range: bytes=10-15" in heads[1]
+    assert "range: bytes=12-15" in heads[1]
     assert 'if-match: "e"' in heads[1]
     assert "partnumber" not in heads[1]
 
