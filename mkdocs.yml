@@ -83,6 +83,8 @@ nav:
       - internals/membership.md
       - internals/recovery.md
       - internals/formats.md
+      - internals/backup-format.md
+      - internals/backup-maintenance.md
       - Decisions: decisions/index.md
   - Contributing:
       - contributing/testing.md
