@@ -71,7 +71,7 @@ def _private_s3(node, method, path, *, query="", body=b"", forwarded=(), is_sign
 
 def test_private_sockets_have_no_name_and_admit_only_their_owner(node: TestNode) -> None:
     modes = [stat.S_IMODE(path.stat().st_mode) for path in _private_sockets(node)]
-    assert modes == [0o600, 0o600]
+    assert modes == [0o600, 0o600, 0o600]
     assert not list(node.data.glob(".sos-*"))
 
 
