@@ -103,8 +103,8 @@ def test_versions_markers_and_odd_keys_survive_paging_and_throttling(old, new, b
 def test_multipart_etags_survive_and_a_cut_download_resumes(old, new, bucket, run):
     old.create_bucket(Bucket=bucket)
     parts = [os.urandom(size) for size in (5 * MIB + 1, 5 * MIB, 7)]
-    put_in_parts(old, bucket, "parts", parts, ChecksumAlgorithm="CRC32")
-    put_in_parts(old, bucket, "one-part", [b"tiny"], ChecksumAlgorithm="CRC32")
+    put_in_parts(old, bucket, "parts", parts, "CRC32")
+    put_in_parts(old, bucket, "one-part", [b"tiny"], "CRC32")
     old.put_object(Bucket=bucket, Key="large", Body=os.urandom(2 * MIB))
 
     def cut(request):

@@ -40,7 +40,7 @@ def test_histories_checksums_and_cors_are_carried_over(source, node):
     for key in ("/lead", "a//b", "a/../b", ".", "nul\x00", "k", "k"):
         old.put_object(Bucket="data", Key=key, Body=key.encode(), ChecksumAlgorithm="SHA256")
     old.delete_object(Bucket="data", Key="k")
-    put_in_parts(old, "data", "k", [os.urandom(5 << 20), b"end"], ChecksumAlgorithm="SHA1")
+    put_in_parts(old, "data", "k", [os.urandom(5 << 20), b"end"], "SHA1")
     old.put_bucket_versioning(Bucket="data", VersioningConfiguration={"Status": "Suspended"})
     old.put_object(Bucket="data", Key="a//b", Body=b"null", ContentDisposition="a; filename=é")
     rules = [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]

@@ -47,16 +47,14 @@ def versioned_bucket(s3, name):
     s3.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
 
 
-def put_in_parts(s3, bucket, key, parts, **arguments):
+def put_in_parts(s3, bucket, key, parts, algorithm):
     target = {"Bucket": bucket, "Key": key}
-    target["UploadId"] = s3.create_multipart_upload(**target, **arguments)["UploadId"]
+    upload = s3.create_multipart_upload(**target, ChecksumAlgorithm=algorithm)
+    target["UploadId"] = upload["UploadId"]
     done = []
     for number, body in enumerate(parts, 1):
-        reply = s3.upload_part(**target, PartNumber=number, Body=body)
-        names = [
-            "ETag",
-            *(f"Checksum{name}" for name in [arguments.get("ChecksumAlgorithm")] if name),
-        ]
+        reply = s3.upload_part(**target, PartNumber=number, Body=body, ChecksumAlgorithm=algorithm)
+        names = ("ETag", f"Checksum{algorithm}")
         done.append({"PartNumber": number, **{name: reply[name] for name in names}})
     s3.complete_multipart_upload(**target, MultipartUpload={"Parts": done})
 
