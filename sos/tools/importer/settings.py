@@ -37,7 +37,7 @@ _LACKING: Final = {
     "replication": rb"<Rule>",
     "website": rb"<IndexDocument>|<RedirectAllRequestsTo>",
     "encryption": rb"<Rule>",
-    "logging": rb"<TargetBucket>[^<]",  # MinIO always sends an empty element.
+    "logging": rb"<TargetBucket>[^<]",
     "accelerate": rb">Enabled<",
     "requestPayment": rb">Requester<",
     "analytics": rb"<Id>",
@@ -45,6 +45,7 @@ _LACKING: Final = {
     "metrics": rb"<Id>",
     "intelligent-tiering": rb"<Id>",
 }
+_COMMENT: Final = re.compile(rb"<!--.*?-->", re.DOTALL)  # MinIO sends an example in a comment.
 _VERSIONING: Final = {"Enabled": Versioning.ENABLED, "Suspended": Versioning.SUSPENDED}
 
 
@@ -89,7 +90,7 @@ async def read_settings(client: S3Client, bucket: str, report: BucketReport) -> 
         message = f"the source's keys may not read these configurations: {', '.join(denied)}"
         report.problem(Kind.SETTING, message)
     for selector, pattern in _LACKING.items():
-        if selector in replies and re.search(pattern, replies[selector].body):
+        if selector in replies and re.search(pattern, _COMMENT.sub(b"", replies[selector].body)):
             report.problem(Kind.SETTING, f"SOS has no {selector} configuration")
     if "uploads" in replies and b"<Upload>" in replies["uploads"].body:
         report.note("the source has unfinished multipart uploads, which are not objects yet")
