@@ -378,3 +378,28 @@ def test_no_s3_request_sets_last_modified_or_an_etag(node):
     (stored,) = bucket.listed()
     assert (stored.etag, stored.origin) == (hashlib.md5(b"x").hexdigest(), None)
     assert stored.modified_ms > THEN_MS
+
+
+def test_upload_of_an_import_that_died_is_aborted_later(tmp_path):
+    clock = tmp_path / "clock"
+    with Cluster(tmp_path, count=1, environment={"SOS_TEST_CLOCK_FILE": str(clock)}) as cluster:
+        cluster.start()
+        (node,) = cluster.nodes
+        bucket = Bucket(node)
+        bucket.call("create_multipart_upload", "of-a-client")
+
+        async def until_the_node_dies():
+            yield WHOLE[:-1]
+            await asyncio.to_thread(cluster.wait, lambda: len(bucket.uploads()) == 2, "the upload")
+            node.kill()
+            raise RuntimeError("the tool died too")
+
+        with pytest.raises(RuntimeError, match="died too"):
+            bucket.store((in_parts("k")[0], until_the_node_dies))
+        clock.write_text("7200")
+        cluster.start()
+        cluster.wait(lambda: "ingest.upload.aborted" in node.log_path.read_text(), "the abort")
+        clock.write_text("0")
+
+        assert [upload["Key"] for upload in bucket.uploads()] == ["of-a-client"]
+        assert bucket.listed() == []

@@ -14,11 +14,12 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.limits import GIB, LIST_KEYS_MAX, OBJECT_BYTES_MAX, PARTS_MAX
+from sos.base.telemetry import log
 from sos.catalog.rules.multipart import whole_algorithm
 from sos.catalog.schema.commands import AbortUpload, CreateUpload, ListedPart, PartsContent
 from sos.catalog.schema.fields import FULL_ALGORITHMS, NO_HEADERS
 from sos.catalog.schema.model import ChecksumAlgorithm, Stored
-from sos.catalog.schema.results import UploadCreated
+from sos.catalog.schema.results import Done, UploadCreated
 from sos.catalog.schema.signers import operator_id
 from sos.service.ingest.bodies import Splitter, VerifiedBody, check_etag, has_md5_etag
 from sos.service.ingest.messages import Part
@@ -176,7 +177,8 @@ async def abort_idle_uploads(catalog: CatalogClient, now_ms: int) -> None:
                     aborted_ms=now_ms,
                     access_epoch=bucket.access_epoch,
                 )
-                await catalog.propose(abort)
+                if isinstance(await catalog.propose(abort), Done):
+                    log.info("ingest.upload.aborted", bucket=bucket.name)
             await asyncio.sleep(0)  # Let requests run.
 
 

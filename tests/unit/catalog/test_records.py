@@ -28,6 +28,7 @@ from sos.catalog.schema.model import (
     LockMode,
     Manifest,
     ObjectLock,
+    Origin,
     PartRecord,
     Quota,
     Stored,
@@ -84,6 +85,7 @@ OBJECT_OF_TWO = replace(
     owner=AccountId("1" * 64),
 )
 LOCKED = replace(OBJECT_OF_TWO, lock=ObjectLock(LockMode.COMPLIANCE, 9, legal_hold=True))
+IMPORTED = replace(LOCKED, origin=Origin(b"o" * 16, has_client_lock=True))
 BLOB = BlobRecord(
     blob=blob_id(9),
     size_bytes=100_000,
@@ -240,6 +242,12 @@ CASES: dict[str, Case] = {
         records.decode_object,
         LOCKED,
     ),
+    "imported_object": (
+        keys.object_key(4 << 16, b"k"),
+        records.encode_object(IMPORTED),
+        records.decode_object,
+        IMPORTED,
+    ),
     "upload_of_others": (
         keys.upload_key(UPLOAD.upload),
         upload_records.encode_upload(replace(UPLOAD, initiator=AccountId("22" * 32))),
@@ -382,8 +390,8 @@ def test_a_row_of_a_newer_release_is_no_damage() -> None:
         records.decode_bucket(
             row_key, records.seal(row_key, pack([32, 4, "bucket", 1, 2, 3, 4, 5]))
         )
-    body = records.seal(deep_key, pack((33, 4, *range(10))))
-    with pytest.raises(NewerFormat, match=r"version 4.*use that version"):
+    body = records.seal(deep_key, pack((33, 5, *range(10))))
+    with pytest.raises(NewerFormat, match=r"version 5.*use that version"):
         records.decode_listed([(b"key", deep_key, body)])
 
 
