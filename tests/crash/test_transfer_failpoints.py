@@ -139,5 +139,5 @@ def test_killed_import_resumes_without_duplicates(site, empty_node, failpoint):
     backups.succeed(*command)
     for bucket in BUCKETS:
         assert contents(read_state(empty_node, bucket), bucket) == contents(site.live, bucket)
-    assert empty_node.status()["lifecycle_paused_buckets"] in (0, [])
+    assert empty_node.status()["lifecycle_paused_buckets"] == 0
     site.check_cluster()
