@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping
-from contextlib import aclosing, asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager
 from typing import Final
 
 from sos.base.limits import MIB, PARTS_MAX
@@ -19,7 +19,7 @@ from sos.s3.documents.object_lock import LOCK_HEADERS, parse_lock_headers
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, check_tags
 from sos.s3.errors import InvalidStorageClass, S3Error
 from sos.s3.protocol.checksums import COMPOSITE, HEADER_PREFIX, TYPE_HEADER, parse_object_checksum
-from sos.s3.protocol.metadata import META_PREFIX, STORAGE_CLASS_HEADER, parse_stored_headers
+from sos.s3.protocol.metadata import STORAGE_CLASS_HEADER, parse_stored_headers
 from sos.service.ingest.messages import NewVersion, Part
 from sos.tools.importer.acls import translate_acl
 from sos.tools.importer.listing import SourceVersion, is_unsupported, list_pages
@@ -267,13 +267,14 @@ def _condition(version: SourceVersion) -> dict[str, str]:
 
 
 def _merge_headers(raw_headers: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
-    """Decode headers, with lower-case names and with repeated ones joined by commas."""
+    """Decode headers as the gateway decodes those of a PUT. Repeated ones are joined."""
     headers: dict[str, str] = {}
     for raw_name, raw_value in raw_headers:
-        name, value = raw_name.decode("latin-1").lower(), raw_value.decode("latin-1")
-        if name.startswith(META_PREFIX):  # SOS stores it as text, and other headers as bytes.
-            with suppress(UnicodeDecodeError):
-                value = raw_value.decode()
+        name = raw_name.decode("latin-1").lower()
+        try:
+            value = raw_value.decode()
+        except UnicodeDecodeError:
+            value = raw_value.decode("latin-1")
         headers[name] = f"{headers[name]},{value}" if name in headers else value
     return headers
 

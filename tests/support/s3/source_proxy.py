@@ -89,7 +89,7 @@ def source_proxy(store, intercept):
             if self.command != "HEAD":
                 self.wfile.write(answer.body[: answer.sent_bytes])
 
-        do_HEAD = do_GET  # noqa: N815 - the base class looks for this name
+        do_HEAD = do_GET
 
     with _Server(("127.0.0.1", 0), Handler) as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.02,))
