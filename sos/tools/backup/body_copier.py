@@ -6,7 +6,7 @@ Several streams receive while threads seal and write earlier packs.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Set
 from contextlib import aclosing
 from typing import Final, NamedTuple
 
@@ -29,7 +29,11 @@ _REQUEST_BYTES: Final = 64 * MIB
 
 class _Request(NamedTuple):
     sizes: dict[BlobId, int]
-    offset: int  # Where the first body resumes.
+    stored: Set[int]  # The numbers of the pieces to skip, if the request resumes one body.
+
+    @property
+    def offset(self) -> int:
+        return min({*range(len(self.stored) + 1)}.difference(self.stored)) * PIECE_BYTES
 
 
 class BodyCopier:
@@ -83,17 +87,15 @@ class BodyCopier:
         total_bytes = 0
         for blob, size_bytes, stored_count in self._index.queued():
             if stored_count:
-                stored = self._index.reliable_pieces(blob)
-                first_missing = min(set(range(stored_count + 1)) - stored)
-                yield _Request({blob: size_bytes}, first_missing * PIECE_BYTES)
+                yield _Request({blob: size_bytes}, self._index.reliable_pieces(blob))
                 continue
             sizes[blob] = size_bytes
             total_bytes += size_bytes
             if total_bytes >= _REQUEST_BYTES or len(sizes) >= _REQUEST_BODIES_MAX:
-                yield _Request(sizes, 0)
+                yield _Request(sizes, set())
                 sizes, total_bytes = {}, 0
         if sizes:
-            yield _Request(sizes, 0)
+            yield _Request(sizes, set())
 
     async def _copy(self, request: _Request, writer: PackWriter) -> None:
         cutter = _Cutter()
@@ -116,7 +118,8 @@ class BodyCopier:
                 await self._limiter.wait(size_bytes)
                 async with self._writing:
                     for piece in pieces:
-                        await writer.add(piece)
+                        if piece.offset // PIECE_BYTES not in request.stored:
+                            await writer.add(piece)
                 self._meter.advance(size_bytes, ended_count)
 
 
