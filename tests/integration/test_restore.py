@@ -145,16 +145,19 @@ def test_restored_node_at_an_old_members_address_disturbs_neither_cluster(old, t
 
 
 def test_region_rotated_root_and_version_order_survive_a_recovered_cluster(tmp_path):
-    with Cluster(tmp_path / "old", count=1) as cluster:
-        (node,) = cluster.nodes
-        node.flags = ["--region", "eu-test-1", "--s3-any-region", "true"]
+    flags = ["--region", "eu-test-1", "--s3-any-region", "true"]
+    with Cluster(tmp_path / "old", count=2, flags=flags) as cluster:
+        node, lost = cluster.nodes
         cluster.start()
         s3 = s3_client(node)
         s3.create_bucket(Bucket="data")
         s3.put_bucket_versioning(Bucket="data", VersioningConfiguration={"Status": "Enabled"})
-        assert cluster.stop_node(node) == 0
-        assert sos("recover", node.data, "--only", "n1", "--yes").returncode == 0
-        cluster.start()
+        for each in (node, lost):
+            assert cluster.stop_node(each) == 0
+        recovered = sos("recover", node.data, "--only", "n1", "--yes")
+        assert recovered.returncode == 0, recovered.stderr
+        cluster.start_node(node)
+        cluster.wait_ready([node])
         s3.put_object(Bucket="data", Key="doc", Body=b"1")
         run_json(node, "key", "rotate-root")
         cluster.wait(lambda: read_file(str(node.data)).access_key != "SOSTESTROOTKEY", "rotated")
