@@ -173,6 +173,8 @@ def _json_type(info: Any) -> str:  # noqa: ANN401 - any class of msgspec.inspect
             return _json_type(info.type)
         case msgspec.inspect.UnionType():
             return " or ".join(map(_json_type, info.types))
+        case msgspec.inspect.LiteralType():
+            return " or ".join(f"`{json.dumps(value)}`" for value in info.values)
         case msgspec.inspect.VarTupleType():
             return f"array of {_json_type(info.item_type)}s"
     return _JSON_TYPES[type(info)]

@@ -33,7 +33,8 @@ class _Request(NamedTuple):
 
     @property
     def offset(self) -> int:
-        return min({*range(len(self.stored) + 1)}.difference(self.stored)) * PIECE_BYTES
+        first_missing = next(n for n in range(len(self.stored) + 1) if n not in self.stored)
+        return first_missing * PIECE_BYTES
 
 
 class BodyCopier:
