@@ -277,3 +277,31 @@ def test_suspended_prune_cannot_damage_a_later_backup(s3, place):
         second = place.create()
         assert "lost the lock" in finish()[1]
     assert second in place.json("verify")["backups"]
+
+
+@pytest.mark.parametrize("fault", ["missing pack", "marked pack", "missing rows"])
+def test_damaged_backup_does_not_displace_an_intact_one(s3, place, fault):
+    place.create()
+    put(s3, "a")
+    intact = place.create()
+    before = place.files()
+    body, _ = put(s3, "a")
+    damaged = place.create()
+    if fault == "marked pack":
+        place.corrupt(body)
+        place.json("verify", exit_code=1)
+    else:
+        folder = "packs/" if fault == "missing pack" else "rows/"
+        for name in place.files(folder).keys() - before.keys():
+            place.use(lambda destination, name=name: destination.delete(name))
+
+    done = place.run("prune", "--keep-last", "1")
+
+    if fault == "missing rows":
+        assert "nothing was pruned" in str(done.exception)
+    else:
+        assert place.ids() == [intact, damaged]
+        assert f"backup {damaged} is incomplete or damaged" in done.stderr
+    assert place.json("verify", "--backup", intact)["is_intact"]
+    newest = place.create()
+    assert place.json("prune", "--keep-last", "1")["kept"] == [newest]

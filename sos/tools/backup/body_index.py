@@ -119,9 +119,12 @@ class BodyIndex:
 
     def has(self, blob: BlobId) -> bool:
         """Whether every piece of a body has a location."""
-        found = self.locations(blob)
-        numbers = {location.number for location in found}
-        return bool(found) and len(numbers) == piece_count(found[0].size_bytes)
+        return _is_whole(self.locations(blob))
+
+    def has_reliable(self, blob: BlobId) -> bool:
+        """Whether every piece of a body is in a pack that is not suspect."""
+        found = [location for location in self.locations(blob) if not location.is_suspect]
+        return _is_whole(found)
 
     def reliable_pieces(self, blob: BlobId) -> set[int]:
         """Return the numbers of the body's pieces that are in packs that are not suspect."""
@@ -275,3 +278,8 @@ class BodyIndex:
             after = page[-1][0]
             for _, name, size_bytes, is_suspect in page:
                 yield Pack(name, size_bytes, bool(is_suspect))
+
+
+def _is_whole(locations: list[Location]) -> bool:
+    numbers = {location.number for location in locations}
+    return bool(locations) and len(numbers) == piece_count(locations[0].size_bytes)

@@ -25,6 +25,7 @@ from sos.tools.backup.manifest import Manifest
 from sos.tools.backup.packs import PACK_BYTES, PackWriter
 from sos.tools.backup.repository import CONDEMNED, MANIFESTS, PACKS, ROWS, Repository
 from sos.tools.backup.retention import Retention
+from sos.tools.backup.selection import choose_backups
 from sos.tools.backup.uploads import Uploads
 from sos.tools.transfer.destination import TEMPORARY_FOLDER, DestinationFull
 from sos.tools.transfer.locks import Lock
@@ -57,21 +58,26 @@ async def prune_backups(
             f"{repository.destination.location} holds no complete backup; its files are kept so"
             " that `sos backup create` can resume"
         )
-    kept_ids = retention.select(
-        {id_: m.created_ms if isinstance(m, Manifest) else None for id_, m in manifests.items()}
-    )
-    summary = PruneSummary()
-    kept = []
-    for backup_id, manifest in manifests.items():
-        if backup_id not in kept_ids:
-            summary.removed.append(backup_id)
-        elif isinstance(manifest, DamagedFile):
-            raise _unreadable(manifest)
-        else:
-            summary.kept.append(backup_id)
-            kept.append(manifest)
     meter.begin("reading the index")
     async with await BodyIndex.load(repository) as index:
+        meter.begin("checking the backups to keep", unit="blobs")
+        kept_ids, damaged_ids = await choose_backups(repository, index, manifests, retention, meter)
+        summary = PruneSummary()
+        kept = []
+        for backup_id, manifest in manifests.items():
+            if backup_id not in kept_ids:
+                summary.removed.append(backup_id)
+            elif isinstance(manifest, DamagedFile):
+                raise _unreadable(manifest)
+            else:
+                summary.kept.append(backup_id)
+                kept.append(manifest)
+        summary.warnings += [
+            f"backup {backup_id} is incomplete or damaged, so it is kept but counts for no rule:"
+            " `sos backup verify` names the objects"
+            for backup_id in summary.kept
+            if backup_id in damaged_ids
+        ]
         pruner = _Pruner(repository, index, lock, meter, summary, is_dry_run=is_dry_run)
         await pruner.run(kept)
     return summary
@@ -135,10 +141,6 @@ class _Pruner:
                 self._meter.advance(count=len(blobs))
         except DamagedFile as error:
             raise _unreadable(error) from error
-        if self._lacks_bodies:
-            self._summary.warnings.append(
-                "a kept backup lacks some blobs: `sos backup verify` names the objects"
-            )
 
     async def _remove_manifests(self) -> None:
         # A backup that lost its lock withdraws its manifest, which must not displace an older one.

@@ -22,8 +22,8 @@ class Retention:
     def select(self, created_ms: Mapping[str, int | None]) -> set[str]:
         """Return the ids to keep, given the time of each backup from oldest to newest.
 
-        The newest backup is always kept. A backup whose time is unknown counts for no rule, and is
-        kept unless newer backups satisfy both rules.
+        The newest backup is always kept. A damaged backup has no time. It counts for no rule, and
+        is kept unless newer backups satisfy both rules.
         """
         kept: set[str] = set()
         days: set[int] = set()
