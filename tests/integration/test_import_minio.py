@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.operator import error_code, http_status, s3_client
+from tests.support.cluster.restores import admin_of, back_up, sos_json
 from tests.support.s3.imports import (
     histories,
     import_report,
@@ -311,6 +312,55 @@ def test_unsupported_settings_are_reported_and_no_policy_is_widened(node, old, b
     assert "website" in website["message"]
     assert "policy" in policy["message"]
     assert http_status(f"{node.endpoint}/{bucket}/k") == 403
+
+
+def test_source_settings_neither_expire_nor_publish_what_clients_wrote(node, old, new, bucket, run):
+    for s3, key in ((old, "theirs"), (new, "ours")):
+        s3.create_bucket(Bucket=bucket)
+        put(s3, bucket, key)
+    new.delete_public_access_block(Bucket=bucket)
+    put_policy(old, bucket, public_read(bucket))
+    old.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration=EXPIRY)
+
+    report = run()
+
+    assert http_status(f"{node.endpoint}/{bucket}/ours") == 403
+    assert "Expiration" not in new.head_object(Bucket=bucket, Key="ours")
+    assert problems(report) == [("conflict", "")] * 2
+    assert keys_of(new, bucket) == ["ours", "theirs"]
+
+
+def test_restored_objects_count_as_written_by_clients(node, old, new, bucket, run, tmp_path):
+    old.create_bucket(Bucket=bucket)
+    put(old, bucket, "contested")
+    new.create_bucket(Bucket="lost")
+    put(new, "lost", "contested", "only-here")
+    back_up(node, tmp_path / "backup")
+    sos_json("restore", tmp_path / "backup", "--bucket", "lost", "--into", bucket, *admin_of(node))
+
+    report = run("--delete")
+
+    assert histories(new, bucket) == histories(new, "lost")
+    assert problems(report) == [("conflict", "contested")]
+
+
+def test_markers_that_are_listed_apart_from_versions_keep_their_place(old, new, bucket, run):
+    versioned_bucket(old, bucket)
+    put(old, bucket, "deleted", "rewritten", "z")
+    for key in ("deleted", "rewritten"):
+        old.delete_object(Bucket=bucket, Key=key)
+    put(old, bucket, "rewritten")
+
+    def markers_last(request):
+        if not request.is_listing:
+            return None
+        answer, end = request.forward(), b"</ListVersionsResult>"
+        marker = re.compile(rb"<DeleteMarker>.*?</DeleteMarker>")
+        markers = b"".join(marker.findall(answer.body))
+        return with_body(answer, marker.sub(b"", answer.body).replace(end, markers + end))
+
+    assert run(through=markers_last)["problems"] == []
+    assert histories(new, bucket) == histories(old, bucket)
 
 
 def test_bad_input_gets_a_clear_error(node, minio, run):

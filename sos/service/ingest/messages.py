@@ -33,9 +33,15 @@ CHANGES_MAX: Final = 1000  # The limit of versions, revisions or removals in one
 WHOLE_BYTES_MAX: Final = 256 * KIB
 
 
-def origin_of(*identity: str | int | bytes) -> bytes:
+def origin_of(*identity: str | int | bytes, is_restored: bool = False) -> bytes:
     """Return the origin of a version, from values that change whenever its bytes do."""
-    return hashlib.blake2b(pack(identity), digest_size=ORIGIN_BYTES).digest()
+    digest = hashlib.blake2b(pack(identity), digest_size=ORIGIN_BYTES - 1).digest()
+    return bytes([is_restored]) + digest
+
+
+def is_from_backup(origin: bytes) -> bool:
+    """Return whether a bucket restore, and not an import, stored the version with this origin."""
+    return origin[0] == 1
 
 
 # --- versions -------------------------------------------------------------------------------------

@@ -91,7 +91,7 @@ class BucketImport:
                     inventory.add_target(listed)
                     job.meter.advance(count=1)
             count, size_bytes = await self._plan(inventory)
-            may_be_public = False if options.dry_run else await self._prepare(settings, before)
+            may_be_public = not options.dry_run and await self._prepare(settings, before, inventory)
             source = SourceBucket(
                 job.source,
                 self._name,
@@ -191,7 +191,9 @@ class BucketImport:
                 inventory.add_pending(key)
         return count, size_bytes
 
-    async def _prepare(self, settings: SourceSettings, before: BucketInfo | None) -> bool:
+    async def _prepare(
+        self, settings: SourceSettings, before: BucketInfo | None, inventory: Inventory
+    ) -> bool:
         """Create and configure the bucket. Return whether public ACLs may be stored."""
         job = self._job
         versioning = settings.versioning or Versioning.NEVER
@@ -218,7 +220,14 @@ class BucketImport:
                     f" {now.versioning.name.lower()} in SOS",
                 )
         await self._set_lifecycle("pause")
-        return await store_settings(job.ingest, self._name, settings, before, self._report)
+        return await store_settings(
+            job.ingest,
+            self._name,
+            settings,
+            before,
+            self._report,
+            has_client_objects=inventory.has_client_objects,
+        )
 
     async def _set_lifecycle(self, action: str) -> None:
         body = {"bucket": self._name, "reason": "import"}

@@ -13,7 +13,13 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from sos.s3.protocol.version_ids import NULL_ID
-from sos.service.ingest.messages import ImportedVersion, ListedVersion, decode, encode
+from sos.service.ingest.messages import (
+    ImportedVersion,
+    ListedVersion,
+    decode,
+    encode,
+    is_from_backup,
+)
 from sos.tools.importer.listing import SourceVersion
 
 # A lower ``position`` is a newer version of its key.
@@ -81,6 +87,7 @@ class Inventory:
     def __init__(self) -> None:
         self._database = sqlite3.connect("")  # The file has no name, so it never outlives us.
         self._database.executescript(_SCHEMA)
+        self.has_client_objects = False
 
     def close(self) -> None:
         self._database.close()
@@ -97,9 +104,12 @@ class Inventory:
         self._database.execute("DELETE FROM source WHERE key = ?", (key,))
 
     def add_target(self, listed: ListedVersion) -> None:
+        """Add a version of the cluster. A restored version counts as written by a client."""
+        origin = None if listed.origin is None or is_from_backup(listed.origin) else listed.origin
+        self.has_client_objects |= origin is None and not listed.is_marker
         self._database.execute(
             "INSERT INTO target VALUES (?, ?, ?, ?, ?, NULL)",
-            (listed.key, listed.origin, listed.version, listed.is_marker, encode(listed)),
+            (listed.key, origin, listed.version, listed.is_marker, encode(listed)),
         )
 
     def source_keys(self) -> Iterator[str]:

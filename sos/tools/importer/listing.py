@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import heapq
 from collections import deque
 from collections.abc import AsyncGenerator, Mapping
+from itertools import groupby
 from typing import Final, NamedTuple
 from urllib.parse import unquote_plus
 
@@ -105,7 +107,7 @@ async def list_pages(
         page = reply.xml("ListVersionsResult" if has_versions else "ListBucketResult")
         is_encoded = page.findtext("EncodingType") == "url"
         entries = page.iterchildren("Version", "DeleteMarker", "Contents")
-        versions = [_parse_entry(entry, is_encoded) for entry in entries]
+        versions = _interleave([_parse_entry(entry, is_encoded) for entry in entries])
         yield versions
         truncated = (page.findtext("IsTruncated") or "").strip().lower()
         if truncated == "false":
@@ -116,6 +118,18 @@ async def list_pages(
         if not marker or marker in earlier:
             raise S3ClientError("the listing does not advance")
         earlier.append(marker)
+
+
+def _interleave(page: list[SourceVersion]) -> list[SourceVersion]:
+    """Put the delete markers in their places, if the page lists them apart from the versions.
+
+    Any other page keeps its order, because Last-Modified need not follow the order of versions.
+    """
+    runs = [list(run) for _, run in groupby(page, lambda version: version.is_marker)]
+    order = [(version.key, not version.is_latest) for version in page]
+    if len(runs) != 2 or order == sorted(order):
+        return page
+    return list(heapq.merge(*runs, key=lambda one: (one.key, not one.is_latest, -one.modified_ms)))
 
 
 def _next_marker(

@@ -31,6 +31,8 @@ _SELECTORS: Final = {
     BucketSetting.TAGGING: "tagging",
     BucketSetting.LIFECYCLE: "lifecycle",
 }
+# The configurations that cannot expire objects or grant access to them.
+_HARMLESS: Final = frozenset({BucketSetting.OBJECT_LOCK, BucketSetting.CORS, BucketSetting.TAGGING})
 # The configurations that SOS lacks, each with a pattern that shows that it is in use.
 _LACKING: Final = {
     "notification": rb"<Event>|<EventBridgeConfiguration",
@@ -140,6 +142,8 @@ async def store_settings(
     source: SourceSettings,
     before: BucketInfo | None,
     report: BucketReport,
+    *,
+    has_client_objects: bool,
 ) -> bool:
     """Store the configuration. ``before`` is the bucket as it was, or None if it is new.
 
@@ -148,6 +152,14 @@ async def store_settings(
     """
 
     async def put(setting: Setting, name: str) -> bool:
+        is_new = before is None or setting.setting not in {one.setting for one in before.settings}
+        if has_client_objects and is_new and setting.setting not in _HARMLESS:
+            report.problem(
+                Kind.CONFLICT,
+                f"the {name} configuration was not stored, because it would also apply to objects"
+                " that clients wrote to SOS: set it by hand if it should",
+            )
+            return False
         outcome = await ingest.put_setting(bucket, setting, replaces=before is None)
         if outcome.status is Status.CLIENT_WROTE:
             report.problem(

@@ -157,7 +157,8 @@ class VersionCopier:
 
     def _origin(self, record: ObjectRecord) -> bytes:
         lineage, bucket_id = self._formation.owner_id, self._source.bucket_id
-        return origin_of(lineage, bucket_id, record.order, record.modified_ms, record.etag)
+        identity = (lineage, bucket_id, record.order, record.modified_ms, record.etag)
+        return origin_of(*identity, is_restored=True)
 
     # --- storing ----------------------------------------------------------------------------------
     async def _copy_group(self, group: Sequence[_Key]) -> None:
