@@ -1,0 +1,129 @@
+"""The TLS contexts of a node, and the decision which peer connections it admits."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import field
+from functools import lru_cache
+
+from sos.base.errors import StartRefused
+from sos.base.values import value
+from sos.config.cluster_key import plain_key
+from sos.net.mutual_tls import Certificates, mutual_context
+
+
+@value()
+class TlsState:
+    """Everything that decides how a node connects. The core sends it to its gateways."""
+
+    # The cluster key in use, followed by another that is trusted during a rotation.
+    keys: tuple[bytes, ...] = field(repr=False)
+    is_enabled: bool = True  # False with `--node-tls off`.
+    is_required: bool = False  # The cluster refuses plain connections.
+    # The operator's certificates, which replace those derived from the keys.
+    certificates: Certificates | None = None
+
+
+class NodeCredentials:
+    """The current credentials of one process. Ask for a context anew for each connection.
+
+    Contexts are built on first use, so a node without peers never loads the X.509 code.
+    """
+
+    def __init__(self, state: TlsState) -> None:
+        self._state = state
+        self._contexts: dict[bool, ssl.SSLContext] = {}
+        self._listeners: list[Callable[[], None]] = []
+
+    @property
+    def state(self) -> TlsState:
+        return self._state
+
+    @property
+    def is_tls_enabled(self) -> bool:
+        """Whether this node dials and accepts TLS. Otherwise it has only the released handshake."""
+        return self._state.is_enabled
+
+    @property
+    def allows_plain(self) -> bool:
+        """Whether a connection may use a released handshake, without TLS."""
+        return not self._state.is_required
+
+    @property
+    def cluster_key(self) -> bytes:
+        """The key for the released handshakes, spelled as the operator gave it."""
+        return self._state.keys[0]
+
+    def client_context(self) -> ssl.SSLContext:
+        """The context for dialing. It checks no host name. Raises: OSError."""
+        return self._context(is_server=False)
+
+    def server_context(self) -> ssl.SSLContext:
+        """The context for accepting. It demands a client certificate. Raises: OSError."""
+        return self._context(is_server=True)
+
+    def admits(self, peer_certificate: bytes | None) -> bool:
+        """Whether an established connection may stay open.
+
+        ``peer_certificate`` is ``getpeercert(binary_form=True)``, or None without TLS. Ask when a
+        handshake ends, and again after each change.
+        """
+        return self._is_among(peer_certificate, self._state.keys)
+
+    def is_current(self, peer_certificate: bytes | None) -> bool:
+        """Whether a connection will outlast a key rotation. Others should take no new requests."""
+        return self._is_among(peer_certificate, self._state.keys[:1])
+
+    def on_change(self, listener: Callable[[], None]) -> None:
+        """Call ``listener`` after each change of the state."""
+        self._listeners.append(listener)
+
+    def update(self, state: TlsState) -> None:
+        """Use ``state`` from now on."""
+        if state != self._state:
+            self._state, self._contexts = state, {}
+            for listener in self._listeners:
+                listener()
+
+    def _is_among(self, certificate: bytes | None, keys: tuple[bytes, ...]) -> bool:
+        if certificate is None:
+            return self.allows_plain
+        if self._state.certificates is not None:
+            return True  # The handshake has verified it, and a renewal closes no connection.
+        return any(certificate == _der(_derived(key).chain) for key in keys)
+
+    def _context(self, *, is_server: bool) -> ssl.SSLContext:
+        if is_server not in self._contexts:
+            self._contexts[is_server] = mutual_context(self._certificates(), is_server=is_server)
+        return self._contexts[is_server]
+
+    def _certificates(self) -> Certificates:
+        if self._state.certificates is not None:
+            return self._state.certificates
+        derived = [_derived(key) for key in self._state.keys]
+        return derived[0]._replace(authorities=b"".join(one.authorities for one in derived))
+
+
+def tls_off_refusal() -> StartRefused:
+    """The error that stops a node with `--node-tls off` in a cluster that requires TLS."""
+    return StartRefused(
+        "--node-tls off: this cluster requires TLS between nodes, and that cannot be undone; "
+        "start the node without this setting"
+    )
+
+
+@lru_cache(maxsize=4)
+def _derived(key: bytes) -> Certificates:
+    """The certificates of a cluster key. All spellings of a key give the same ones."""
+    from sos.base.certificates import derive_certificates  # Imported late, because it is large.
+
+    with suppress(UnicodeDecodeError):  # A node without a configured key uses random bytes.
+        key = plain_key(key.decode()).encode()
+    return Certificates(*derive_certificates(key))
+
+
+@lru_cache(maxsize=4)
+def _der(certificate: bytes) -> bytes:
+    return ssl.PEM_cert_to_DER_cert(certificate.decode())
