@@ -18,6 +18,7 @@ from sos.base.limits import EPHEMERAL_PORTS
 from sos.base.text_input import trim
 from sos.config.cluster_key import CLUSTER_KEY_CHARS_MIN, key_from_file
 from sos.config.data_path import check_data_path
+from sos.config.master_key import parse_master_keys, read_master_keys
 from sos.config.model import (
     SETTINGS,
     AdminConfig,
@@ -286,9 +287,28 @@ def _assemble_secrets(draft: Draft, *, is_alone: bool) -> Secrets | None:
             "the cluster key is missing: set SOS_CLUSTER_KEY or --cluster-key-file "
             "to the same secret on every node (for example: openssl rand -hex 32)"
         )
+    given = _with_master_keys(given, draft)
     if len(problems) > before:
         return None
     return replace(given, cluster_key=key)
+
+
+def _with_master_keys(given: Secrets, draft: Draft) -> Secrets:
+    text, path = given.master_key, given.master_key_file
+    if text and path:
+        draft.problems.append("SOS_MASTER_KEY and --master-key-file: give one of them")
+    elif text or path:
+        try:
+            keys = read_master_keys(path) if path else parse_master_keys(text)
+        except ValueError as error:
+            source = f"--master-key-file {path}" if path else "SOS_MASTER_KEY"
+            draft.problems.append(f"{source}: {error}")
+        else:
+            path = path and os.path.abspath(path)
+            return replace(given, master_key=",".join(keys), master_key_file=path)
+    elif "master_key" in draft.given["secrets"]:
+        draft.warnings.append("SOS_MASTER_KEY is empty, so this node has no master key")
+    return given
 
 
 def read_cluster_key(path: str) -> str:

@@ -273,6 +273,26 @@ class Secrets:
             "A file with the secret that all nodes share, instead of SOS_CLUSTER_KEY.",
         ),
     ] = ""
+    master_key: Annotated[
+        str,
+        Option(
+            "--master-key",
+            parsers.TEXT,
+            "The key for encryption at rest: 64 hex digits, the same on all nodes. During a "
+            "rotation, several keys separated by commas.",
+            is_secret=True,
+        ),
+    ] = field(default="", repr=False)
+    # The loader copies the keys in this file into ``master_key``.
+    master_key_file: Annotated[
+        str,
+        Option(
+            "--master-key-file",
+            parsers.FILE,
+            "A file with the master keys, one on each line, instead of SOS_MASTER_KEY. It is "
+            "reloaded when it changes.",
+        ),
+    ] = ""
 
 
 @value()

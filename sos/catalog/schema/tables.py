@@ -16,6 +16,7 @@ from sos.base.values import value
 from sos.catalog.schema import keys, upload_records
 from sos.catalog.schema.backups import BackupState, LifecyclePause
 from sos.catalog.schema.layout import Layout
+from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import AccountRecord, Manifest, PartRecord, UploadId
 from sos.catalog.schema.records import unseal_fields
 
@@ -98,6 +99,11 @@ LIFECYCLE_PAUSES: Final[Table[str, LifecyclePause]] = declare_table(
     0x45, "lifecycle_pauses", LifecyclePause, tag=81, key=str.encode
 )
 WHOLE_CLUSTER: Final = ""
+
+# This table has one row once the cluster has adopted a master key.
+MASTER_KEYS: Final[Table[None, MasterKeyState]] = declare_table(
+    0x4B, "master_keys", MasterKeyState, tag=91, key=lambda _: b"state"
+)
 
 # These two tables have compact released encodings that cannot be derived from the record type.
 PARTS: Final[Table[tuple[UploadId, int], PartRecord]] = Table(
