@@ -42,6 +42,7 @@ __all__ = [
 Found = TypeVar("Found")
 REPOSITORY: Final = Path(__file__).parents[3]
 CLUSTER_KEY: Final = "test-cluster-key-0123456789"
+MASTER_KEY: Final = bytes(range(100, 132)).hex()  # A node has it only if a test passes it.
 ROOT_ACCESS_KEY: Final = "SOSTESTROOTKEY"
 ROOT_SECRET_KEY: Final = "test-root-secret-key-0123456789"
 READY_S: Final = 40.0  # Up to eight test runs may share two cores.
