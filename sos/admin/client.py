@@ -9,15 +9,20 @@ from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass
 from typing import Any, Final
 
-from sos.admin.fallback_server import WAITING_FIELD
-from sos.admin.messages import JsonObject
+from sos.admin.endpoint import AdminEndpoint
+from sos.admin.fallback_server import HTTPS_FIELD, WAITING_FIELD
+from sos.admin.messages import CREDENTIAL_FIELD, JsonObject
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
 from sos.base.errors import SosError
-from sos.net.address import Address
+from sos.net.address import Address, is_loopback
 
 RESPONSE_S_MAX: Final = 15.0
 _MESSAGE_CHARS_MAX: Final = 400
 _ADDRESS_ADVICE: Final = "give the address of the node's admin listener (its --admin, or SOS_ADMIN)"
+_CREDENTIAL_ADVICE: Final = (
+    "give --data DIR of a node or --admin-token-file FILE, or set SOS_ROOT_SECRET_KEY, "
+    "SOS_CLUSTER_KEY or SOS_ADMIN_TOKEN"
+)
 
 # Provides the secret that signs one request, given the node's challenge.
 SecretSource = Callable[[str], AbstractContextManager[str]]
@@ -37,6 +42,10 @@ class WaitingForDiskSpace(AdminUnreachable):
 
 class AdminRefused(SosError):
     """The response was an error, or did not come from a node of this cluster."""
+
+
+class TlsFailed(AdminRefused):
+    """The scheme is wrong or the certificate is not accepted, so no request reached a node."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,14 +87,36 @@ def send_request(
 ) -> AdminResponse:
     """Send one request, signed if ``root_secret_key`` is given.
 
+    If a node refuses an unsigned request with 401, the endpoint's own credentials are tried.
+
     Raises: AdminUnreachable, AdminRefused.
     """
     payload = b"" if body is None else json.dumps(body).encode()
     if root_secret_key is not None:
         source = fixed_secret(root_secret_key)
         return send_signed(address, method, path, payload, source, timeout_s=timeout_s)
-    with closing(_Connection(address, timeout_s)) as connection:
-        return decode_response(*connection.request(method, path, payload, {}))
+    endpoint = AdminEndpoint.of(address)
+    with closing(_Connection(endpoint, timeout_s)) as connection:
+        response = decode_response(*connection.request(method, path, payload, {}))
+        if response.status != 401 or not response.field(CREDENTIAL_FIELD):
+            return response
+        problem = "no credential was accepted" if endpoint.secrets else "no credential was found"
+        if endpoint.token and endpoint.tls is None and not is_loopback(endpoint.authority):
+            problem = "a token is sent only over HTTPS or loopback"
+        elif endpoint.token:
+            bearer = {"Authorization": f"Bearer {endpoint.token}"}
+            response = decode_response(*connection.request(method, path, payload, bearer))
+            if response.status != 401:
+                return response
+            problem = "it does not accept the token"
+    for secret in endpoint.secrets:
+        source = fixed_secret(secret)
+        response = send_signed(endpoint, method, path, payload, source, timeout_s=timeout_s)
+        if response.status != 401:
+            return response
+    raise AdminRefused(
+        f"the node at {address} runs with --admin-auth all, and {problem}: {_CREDENTIAL_ADVICE}"
+    )
 
 
 def send_signed(
@@ -154,21 +185,26 @@ class _Connection:
         from sos.admin import http_client
 
         self._address = address
-        self._http = http_client.HttpConnection(address, timeout_s)
+        self._http = http_client.HttpConnection(AdminEndpoint.of(address), timeout_s)
+        self._handshake_failed = http_client.HandshakeFailed
         self._request_failed = http_client.RequestFailed
 
     def request(
         self, method: str, path: str, payload: bytes, headers: dict[str, str]
     ) -> tuple[int, bytes]:
-        """Return the status and the body of the response. Raises: AdminUnreachable."""
+        """Return the status and the body of the response. Raises: AdminUnreachable, TlsFailed."""
         try:
             status, body = self._http.request(method, path, payload, headers)
+        except self._handshake_failed as error:
+            raise TlsFailed(str(error)) from error
         except self._request_failed as error:
             raise AdminUnreachable(
                 f"no answer from the admin listener at {self._address}: {error}"
             ) from error
         if body.startswith(b"<?xml"):
             raise AdminUnreachable(f"{self._address} is an S3 port: {_ADDRESS_ADVICE}")
+        if status == 400:
+            check_scheme(decode_response(status, body), self._address)
         if status == 503 and (response := decode_response(status, body)).field(WAITING_FIELD):
             raise WaitingForDiskSpace(response.message)
         return status, body
@@ -182,8 +218,15 @@ class _Connection:
         self._http.close()
 
 
+def check_scheme(response: AdminResponse, address: Address) -> None:
+    """Raise TlsFailed if ``response`` is how an HTTPS port answers a plain request."""
+    if response.field(HTTPS_FIELD):
+        raise TlsFailed(f"the node at {address} uses HTTPS: give --admin https://{address}")
+
+
 def challenge_of(response: AdminResponse, address: Address) -> str:
     """Return the challenge in the response to `GET /challenge`. Raises: AdminRefused."""
+    check_scheme(response, address)
     challenge = response.field("challenge")
     if isinstance(challenge, str) and challenge.isascii() and challenge.isalnum():
         return challenge

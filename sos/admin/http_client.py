@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import os
+import ssl
 from typing import Final
 
 import aiohttp
 
-from sos.net.address import Address
+from sos.admin.endpoint import AdminEndpoint
 
 _RESPONSE_BYTES_MAX: Final = 16 * 1024 * 1024
 
 
 class RequestFailed(Exception):
     """No complete HTTP response arrived. The message gives the cause."""
+
+
+class HandshakeFailed(Exception):
+    """TLS failed before the request was sent. The message gives the cause and the next step."""
 
 
 class HttpConnection:
@@ -24,9 +29,9 @@ class HttpConnection:
     running one. Ctrl-C cancels the request and raises KeyboardInterrupt.
     """
 
-    def __init__(self, address: Address, timeout_s: float) -> None:
+    def __init__(self, endpoint: AdminEndpoint, timeout_s: float) -> None:
         """``timeout_s`` bounds each request, from connecting to the last byte of the response."""
-        self._address = address
+        self._endpoint = endpoint
         self._timeout_s = timeout_s
         self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
         self._session: aiohttp.ClientSession | None = None
@@ -34,11 +39,14 @@ class HttpConnection:
     def request(
         self, method: str, path: str, payload: bytes, headers: dict[str, str]
     ) -> tuple[int, bytes]:
-        """Return the status and the body of the response. Raises: RequestFailed."""
+        """Return the status and the body of the response. Raises: RequestFailed, HandshakeFailed."""
         try:
             return self._runner.run(self._request(method, path, payload, headers))
         except TimeoutError as error:
             raise RequestFailed(f"none within {self._timeout_s:.0f} s") from error
+        except aiohttp.ClientSSLError as error:
+            assert isinstance(error.__cause__, ssl.SSLError)
+            raise HandshakeFailed(self._endpoint.describe_tls_error(error.__cause__)) from error
         except (OSError, UnicodeError, aiohttp.ClientError) as error:
             raise RequestFailed(_cause(error)) from error
 
@@ -63,10 +71,11 @@ class HttpConnection:
             asyncio.timeout(self._timeout_s),
             self._session.request(
                 method,
-                f"http://{self._address}{path}",
+                self._endpoint.url + path,
                 data=payload,
                 headers={"Content-Type": "application/json", **headers},
                 allow_redirects=False,
+                ssl=self._endpoint.tls or True,
             ) as response,
         ):
             body = bytearray()
@@ -81,6 +90,8 @@ async def _without_retry(
     """Keep aiohttp from resending a GET after a disconnect: its challenge may have been used."""
     try:
         return await send(request)
+    except aiohttp.ClientSSLError:
+        raise
     except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
         raise RequestFailed(_cause(error)) from error
 
@@ -89,6 +100,8 @@ def _cause(error: Exception) -> str:
     """Describe an error briefly, without any text that the other side has sent."""
     if not isinstance(error, OSError):
         return type(error).__name__
+    if isinstance(error.__cause__, ssl.SSLError):  # Its errno is not that of the system.
+        return "the TLS connection failed"
     if error.errno and not isinstance(error, aiohttp.ClientConnectorDNSError):
         return os.strerror(error.errno)  # asyncio's own text is "Connect call failed"
     return error.strerror or type(error).__name__

@@ -11,6 +11,7 @@ from typing import Any, ClassVar, Final
 JsonObject = dict[str, Any]
 
 READ_METHODS: Final = ("GET", "HEAD")
+CREDENTIAL_FIELD: Final = "needs_credential"  # marks the 401 of `--admin-auth all`
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -8,6 +8,7 @@ import click
 from rich.console import Console
 
 from sos.admin.client import AdminUnreachable, WaitingForDiskSpace
+from sos.cli.credentials import data_option
 from sos.cli.options import admin_option
 from sos.cli.status import fetch
 from sos.cluster.doctor.diagnosis import diagnose
@@ -18,8 +19,9 @@ from sos.net.address import Address
 
 @click.command(short_help="Say what is wrong, and what to do about it.")
 @admin_option
+@data_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON list.")
-def doctor(admin: Address, as_json: bool) -> None:
+def doctor(admin: Address, data: str | None, as_json: bool) -> None:
     """Say what is wrong and what to do. The exit code is 1 if anything is broken or at risk."""
     try:
         findings = diagnose(fetch(admin))

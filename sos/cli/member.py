@@ -85,8 +85,9 @@ def member() -> None:
 
 @member.command("list")
 @admin_option
+@data_option
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
-def list_members(admin: Address, as_json: bool) -> None:
+def list_members(admin: Address, data: str | None, as_json: bool) -> None:
     """Show the members, and the nodes that are waiting to join."""
     body = fetch(admin)
     if body["cluster_id"] is None:

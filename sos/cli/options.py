@@ -2,22 +2,33 @@
 
 from __future__ import annotations
 
+import functools
 import os
+import re
 import sys
 from collections.abc import Callable, Mapping
-from typing import Any, NoReturn, TypeVar
+from contextlib import suppress
+from typing import Any, Final, NoReturn, TypeVar, cast
 
 import click
+from click.core import ParameterSource
 
+from sos.admin.endpoint import AdminEndpoint, client_context
 from sos.base.errors import StartRefused
 from sos.base.text_input import trim
+from sos.config import root_keys_file
+from sos.config.admin_token import parse_token, read_token
+from sos.config.cluster_key import plain_key
 from sos.config.data_path import ONE_DIRECTORY
 from sos.config.model import ADMIN_DEFAULT, SETTINGS
+from sos.config.parsers import parse_root_secret
 from sos.config.rendering import flag_help
 from sos.host.user_files import resolve_path
-from sos.net.address import Address, parse_http_listener
+from sos.net.address import parse_address, split_scheme
 
 Function = TypeVar("Function", bound=Callable[..., Any])
+
+_ADMIN_FORM: Final = "[https://]HOST:PORT"
 
 
 class UserPath(click.Path):
@@ -43,6 +54,7 @@ class _Trimmed(click.ParamType[str]):
 # Types for options and arguments. The command itself reports a directory that it cannot read.
 DIRECTORY = UserPath(readable=False)
 TRIMMED = _Trimmed()
+_FILE = UserPath(readable=False)
 
 
 def node_options(function: Function) -> Function:
@@ -85,38 +97,102 @@ def _real_path(path: str) -> str:
 
 
 def admin_option(function: Function) -> Function:
-    """Add ``--admin HOST:PORT``, the node that the command contacts."""
+    """Add ``--admin`` and its related flags. The command receives ``admin``, an AdminEndpoint."""
     return click.option(
         "--admin",
         "admin",
-        metavar="HOST:PORT",
+        metavar=_ADMIN_FORM,
         default=lambda: os.environ.get("SOS_ADMIN", str(ADMIN_DEFAULT)),
         help=f"The admin address of any node. [default: SOS_ADMIN, else {ADMIN_DEFAULT}]",
-        callback=_parse_admin,
-    )(function)
+    )(_with_endpoints(function))
 
 
 def admins_option(function: Function) -> Function:
-    """Add ``--admin HOST:PORT`` for a command that can continue through another node."""
+    """Like ``admin_option``, for a command that can continue through another node."""
     return click.option(
         "--admin",
         "admins",
-        metavar="HOST:PORT",
+        metavar=_ADMIN_FORM,
         multiple=True,
         default=lambda: [os.environ.get("SOS_ADMIN", str(ADMIN_DEFAULT))],
         help="The admin address of any node. Repeat it to name nodes that take over if the first "
         f"fails. [default: SOS_ADMIN, else {ADMIN_DEFAULT}]",
-        callback=lambda context, parameter, values: tuple(
-            _parse_admin(context, parameter, value) for value in values
-        ),
-    )(function)
+    )(_with_endpoints(function))
 
 
-def _parse_admin(context: click.Context, parameter: click.Parameter, value: str) -> Address:
+def _with_endpoints(function: Function) -> Function:
+    """Add the flags that apply to every ``--admin``, and turn each address into an endpoint."""
+
+    @click.option(
+        "--admin-ca",
+        metavar="FILE",
+        type=_FILE,
+        envvar="SOS_ADMIN_CA",
+        help="Use HTTPS, and trust these PEM certificates instead of the system's. "
+        "[default: SOS_ADMIN_CA]",
+    )
+    @click.option(
+        "--admin-token-file",
+        metavar="FILE",
+        type=_FILE,
+        envvar="SOS_ADMIN_TOKEN_FILE",
+        help="The bearer token with which to read the status under --admin-auth all. "
+        "[default: SOS_ADMIN_TOKEN_FILE, else SOS_ADMIN_TOKEN]",
+    )
+    @functools.wraps(function)
+    def command(*args: object, **flags: Any) -> object:  # noqa: ANN401
+        endpoint = functools.partial(
+            _endpoint,
+            ca=flags.pop("admin_ca"),
+            token=_token(flags.pop("admin_token_file")),
+            secrets=_signing_secrets(flags.get("data")),
+        )
+        if "admins" in flags:
+            flags["admins"] = tuple(map(endpoint, flags["admins"]))
+        else:
+            flags["admin"] = endpoint(flags["admin"])
+        return function(*args, **flags)
+
+    return cast(Function, command)
+
+
+def _endpoint(text: str, *, ca: str | None, token: str, secrets: tuple[str, ...]) -> AdminEndpoint:
     try:
-        return parse_http_listener("127.0.0.1" + trim(value) if trim(value)[:1] == ":" else value)
+        scheme, rest = split_scheme(text)
+        if scheme == "https" and not re.search(r":[^\]]*\Z", rest):
+            rest += ":443"  # as behind a proxy
+        address = parse_address("127.0.0.1" + rest if rest.startswith(":") else rest)
     except ValueError as error:
-        raise click.UsageError(f"--admin {value!r}: {error}") from error
+        raise click.UsageError(f"--admin {text!r}: {error}") from error
+    ca_source = click.get_current_context().get_parameter_source("admin_ca")
+    if scheme == "http" and ca_source is ParameterSource.COMMANDLINE:
+        raise click.UsageError(f"--admin-ca needs HTTPS, but --admin is {text!r}")
+    try:
+        tls = client_context(ca) if scheme == "https" or (ca and not scheme) else None
+    except ValueError as error:
+        fail(f"--admin-ca {ca}: {error}", 2)
+    return AdminEndpoint(
+        host=address.host, port=address.port, tls=tls, token=token, secrets=secrets
+    )
+
+
+def _token(path: str | None) -> str:
+    try:
+        return read_token(path) if path else parse_token(os.environ.get("SOS_ADMIN_TOKEN", ""))
+    except ValueError as error:
+        fail(f"{f'--admin-token-file {path}' if path else 'SOS_ADMIN_TOKEN'}: {error}", 2)
+
+
+def _signing_secrets(data: str | None) -> tuple[str, ...]:
+    """The keys that are at hand. None is required, because most nodes ask for none."""
+    found = [
+        parse_root_secret(os.environ.get(root_keys_file.SECRET_VARIABLE, "")),
+        plain_key(os.environ.get("SOS_CLUSTER_KEY", "")),
+    ]
+    if data is not None:
+        with suppress(OSError, ValueError):
+            found.insert(0, root_keys_file.read_file(data).secret_key)
+    return tuple(key for key in found if key and key.encode(errors="replace").decode() == key)
 
 
 def confirm(question: str) -> None:

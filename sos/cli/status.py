@@ -15,6 +15,7 @@ from rich.table import Table
 from rich.text import Text
 
 from sos.admin.client import RESPONSE_S_MAX, AdminUnreachable, request_json
+from sos.cli.credentials import data_option
 from sos.cli.options import admin_option
 from sos.cli.progress import keep_cursor
 from sos.cluster.health.status_types import (
@@ -36,13 +37,14 @@ _WIDE_COLUMNS: Final = 110  # The terminal width that the full table needs.
 
 @click.command()
 @admin_option
+@data_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 @click.option("--watch", is_flag=True, help="Refresh the status until Ctrl-C.")
 @click.option(
     "--every", metavar="SECONDS", type=click.FloatRange(min=0.1), default=1.0, show_default=True,
     help="The refresh interval of --watch.",
 )  # fmt: skip
-def status(admin: Address, as_json: bool, watch: bool, every: float) -> None:
+def status(admin: Address, data: str | None, as_json: bool, watch: bool, every: float) -> None:
     """Show the cluster as one node sees it.
 
     The first word is healthy, degraded (`sos doctor` says why) or unavailable. Usable space is how

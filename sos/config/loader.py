@@ -34,6 +34,7 @@ class ConfigProblems(StartRefused):
 _BY_KEY: Final = {setting.key: setting for setting in SETTINGS}
 _BY_ENV: Final = {setting.variable: setting for setting in SETTINGS}
 _BY_FLAG: Final = {one.option.flag: one for one in SETTINGS if not one.option.is_secret}
+_OTHER_ENV: Final = ("SOS_CONFIG", "SOS_ADMIN_CA")  # Only the admin commands read the second.
 # Variables of the test harness, and those that Kubernetes sets for a Service named "sos".
 _FOREIGN_ENV: Final = ("SOS_SIM_", "SOS_TEST_", "SOS_SERVICE_", "SOS_PORT")
 # Kubernetes sets these for every Service in the namespace, here for one named sos-s3:
@@ -81,7 +82,7 @@ def _read_environment(environment: Mapping[str, str], draft: Draft) -> None:
             _parse_into(draft, _BY_ENV[name], text, f"environment {name}")
         elif name.startswith("SOS_"):
             is_foreign = name.startswith(_FOREIGN_ENV) or _SERVICE_VARIABLE.match(f"{name}={text}")
-            if name != "SOS_CONFIG" and not is_foreign:
+            if name not in _OTHER_ENV and not is_foreign:
                 draft.problems.append(f"environment {name}: {_no_such_setting(name, _BY_ENV)}")
         elif trim(name) in _BY_ENV:
             draft.warnings.append(

@@ -62,14 +62,22 @@ def parse_listener(text: str) -> Address:
     return parse_address(ANY_HOSTS[0] + text if re.fullmatch(r":\d+", text) else text)
 
 
-def parse_http_listener(text: str) -> Address:
-    """Like ``parse_listener``, but also accept ``http://HOST:PORT/``. Raises: ValueError."""
+def split_scheme(text: str) -> tuple[str, str]:
+    """Split ``[http[s]://]HOST:PORT[/]`` into the scheme, or "", and the rest.
+
+    Raises: ValueError for another scheme.
+    """
     scheme, separator, rest = trim(text).partition("://")
     if not separator:
-        return parse_listener(text)
-    if scheme.lower() != "http":
-        raise ValueError(
-            "expected HOST:PORT or http://HOST:PORT; only the S3 port has HTTPS, "
-            "which --s3-tls-cert turns on"
-        )
-    return parse_listener(rest.removesuffix("/"))
+        return "", scheme
+    if scheme.lower() not in ("http", "https"):
+        raise ValueError("expected HOST:PORT, http://HOST:PORT or https://HOST:PORT")
+    return scheme.lower(), rest.removesuffix("/")
+
+
+def parse_http_listener(text: str) -> Address:
+    """Like ``parse_listener``, but also accept ``http://HOST:PORT/``. Raises: ValueError."""
+    scheme, rest = split_scheme(text)
+    if scheme == "https":
+        raise ValueError("expected HOST:PORT or http://HOST:PORT; --s3-tls-cert turns on HTTPS")
+    return parse_listener(rest)

@@ -6,6 +6,7 @@ import asyncio
 import os
 import re
 import secrets
+import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import Final, Self, TypeVar
@@ -26,11 +27,13 @@ from sos.admin.client import (
     RESPONSE_S_MAX,
     AdminRefused,
     AdminResponse,
+    TlsFailed,
     challenge_of,
     decode_response,
     for_terminal,
     not_a_node,
 )
+from sos.admin.endpoint import AdminEndpoint
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
 from sos.base.errors import SosError
 from sos.base.packing import pack
@@ -143,7 +146,7 @@ class BulkClient:
     def __init__(
         self, address: Address, root_secret: str, *, retry_s_max: float = RETRY_S_MAX
     ) -> None:
-        self.address = address
+        self.address = AdminEndpoint.of(address)
         self._root_secret = root_secret
         self._retry_s_max = retry_s_max
         self._idle: list[tuple[FrameStream, float]] = []
@@ -206,7 +209,14 @@ class BulkClient:
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Open a connection to the admin port. Nothing else depends on the transport."""
         host, port = self.address.host, self.address.port
-        return await asyncio.open_connection(host, port, limit=BUFFER_BYTES)
+        try:
+            return await asyncio.open_connection(
+                host, port, ssl=self.address.tls, limit=BUFFER_BYTES
+            )
+        except ssl.SSLEOFError:  # The node has stopped during the handshake.
+            raise
+        except ssl.SSLError as error:
+            raise TlsFailed(self.address.describe_tls_error(error)) from error
 
     async def _open_session(self) -> FrameStream:
         try:
@@ -260,7 +270,7 @@ class BulkClient:
         return stream
 
     def _request_head(self, method: str, path: str, headers: Mapping[str, str]) -> bytes:
-        lines = [f"{method} {path} HTTP/1.1", f"Host: {self.address}"]
+        lines = [f"{method} {path} HTTP/1.1", f"Host: {self.address.authority}"]
         lines += [f"{name}: {text}" for name, text in headers.items()]
         return "\r\n".join([*lines, "", ""]).encode()
 
@@ -280,7 +290,9 @@ def _failure(address: Address, status: int, text: str) -> BulkInterrupted | Bulk
 
 
 def _interrupted(address: Address, error: Exception) -> BulkInterrupted:
-    if isinstance(error, OSError) and (error.errno or 0) > 0:
+    if isinstance(error, ssl.SSLError):  # Its errno is not that of the system.
+        cause = "the TLS connection failed"
+    elif isinstance(error, OSError) and (error.errno or 0) > 0:
         cause = os.strerror(error.errno or 0)  # asyncio's own text is "Connect call failed"
     elif isinstance(error, EOFError):
         cause = "the connection was closed"

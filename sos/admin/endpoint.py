@@ -1,0 +1,86 @@
+"""How a client reaches an admin port: the scheme, the trusted certificates and the credentials."""
+
+from __future__ import annotations
+
+import ssl
+from dataclasses import field
+from typing import Final
+
+from sos.base.values import value
+from sos.host.user_files import clean_pem, read_file
+from sos.net.address import Address
+
+# OpenSSL's X509_V_ERR_* codes.
+_NOT_YET_VALID: Final = 9
+_EXPIRED: Final = 10
+_WRONG_NAME: Final = (62, 64)  # a host name, an IP address
+_NOT_TLS: Final = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG")
+
+
+@value()
+class AdminEndpoint(Address):
+    """The address of an admin port, with what a client needs to use it.
+
+    Clients also accept a bare ``Address``, which means plain HTTP without credentials. ``token``
+    and ``secrets`` are used only if a node with ``--admin-auth all`` asks for a credential.
+    """
+
+    tls: ssl.SSLContext | None = None
+    token: str = field(default="", repr=False)
+    secrets: tuple[str, ...] = field(default=(), repr=False)  # a root secret or a cluster key
+
+    @classmethod
+    def of(cls, address: Address) -> AdminEndpoint:
+        if isinstance(address, AdminEndpoint):
+            return address
+        return cls(host=address.host, port=address.port)
+
+    @property
+    def authority(self) -> str:
+        """HOST:PORT, without a scheme."""
+        return Address.__str__(self)
+
+    @property
+    def url(self) -> str:
+        return f"{'http' if self.tls is None else 'https'}://{self.authority}"
+
+    def __str__(self) -> str:
+        """The value of ``--admin`` for this endpoint."""
+        return self.authority if self.tls is None else self.url
+
+    def describe_tls_error(self, error: ssl.SSLError) -> str:
+        """The cause of a failed handshake and the next step, without text from the server."""
+        if not isinstance(error, ssl.SSLCertVerificationError):
+            if error.reason in _NOT_TLS:
+                return f"{self.authority} does not use HTTPS: give --admin http://{self.authority}"
+            return f"TLS with {self} failed: {(error.reason or 'closed').replace('_', ' ').lower()}"
+        if error.verify_code == _EXPIRED:
+            problem = "has expired: replace the node's --admin-tls-cert, which needs no restart"
+        elif error.verify_code == _NOT_YET_VALID:
+            problem = "is not valid yet: check the clock of this machine"
+        elif error.verify_code in _WRONG_NAME:
+            problem = f"is not valid for {self.host}: give --admin a host that it names"
+        else:
+            problem = (
+                f"is not trusted ({error.verify_message}): give the certificate of its issuer "
+                "with --admin-ca FILE or SOS_ADMIN_CA"
+            )
+        return f"the certificate of {self} {problem}"
+
+
+def client_context(ca_path: str | None) -> ssl.SSLContext:
+    """A context that trusts the certificates in ``ca_path``, or else those of the system.
+
+    Raises: ValueError that names the cause.
+    """
+    if ca_path is None:
+        return ssl.create_default_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # The file may hold an intermediate CA, or the node's own certificate.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    pem = clean_pem(read_file(ca_path)).decode("ascii", errors="ignore")
+    try:
+        context.load_verify_locations(cadata=pem)
+    except (ssl.SSLError, ValueError) as error:
+        raise ValueError("the file contains no PEM certificate") from error
+    return context
