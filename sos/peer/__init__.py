@@ -1,4 +1,6 @@
-"""Connections between nodes, which the Raft port and the blob port share.
+"""Connections between nodes, which the node port and the blob port share.
 
-``credentials`` holds the TLS contexts, and decides which connections a node admits.
+From the socket upwards: ``dialer`` connects, ``stream`` adds TLS, ``frames`` splits the bytes, and
+``handshake`` exchanges the nodes' identities or a reason from ``refusals``. ``credentials`` holds
+the TLS contexts and decides which connections a node admits. ``compat`` has the released protocols.
 """

@@ -1,0 +1,70 @@
+"""Opens a connection to a peer: with TLS first, and without it only to a peer that has none."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import TypeVar
+
+from sos.base.limits import PEER_CONNECT_S_MAX
+from sos.net.resolver import Resolved, Resolver
+from sos.peer.credentials import NodeCredentials
+from sos.peer.stream import NoTlsAnswer, Role
+
+_Connection = TypeVar("_Connection")
+
+
+async def dial(
+    new_socket: Callable[[], Awaitable[socket.socket]],
+    credentials: NodeCredentials,
+    handshake: Callable[[socket.socket, Role], Awaitable[_Connection]],
+) -> _Connection:
+    """Run ``handshake`` with TLS, and again without TLS if it raises NoTlsAnswer.
+
+    Anyone on the network can cause NoTlsAnswer. A released handshake therefore states under its
+    MAC whether each side has TLS, and fails if both do.
+
+    Raises: NoTlsAnswer if the cluster requires TLS, and whatever the two functions raise.
+    """
+    if credentials.is_tls_enabled:
+        try:
+            return await handshake(await new_socket(), Role.DIAL_TLS)
+        except NoTlsAnswer:
+            if not credentials.allows_plain:
+                raise
+    return await handshake(await new_socket(), Role.DIAL_PLAIN)
+
+
+async def connect(resolver: Resolver) -> socket.socket:
+    """Connect to the first of the host's addresses that accepts.
+
+    The caller sets the deadline of ``PEER_CONNECT_S_MAX``. Raises: OSError.
+    """
+    addresses = await resolver.addresses(asyncio.get_running_loop())
+    return await connect_to_any(addresses, failed=resolver.put_last)
+
+
+async def connect_to_any(
+    addresses: Resolved, failed: Callable[[tuple[str, int]], None] = lambda _: None
+) -> socket.socket:
+    """Like ``connect``. All addresses but the last share half of the time."""
+    *others, last = addresses
+    for family, address in others:
+        with suppress(OSError):  # This includes TimeoutError.
+            async with asyncio.timeout(PEER_CONNECT_S_MAX / 2 / len(others)):
+                return await _connect(family, address)
+        failed(address)
+    return await _connect(*last)
+
+
+async def _connect(family: socket.AddressFamily, address: tuple[str, int]) -> socket.socket:
+    sock = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        sock.setblocking(False)
+        await asyncio.get_running_loop().sock_connect(sock, address)
+    except BaseException:
+        sock.close()
+        raise
+    return sock

@@ -1,0 +1,158 @@
+"""The messages that follow the TLS handshake on both ports. Pure.
+
+TLS proves that the peer may belong to the cluster. These messages say which node it is:
+
+    dialer    claim
+    acceptor  claim or refusal
+    dialer    acceptance or refusal
+
+On the blob port, the claim names the receiver's whole node id, so the acceptor answers at once with
+an acceptance or a refusal.
+
+Each message is a frame with a msgpack array. A claim begins with the port and the range of protocol
+versions that its sender supports. New fields are appended, and an older reader ignores them.
+"""
+
+from __future__ import annotations
+
+import re
+from enum import Enum, IntEnum
+from typing import Final, assert_never
+
+from sos.base.limits import KIB
+from sos.base.packing import PackingError, pack, unpack
+from sos.base.values import value
+from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
+
+VERSION: Final = 3  # Versions 1 and 2 are the released protocols without TLS.
+VERSION_LOWEST: Final = 3
+MESSAGE_BYTES_MAX: Final = 2 * KIB
+NODE_ID: Final = re.compile(r"[a-z0-9-]{1,32}@[0-9a-f]{16}")
+ANY_NAME: Final = ""  # The dialed name for a join address, where any node may answer.
+_CLUSTER_ID_BYTES: Final = 16
+_REASON_CHARS_MAX: Final = 300
+
+
+class Port(Enum):
+    """The service that a connection is meant for. The values are sent on the wire."""
+
+    NODE = "node"
+    BLOB = "blob"
+
+
+class Kind(IntEnum):
+    """The frame types of the handshake. Each port defines the types that follow it."""
+
+    CLAIM = 1
+    ACCEPTANCE = 4
+    REFUSAL = 5
+
+
+@value()
+class Claim:
+    """One side's statement of its identity. The blob port omits the fields with defaults."""
+
+    node: str
+    cluster_id: bytes | None
+    wanted: str  # The node that the dialer expects to reach, or "" from the acceptor.
+    boot: int = 0
+    epoch: int = 0
+    # 8 random bytes per process, which reveal a second process with the same identity.
+    session: bytes = b""
+    wall_ms: int = 0
+    connection: int = 0  # The dialer's attempt number, which the acceptor echoes.
+
+    @property
+    def name(self) -> str:
+        return self.node.partition("@")[0]
+
+
+@value()
+class Acceptance:
+    """The last message of a handshake, which opens the connection."""
+
+
+Message = Claim | Refusal | Acceptance
+
+
+def encode(port: Port, message: Message) -> tuple[Kind, bytes]:
+    """Return the frame type and the payload of ``message``."""
+    match message:
+        case Claim():
+            protocol = [port.value, VERSION_LOWEST, VERSION]
+            identity = [message.node, message.cluster_id, message.wanted, message.session]
+            numbers = [message.boot, message.epoch, message.wall_ms, message.connection]
+            return Kind.CLAIM, pack([*protocol, *identity, *numbers])
+        case Refusal():
+            reason = message.reason[:_REASON_CHARS_MAX]
+            return Kind.REFUSAL, pack([message.code.value, message.detail, message.node, reason])
+        case Acceptance():
+            return Kind.ACCEPTANCE, pack([])
+        case _:
+            assert_never(message)
+
+
+def decode(port: Port, kind: int, payload: bytes | memoryview) -> Message:
+    """Decode a message that arrived on a connection for ``port``.
+
+    Raises: HandshakeFailed if it is malformed, for the other port, or of an unsupported version.
+    """
+    try:
+        fields = unpack(payload)
+    except PackingError as error:
+        raise HandshakeFailed(RefusalCode.NOT_A_NODE) from error
+    match kind, fields:
+        case Kind.CLAIM, [str(meant), int(lowest), int(highest), *rest]:
+            if meant != port.value:
+                raise HandshakeFailed(
+                    RefusalCode.NOT_A_NODE,
+                    f"the address is the {port.value} port of sos: the node port is the one below "
+                    "the blob port",
+                )
+            common_version(lowest, highest, own=(VERSION_LOWEST, VERSION))
+            return _decode_claim(rest)
+        case Kind.REFUSAL, [int(code), int(detail), str(node), str(reason), *_] if detail >= 0:
+            reason = reason[:_REASON_CHARS_MAX]
+            return Refusal(code=RefusalCode.of(code), detail=detail, node=node, reason=reason)
+        case Kind.ACCEPTANCE, [*_]:
+            return Acceptance()
+    raise HandshakeFailed(RefusalCode.NOT_A_NODE)
+
+
+def common_version(lowest: int, highest: int, *, own: tuple[int, int]) -> int:
+    """Return the highest version in both the peer's range and ``own``. Raises: HandshakeFailed."""
+    common = min(highest, own[1])
+    if common < max(lowest, own[0]):
+        raise HandshakeFailed(
+            RefusalCode.OTHER_VERSION,
+            f"it speaks version {_range(lowest, highest)} of the node protocol, this node version "
+            f"{_range(*own)}: upgrade the older node through a release that supports both",
+        )
+    return common
+
+
+def _decode_claim(fields: list[object]) -> Claim:
+    match fields[:4], fields[4:8]:
+        case (
+            [str(node), bytes() | None as cluster_id, str(wanted), bytes(session)],
+            [int(boot), int(epoch), int(wall_ms), int(connection)],
+        ) if (
+            NODE_ID.fullmatch(node)
+            and (cluster_id is None or len(cluster_id) == _CLUSTER_ID_BYTES)
+            and min(boot, epoch, wall_ms, connection) >= 0
+        ):
+            return Claim(
+                node=node,
+                cluster_id=cluster_id,
+                wanted=wanted,
+                boot=boot,
+                epoch=epoch,
+                session=session,
+                wall_ms=wall_ms,
+                connection=connection,
+            )
+    raise HandshakeFailed(RefusalCode.NOT_A_NODE)
+
+
+def _range(lowest: int, highest: int) -> str:
+    return f"{highest}" if lowest == highest else f"{lowest} to {highest}"
