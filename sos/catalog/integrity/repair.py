@@ -27,6 +27,7 @@ from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption
 from sos.catalog.integrity.audit import audit, is_pointer
 from sos.catalog.rules.view import AddBlob, AddInline, AddMissingReplica, SetInlineCount
 from sos.catalog.schema import keys, records, upload_records
+from sos.catalog.schema.encryption import body_size
 from sos.catalog.schema.model import BlobId, BlobRecord, ObjectRecord, PartRecord
 from sos.catalog.schema.records import CHECKSUM_BYTES, SUM_MODULUS, bad_row, is_sealed, record_hash
 from sos.catalog.schema.results import CatalogRepairResult
@@ -130,7 +131,7 @@ class BodyRepair:
         naming: dict[tuple[BlobId, int], list[_Reference]] = {}
         for row_key, record in self._rows_without_body():
             assert record.blob is not None
-            naming.setdefault((record.blob, record.size_bytes), []).append((row_key, record))
+            naming.setdefault((record.blob, body_size(record)), []).append((row_key, record))
         found = 0
         for (blob, size_bytes), rows in naming.items():
             body = _intact_body(others, blob)

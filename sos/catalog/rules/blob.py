@@ -23,6 +23,7 @@ from sos.catalog.rules.view import (
     Write,
 )
 from sos.catalog.schema.commands import Position, RaiseSweepFloor, ReportHolders
+from sos.catalog.schema.encryption import plain_size
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import BlobBody, BlobId, BlobRecord, Body, InlineBody, Member
 from sos.catalog.schema.results import Done, Rejection
@@ -78,11 +79,12 @@ def decide_body(view: CatalogView, body: Body | None) -> Rejection | list[Write]
     return decide_new_blob(view, body)
 
 
-def size_of(body: Body | None) -> int:
-    """Return the size of a body in bytes."""
-    if isinstance(body, InlineBody):
-        return len(body.data)
-    return 0 if body is None else body.size_bytes
+def size_of(body: Body | None, *, is_encrypted: bool = False) -> int:
+    """Return the size of a body's plaintext in bytes."""
+    if body is None:
+        return 0
+    stored_bytes = len(body.data) if isinstance(body, InlineBody) else body.size_bytes
+    return plain_size(stored_bytes) if is_encrypted else stored_bytes
 
 
 class References:

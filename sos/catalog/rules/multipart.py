@@ -112,6 +112,7 @@ def decide_create_upload(view: CatalogView, command: CreateUpload, position: Pos
         acl=command.acl,
         lock=command.lock,
         initiator=account_in(view, bucket, command.access_key),
+        encryption=command.encryption,
     )
     writes: list[Write] = [AddUpload(record), recounted(bucket, 0, 0, uploads=1)]
     expiry = first_abort(lifecycle(view, bucket), command.key, command.initiated_ms)
@@ -125,7 +126,8 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
     if isinstance(bucket, Rejection):
         return Decision(bucket)
     upload = _in_progress(view, bucket, command)
-    if upload is None:
+    is_encrypted = bool(command.salt)
+    if upload is None or is_encrypted != (upload.encryption is not None):
         return Decision(Rejection.NO_SUCH_UPLOAD)
     refusal = part_refusal(upload, None if command.sent is None else command.sent.algorithm)
     if refusal is not None:
@@ -138,18 +140,20 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
     naming = decide_body(view, body)
     if isinstance(naming, Rejection):
         return Decision(naming)
-    refusal = part_quota_refusal(view, bucket, upload.upload, command.number, size_of(body))
+    size_bytes = size_of(body, is_encrypted=is_encrypted)
+    refusal = part_quota_refusal(view, bucket, upload.upload, command.number, size_bytes)
     if refusal is not None:
         return Decision(refusal)
     record = PartRecord(
         number=command.number,
         blob=None if body is None else body.blob,
         inline=isinstance(body, InlineBody),
-        size_bytes=size_of(body),
+        size_bytes=size_bytes,
         md5=command.md5,
         modified_ms=command.modified_ms,
         sent=command.sent,
         whole=command.whole,
+        salt=command.salt,
     )
     references = References(view)
     before = view.get(PARTS, (upload.upload, command.number))
@@ -164,6 +168,7 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
         modified_ms=record.modified_ms,
         checksum=checksum,
         commit_index=position.index,
+        encryption_mode=None if upload.encryption is None else upload.encryption.mode,
     )
     writes: list[Write] = [
         *naming,
@@ -264,6 +269,7 @@ def decide_complete_upload(
             acl=upload.acl,
             owner=upload.initiator if upload.acl else AccountId(""),
             lock=upload.lock,
+            encryption=upload.encryption,
         ),
     )
     if (refusal := change.quota_refusal(charged_bytes=assembled.size_bytes)) is not None:

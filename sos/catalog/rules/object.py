@@ -38,6 +38,7 @@ from sos.catalog.schema.model import (
     NULL_VERSION,
     BlobId,
     BucketRecord,
+    Encryption,
     InlineBody,
     ObjectLock,
     ObjectRecord,
@@ -71,7 +72,7 @@ def decide_put_object(view: CatalogView, command: PutObject, position: Position)
     record = ObjectRecord(
         blob=None if body is None else body.blob,
         inline=isinstance(body, InlineBody),
-        size_bytes=size_of(body),
+        size_bytes=size_of(body, is_encrypted=command.encryption is not None),
         etag=command.etag,
         md5=command.md5,
         modified_ms=command.modified_ms,
@@ -82,6 +83,7 @@ def decide_put_object(view: CatalogView, command: PutObject, position: Position)
         acl=command.acl,
         owner=owner_of_object(view, bucket, command.access_key, command.acl),
         lock=command.lock,
+        encryption=command.encryption,
     )
     placed = change.place(command.key, record)
     if (refusal := change.quota_refusal()) is not None:
@@ -126,6 +128,7 @@ def decide_copy_object(view: CatalogView, command: CopyObject, position: Positio
         acl=command.acl,
         owner=owner_of_object(view, bucket, command.access_key, command.acl),
         lock=command.lock,
+        encryption=command.encryption,
     )
     placed = change.place(command.key, record)
     if (refusal := change.quota_refusal()) is not None:
@@ -151,17 +154,25 @@ def _bytes_of_copy(
 ) -> _BytesOfCopy | Rejection:
     new = command.new
     if new is None:
-        if source.manifest is not None:
+        if source.manifest is not None or not _has_same_key(command.encryption, source.encryption):
             return Rejection.SOURCE_IN_PARTS
         change.references.take(source.blob)
         return _BytesOfCopy(source.blob, source.inline, source.etag, source.md5, [])
-    if command.checksum is None or size_of(new.body) != source.size_bytes:
+    size_bytes = size_of(new.body, is_encrypted=command.encryption is not None)
+    if command.checksum is None or size_bytes != source.size_bytes:
         return Rejection.SOURCE_CHANGED
     naming = decide_body(view, new.body)
     if isinstance(naming, Rejection):
         return naming
     blob = None if new.body is None else new.body.blob
     return _BytesOfCopy(blob, isinstance(new.body, InlineBody), new.md5.hex(), new.md5, naming)
+
+
+def _has_same_key(copy: Encryption | None, source: Encryption | None) -> bool:
+    """Return whether a copy could read the source's body. The salt identifies a data key."""
+    if copy is None or source is None:
+        return copy is source
+    return copy.mode is source.mode and copy.salt == source.salt
 
 
 def _copy_source(

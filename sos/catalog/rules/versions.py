@@ -84,6 +84,7 @@ def stored(view: CatalogView, bucket: BucketRecord, key: str, record: ObjectReco
         version=None if bucket.versioning is Versioning.NEVER else record.version,
         composite=record.composite,
         expiry=expiry,
+        encryption_mode=None if record.encryption is None else record.encryption.mode,
     )
 
 

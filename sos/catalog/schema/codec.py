@@ -41,6 +41,7 @@ from sos.catalog.schema.fields import (
 from sos.catalog.schema.layout import decode_versioned
 from sos.catalog.schema.model import (
     Checksum,
+    EncryptionMode,
     Expiry,
     FormationRecord,
     Member,
@@ -134,6 +135,8 @@ def encode_result(result: Result) -> bytes:
             result.commit_index,
         )
         more = (result.version, result.composite, result.source_version)
+        if result.encryption_mode is not None:
+            return pack((1, 4, *plain, more, result.expiry, result.encryption_mode.value))
         if result.expiry is not None:
             return pack((1, 3, *plain, more, result.expiry))
         if more == _NOTHING_MORE_STORED:
@@ -182,6 +185,12 @@ def _stored(fields: list[Any]) -> Stored:
         source_version=version_or_none(source_version),
         expiry=_expiry(items(more[1])) if len(more) > 1 else None,
     )
+
+
+def _stored_encrypted(fields: list[Any]) -> Stored:
+    *plain, expiry, mode = fields
+    stored = _stored(plain if expiry is None else [*plain, expiry])
+    return replace(stored, encryption_mode=EncryptionMode(number(mode)))
 
 
 def _expiry(fields: list[Any]) -> Expiry:
@@ -234,6 +243,7 @@ _RESULTS: Final[dict[tuple[int, int], Callable[[list[Any]], Result]]] = {
     (1, 1): _stored,
     (1, 2): _stored,
     (1, 3): _stored,
+    (1, 4): _stored_encrypted,
     (2, 1): _done,
     (3, 1): _deleted_many,
     (3, 2): _deleted_many,

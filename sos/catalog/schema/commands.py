@@ -12,6 +12,7 @@ These fields mean the same in every command:
   command if the epoch has changed since.
 - ``own_objects_only`` restricts the write to objects that the requesting account owns.
 - ``bypasses`` overrides a GOVERNANCE retention.
+- ``encryption`` holds the wrapped data key. The body is then ciphertext.
 - ``version`` selects an object version. None selects the current one.
 """
 
@@ -32,6 +33,7 @@ from sos.base.features import (
 )
 from sos.base.values import value
 from sos.catalog.schema.backups import CompletedBackup, HoldId, LifecyclePause, PauseReason
+from sos.catalog.schema.encryption import SALT_BYTES, encryption_fields, encryption_from
 from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
     ALGORITHMS,
@@ -50,6 +52,7 @@ from sos.catalog.schema.fields import (
     check_checksum_type,
     checksum_digest,
     etag_field,
+    exact_bytes,
     fixed_bytes,
     headers_fields,
     headers_from,
@@ -74,6 +77,7 @@ from sos.catalog.schema.model import (
     Checksum,
     ChecksumAlgorithm,
     CopySourceCondition,
+    Encryption,
     LockMode,
     NodeId,
     ObjectLock,
@@ -216,7 +220,7 @@ def _finish_put(fields: dict[str, Any]) -> None:
         "digest": Computed(checksum_digest, lambda _, c: c.checksum.digest),
     },
     finish=_finish_put,
-    indirect="checksum lock",
+    indirect="checksum lock encryption",
 )
 @value()
 class PutObject:
@@ -237,6 +241,7 @@ class PutObject:
     access_epoch: int = 0
     lock: ObjectLock | None = None
     own_objects_only: bool = False
+    encryption: Encryption | None = None
 
 
 @value()
@@ -273,7 +278,7 @@ _CopyHeaders = Annotated[
         expect_commit_index changes_something source_condition condition
         v2: [source_version tags acl new access_epoch
              v3: source_access_epoch v4: own_objects_only v4: seen_source] ...""",
-    indirect="lock storage_class",
+    indirect="lock storage_class encryption",
 )
 @value()
 class CopyObject:
@@ -285,7 +290,9 @@ class CopyObject:
       the source differs from ``seen_source``.
     - ``changes_something`` allows a copy onto itself. S3 requires the REPLACE directive, a storage
       class, a checksum algorithm, a source version or If-Match for that.
-    - ``new`` holds the bytes of a multipart source, rewritten as one body.
+    - ``new`` holds the bytes of the source, rewritten as one body. That is needed for a multipart
+      source, and to encrypt or decrypt.
+    - ``encryption`` is that of the copy. Without ``new``, it holds the data key of the source.
     """
 
     access_key: AccessKeyId
@@ -310,6 +317,7 @@ class CopyObject:
     own_objects_only: bool = False
     seen_source: SeenSource | None = None
     storage_class: str = STANDARD_CLASS  # The class in ``headers`` is ignored.
+    encryption: Encryption | None = None
 
 
 @command(
@@ -477,7 +485,7 @@ class Expire:
     layout="""access_key bucket key random initiated_ms headers algorithm composite tags acl
         access_epoch""",
     finish=lambda fields: check_checksum_type(fields["algorithm"], composite=fields["composite"]),
-    indirect="lock",
+    indirect="lock encryption",
 )
 @value()
 class CreateUpload:
@@ -495,9 +503,15 @@ class CreateUpload:
     acl: str = ""
     access_epoch: int = 0
     lock: ObjectLock | None = None
+    encryption: Encryption | None = None
 
 
-@command(21, Version(1, LEVEL_MULTIPART))
+@command(
+    21,
+    Version(1, LEVEL_MULTIPART),
+    layout="access_key bucket key upload number body md5 modified_ms sent whole access_epoch",
+    indirect="salt",
+)
 @value()
 class UploadPart:
     """Store part ``number`` of an upload, replacing any earlier part with that number."""
@@ -513,6 +527,7 @@ class UploadPart:
     sent: PartChecksum | None
     whole: PartChecksum | None
     access_epoch: int = 0
+    salt: bytes = b""  # Empty unless the upload is encrypted.
 
 
 @value()
@@ -574,6 +589,7 @@ class AbortUpload:
 # --- imports --------------------------------------------------------------------------------------
 # Only the root-only bulk routes propose these commands, so they have no access key.
 OriginDigest = Annotated[bytes, fixed_bytes(ORIGIN_BYTES)]
+_Encryption = Annotated[Encryption, Codec(encryption_from, encryption_fields)]
 
 
 @value()
@@ -627,6 +643,7 @@ class ImportVersion:
     acl: str = ""
     owner: Annotated[AccountId, Codec(text)] = AccountId("")
     lock: ObjectLock | None = None
+    encryption: _Encryption | None = None  # That of ``whole``. Parts have that of their upload.
 
 
 @command(56, Version(1, LEVEL_QUOTAS))
@@ -910,6 +927,36 @@ COMMAND_REGISTRY.declare_wrapper(
     join=_join_expiry,
 )
 
+
+def _join_encryption(inner: PutObject | CopyObject | CreateUpload, encryption: object) -> Command:
+    if inner.encryption is not None:
+        raise refuse("encrypted command")
+    return replace(inner, encryption=encryption_from(encryption))
+
+
+COMMAND_REGISTRY.declare_wrapper(
+    67,
+    Version(1, LEVEL_QUOTAS, when=lambda c: c.encryption is not None),
+    (PutObject, CopyObject, CreateUpload),
+    split=lambda c: (replace(c, encryption=None), encryption_fields(c.encryption)),
+    join=_join_encryption,
+)
+
+
+def _join_salt(inner: UploadPart, salt: object) -> Command:
+    if inner.salt:
+        raise refuse("encrypted part")
+    return replace(inner, salt=exact_bytes(salt, SALT_BYTES))
+
+
+COMMAND_REGISTRY.declare_wrapper(
+    68,
+    Version(1, LEVEL_QUOTAS, when=lambda c: c.salt != b""),
+    (UploadPart,),
+    split=lambda c: (replace(c, salt=b""), c.salt),
+    join=_join_salt,
+)
+
 OperatorCommand = (
     CreateBucket
     | DeleteBucket
@@ -948,7 +995,16 @@ def _conditional_write(data: bytes) -> ConditionalWrite:
     return write
 
 
-@command(IDEMPOTENT_TAG, Version(1, LEVEL_IDEMPOTENT_WRITES))
+def _has_encryption(once: Idempotent) -> bool:
+    return isinstance(once.write, PutObject | CopyObject) and once.write.encryption is not None
+
+
+# Both versions have the same fields. Only the outermost tag and version give a command's level.
+@command(
+    IDEMPOTENT_TAG,
+    Version(1, LEVEL_IDEMPOTENT_WRITES),
+    Version(2, LEVEL_QUOTAS, when=_has_encryption),
+)
 @value()
 class Idempotent:
     """A write that takes effect at most once among all commands with the same ``fingerprint``."""

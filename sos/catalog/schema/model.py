@@ -122,6 +122,25 @@ class Origin(NamedTuple):
     has_client_acl: bool = False
 
 
+class EncryptionMode(Enum):
+    """Whose key protects the data key of an object. The value is stored."""
+
+    SSE_S3 = 1  # The cluster's master key.
+    SSE_C = 2  # A key that the client sends with each request.
+
+
+class Encryption(NamedTuple):
+    """The wrapped data key of an encrypted object or upload (docs/internals/formats.md).
+
+    A rotation of the master key replaces ``key_id`` and ``wrapped_key``, and keeps ``salt``.
+    """
+
+    mode: EncryptionMode
+    key_id: str  # The id of the master key, or "" for SSE-C.
+    wrapped_key: bytes
+    salt: bytes  # Random. It is also the salt of the body, unless the object has parts.
+
+
 @value()
 class ObjectRecord:
     """A current or noncurrent version of a key.
@@ -152,6 +171,7 @@ class ObjectRecord:
     owner: AccountId = AccountId("")  # "" means the bucket's owner.
     lock: ObjectLock | None = None
     origin: Origin | None = None  # None unless the version was imported.
+    encryption: Encryption | None = None  # ``size_bytes`` is the size of the plaintext.
 
     @property
     def order(self) -> int:
@@ -255,6 +275,7 @@ class UploadRecord:
     acl: str = ""
     lock: ObjectLock | None = None
     initiator: AccountId = AccountId("")  # Encoded like ``ObjectRecord.owner``.
+    encryption: Encryption | None = None
 
 
 @value()
@@ -270,6 +291,7 @@ class PartRecord:
     sent: Checksum | None  # The checksum that the client sent.
     # The input to the object's FULL_OBJECT checksum, or None if the upload is COMPOSITE.
     whole: Checksum | None
+    salt: bytes = b""  # Empty unless the part is encrypted. ``size_bytes`` counts the plaintext.
 
 
 class Expiry(NamedTuple):
@@ -292,6 +314,7 @@ class Stored:
     # The source version of a copy, if the source bucket was ever versioned.
     source_version: VersionNumber | None = None
     expiry: Expiry | None = None  # Set by the bucket's lifecycle rules.
+    encryption_mode: EncryptionMode | None = None
 
 
 @value()

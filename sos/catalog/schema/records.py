@@ -11,7 +11,7 @@ from __future__ import annotations
 import struct
 from bisect import insort
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
@@ -19,6 +19,7 @@ from sos.base.checksum import crc64nvme
 from sos.base.errors import Corruption, CorruptRow
 from sos.base.features import check_version
 from sos.base.packing import PackingError, pack, unpack, unpack_each
+from sos.catalog.schema.encryption import encryption_fields, encryption_from
 from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
     ALGORITHMS,
@@ -205,6 +206,10 @@ def encode_object(record: ObjectRecord) -> bytes:
         record.acl,
         record.owner,
     )
+    if record.encryption is not None:
+        lock = None if record.lock is None else lock_fields(record.lock)
+        encryption = encryption_fields(record.encryption)
+        return pack((33, 5, record.is_marker, *plain, *more, lock, record.origin, encryption))
     if record.origin is not None:
         lock = None if record.lock is None else lock_fields(record.lock)
         return pack((33, 4, record.is_marker, *plain, *more, lock, tuple(record.origin)))
@@ -216,7 +221,7 @@ def encode_object(record: ObjectRecord) -> bytes:
 
 
 _PLAIN_OBJECT: Final = (0, True, 0, 0, False, 0, None, (), "", "")
-_OBJECT_COUNTS: Final = (10, 21, 22, 23)  # The number of fields in each version.
+_OBJECT_COUNTS: Final = (10, 21, 22, 23, 24)  # The number of fields in each version.
 
 
 def decode_object(row_key: bytes, value: bytes) -> ObjectRecord:
@@ -235,7 +240,8 @@ def decode_object(row_key: bytes, value: bytes) -> ObjectRecord:
         headers,
         *more,
     ) = fields[2:] if is_plain else fields[3:]
-    record = ObjectRecord(
+    details = {} if is_plain else _details(fields[2], more)
+    return ObjectRecord(
         blob=blob,
         inline=inline,
         size_bytes=size_bytes,
@@ -245,29 +251,29 @@ def decode_object(row_key: bytes, value: bytes) -> ObjectRecord:
         checksum=Checksum(algorithm=ALGORITHMS[algorithm], digest=digest),
         headers=headers_from(headers),
         commit_index=commit_index,
+        **details,
     )
-    return record if is_plain else _with_details(record, fields[2], more)
 
 
-def _with_details(record: ObjectRecord, is_marker: bool, more: Sequence[Any]) -> ObjectRecord:
+def _details(is_marker: bool, more: Sequence[Any]) -> dict[str, Any]:
     number, is_null, older, null_order, composite, parts, manifest, tags, acl, owner, *rest = more
-    lock, origin = (*rest, None, None)[:2]
-    return replace(
-        record,
-        number=number,
-        is_null=is_null,
-        is_marker=is_marker,
-        older=older,
-        null_order=null_order,
-        composite=composite,
-        part_count=parts,
-        manifest=manifest,
-        tags=tags_from(tags),
-        acl=acl,
-        owner=owner,
-        lock=None if lock is None else lock_from(lock),
-        origin=None if origin is None else Origin(*origin),
-    )
+    lock, origin, encryption = (*rest, None, None, None)[:3]
+    return {
+        "number": number,
+        "is_null": is_null,
+        "is_marker": is_marker,
+        "older": older,
+        "null_order": null_order,
+        "composite": composite,
+        "part_count": parts,
+        "manifest": manifest,
+        "tags": tags_from(tags),
+        "acl": acl,
+        "owner": owner,
+        "lock": None if lock is None else lock_from(lock),
+        "origin": None if origin is None else Origin(*origin),
+        "encryption": None if encryption is None else encryption_from(encryption),
+    }
 
 
 def decode_listed(rows: Sequence[tuple[bytes, bytes, bytes]]) -> list[ListedObject]:
@@ -296,7 +302,7 @@ def decode_listed(rows: Sequence[tuple[bytes, bytes, bytes]]) -> list[ListedObje
              number, is_null, older, _, composite, _, _, _, _, owner) = fields  # Slicing is slower.
             # fmt: on
             more = (composite, is_marker, NULL_VERSION if is_null else number, older, number, owner)
-        elif body.startswith(_LONGER_STARTS):  # Listings show neither the lock nor the origin.
+        elif body.startswith(_LONGER_STARTS):  # Listings show none of the later fields.
             _, _, is_marker, size_bytes, modified_ms, etag, md5, algorithm = fields[:8]
             headers, number, is_null, older, _, composite, _, _, _, _, owner = fields[12:23]
             more = (composite, is_marker, NULL_VERSION if is_null else number, older, number, owner)
@@ -329,7 +335,9 @@ def is_marker_row(value: bytes) -> bool:
 # The packed array length, tag and version of each kind of object row.
 _PLAIN_START: Final = pack((33, 1, *range(10)))[:3]
 _DETAILED_START: Final = pack((33, 2, *range(21)))[:5]
-_LONGER_STARTS: Final = (pack((33, 3, *range(22)))[:5], pack((33, 4, *range(23)))[:5])
+_LONGER_STARTS: Final = tuple(
+    pack((33, version, *range(count)))[:5] for version, count in enumerate(_OBJECT_COUNTS[2:], 3)
+)
 _MARKER_STARTS: Final = (pack((33, 2, True, *range(20)))[:6], pack((33, 4, True, *range(22)))[:6])
 # This bypasses the named tuple's constructor, which is written in Python.
 _listed_object: Final = partial(tuple.__new__, ListedObject)

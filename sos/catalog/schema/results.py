@@ -71,7 +71,7 @@ class Rejection(Enum):
     BUCKET_STATE = 63  # Object lock requires versioning to stay enabled.
     RETENTION_IN_THE_PAST = 64
     NOTHING_TO_BYPASS = 65  # Object lock is not enabled for the bucket.
-    SOURCE_IN_PARTS = 48  # The source is a multipart object, so its bytes must be rewritten.
+    SOURCE_IN_PARTS = 48  # Parts or encryption keep a copy from sharing the source's body.
     OBJECT_OF_OTHERS = 66  # The writer may not replace another account's object.
     BUCKET_ALREADY_EXISTS = 70  # Another account owns the bucket.
     ACCOUNT_EXISTS = 71

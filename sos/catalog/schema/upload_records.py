@@ -12,6 +12,7 @@ from typing import Final
 
 from sos.base.packing import pack
 from sos.catalog.schema.codec import decode_result, encode_result
+from sos.catalog.schema.encryption import encryption_fields, encryption_from
 from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
     ALGORITHMS,
@@ -43,6 +44,8 @@ def encode_upload(record: UploadRecord) -> bytes:
     more: tuple[object, ...] = () if lock is None else (lock,)
     if record.initiator:
         more = (lock, record.initiator)
+    if record.encryption is not None:
+        more = (lock, record.initiator, encryption_fields(record.encryption))
     return pack(
         (
             65,
@@ -63,10 +66,10 @@ def encode_upload(record: UploadRecord) -> bytes:
 
 def decode_upload(row_key: bytes, value: bytes) -> UploadRecord:
     _, _, bucket_id, key, initiated_ms, headers, algorithm, composite, order, tags, acl, *more = (
-        unseal_fields(row_key, value, 65, 9, 10, 11)
+        unseal_fields(row_key, value, 65, 9, 10, 11, 12)
     )
     more += _NO_MORE[len(more) :]
-    lock, initiator = more
+    lock, initiator, encryption = more
     return UploadRecord(
         upload=UploadId(row_key[-_ID_BYTES:]),
         bucket_id=bucket_id,
@@ -80,10 +83,11 @@ def decode_upload(row_key: bytes, value: bytes) -> UploadRecord:
         acl=acl,
         lock=None if lock is None else lock_from(lock),
         initiator=initiator,
+        encryption=None if encryption is None else encryption_from(encryption),
     )
 
 
-_NO_MORE: Final = (None, "")  # Defaults for the fields that versions 1 and 2 lack.
+_NO_MORE: Final = (None, "", None)  # Defaults for the fields that versions 1 to 3 lack.
 
 
 def encode_uploads_of(uploads: tuple[bytes, ...]) -> bytes:
@@ -118,10 +122,11 @@ def uploads_around(joined: bytes, upload: bytes) -> tuple[bytes, bytes]:
 
 def encode_part(record: PartRecord) -> bytes:
     sent, whole = checksum_fields(record.sent), checksum_fields(record.whole)
+    more = (record.salt,) if record.salt else ()
     return pack(
         (
             67,
-            1,
+            1 + len(more),
             record.blob,
             record.inline,
             record.size_bytes,
@@ -130,13 +135,14 @@ def encode_part(record: PartRecord) -> bytes:
             sent,
             None if whole == sent else whole,
             record.whole is not None,
+            *more,
         )
     )
 
 
 def decode_part(row_key: bytes, value: bytes) -> PartRecord:
-    fields = unseal_fields(row_key, value, 67, 8)
-    _, _, blob, inline, size_bytes, md5, modified_ms, sent, whole, has_whole = fields
+    fields = unseal_fields(row_key, value, 67, 8, 9)
+    _, _, blob, inline, size_bytes, md5, modified_ms, sent, whole, has_whole, *more = fields
     sent_checksum = None if sent is None else checksum_from(sent)
     return PartRecord(
         number=int.from_bytes(row_key[-2:], "big"),
@@ -147,6 +153,7 @@ def decode_part(row_key: bytes, value: bytes) -> PartRecord:
         modified_ms=modified_ms,
         sent=sent_checksum,
         whole=_whole(sent_checksum, whole) if has_whole else None,
+        salt=more[0] if more else b"",
     )
 
 
