@@ -16,6 +16,7 @@ from sos.base.errors import (
     Corruption,
     FatalStop,
 )
+from sos.base.key_wrapping import KeyWrapper
 from sos.base.limits import BLOB_DURABLE_S_MAX
 from sos.base.metrics import Metrics
 from sos.blob.quorum_writer import BlobWriter
@@ -32,6 +33,7 @@ from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.reader import CatalogReader
 from sos.config.disk_sizes import disk_sizes
+from sos.config.master_key import MasterKeys
 from sos.config.model import Config
 from sos.host.disk_interface import Disk
 from sos.host.gateway_locks import GatewayLocks
@@ -94,6 +96,7 @@ class Gateway:
     puller: Puller
     snapshots: SnapshotServer
     self_id: NodeId
+    master_keys: KeyWrapper
 
     @property
     def clock(self) -> Clock:
@@ -193,6 +196,7 @@ async def open_gateway(
     return Gateway(
         config=config,
         platform=platform,
+        master_keys=MasterKeys(config.secrets.master_key, config.secrets.master_key_file),
         number=inheritance.gateway,
         link=link,
         reader=reader,
@@ -264,7 +268,7 @@ def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExi
 
 
 def open_services(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -> Services:
-    """Build the bucket, object and multipart services. ``executor`` hashes server-side copies."""
+    """Build the bucket, object and multipart services. ``executor`` hashes and encrypts bodies."""
     clock, ids = gateway.clock, gateway.platform.ids
     writer = BlobWriter(
         gateway.files,
@@ -285,6 +289,8 @@ def open_services(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -
         clock=clock,
         ids=ids,
         fallback=gateway.elsewhere,
+        master_keys=gateway.master_keys,
+        executor=executor,
     )
     gateway.elsewhere.serve(gateway.peer_server, services.reader, services.sessions)
     return services

@@ -234,6 +234,8 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             return _try_again("Other requests kept changing the access settings of this resource")
         case Rejection.HOLDERS_TOO_FEW:
             return _try_again("The members of the cluster kept changing during this upload")
+        case Rejection.MASTER_KEY_NOT_IN_USE:
+            return _try_again("The master key of the cluster changed during the request")
         case Rejection.BLOB_BELOW_FLOOR:
             return _try_again("The upload took so long that its data was garbage collected")
         case Rejection.DELETE_NEEDS_TIME | Rejection.SOURCE_IN_PARTS:

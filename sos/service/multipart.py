@@ -19,6 +19,7 @@ from sos.catalog.schema.lifecycle import first_abort
 from sos.catalog.schema.model import Stored
 from sos.catalog.schema.results import PartFault, PartRefused, Rejection
 from sos.service import invocations
+from sos.service.encryption.keys import check_customer_key
 from sos.service.object_reader import SOURCE_REJECTIONS, marker_rejection
 
 if TYPE_CHECKING:
@@ -37,6 +38,8 @@ if TYPE_CHECKING:
     from sos.catalog.schema.results import Result, UploadPage
     from sos.catalog.store.views import View
     from sos.service.bodies import BodyStore
+    from sos.service.encryption.keys import CustomerKey, DataKeys
+    from sos.service.encryption.streams import BodyEncryption
     from sos.service.object_reader import ObjectReader
     from sos.service.requests import (
         CompleteRequest,
@@ -70,12 +73,16 @@ class UploadService:
         bodies: BodyStore,
         copier: Copier,
         reader: ObjectReader,
+        keys: DataKeys,
+        encryption: BodyEncryption,
         clock: Clock,
         ids: IdSource,
     ) -> None:
         self._bodies = bodies
         self._copier = copier
         self._reader = reader
+        self._keys = keys
+        self._encryption = encryption
         self._clock = clock
         self._ids = ids
 
@@ -83,6 +90,7 @@ class UploadService:
         """Start an upload. Returns ``UploadCreated`` or a rejection."""
         self._bodies.check_space()
         target = request.target
+        key = None if request.encryption is None else await self._keys.create(request.encryption)
         return await session.propose(
             CreateUpload(
                 access_key=target.access_key,
@@ -95,6 +103,7 @@ class UploadService:
                 composite=request.composite,
                 tags=request.tags,
                 lock=request.lock,
+                encryption=None if key is None else key.encryption,
             )
         )
 
@@ -117,12 +126,15 @@ class UploadService:
         body: UploadBody,
         *,
         is_checksum_sent: bool,
+        customer_key: CustomerKey | None = None,
     ) -> Result:
         """Store ``body`` as a part. ``is_checksum_sent`` says that the client supplied its
         checksum.
 
-        Raises: Unavailable, OutcomeUnknown, NotAllowed, and the errors of ``body``.
+        Raises: Unavailable, OutcomeUnknown, NotAllowed, CustomerKeyError, and the errors of
+        ``body``.
         """
+        key = self._keys.open(upload.encryption, customer_key)
 
         def quota_refusal(view: View) -> Rejection | None:
             bucket = session.lookups.bucket(view, target.bucket)
@@ -133,7 +145,8 @@ class UploadService:
         # The local view may be stale, so a rejection is confirmed after a read barrier.
         if refusal := session.peek(quota_refusal) and await session.read(quota_refusal):
             return refusal
-        staged = await self._bodies.stage(body)
+        stored, salt = (body, b"") if key is None else self._encryption.of_part(body, key, number)
+        staged = await self._bodies.stage(stored)
         digests = staged.digests
         whole = None if whole_algorithm(upload) is None else digests.also or digests.checksum
         while True:
@@ -148,6 +161,7 @@ class UploadService:
                 modified_ms=self._clock.wall_ms(),
                 sent=digests.checksum if is_checksum_sent else None,
                 whole=whole,
+                salt=salt,
             )
             result = await staged.commit(session, command)
             if result is not Rejection.HOLDERS_TOO_FEW or not await staged.restage():
@@ -160,8 +174,9 @@ class UploadService:
 
         Returns the source's ``FoundObject`` if the range exceeds the source or the maximum part
         size. All bytes come from one version. The source may change before the commit, which is
-        harmless because a part is not visible.
+        harmless because a part is not visible. Raises: CustomerKeyError.
         """
+        check_customer_key(upload.encryption, request.customer_key)
         self._bodies.check_space()
         started = self._clock.monotonic()
         while self._clock.monotonic() - started < COMMIT_S_MAX:
@@ -184,6 +199,7 @@ class UploadService:
     ) -> Result | FoundObject:
         if found.record.is_marker:
             return marker_rejection(request.source)
+        found = self._reader.unlock(found, request.source_customer_key)
         condition = without_future(request.source_condition, self._clock.wall_ms())
         if not source_allows(condition, found.record):
             return Rejection.SOURCE_PRECONDITION_FAILED
@@ -205,6 +221,7 @@ class UploadService:
                 request.number,
                 body,
                 is_checksum_sent=upload.composite,
+                customer_key=request.customer_key,
             )
         if isinstance(result, Stored) and found.is_versioned:
             return replace(result, source_version=found.record.version)

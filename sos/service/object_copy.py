@@ -13,20 +13,25 @@ from sos.catalog.schema.commands import (
     CopyObject,
     NewBytes,
 )
+from sos.catalog.schema.model import EncryptionMode
 from sos.catalog.schema.results import Rejection
 from sos.service import invocations
+from sos.service.encryption.keys import SSE_S3, CustomerKeyError
 from sos.service.object_reader import SOURCE_REJECTIONS, find_record, marker_rejection
 from sos.service.requests import FoundObject, ObjectRef
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock
-    from sos.catalog.schema.model import BlobRecord, Checksum
+    from sos.catalog.schema.model import BlobRecord, Checksum, Encryption, ObjectRecord
     from sos.catalog.schema.results import Result
     from sos.catalog.store.views import View
     from sos.service.bodies import BodyStore
+    from sos.service.encryption.keys import DataKeys, EncryptionRequest
+    from sos.service.encryption.streams import BodyEncryption
     from sos.service.object_reader import ObjectReader
     from sos.service.requests import (
         CopyRequest,
+        UploadBody,
     )
     from sos.service.server_side_copy import Copier
     from sos.service.session import CatalogSession
@@ -36,32 +41,42 @@ class CopyService:
     """Copies objects inside the cluster."""
 
     def __init__(
-        self, *, bodies: BodyStore, copier: Copier, reader: ObjectReader, clock: Clock
+        self,
+        *,
+        bodies: BodyStore,
+        copier: Copier,
+        reader: ObjectReader,
+        keys: DataKeys,
+        encryption: BodyEncryption,
+        clock: Clock,
     ) -> None:
         self._bodies = bodies
         self._copier = copier
         self._reader = reader
+        self._keys = keys
+        self._encryption = encryption
         self._clock = clock
 
     async def copy(self, session: CatalogSession, request: CopyRequest) -> Result:
         """Make the target reference the source's bytes. Apply reads and writes at one log index.
 
-        A multipart source, or one that needs a new checksum, is read beforehand. Apply then accepts
-        the copy only if the source is still that version.
+        The source is read beforehand if it has parts, needs a new checksum, or either side is
+        encrypted. Apply then accepts the copy only if the source is still that version.
 
-        Raises: Corruption if no member has the source's bytes.
+        Raises: Corruption if no member has the source's bytes; CustomerKeyError for the source.
         """
         try:
             return await self._copy(session, request)
-        except NotAllowed as denial:
+        except (NotAllowed, CustomerKeyError) as denial:
+            # An earlier attempt of a copy onto itself may have changed the source's key.
             attempt = invocations.of_copy(request, self._clock.wall_ms())
             return await session.saved_result(attempt, denial)
 
     async def _copy(self, session: CatalogSession, request: CopyRequest) -> Result:
         self._bodies.check_space()
-        if request.algorithm is None:
+        if not (request.algorithm or request.encryption or request.source_customer_key):
             await self._check_source(session, request.source)
-            result = await self._propose_copy(session, request, None, None)
+            result = await session.propose(*self._command(request, None, None))
             if result is not Rejection.SOURCE_IN_PARTS:
                 return result
         started = self._clock.monotonic()
@@ -93,7 +108,7 @@ class CopyService:
         if request.invocation is None:
             return rejection
         # No version has commit index 0, so apply returns the saved result or a rejection.
-        return await self._propose_copy(session, request, None, 0)
+        return await session.propose(*self._command(request, None, 0))
 
     async def _check_source(self, session: CatalogSession, source: ObjectRef) -> None:
         """Raise Corruption if the source has no replica left.
@@ -116,8 +131,13 @@ class CopyService:
     async def _copy_bytes(
         self, session: CatalogSession, request: CopyRequest, found: FoundObject
     ) -> Result:
-        """Read the source to compute its checksum. A multipart source is stored as a new body."""
+        """Copy the version ``found``. Its bytes are read only for a checksum or a new body."""
+        found = self._reader.unlock(found, request.source_customer_key)
         record = found.record
+        shares_body = _can_share(record, request.encryption)
+        if shares_body and request.algorithm is None:
+            await self._check_source(session, request.source)
+            return await self._propose_share(session, request, record, None)
         if record.manifest is not None and record.size_bytes > OBJECT_BYTES_MAX:
             return Rejection.SOURCE_TOO_LARGE
         if refusal := await self._predict_quota_refusal(session, request, record.size_bytes):
@@ -129,23 +149,30 @@ class CopyService:
             body = self._copier.body(
                 chunks, record.size_bytes, request.algorithm or record.checksum.algorithm
             )
-            if record.manifest is None:
-                async for _ in body:
-                    continue
-                digests = body.digests()
-                return await self._propose_copy(
-                    session, request, digests.checksum, record.commit_index
-                )
-            staged = await self._bodies.stage(body)
-            digests = staged.digests
-            while True:
-                new = NewBytes(body=staged.body, md5=digests.md5)
-                command, attempt = self._command(
-                    request, digests.checksum, record.commit_index, new
-                )
-                result = await staged.commit(session, command, attempt)
-                if result is not Rejection.HOLDERS_TOO_FEW or not await staged.restage():
-                    return result
+            if not shares_body:
+                return await self._store_new(session, request, record, body)
+            async for _ in body:
+                continue
+            return await self._propose_share(session, request, record, body.digests().checksum)
+
+    async def _store_new(
+        self, session: CatalogSession, request: CopyRequest, source: ObjectRecord, body: UploadBody
+    ) -> Result:
+        """Store the plaintext ``body`` of ``source`` as a new body, with the copy's encryption."""
+        encryption = None
+        if request.encryption is not None:
+            key = await self._keys.create(request.encryption)
+            body, encryption = self._encryption.of_object(body, key), key.encryption
+        staged = await self._bodies.stage(body)
+        digests = staged.digests
+        while True:
+            new = NewBytes(body=staged.body, md5=digests.md5)
+            command, attempt = self._command(
+                request, digests.checksum, source.commit_index, new, encryption
+            )
+            result = await staged.commit(session, command, attempt)
+            if result is not Rejection.HOLDERS_TOO_FEW or not await staged.restage():
+                return result
 
     async def _predict_quota_refusal(
         self, session: CatalogSession, request: CopyRequest, size_bytes: int
@@ -162,15 +189,17 @@ class CopyService:
 
         return session.peek(query) and await session.read(query)
 
-    async def _propose_copy(
+    async def _propose_share(
         self,
         session: CatalogSession,
         request: CopyRequest,
+        source: ObjectRecord,
         checksum: Checksum | None,
-        expected_index: int | None,
     ) -> Result:
-        """Propose a copy that shares the bytes of its source."""
-        return await session.propose(*self._command(request, checksum, expected_index))
+        """Propose a copy that shares the body and the data key of ``source``."""
+        return await session.propose(
+            *self._command(request, checksum, source.commit_index, None, source.encryption)
+        )
 
     def _command(
         self,
@@ -178,6 +207,7 @@ class CopyService:
         checksum: Checksum | None,
         expected_index: int | None,
         new: NewBytes | None = None,
+        encryption: Encryption | None = None,
     ) -> tuple[CopyObject, invocations.Attempt | None]:
         target, now_ms = request.target, self._clock.wall_ms()
         command = CopyObject(
@@ -198,5 +228,15 @@ class CopyService:
             new=new,
             storage_class=request.storage_class,
             lock=request.lock,
+            encryption=encryption,
         )
         return command, invocations.of_copy(request, now_ms)
+
+
+def _can_share(source: ObjectRecord, wanted: EncryptionRequest | None) -> bool:
+    """Whether a copy can use the source's body. SSE-C never does, so a new key replaces the old."""
+    if source.manifest is not None:
+        return False
+    if source.encryption is None:
+        return wanted is None
+    return source.encryption.mode is EncryptionMode.SSE_S3 and wanted is SSE_S3

@@ -5,15 +5,18 @@ CopyObject and UploadPartCopy also read their source through this module.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption
 from sos.catalog.rules.access_keys import account_of
 from sos.catalog.rules.bucket import is_still_authorized
 from sos.catalog.rules.versions import has_lock, lifecycle
+from sos.catalog.schema.encryption import body_size, plain_size
 from sos.catalog.schema.lifecycle import first_expiry
 from sos.catalog.schema.model import NULL_VERSION, Versioning
 from sos.catalog.schema.results import Rejection
+from sos.service.encryption.blocks import stored_range
 from sos.service.parts import (
     PartsStream,
     SourceStream,
@@ -25,7 +28,7 @@ from sos.service.requests import FoundObject, ObjectRef
 from sos.service.server_side_copy import one_piece
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Callable
+    from collections.abc import AsyncGenerator, Awaitable, Callable
 
     from sos.blob.reader import BlobReader, BlobStream
     from sos.catalog.schema.model import (
@@ -37,6 +40,9 @@ if TYPE_CHECKING:
         UploadId,
     )
     from sos.catalog.store.views import View
+    from sos.service.encryption.blocks import BodyCipher
+    from sos.service.encryption.keys import CustomerKey, DataKey, DataKeys
+    from sos.service.encryption.streams import BodyEncryption, DecryptedStream
     from sos.service.parts import Segment
     from sos.service.peer_fallback import PeerFallback
     from sos.service.peers import MemberAddresses
@@ -47,11 +53,19 @@ class ObjectReader:
     """Finds objects and opens their bytes."""
 
     def __init__(
-        self, *, members: MemberAddresses, blobs: BlobReader, fallback: PeerFallback | None = None
+        self,
+        *,
+        members: MemberAddresses,
+        blobs: BlobReader,
+        keys: DataKeys,
+        encryption: BodyEncryption,
+        fallback: PeerFallback | None = None,
     ) -> None:
         """``fallback`` reads from other members when the local catalog is corrupt."""
         self._members = members
         self._blobs = blobs
+        self._keys = keys
+        self._encryption = encryption
         self._fallback = fallback
 
     async def find(
@@ -169,26 +183,55 @@ class ObjectReader:
             blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64
         )
 
+    def unlock(self, found: FoundObject, customer_key: CustomerKey | None) -> FoundObject:
+        """Return ``found`` with its data key and its inline data in plaintext. Call it once.
+
+        Raises: CustomerKeyError, MasterKeyUnavailable, Corruption.
+        """
+        record, data = found.record, found.data
+        key = self._keys.open(record.encryption, customer_key)
+        if key is None:
+            return found
+        if data is not None:
+            data = key.body_cipher().decrypt_small(data, record.size_bytes)
+        return found._replace(data=data, data_key=key)
+
     async def open(
         self, session: CatalogSession, found: FoundObject, start: int, stop: int
-    ) -> BlobStream | PartsStream:
+    ) -> BlobStream | DecryptedStream | PartsStream:
         """Open bytes ``[start, stop)`` of an object that is not inline, and verify the first block.
 
         Raises: Unavailable if a holder is unreachable; Corruption if no holder has an intact
-        replica.
+        replica, or if the ciphertext is not authentic.
         """
-        record = found.record
+        record, key = found.record, found.data_key
+        assert record.encryption is None or key is not None, "the object was not unlocked"
         if record.manifest is not None:
-            return await self._open_parts(session, record.manifest, start, stop)
+            return await self._open_parts(session, record.manifest, key, start, stop)
         assert record.blob is not None
-        return await self._blobs.open(
+        open_blob = partial(
+            self._blobs.open,
             blob_id=record.blob,
-            size_bytes=record.size_bytes,
+            size_bytes=body_size(record),
             crc64=found.crc64,
             holders=found.holders,
-            start=start,
-            stop=stop,
         )
+        if key is None:
+            return await open_blob(start=start, stop=stop)
+        return await self._decrypt(open_blob, key.body_cipher(), record.size_bytes, start, stop)
+
+    async def _decrypt(
+        self,
+        open_blob: Callable[..., Awaitable[BlobStream]],
+        cipher: BodyCipher,
+        size_bytes: int,
+        start: int,
+        stop: int,
+    ) -> DecryptedStream:
+        """Open only the blocks that hold ``[start, stop)`` of a plaintext of ``size_bytes``."""
+        stored_start, stored_stop = stored_range(size_bytes, start, stop)
+        source = await open_blob(start=stored_start, stop=stored_stop)
+        return await self._encryption.decrypt(source, cipher, size_bytes, start, stop)
 
     async def was_replaced(
         self, session: CatalogSession, target: ObjectRef, found: FoundObject
@@ -201,20 +244,25 @@ class ObjectReader:
         return isinstance(now, Rejection) or now.record.commit_index != found.record.commit_index
 
     async def _open_parts(
-        self, session: CatalogSession, manifest: UploadId, start: int, stop: int
+        self,
+        session: CatalogSession,
+        manifest: UploadId,
+        key: DataKey | None,
+        start: int,
+        stop: int,
     ) -> PartsStream:
         segments = await self._find_segments(session, manifest, start, stop)
         if segments is None:
             raise Corruption("the parts of the object are let go")
         locations = replica_locations(segments, self._members.of)
         lost = {blob for blob, holders in locations if not holders}
-        stream = PartsStream(segments, self._open_segment, self._blobs.pin(locations))
+        stream = PartsStream(segments, partial(self._open_segment, key), self._blobs.pin(locations))
         try:
             for segment in segments[1:]:
                 # The catalog lists no replica of this part. Fail before the response starts, unless
                 # the part can still be read from damaged replicas.
                 if segment.blob in lost:
-                    await (await self._open_segment(segment, 0)).close()
+                    await (await self._open_segment(key, segment, 0)).close()
             await stream.begin()
         except BaseException:
             await stream.aclose()
@@ -241,27 +289,38 @@ class ObjectReader:
         """Run ``parts.find_segments`` after a barrier, for the fallback read of another node."""
         return await session.read(lambda view: find_segments(view, manifest, start, stop))
 
-    async def _open_segment(self, segment: Segment, position: int) -> SourceStream:
+    async def _open_segment(
+        self, key: DataKey | None, segment: Segment, position: int
+    ) -> SourceStream:
         """Open ``segment`` at ``position``. Raises: as ``open``."""
-        start = segment.start + position
-        if segment.data is not None:
-            chunks = one_piece(segment.data[start : segment.stop])
+        start, stop, data = segment.start + position, segment.stop, segment.data
+        cipher = None if key is None else key.part_cipher(segment.number, segment.salt)
+        size_bytes = segment.size_bytes if key is None else plain_size(segment.size_bytes)
+        if stop > size_bytes:
+            raise Corruption("the body of a part is shorter than its recorded size")
+        if data is not None:
+            plain = data if cipher is None else cipher.decrypt_small(data, size_bytes)
+            chunks = one_piece(plain[start:stop])
             return SourceStream(chunks, chunks.aclose)
         assert segment.blob is not None
-        stream = await self._blobs.open(
+        open_blob = partial(
+            self._blobs.open,
             blob_id=segment.blob,
             size_bytes=segment.size_bytes,
             crc64=segment.crc64,
             holders=self._members.of(frozenset(segment.holders)),
-            start=start,
-            stop=segment.stop,
+        )
+        stream = await (
+            open_blob(start=start, stop=stop)
+            if cipher is None
+            else self._decrypt(open_blob, cipher, size_bytes, start, stop)
         )
         return SourceStream(stream, stream.aclose)
 
     async def read(
         self, session: CatalogSession, found: FoundObject, start: int, stop: int
     ) -> AsyncGenerator[memoryview, None]:
-        """Yield bytes ``[start, stop)`` of any object, inline or not. Raises: as ``open``."""
+        """Yield bytes ``[start, stop)`` of any unlocked object. Raises: as ``open``."""
         if found.data is not None:
             yield memoryview(found.data)[start:stop]
             return

@@ -35,6 +35,8 @@ if TYPE_CHECKING:
     from sos.catalog.schema.results import Result
     from sos.catalog.store.views import View
     from sos.service.bodies import BodyStore
+    from sos.service.encryption.keys import DataKeys
+    from sos.service.encryption.streams import BodyEncryption
     from sos.service.lookups import Lookups
     from sos.service.requests import (
         Invocation,
@@ -50,8 +52,12 @@ _CACHE_ENTRIES_MAX: Final = 4096
 class ObjectService:
     """The operations that change objects. ``CopyService`` handles copies."""
 
-    def __init__(self, *, bodies: BodyStore, clock: Clock) -> None:
+    def __init__(
+        self, *, bodies: BodyStore, keys: DataKeys, encryption: BodyEncryption, clock: Clock
+    ) -> None:
         self._bodies = bodies
+        self._keys = keys
+        self._encryption = encryption
         self._clock = clock
         # The access key and bucket of recent writes that succeeded.
         self._recent_writers: set[tuple[AccessKeyId, str]] = set()
@@ -111,7 +117,10 @@ class ObjectService:
 
         Raises: Unavailable, OutcomeUnknown, NotAllowed, and the errors of ``upload``.
         """
-        target = request.target
+        target, encryption = request.target, None
+        if request.encryption is not None:
+            key = await self._keys.create(request.encryption)
+            upload, encryption = self._encryption.of_object(upload, key), key.encryption
         staged = await self._bodies.stage(upload)
         digests = staged.digests
         while True:
@@ -129,6 +138,7 @@ class ObjectService:
                 condition=request.condition,
                 tags=request.tags,
                 lock=request.lock,
+                encryption=encryption,
             )
             attempt = invocations.of_put(request, digests, now_ms)
             result = await staged.commit(session, command, attempt)

@@ -20,6 +20,8 @@ class Segment(NamedTuple):
     """Bytes ``[start, stop)`` of one part.
 
     An inline part has ``data``. Any other part has a ``blob`` and its ``holders``.
+    ``size_bytes`` is the size of that body. If the part has a ``salt``, the body is ciphertext,
+    while ``start`` and ``stop`` still count plaintext.
     """
 
     start: int
@@ -29,6 +31,8 @@ class Segment(NamedTuple):
     size_bytes: int
     crc64: bytes
     holders: tuple[NodeId, ...]
+    number: int = 0
+    salt: bytes = b""
 
 
 class PartSpan(NamedTuple):
@@ -77,12 +81,15 @@ def _segment(view: View, manifest: UploadId, number: int, start: int, stop: int)
     part = view.part(manifest, number)
     if part is None or part.blob is None:
         return None
+    cipher = (number, part.salt)
     if part.inline:
         data = view.inline_body(part.blob)
         if data is not None:
-            return Segment(start, stop, data, None, len(data), b"", ())
+            return Segment(start, stop, data, None, len(data), b"", (), *cipher)
     elif (blob := view.blob_file(part.blob)) is not None:
-        return Segment(start, stop, None, part.blob, blob.size_bytes, blob.crc64, blob.holders)
+        return Segment(
+            start, stop, None, part.blob, blob.size_bytes, blob.crc64, blob.holders, *cipher
+        )
     raise Corruption(f"the blob {part.blob.hex()} of a part has no row")
 
 

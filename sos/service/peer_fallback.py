@@ -99,7 +99,8 @@ class PeerFallback:
         async def serve_parts(request: bytes) -> list[Any]:
             manifest, start, stop = unpack(request)
             session = sessions.internal()
-            return [await reader.find_local_segments(session, UploadId(manifest), start, stop)]
+            found = await reader.find_local_segments(session, UploadId(manifest), start, stop)
+            return [found and [_encode_segment(segment) for segment in found]]
 
         handlers = {ROUTE: serve_key, _VERSION_ROUTE: serve_version, _PARTS_ROUTE: serve_parts}
         for route, handler in handlers.items():
@@ -213,6 +214,11 @@ def _decode_span(fields: list[Any]) -> PartSpan:
     """Raises: ValueError, TypeError."""
     start, stop, checksum = fields
     return PartSpan(start, stop, None if checksum is None else checksum_from(checksum))
+
+
+def _encode_segment(segment: Segment) -> tuple[object, ...]:
+    """Older releases cannot decode the last two fields, which only an encrypted part needs."""
+    return segment if segment.salt else segment[:-2]
 
 
 def _decode_segments(fields: list[Any]) -> list[Segment] | None:

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
         UploadId,
         VersionNumber,
     )
+    from sos.service.encryption.keys import CustomerKey, DataKey, EncryptionRequest
     from sos.service.parts import PartSpan
 
 
@@ -61,6 +62,7 @@ class PutRequest(NamedTuple):
     lock: ObjectLock | None = None
     # In all requests, only conditional writes have an invocation.
     invocation: Invocation | None = None
+    encryption: EncryptionRequest | None = None
 
 
 @value()
@@ -82,6 +84,8 @@ class CopyRequest:
     lock: ObjectLock | None = None  # never taken from the source
     storage_class: str = STANDARD_CLASS  # never taken from the source
     invocation: Invocation | None = None
+    encryption: EncryptionRequest | None = None  # never taken from the source
+    source_customer_key: CustomerKey | None = None
 
 
 class CreateUploadRequest(NamedTuple):
@@ -93,6 +97,7 @@ class CreateUploadRequest(NamedTuple):
     composite: bool
     tags: tuple[tuple[str, str], ...] = ()
     lock: ObjectLock | None = None
+    encryption: EncryptionRequest | None = None
 
 
 class LockRequest(NamedTuple):
@@ -116,6 +121,8 @@ class PartCopyRequest(NamedTuple):
     source: ObjectRef
     span: tuple[int, int] | None
     source_condition: CopySourceCondition
+    customer_key: CustomerKey | None = None
+    source_customer_key: CustomerKey | None = None
 
 
 class CompleteRequest(NamedTuple):
@@ -148,6 +155,7 @@ class FoundObject(NamedTuple):
     - ``is_versioned`` says that versioning was ever enabled on the bucket.
     - ``has_lock`` says that the bucket has object lock enabled.
     - ``expiry`` is when a lifecycle rule expires a current version.
+    - ``data_key`` is set by ``ObjectReader.unlock``. Until then, ``data`` may be ciphertext.
     """
 
     record: ObjectRecord
@@ -158,6 +166,7 @@ class FoundObject(NamedTuple):
     is_versioned: bool = False
     has_lock: bool = False
     expiry: Expiry | None = None
+    data_key: DataKey | None = None
 
 
 class UploadBody(Protocol):

@@ -5,8 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Self
 
 from sos.base.values import value
+from sos.config.master_key import MasterKeys
 from sos.service.bodies import BodyStore
 from sos.service.buckets import BucketService
+from sos.service.encryption.keys import DataKeys
+from sos.service.encryption.streams import BodyEncryption
 from sos.service.ingest.versions import IngestService
 from sos.service.multipart import UploadService
 from sos.service.object_copy import CopyService
@@ -15,7 +18,10 @@ from sos.service.objects import ObjectService
 from sos.service.session import SessionFactory
 
 if TYPE_CHECKING:
+    from concurrent.futures import Executor
+
     from sos.base.clock import Clock, IdSource
+    from sos.base.key_wrapping import KeyWrapper
     from sos.blob.quorum_writer import BlobWriter
     from sos.blob.reader import BlobReader
     from sos.service.catalog_client import CatalogClient
@@ -29,6 +35,7 @@ class Services:
     """The services that the S3 handlers call, and the factory of the sessions that they take."""
 
     sessions: SessionFactory
+    keys: DataKeys
     buckets: BucketService
     reader: ObjectReader
     objects: ObjectService
@@ -48,19 +55,44 @@ class Services:
         clock: Clock,
         ids: IdSource,
         fallback: PeerFallback | None = None,
+        master_keys: KeyWrapper | None = None,
+        executor: Executor | None = None,
     ) -> Self:
-        """``fallback`` reads from other members when the local catalog is corrupt."""
+        """``fallback`` reads from other members when the local catalog is corrupt.
+
+        ``executor`` encrypts and decrypts large bodies. None means the event loop's own.
+        """
         bodies = BodyStore(
             catalog.link, members=members, writer=blob_writer, reader=blob_reader, ids=ids
         )
-        reader = ObjectReader(members=members, blobs=blob_reader, fallback=fallback)
-        uploads = UploadService(bodies=bodies, copier=copier, reader=reader, clock=clock, ids=ids)
+        keys = DataKeys(catalog, master_keys or MasterKeys(), clock=clock, ids=ids)
+        encryption = BodyEncryption(executor, ids)
+        reader = ObjectReader(
+            members=members, blobs=blob_reader, keys=keys, encryption=encryption, fallback=fallback
+        )
+        uploads = UploadService(
+            bodies=bodies,
+            copier=copier,
+            reader=reader,
+            keys=keys,
+            encryption=encryption,
+            clock=clock,
+            ids=ids,
+        )
         return cls(
-            sessions=SessionFactory(catalog),
+            sessions=SessionFactory(catalog, keys),
+            keys=keys,
             buckets=BucketService(clock),
             reader=reader,
-            objects=ObjectService(bodies=bodies, clock=clock),
-            copies=CopyService(bodies=bodies, copier=copier, reader=reader, clock=clock),
+            objects=ObjectService(bodies=bodies, keys=keys, encryption=encryption, clock=clock),
+            copies=CopyService(
+                bodies=bodies,
+                copier=copier,
+                reader=reader,
+                keys=keys,
+                encryption=encryption,
+                clock=clock,
+            ),
             uploads=uploads,
             ingest=IngestService(bodies=bodies, uploads=uploads, copier=copier, clock=clock),
         )

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 from weakref import WeakValueDictionary
 
@@ -24,18 +25,21 @@ from sos.catalog.schema.commands import (
     CopyObject,
     CreateUpload,
     Idempotent,
+    ImportVersion,
     PutBucketSetting,
     PutObject,
 )
 from sos.catalog.schema.model import STANDARD_CLASS, Stored
+from sos.catalog.schema.results import Rejection
 from sos.catalog.store.views import View
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 
     from sos.catalog.schema.commands import Command
-    from sos.catalog.schema.results import Rejection, Result
+    from sos.catalog.schema.results import Result
     from sos.service.catalog_client import CatalogClient
+    from sos.service.encryption.keys import DataKeys
     from sos.service.invocations import Attempt
     from sos.service.lookups import Lookups
 
@@ -88,8 +92,9 @@ class Authorization(Protocol):
 class SessionFactory:
     """Opens the sessions of one gateway, and holds the state that they share."""
 
-    def __init__(self, catalog: CatalogClient) -> None:
+    def __init__(self, catalog: CatalogClient, keys: DataKeys | None = None) -> None:
         self.catalog = catalog
+        self.keys = keys
         # Buckets that have rejected a stale token. Writes to them are authorized before proposing.
         self.fenced_buckets: set[str] = set()
         self._setting_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
@@ -226,12 +231,22 @@ class CatalogSession:
             raise
         except NotAllowed as denial:
             result = await self.saved_result(attempt, denial)
+        if result is Rejection.MASTER_KEY_NOT_IN_USE and (again := await self._rewrapped(command)):
+            return await self.propose(again, attempt)
         hit("ack.before_send")
         # Only ``Stored`` carries its log index.
         self.served_index = result.commit_index if isinstance(result, Stored) else 0
         return result
 
-    async def saved_result(self, attempt: Attempt | None, denial: NotAllowed) -> Result:
+    async def _rewrapped(self, command: Command) -> Command | None:
+        """Return ``command`` under the current master key. A rotation can end during an upload."""
+        assert isinstance(command, PutObject | CopyObject | CreateUpload | ImportVersion)
+        assert command.encryption is not None
+        keys = self._factory.keys
+        encryption = None if keys is None else await keys.rewrap(command.encryption)
+        return None if encryption is None else replace(command, encryption=encryption)
+
+    async def saved_result(self, attempt: Attempt | None, denial: Exception) -> Result:
         """Return the result of an earlier attempt of a call that is denied now. Raises: ``denial``.
 
         A write can cause the denial of its own retry: once it has deleted a key, a caller who may

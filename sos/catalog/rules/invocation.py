@@ -20,6 +20,7 @@ _TRANSIENT: Final = frozenset(
         Rejection.BLOB_BELOW_FLOOR,
         Rejection.DELETE_NEEDS_TIME,
         Rejection.HOLDERS_TOO_FEW,
+        Rejection.MASTER_KEY_NOT_IN_USE,
         Rejection.SOURCE_CHANGED,
         Rejection.SOURCE_IN_PARTS,
     }

@@ -28,6 +28,7 @@ from sos.catalog.rules.access_keys import account_in, ownership_refusal
 from sos.catalog.rules.blob import References, decide_body, size_of
 from sos.catalog.rules.bucket import authorized_bucket, recounted
 from sos.catalog.rules.conditions import write_refusal
+from sos.catalog.rules.encryption import master_key_refusal
 from sos.catalog.rules.quota import part_quota_refusal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange, lifecycle, lock_refusal, stored
@@ -96,6 +97,7 @@ def decide_create_upload(view: CatalogView, command: CreateUpload, position: Pos
     if isinstance(bucket, Rejection):
         return Decision(bucket)
     refusal = lock_refusal(bucket, command.lock, command.initiated_ms)
+    refusal = refusal or master_key_refusal(view, command.encryption)
     if refusal is not None:
         return Decision(refusal)
     current = view.object(bucket.bucket_id, command.key)

@@ -28,7 +28,7 @@ class Rejection(Enum):
     """The reason why the catalog rejected a valid command. Values are stored: never reuse one.
 
     30-39 concern versions, 40-59 multipart uploads, 60-69 settings and tags, 70-79 keys and
-    access control, 80-89 quotas, and 100-109 imports.
+    access control, 80-89 quotas, 90-99 encryption, and 100-109 imports.
     """
 
     NO_SUCH_BUCKET = 1
@@ -78,6 +78,7 @@ class Rejection(Enum):
     NO_SUCH_ACCOUNT = 72
     QUOTA_EXCEEDED = 80
     USAGE_BEING_COUNTED = 81  # A byte limit needs the bucket's part bytes, which are not known yet.
+    MASTER_KEY_NOT_IN_USE = 95  # The data key is wrapped by a retired or unknown master key.
     ALREADY_IMPORTED = 100  # The current version has the same origin.
     IMPORT_OUT_OF_ORDER = 101  # The current version is not the one that the import follows.
     WRITTEN_BY_CLIENT = 102  # An import would replace, bury or delete what a client wrote.

@@ -1,0 +1,200 @@
+"""Creates and opens the data keys of objects and uploads.
+
+A data key is stored only in wrapped form: under the master key for SSE-S3, and under the customer's
+key for SSE-C. A wrong customer key fails to unwrap it, so nothing else of that key is stored.
+"""
+
+from __future__ import annotations
+
+from dataclasses import field
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final
+
+from sos.base.cipher import AESGCM, InvalidTag
+from sos.base.errors import FeatureNotEnabled, SosError, Unavailable
+from sos.base.features import LEVEL_QUOTAS
+from sos.base.key_wrapping import MASTER_KEY_SETTING, WrappedKey
+from sos.base.values import value
+from sos.catalog.schema.encryption import SALT_BYTES
+from sos.catalog.schema.model import Encryption, EncryptionMode
+from sos.catalog.schema.tables import MASTER_KEYS
+from sos.catalog.store.views import View
+from sos.service.encryption.blocks import NONCE_BYTES, BodyCipher, derive
+
+if TYPE_CHECKING:
+    from sos.base.clock import Clock, IdSource
+    from sos.base.key_wrapping import KeyWrapper
+    from sos.service.catalog_client import CatalogClient
+
+KEY_BYTES: Final = 32
+_MD5_BYTES: Final = 16
+_NONCE: Final = bytes(NONCE_BYTES)  # Each wrapping key is derived for one data key.
+_KEY_ID_CACHE_S: Final = 0.1
+
+
+@value(kw_only=False)
+class CustomerKey:
+    """The 256-bit key of an SSE-C request. Its ``repr`` does not show the key."""
+
+    secret: bytes = field(repr=False)
+
+
+class ServerKey(Enum):
+    """Requests SSE-S3."""
+
+    SSE_S3 = auto()
+
+
+SSE_S3: Final = ServerKey.SSE_S3
+EncryptionRequest = ServerKey | CustomerKey
+
+
+class NoMasterKey(Unavailable):
+    """A request needs SSE-S3, and the cluster has not adopted a master key."""
+
+
+class CustomerKeyError(SosError):
+    """The customer key of a request does not fit its object or upload. Nothing was changed."""
+
+
+class CustomerKeyMissing(CustomerKeyError):
+    """The object or upload uses SSE-C, and the request has no key."""
+
+
+class CustomerKeyWrong(CustomerKeyError):
+    """The object or upload was encrypted with another key."""
+
+
+class CustomerKeyNotApplicable(CustomerKeyError):
+    """The request has a key, and the object or upload does not use SSE-C."""
+
+
+@value(kw_only=False)
+class DataKey:
+    """An unwrapped data key with its stored form. It lives for one request."""
+
+    secret: bytes = field(repr=False)
+    encryption: Encryption
+    customer_key: CustomerKey | None = None
+
+    def body_cipher(self) -> BodyCipher:
+        """Return the cipher of an object without parts."""
+        return BodyCipher(self.secret, self.encryption.salt)
+
+    def part_cipher(self, number: int, salt: bytes) -> BodyCipher:
+        return BodyCipher(self.secret, salt, number)
+
+    def stored_md5(self, md5: bytes) -> bytes:
+        """Return the value for the ETag. With SSE-C, it is a keyed hash of the plaintext's MD5.
+
+        The value is independent of the data key, so that a retried write has the same fingerprint.
+        """
+        if self.customer_key is None:
+            return md5
+        return derive(self.customer_key.secret, b"sos etag" + md5)[:_MD5_BYTES]
+
+
+class DataKeys:
+    """Creates, unwraps and rewraps data keys. Each gateway has one."""
+
+    def __init__(
+        self, catalog: CatalogClient, master_keys: KeyWrapper, *, clock: Clock, ids: IdSource
+    ) -> None:
+        self._catalog = catalog
+        self._master_keys = master_keys
+        self._clock = clock
+        self._ids = ids
+        self._key_id: str | None = None
+        self._key_id_until = 0.0
+
+    async def create(self, request: EncryptionRequest) -> DataKey:
+        """Return a new data key. Raises: NoMasterKey, FeatureNotEnabled, Unavailable."""
+        random = self._ids.random_bytes(KEY_BYTES + SALT_BYTES)
+        secret, salt = random[:KEY_BYTES], random[KEY_BYTES:]
+        if isinstance(request, CustomerKey):
+            self._check_level()
+            wrapped = _customer_cipher(request, salt).encrypt(_NONCE, secret, None)
+            return DataKey(secret, Encryption(EncryptionMode.SSE_C, "", wrapped, salt), request)
+        return DataKey(secret, self._wrap(await self.master_key_id(), secret, salt))
+
+    def open(
+        self, encryption: Encryption | None, customer_key: CustomerKey | None
+    ) -> DataKey | None:
+        """Unwrap the data key of an object or upload, if it has one.
+
+        Raises: CustomerKeyError, MasterKeyUnavailable.
+        """
+        key = check_customer_key(encryption, customer_key)
+        if key is not None or encryption is None:
+            return key
+        return DataKey(self._unwrap(encryption), encryption)
+
+    async def master_key_id(self) -> str:
+        """Return the id of the master key for new data keys. Raises: NoMasterKey, Unavailable.
+
+        A stale id is harmless, because apply rejects a retired key.
+        """
+        now = self._clock.monotonic()
+        if self._key_id is None or now >= self._key_id_until:
+            self._key_id_until = now + _KEY_ID_CACHE_S
+            catalog = self._catalog
+            self._key_id = catalog.peek(_current_key_id) or await catalog.read(_current_key_id)
+        if self._key_id is None:
+            raise NoMasterKey(
+                f"the cluster has no master key: set {MASTER_KEY_SETTING} on every node"
+            )
+        return self._key_id
+
+    async def rewrap(self, encryption: Encryption) -> Encryption | None:
+        """Wrap an SSE-S3 data key by the current master key. Return None if that changes nothing.
+
+        Raises: MasterKeyUnavailable, Unavailable.
+        """
+        key_id = self._key_id = await self._catalog.read(_current_key_id)
+        if key_id is None or key_id == encryption.key_id:
+            return None
+        return self._wrap(key_id, self._unwrap(encryption), encryption.salt)
+
+    def _check_level(self) -> None:
+        """Refuse before the body is read. Otherwise only the leader would refuse the command."""
+        reported = self._catalog.link.state.reported_level
+        if reported < LEVEL_QUOTAS and self._catalog.peek(View.level) < LEVEL_QUOTAS:
+            raise FeatureNotEnabled(f"encryption needs feature level {LEVEL_QUOTAS}")
+
+    def _wrap(self, key_id: str, secret: bytes, salt: bytes) -> Encryption:
+        wrapped = self._master_keys.wrap(key_id, secret)
+        return Encryption(EncryptionMode.SSE_S3, key_id, wrapped.ciphertext, salt)
+
+    def _unwrap(self, encryption: Encryption) -> bytes:
+        return self._master_keys.unwrap(WrappedKey(encryption.key_id, encryption.wrapped_key))
+
+
+def check_customer_key(
+    encryption: Encryption | None, customer_key: CustomerKey | None
+) -> DataKey | None:
+    """Check a request's key against an object or upload. Return the data key if it uses SSE-C.
+
+    Raises: CustomerKeyError.
+    """
+    if encryption is None or encryption.mode is not EncryptionMode.SSE_C:
+        if customer_key is not None:
+            raise CustomerKeyNotApplicable("it is not encrypted with a customer key")
+        return None
+    if customer_key is None:
+        raise CustomerKeyMissing("it is encrypted with a customer key")
+    cipher = _customer_cipher(customer_key, encryption.salt)
+    try:
+        secret = cipher.decrypt(_NONCE, encryption.wrapped_key, None)
+    except InvalidTag as error:
+        raise CustomerKeyWrong("it is encrypted with another customer key") from error
+    return DataKey(secret, encryption, customer_key)
+
+
+def _customer_cipher(key: CustomerKey, salt: bytes) -> AESGCM:
+    assert len(key.secret) == KEY_BYTES
+    return AESGCM(derive(key.secret, b"sos data key" + salt))
+
+
+def _current_key_id(view: View) -> str | None:
+    state = view.get(MASTER_KEYS, None)
+    return None if state is None else state.current
