@@ -7,6 +7,8 @@ barrier, the request fails as unavailable. A route can relax both rules in its `
 from __future__ import annotations
 
 import enum
+import hashlib
+import hmac
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar, Final, Protocol
@@ -30,6 +32,10 @@ _NOT_SIGNED: Final = "not signed with the root secret key, or its challenge is u
 _UNKNOWN_SIGNER: Final = (
     "not signed with the root secret key: the secret is wrong, or `sos key rotate-root` has "
     "replaced it; DATA/root-keys on each node has the current one"
+)
+_NO_READ_CREDENTIAL: Final = (
+    "this node runs with --admin-auth all: send its admin token as `Authorization: Bearer TOKEN`, "
+    "or sign the request with the root secret key or the cluster key"
 )
 _OLDER_CLIENT: Final = (
     "this `sos` is of an older release than the node: use the one that the node runs"
@@ -105,6 +111,12 @@ class Forbidden(NotAuthenticated):
     status = 403
 
 
+class Unauthorized(NotAuthenticated):
+    """A read of the node's state has no valid credential under ``--admin-auth all``."""
+
+    status = 401
+
+
 class Unconfirmed(NotAuthenticated):
     """This node cannot currently determine whether the credential is valid."""
 
@@ -119,6 +131,14 @@ class RootKeySource(Protocol):
 
     async def catch_up(self) -> bool:
         """Wait for a read barrier. Returns False if no majority confirmed it."""
+
+
+def has_token(request: Request, token: str) -> bool:
+    """Whether the request carries ``token`` (RFC 6750 section 2.1). An empty one never matches."""
+    scheme, _, given = request.headers.get("authorization", "").partition(" ")
+    # Comparing digests hides the token's length too.
+    digests = (hashlib.sha256(text.encode()).digest() for text in (given.strip(), token))
+    return hmac.compare_digest(*digests) and scheme.lower() == "bearer" and bool(token)
 
 
 class AdminAuthenticator:
@@ -155,6 +175,17 @@ class AdminAuthenticator:
             raise Forbidden(_NOT_SIGNED)
         return caller
 
+    def authenticate_reader(self, request: Request, root: AccessKeyRecord | None) -> Caller:
+        """Return the signer of a read of the node's state. Raises: Forbidden.
+
+        The state must be readable without a majority and before the cluster has formed. So there is
+        no read barrier, and ``root`` may be unknown.
+        """
+        caller = self._signer(request, AuthPolicy(accepts_cluster_key=True), root)
+        if caller is None or not self._challenges.use(caller.proof.challenge):
+            raise Forbidden(_NO_READ_CREDENTIAL)
+        return caller
+
     async def _catch_up_for_unverified(self, source: RootKeySource) -> None:
         """Wait for a read barrier on behalf of an unknown signer. Raises: Unconfirmed."""
         if self._unverified_waiters >= _UNVERIFIED_WAITERS_MAX:
@@ -166,7 +197,9 @@ class AdminAuthenticator:
         finally:
             self._unverified_waiters -= 1
 
-    def _signer(self, request: Request, policy: AuthPolicy, root: AccessKeyRecord) -> Caller | None:
+    def _signer(
+        self, request: Request, policy: AuthPolicy, root: AccessKeyRecord | None
+    ) -> Caller | None:
         """Return the signer, if it is known. Raises: Forbidden, if a revoked ``root`` signed."""
         for credential, secret in self._secrets(request, policy, root):
             proof = RequestSignature.verified(
@@ -178,7 +211,7 @@ class AdminAuthenticator:
             )
             if proof is None:
                 continue
-            if credential is not Credential.ROOT_KEY:
+            if root is None or credential is not Credential.ROOT_KEY:
                 return Caller(credential=credential, proof=proof)
             if not root.enabled:
                 raise Forbidden(_REVOKED.format(access_key=root.access_key), root.access_key)
@@ -186,16 +219,17 @@ class AdminAuthenticator:
         return None
 
     def _secrets(
-        self, request: Request, policy: AuthPolicy, root: AccessKeyRecord
+        self, request: Request, policy: AuthPolicy, root: AccessKeyRecord | None
     ) -> Iterator[tuple[Credential, str]]:
         """Yield the secrets that may sign ``request``."""
         # The root secret is first, so that it is refused when revoked even if it equals the
         # cluster key.
-        yield Credential.ROOT_KEY, root.secret_key
+        if root is not None:
+            yield Credential.ROOT_KEY, root.secret_key
         if policy.accepts_cluster_key and self._cluster_key:
             yield Credential.CLUSTER_KEY, self._cluster_key
         if policy.directory is DirectoryAccess.ALWAYS or (
-            policy.directory is DirectoryAccess.IF_ROOT_REVOKED and not root.enabled
+            policy.directory is DirectoryAccess.IF_ROOT_REVOKED and root and not root.enabled
         ):
             challenge = request.headers[CHALLENGE_HEADER]
             if secret := directory_proof.read_secret(self._directory, challenge):

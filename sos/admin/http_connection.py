@@ -41,13 +41,13 @@ class ConnectionTable:
                 break
         self._tasks[connection] = task
         evictable = [other for other in self._tasks if not other.is_protected]
-        slots = max(_slots() - (len(self._tasks) - len(evictable)), 0)
+        slots = max(slot_count() - (len(self._tasks) - len(evictable)), 0)
         for evicted in choose_evictions(evictable, attrgetter("host"), most=slots):
             self._tasks.pop(evicted).cancel()
 
     def protect_transfer(self, connection: Connection) -> None:
         """Exempt a transfer from eviction, unless half of the slots are exempt already."""
-        if sum(other.is_protected for other in self._tasks) < _slots() // 2:
+        if sum(other.is_protected for other in self._tasks) < slot_count() // 2:
             connection.is_protected = True
 
     def mark_served(self, connection: Connection) -> None:
@@ -67,7 +67,8 @@ class ConnectionTable:
         return [task for connection, task in self._tasks.items() if connection.awaits_response]
 
 
-def _slots() -> int:
+def slot_count() -> int:
+    """The limit for open connections, and also for unfinished TLS handshakes."""
     return connection_limit(_CONNECTIONS_MAX, share=_DESCRIPTOR_SHARE)
 
 
@@ -102,13 +103,20 @@ class Connection(web.RequestHandler):
         self._is_browser = False  # the connection has carried a console request
         self.awaits_response = False
         self._is_half_closed = False
+        self._is_lost = asyncio.Event()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         transport = cast(asyncio.Transport, transport)
         self._socket_transport = transport  # aiohttp clears its own reference when it closes
-        transport.set_write_buffer_limits(0)  # so that a write waits for its last byte
+        self._is_tls = transport.get_extra_info("ssl_object") is not None
+        # A write waits for its last byte. TLS pauses at its limit, and a socket above its limit.
+        transport.set_write_buffer_limits(int(self._is_tls), 0)
         self.host = (transport.get_extra_info("peername") or ("",))[0]
         super().connection_made(transport)
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        self._is_lost.set()
+        super().connection_lost(exc)
 
     def abort(self) -> None:
         """Close at once. A normal close would wait forever for a client that does not read."""
@@ -123,6 +131,10 @@ class Connection(web.RequestHandler):
             # aiohttp lets some errors escape, such as that for an invalid port in an absolute URL.
             with suppress(Exception):
                 await super().start()
+            if self._is_tls:  # The end of the last response may still be buffered below TLS.
+                self._socket_transport.close()
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(self._is_lost.wait(), self._transfer_s_max)
         finally:
             self._table.remove(self)
             self.abort()
@@ -179,10 +191,11 @@ class Connection(web.RequestHandler):
     def eof_received(self) -> bool:  # type: ignore[override]
         """Stay open for the response if the client has shut down only its sending side.
 
-        A browser never does that, so its end of input cancels the transfer.
+        A browser never does that, so its end of input cancels the transfer. The event loop's TLS
+        cannot stay half open.
         """
         self._is_half_closed = True
-        return self.awaits_response and not self._is_browser
+        return self.awaits_response and not (self._is_browser or self._is_tls)
 
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
@@ -240,4 +253,6 @@ def encode(response: Response) -> web.Response:
     headers = {"Content-Type": response.content_type, "Server": "SOS"}
     if response.status == 503:
         headers["Retry-After"] = "1"
+    elif response.status == 401:
+        headers["WWW-Authenticate"] = 'Bearer realm="SOS"'
     return web.Response(status=response.status, body=response.body, headers=headers)

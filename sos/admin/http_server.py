@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable, Collection
+from functools import partial
 from typing import Final, Protocol
 
 from aiohttp import HttpVersion10, HttpVersion11, web
@@ -24,8 +25,10 @@ from sos.admin.http_connection import (
     refusal,
 )
 from sos.admin.messages import READ_METHODS, Request, RequestHandler, Response, error_response
+from sos.admin.tls_acceptor import TlsAcceptor
 from sos.base.limits import GIB, LISTEN_BACKLOG
 from sos.base.telemetry import log
+from sos.net.tls import Certificate
 
 _CONSOLE_PATH: Final = "/console/"
 _HEAD_BYTES_MAX: Final = 16 * 1024
@@ -52,7 +55,7 @@ class HttpServer:
     path in ``coalesced`` share one response, which is computed after all of them have arrived.
     ``open_console`` is called at the first request for the console. If ``handler`` raises
     ConnectionError, the client gets no response. Bulk sessions that ``handler`` accepts are relayed
-    to the gateways at ``bulk_socket``.
+    to the gateways at ``bulk_socket``. With a ``certificate``, the port serves only HTTPS.
     """
 
     def __init__(
@@ -64,6 +67,7 @@ class HttpServer:
         coalesced: Collection[str] = (),
         open_console: Callable[[], ConsoleApp] | None = None,
         bulk_socket: str | None = None,
+        certificate: Certificate | None = None,
         request_interval_s: float = _REQUEST_INTERVAL_S,
         transfer_s_max: float = _TRANSFER_S_MAX,
         stall_s_max: float = _STALL_S_MAX,
@@ -73,6 +77,8 @@ class HttpServer:
         self._immediate = immediate
         self._open_console = open_console
         self._bulk_socket = bulk_socket
+        self._certificate = certificate
+        self._accepting: asyncio.Server | TlsAcceptor
         self._console: ConsoleApp | None = None
         self._console_lock = asyncio.Lock()  # the console takes its turns like one host
         self._stall_s_max = stall_s_max
@@ -85,15 +91,23 @@ class HttpServer:
 
     async def start(self) -> None:
         server = web.Server(self._handle)
-        self._accepting = await asyncio.get_running_loop().create_server(
-            lambda: Connection(server, self._connections, self._transfer_s_max),
-            sock=self._listener,
-            backlog=LISTEN_BACKLOG,
-        )
+        connection = partial(Connection, server, self._connections, self._transfer_s_max)
+        if self._certificate is None:
+            self._accepting = await asyncio.get_running_loop().create_server(
+                connection, sock=self._listener, backlog=LISTEN_BACKLOG
+            )
+        else:
+            self._accepting = TlsAcceptor(
+                self._listener, self._certificate, connection, handshake_s_max=self._transfer_s_max
+            )
+            self._accepting.start()
 
     async def close(self, drain_s: float = 0.0) -> None:
         """Stop listening, wait up to ``drain_s`` for responses, and abort every connection."""
-        self._accepting.close()
+        if isinstance(self._accepting, TlsAcceptor):
+            await self._accepting.close()
+        else:
+            self._accepting.close()
         if answering := self._connections.start_draining():
             await asyncio.wait(answering, timeout=drain_s)
         tasks = [*self._connections.tasks(), *self._shared_tasks]

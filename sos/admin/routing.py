@@ -76,10 +76,11 @@ class Scheduling(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PublicRoute:
-    """A route that needs no credential."""
+    """A route that needs no credential, unless it reveals state and ``--admin-auth`` is `all`."""
 
     handler: PublicHandler
     scheduling: Scheduling = Scheduling.RATE_LIMITED
+    reveals_state: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -146,13 +147,19 @@ class RouteTable:
         return declare
 
     def public_get(
-        self, path: str, scheduling: Scheduling = Scheduling.RATE_LIMITED
+        self,
+        path: str,
+        scheduling: Scheduling = Scheduling.RATE_LIMITED,
+        *,
+        reveals_state: bool = True,
     ) -> Callable[[PublicHandler], PublicHandler]:
-        """Declare a GET (and HEAD) route that needs no credential."""
+        """Declare a GET (and HEAD) route that needs no credential by default."""
 
         def declare(handler: PublicHandler) -> PublicHandler:
             assert path not in self._public
-            self._public[path] = PublicRoute(handler=handler, scheduling=scheduling)
+            self._public[path] = PublicRoute(
+                handler=handler, scheduling=scheduling, reveals_state=reveals_state
+            )
             return handler
 
         return declare
@@ -166,6 +173,10 @@ class RouteTable:
 
     def public_paths(self, scheduling: Scheduling) -> list[str]:
         return [path for path, route in self._public.items() if route.scheduling is scheduling]
+
+    def state_paths(self) -> set[str]:
+        """The public paths that ``--admin-auth all`` protects."""
+        return {path for path, route in self._public.items() if route.reveals_state}
 
     def find(self, method: str, path: str) -> Route[Any] | PublicRoute:
         """Return the route of a request. For an unknown request, the route answers 404 or 405."""

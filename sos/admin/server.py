@@ -3,13 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable
+from contextlib import suppress
 from typing import Final
 
-from sos.admin.audit import AuditLog
-from sos.admin.authentication import AdminAuthenticator, NotAuthenticated
+from sos.admin.audit import Audit, AuditLog
+from sos.admin.authentication import (
+    AdminAuthenticator,
+    Caller,
+    NotAuthenticated,
+    Unauthorized,
+    has_token,
+)
 from sos.admin.backend import AdminBackend
 from sos.admin.console_calls import answer_console
 from sos.admin.messages import (
+    CREDENTIAL_FIELD,
     READ_METHODS,
     Refusal,
     Request,
@@ -19,16 +27,20 @@ from sos.admin.messages import (
 )
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Body, Call, NotInCluster, PublicCall, PublicRoute, Route
-from sos.admin.signing import Challenges
+from sos.admin.signing import SIGNATURE_HEADER, Challenges
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import FatalStop, OutcomeUnknown, Unavailable, shortage_of
 
 _NOT_IN_CLUSTER: Final = "this node does not belong to a cluster yet: ask a member with --admin"
 _SEALED_TYPE: Final = "application/octet-stream"
+_STATE_READ: Final = Audit("state.read")
 
 
 class AdminServer:
-    """Serves ``ROUTES`` in the event loop of the core process."""
+    """Serves ``ROUTES`` in the event loop of the core process.
+
+    With ``protects_reads``, public routes that reveal state need ``token`` or a signature.
+    """
 
     def __init__(
         self,
@@ -38,7 +50,11 @@ class AdminServer:
         ids: IdSource,
         cluster_key: str,
         directory: str,
+        protects_reads: bool = False,
+        token: str = "",
     ) -> None:
+        self._protects_reads = protects_reads
+        self._token = token
         self._backend = backend
         self._challenges = Challenges(clock, ids)
         self._authenticator = AdminAuthenticator(
@@ -47,14 +63,34 @@ class AdminServer:
         self._audit = AuditLog(clock)
 
     async def handle(self, request: Request) -> Response:
-        if request.is_console_call:
+        if request.is_console_call and request.path not in ROUTES.state_paths():
             return await self._map_errors(request, answer_console(self._backend, request))
         route = ROUTES.find(request.method, request.path)
         if isinstance(route, PublicRoute):
-            work = route.handler(PublicCall(backend=self._backend, challenges=self._challenges))
+            work = self._handle_public(route, request)
         else:
             work = self._handle_authenticated(route, request)
         return await self._map_errors(request, work)
+
+    async def _handle_public(self, route: PublicRoute, request: Request) -> Response:
+        call = PublicCall(backend=self._backend, challenges=self._challenges)
+        is_open = not (self._protects_reads and route.reveals_state)
+        if is_open or request.is_console_call or has_token(request, self._token):
+            return await route.handler(call)
+        root = None
+        if (keys := self._backend.access_keys()) is not None:
+            with suppress(Unavailable):
+                root = keys.root_key()
+        try:
+            caller = self._authenticator.authenticate_reader(request, root)
+        except NotAuthenticated as error:
+            # Commands first ask without a credential, which is not worth a warning.
+            if request.headers.keys() & {"authorization", SIGNATURE_HEADER}:
+                self._audit.refusal(
+                    _STATE_READ, request, Unauthorized(str(error), error.access_key)
+                )
+            return json_response({"error": str(error), CREDENTIAL_FIELD: True}, Unauthorized.status)
+        return _sealed(await route.handler(call), caller)
 
     async def _handle_authenticated(self, route: Route[Body], request: Request) -> Response:
         keys = self._backend.access_keys()
@@ -69,10 +105,7 @@ class AdminServer:
         call = Call(backend=self._backend, keys=keys, caller=caller)
         response = await self._map_errors(request, _call_handler(route, call, request.body))
         self._audit.action(route.audit, request, caller, response)
-        if response.status != 200:
-            return response
-        sealed = caller.proof.seal(response.body)
-        return Response(status=200, body=sealed, content_type=_SEALED_TYPE)
+        return _sealed(response, caller)
 
     async def _map_errors(self, request: Request, work: Awaitable[Response]) -> Response:
         """Return the response of ``work``, or the response for the error that it raises."""
@@ -91,6 +124,12 @@ class AdminServer:
             if request.method not in READ_METHODS or (shortage := shortage_of(error)) is None:
                 raise
             return error_response(503, str(shortage))
+
+
+def _sealed(response: Response, caller: Caller) -> Response:
+    if response.status != 200:
+        return response
+    return Response(status=200, body=caller.proof.seal(response.body), content_type=_SEALED_TYPE)
 
 
 async def _call_handler(route: Route[Body], call: Call, payload: bytes) -> Response:

@@ -16,10 +16,12 @@ from typing import Any, Final
 from sos.base.errors import StartRefused
 from sos.base.limits import EPHEMERAL_PORTS
 from sos.base.text_input import trim
+from sos.config.admin_token import read_token
 from sos.config.cluster_key import CLUSTER_KEY_CHARS_MIN, key_from_file
 from sos.config.data_path import check_data_path
 from sos.config.master_key import parse_master_keys, read_master_keys
 from sos.config.model import (
+    ADMIN_DEFAULT,
     SETTINGS,
     AdminConfig,
     Config,
@@ -74,7 +76,7 @@ def build_config(draft: Draft, *, cores: int) -> Config | None:
     is_alone = node is None or (not node.join and len(node.seeds) <= 1)
     secrets = _assemble_secrets(draft, is_alone=is_alone)
     s3 = _assemble_s3(draft)
-    admin = AdminConfig(**draft.given["admin"])
+    admin = _assemble_admin(draft)
     _check_data(draft)
     test = _assemble_test(draft)
     if node is not None:
@@ -221,19 +223,34 @@ def _assemble_s3(draft: Draft) -> S3Config:
             for name, default in implied.items()
             if given.get(name, default) != default
         )
-    if bool(s3.tls_cert) != bool(s3.tls_key):
-        draft.problems.append("--s3-tls-cert and --s3-tls-key: give both or none")
-    elif s3.tls_cert:
-        _check_certificate(s3.tls_cert, s3.tls_key, draft.problems)
+    _check_certificate("s3", s3.tls_cert, s3.tls_key, draft.problems)
     return s3
 
 
-def _check_certificate(certificate: str, key: str, problems: list[str]) -> None:
-    """Check the TLS files now. A gateway would load them only after the node began to write."""
+def _assemble_admin(draft: Draft) -> AdminConfig:
+    given = draft.given["admin"]
+    scheme, listen = given.get("listen", ("", ADMIN_DEFAULT))
+    admin = AdminConfig(**(given | {"listen": listen}))
+    _check_certificate("admin", admin.tls_cert, admin.tls_key, draft.problems)
+    if scheme == "https" and not admin.tls_cert:
+        draft.problems.append(
+            f"--admin https://{listen} needs --admin-tls-cert and --admin-tls-key"
+        )
+    elif scheme == "http" and admin.tls_cert:
+        draft.problems.append(f"--admin http://{listen} contradicts --admin-tls-cert: use https://")
+    return admin
+
+
+def _check_certificate(port: str, certificate: str, key: str, problems: list[str]) -> None:
+    """Check the TLS files now. A listener would load them only after the node began to write."""
+    if not (certificate and key):
+        if certificate or key:
+            problems.append(f"--{port}-tls-cert and --{port}-tls-key: give both or none")
+        return
     unreadable = [path for path in (certificate, key) if not os.access(path, os.R_OK)]
     if unreadable:
         problems.extend(
-            f"{'--s3-tls-cert' if path is certificate else '--s3-tls-key'} {path}: "
+            f"--{port}-tls-{'cert' if path is certificate else 'key'} {path}: "
             f"{'cannot be read by this user' if os.path.exists(path) else 'no such file'}"
             for path in unreadable
         )
@@ -241,7 +258,7 @@ def _check_certificate(certificate: str, key: str, problems: list[str]) -> None:
     from sos.net.tls import tls_context  # Imported late: it costs 1 MiB of memory.
 
     try:
-        tls_context(certificate, key)
+        tls_context(certificate, key, port)
     except StartRefused as error:
         problems.append(str(error))
 
@@ -287,10 +304,24 @@ def _assemble_secrets(draft: Draft, *, is_alone: bool) -> Secrets | None:
             "the cluster key is missing: set SOS_CLUSTER_KEY or --cluster-key-file "
             "to the same secret on every node (for example: openssl rand -hex 32)"
         )
-    given = _with_master_keys(given, draft)
+    given = _with_admin_token(_with_master_keys(given, draft), draft)
     if len(problems) > before:
         return None
     return replace(given, cluster_key=key)
+
+
+def _with_admin_token(given: Secrets, draft: Draft) -> Secrets:
+    token, path = given.admin_token, given.admin_token_file
+    if token and path:
+        draft.problems.append("SOS_ADMIN_TOKEN and --admin-token-file: give one of them")
+    elif path:
+        try:
+            token = read_token(path)
+        except ValueError as error:
+            draft.problems.append(f"--admin-token-file {path}: {error}")
+    if token and draft.given["admin"].get("auth") != "all":
+        draft.warnings.append("the admin token protects nothing without --admin-auth all")
+    return replace(given, admin_token=token)
 
 
 def _with_master_keys(given: Secrets, draft: Draft) -> Secrets:

@@ -226,9 +226,32 @@ class S3Config:
 
 @value()
 class AdminConfig:
+    """The admin port, which also serves the console."""
+
     listen: Annotated[
-        Address, Option("--admin", parsers.HTTP_LISTENER, "The address of the admin port.")
+        Address, Option("--admin", parsers.ADMIN_LISTENER, "The address of the admin port.")
     ] = ADMIN_DEFAULT
+    tls_cert: Annotated[
+        str,
+        Option(
+            "--admin-tls-cert",
+            parsers.FILE,
+            "A PEM certificate chain. Turns on HTTPS for the admin port and the console.",
+        ),
+    ] = ""
+    tls_key: Annotated[
+        str,
+        Option("--admin-tls-key", parsers.FILE, "The certificate's unencrypted PEM private key."),
+    ] = ""
+    auth: Annotated[
+        str,
+        Option(
+            "--admin-auth",
+            one_of("default", "all"),
+            "With `all`, reading /status, /metrics and /scrub needs a key or the admin token. "
+            "The probes stay open.",
+        ),
+    ] = "default"
 
 
 @value()
@@ -291,6 +314,25 @@ class Secrets:
             parsers.FILE,
             "A file with the master keys, one on each line, instead of SOS_MASTER_KEY. It is "
             "reloaded when it changes.",
+        ),
+    ] = ""
+    admin_token: Annotated[
+        str,
+        Option(
+            "--admin-token",
+            parsers.TOKEN,
+            "The bearer token that may read the status and metrics under --admin-auth all: at "
+            "least 16 characters.",
+            is_secret=True,
+        ),
+    ] = field(default="", repr=False)
+    # The loader copies the content of this file into ``admin_token``.
+    admin_token_file: Annotated[
+        str,
+        Option(
+            "--admin-token-file",
+            parsers.FILE,
+            "A file with the bearer token for --admin-auth all, instead of SOS_ADMIN_TOKEN.",
         ),
     ] = ""
 

@@ -15,7 +15,14 @@ from sos.base.bucket_names import check_bucket_name
 from sos.base.limits import MIB
 from sos.base.text_input import BYTE_ORDER_MARK, split_list
 from sos.base.values import value
-from sos.net.address import Address, parse_address, parse_http_listener, parse_listener
+from sos.config.admin_token import parse_token
+from sos.net.address import (
+    Address,
+    parse_address,
+    parse_http_listener,
+    parse_listener,
+    split_scheme,
+)
 
 NAME_PATTERN: Final = re.compile(r"[a-z0-9-]{1,32}\Z")
 _REGION: Final = re.compile(r"[a-z0-9-]{1,32}")  # Part of every SigV4 scope.
@@ -96,6 +103,12 @@ def _parse_join(text: str) -> tuple[Address, ...]:
         except ValueError as error:
             raise ValueError(f"{item!r}: {error}") from error
     return tuple(addresses)
+
+
+def _parse_admin_listener(text: str) -> tuple[str, Address]:
+    """Keep the scheme: commands read SOS_ADMIN too, and it must agree with the certificate."""
+    scheme, rest = split_scheme(text)
+    return scheme, parse_listener(rest)
 
 
 def _parse_level(text: str) -> object:
@@ -222,6 +235,8 @@ FILE: Final = Format("FILE", str, is_path=True)
 DIRECTORY: Final = Format("DIR", str, is_path=True)
 LISTENER: Final = Format("HOST:PORT", parse_listener)
 HTTP_LISTENER: Final = Format("HOST:PORT", parse_http_listener)
+ADMIN_LISTENER: Final = Format("HOST:PORT", _parse_admin_listener)
+TOKEN: Final = Format("SECRET", parse_token)
 NODE_NAME: Final = Format("NAME", _parse_name)
 REGION: Final = Format("NAME", _parse_region)
 DOMAIN: Final = Format("DOMAIN", _parse_domain)

@@ -32,18 +32,23 @@ class AdminClient:
         document: JsonObject = json.loads(_checked(await self._exchange(request)).body)
         return document
 
-    async def get_public(self, path: str) -> Response:
-        """Read a route that needs no credential. Raises: ConsoleError."""
-        return _checked(
-            await self._exchange(Request(method="GET", path=path, headers={}, body=b""))
-        )
+    async def read_state(self, path: str) -> Response:
+        """Read a public route for a signed-in user, whatever ``--admin-auth`` is.
+
+        Raises: ConsoleError.
+        """
+        request = Request(method="GET", path=path, headers={}, body=b"", is_console_call=True)
+        return _checked(await self._exchange(request))
 
     async def send(self, caller: Caller, method: str, path: str, body: JsonObject) -> Response:
         """Send a signed request, and return the unsealed response. Raises: ConsoleError."""
         payload = json.dumps(body).encode()
+        challenge = await self._exchange(
+            Request(method="GET", path=CHALLENGE_PATH, headers={}, body=b"")
+        )
         proof = RequestSignature.of(
             caller.credentials.secret_key,
-            challenge=json.loads((await self.get_public(CHALLENGE_PATH)).body)["challenge"],
+            challenge=json.loads(_checked(challenge).body)["challenge"],
             nonce=secrets.token_hex(RANDOM_BYTES),
             method=method,
             path=path,

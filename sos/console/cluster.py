@@ -36,7 +36,7 @@ class _DemoAction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ClusterRoutes:
-    """Every key may see the cluster's state, because the admin port serves it to anyone."""
+    """Every key may see the cluster's state, which names no key and no object."""
 
     def __init__(self, config: Config, admin: AdminClient, logins: Logins, clock: Clock) -> None:
         self._config = config
@@ -99,7 +99,7 @@ class ClusterRoutes:
             raise ConsoleError(403, "Only the root key may manage keys, quotas and the cluster.")
 
     async def _document(self, path: str) -> JsonObject:
-        document: JsonObject = json.loads((await self._admin.get_public(path)).body)
+        document: JsonObject = json.loads((await self._admin.read_state(path)).body)
         return document
 
     async def _sample_traffic(self) -> None:
@@ -108,7 +108,7 @@ class ClusterRoutes:
             return
         async with self._scraping:
             with suppress(ConsoleError):  # The status is worth showing without a new point.
-                scrape = await self._admin.get_public("/metrics")
+                scrape = await self._admin.read_state("/metrics")
                 self._traffic.add_scrape(
                     scrape.body.decode(),
                     now_s=self._clock.monotonic(),

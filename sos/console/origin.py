@@ -16,10 +16,13 @@ DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 _HOST: Final = re.compile(r"([a-z0-9._-]{1,253}|\[[0-9a-f:.]{2,45}\])(?::([0-9]{1,5}))?")
 _PROXY_HEADERS: Final = ("forwarded", "x-forwarded-", "x-real-ip", "via")  # prefixes of names
 
-_USE_PROXY: Final = "put an HTTPS proxy in front of the admin port and name it in --trusted-proxies"
+_USE_HTTPS: Final = (
+    "use HTTPS: start the node with --admin-tls-cert and --admin-tls-key, or put an HTTPS proxy in "
+    "front of the admin port and name it in --trusted-proxies"
+)
 _USE_TUNNEL: Final = (
     "Open the console as localhost on the node's machine or through an SSH tunnel "
-    f"(ssh -L 9400:127.0.0.1:9400 HOST), or {_USE_PROXY}."
+    f"(ssh -L 9400:127.0.0.1:9400 HOST), or {_USE_HTTPS}."
 )
 _NEEDS_PRIVACY: Final = "Signing in needs loopback or HTTPS, because it sends a secret key."
 
@@ -69,7 +72,8 @@ class OriginPolicy:
             forwarded = self._proxies.client_behind(peer.address, peer.scheme, headers)
         except AccessDenied as error:
             raise ConsoleError(403, error.message) from error
-        if forwarded is None and not self._is_own_host(host):
+        # With HTTPS, the browser has checked the host name against the certificate.
+        if forwarded is None and peer.scheme != "https" and not self._is_own_host(host):
             raise ConsoleError(
                 403,
                 f"The console does not answer to the host name {host}, as a defence against DNS "
@@ -113,7 +117,7 @@ class OriginPolicy:
                 f"{_NEEDS_PRIVACY} You opened {host}, but the connection reaches SOS from "
                 f"{address}, as it does through a container's published port. Run the container "
                 "on the host's network (network_mode: host in Compose, or --network host) with "
-                f"--admin 127.0.0.1:9400, or {_USE_PROXY}."
+                f"--admin 127.0.0.1:9400, or {_USE_HTTPS}."
             )
         return f"{_NEEDS_PRIVACY} {_USE_TUNNEL}"
 

@@ -1,4 +1,4 @@
-"""The TLS certificate of the S3 port: validation, reloading, and expiry warnings."""
+"""The TLS certificate of the S3 or admin port: validation, reloading, and expiry warnings."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 import os
 import ssl
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import Final
@@ -25,8 +25,11 @@ _RENEW_WITHIN: Final = timedelta(days=14)
 _Stamps = tuple[tuple[int, ...] | None, ...]
 
 
-def tls_context(certificate_path: str, key_path: str) -> ssl.SSLContext:
-    """A server context for TLS 1.2 and later with the given files. Raises: StartRefused."""
+def tls_context(certificate_path: str, key_path: str, port: str = "s3") -> ssl.SSLContext:
+    """A server context for TLS 1.2 and later with the given files. Raises: StartRefused.
+
+    ``port``, here and below, is the first word of the port's flags and log events.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_alpn_protocols(["http/1.1"])
@@ -35,8 +38,8 @@ def tls_context(certificate_path: str, key_path: str) -> ssl.SSLContext:
             context.load_cert_chain(certificate, key, password=_no_password)
     except (OSError, ValueError) as error:  # This includes ssl.SSLError.
         raise StartRefused(
-            f"cannot use the certificate --s3-tls-cert {certificate_path} with "
-            f"--s3-tls-key {key_path}: {_reason(error)}"
+            f"cannot use the certificate --{port}-tls-cert {certificate_path} with "
+            f"--{port}-tls-key {key_path}: {_reason(error)}"
         ) from error
     return context
 
@@ -63,8 +66,9 @@ class Certificate:
     use.
     """
 
-    def __init__(self, certificate_path: str, key_path: str) -> None:
+    def __init__(self, certificate_path: str, key_path: str, port: str = "s3") -> None:
         self._paths = (certificate_path, key_path)
+        self._port = port
         self._stamp: _Stamps | None = None  # Identifies the pair in use.
         self._refused: tuple[_Stamps, str] | None = None  # The failure that was logged last.
         self._newest: ssl.SSLContext | None = None
@@ -90,47 +94,59 @@ class Certificate:
     async def watch(self) -> None:
         """Poll the files until cancelled."""
         while True:
-            self._reload()
+            self.reload()
             await asyncio.sleep(_POLL_S)
 
-    def _reload(self) -> None:
+    def reload(self) -> None:
         """Load the files if they have changed and are valid."""
         stamp = _stamps(self._paths)
         if stamp == self._stamp:
             return
         try:
-            self._newest = tls_context(*self._paths)
+            self._newest = tls_context(*self._paths, self._port)
         except StartRefused as error:
             # Retry even if the files stay unchanged: the cause may be a descriptor shortage.
             if self._refused != (stamp, str(error)):
                 event = "s3.tls.awaited" if self._newest is None else "s3.tls.kept"
-                log.error(event, reason=str(error))
+                self._log(log.error, event, reason=str(error))
             self._refused = (stamp, str(error))
             return
         if self._stamp is not None:
-            log.info("s3.tls.reloaded", certificate=self._paths[0])
+            event = "s3.tls.reloaded"
+            self._log(log.info, event, certificate=self._paths[0])
         self._stamp, self._refused = stamp, None
         self._is_usable.set()
+
+    def _log(self, write: Callable[..., None], s3_event: str, **fields: str) -> None:
+        write(self._port + s3_event.removeprefix("s3"), **fields)
 
 
 class CertificateWarnings:
     """Warns about invalid or expiring certificate files before clients or a restart fail."""
 
-    def __init__(self, certificate_path: str, key_path: str, clock: Clock) -> None:
+    def __init__(
+        self, certificate_path: str, key_path: str, clock: Clock, port: str = "s3"
+    ) -> None:
         self._paths = (certificate_path, key_path)
+        self.port = port
         self._clock = clock
         self._stamp: _Stamps | None = None  # Identifies the last valid pair.
         self._error: str | None = None
         self._validity: tuple[datetime, datetime] | None = None
         self._check()
 
+    def expires_at_s(self) -> float | None:
+        """The Unix time at which the last valid certificate expires, if it is known."""
+        self._check_if_due()
+        return None if self._validity is None else self._validity[1].timestamp()
+
     def warnings(self) -> list[str]:
         """Return at most one warning."""
-        if self._clock.monotonic() - self._checked_at >= _POLL_S:
-            self._check()
+        self._check_if_due()
         if self._error is not None:
+            process = "gateway" if self.port == "s3" else f"{self.port} process"
             return [
-                f"{self._error}; fix these files: until then, a restarted gateway cannot "
+                f"{self._error}; fix these files: until then, a restarted {process} cannot "
                 "serve and this node cannot start"
             ]
         if self._validity is None:
@@ -143,12 +159,16 @@ class CertificateWarnings:
         ends = "ends" if left > timedelta() else "ended"
         return [f"the certificate {self._paths[0]} {ends} at {end:%F %T}Z: replace it"]
 
+    def _check_if_due(self) -> None:
+        if self._clock.monotonic() - self._checked_at >= _POLL_S:
+            self._check()
+
     def _check(self) -> None:
         self._checked_at, stamp = self._clock.monotonic(), _stamps(self._paths)
         if stamp == self._stamp and self._error is None:
             return
         try:
-            tls_context(*self._paths)
+            tls_context(*self._paths, self.port)
             self._validity = validity(clean_pem(read_file(self._paths[0])))
         except (StartRefused, ValueError) as error:
             self._error = str(error)

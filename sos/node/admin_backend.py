@@ -53,10 +53,12 @@ class CoreAdminBackend:
         self._link = link
         self._metrics = metrics
         self._stop = stop
-        s3 = config.s3
-        self._certificate = (
-            CertificateWarnings(s3.tls_cert, s3.tls_key, clock) if s3.tls_cert else None
-        )
+        self._certificates = [
+            CertificateWarnings(section.tls_cert, section.tls_key, clock, port)
+            for port, section in (("s3", config.s3), ("admin", config.admin))
+            if section.tls_cert
+        ]
+        metrics.observe_certificates(self._certificates)
 
     async def is_ready(self) -> bool:
         member = self._state.member
@@ -129,8 +131,8 @@ class CoreAdminBackend:
         replica = self._state.replica
         is_member = replica is not None and replica.member.discovery.is_listed
         warnings = rebuild.warnings(self._disk, self._config.node.data, is_member=is_member)
-        if self._certificate is not None:
-            warnings += self._certificate.warnings()
+        # Both ports may use the same certificate.
+        warnings += dict.fromkeys(text for one in self._certificates for text in one.warnings())
         if replica is None:
             return warnings
         member = replica.member

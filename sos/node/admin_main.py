@@ -23,6 +23,7 @@ from sos.base.errors import EXIT_SHORT, is_shortage
 from sos.base.telemetry import log
 from sos.host.process.fork import preload
 from sos.net.private_socket import descriptor_path
+from sos.net.tls import Certificate
 from sos.node.inheritance import Inheritance, receive
 
 if TYPE_CHECKING:
@@ -36,13 +37,17 @@ def main() -> int:
     inheritance = receive(sys.argv[1:])
     config = inheritance.config
     log.configure(level=config.log.level, node=config.node.name, process="admin")
+    certificate = None
+    if config.admin.tls_cert:
+        certificate = Certificate(config.admin.tls_cert, config.admin.tls_key, "admin")
+        certificate.reload()  # The files may be invalid by the time of the first client.
     # Loading aiohttp waits for the first client, so it does not compete with the start of S3.
     clients = select.poll()
     clients.register(inheritance.sockets["admin"], select.POLLIN)
     clients.poll()
     try:
         _load_aiohttp()
-        uvloop.run(_run(inheritance))
+        uvloop.run(_run(inheritance, certificate))
     except (OSError, MemoryError) as error:
         if not is_shortage(error):
             raise
@@ -66,7 +71,7 @@ def _load_aiohttp() -> None:
         os.environ["SSL_CERT_FILE"] = former
 
 
-async def _run(inheritance: Inheritance) -> None:
+async def _run(inheritance: Inheritance, certificate: Certificate | None) -> None:
     # The supervisor imports this module and then forks, so every process would inherit an import at
     # the top of the file.
     from sos.admin.http_server import HttpServer
@@ -93,11 +98,15 @@ async def _run(inheritance: Inheritance) -> None:
     )
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
+    coalesced = set(ROUTES.public_paths(Scheduling.COALESCED))
+    if inheritance.config.admin.auth == "all":
+        coalesced -= ROUTES.state_paths()  # The core must see the credential of each request.
     server = HttpServer(
         ChannelClient(descriptor_path(inheritance.addresses["private-admin"])).send,
         listener=inheritance.sockets["admin"],
         immediate=ROUTES.public_paths(Scheduling.IMMEDIATE),
-        coalesced=ROUTES.public_paths(Scheduling.COALESCED),
+        coalesced=coalesced,
+        certificate=certificate,
         open_console=open_console,
         bulk_socket=descriptor_path(inheritance.addresses["private-bulk"]),
     )

@@ -38,8 +38,10 @@ def render_banner(config: Config, root: RootPair) -> str:
         f"  S3         {endpoint}{_wildcard_note(s3.listen)}",
         f"  Console    {console_url(config)}{_wildcard_note(admin)}",
     ]
-    if not is_loopback(str(_local_address(admin))):
-        lines.append("             To sign in, use an HTTPS proxy, or --admin on 127.0.0.1.")
+    if not config.admin.tls_cert and not is_loopback(str(_local_address(admin))):
+        lines.append(
+            "             To sign in, use HTTPS (--admin-tls-cert) or --admin on 127.0.0.1."
+        )
     lines += [
         f"  Root keys  {keys}",
         "",
@@ -48,7 +50,7 @@ def render_banner(config: Config, root: RootPair) -> str:
         *_key_lines(keys, root),
         f"  export AWS_DEFAULT_REGION={s3.region} AWS_ENDPOINT_URL={shlex.quote(endpoint)}",
     ]
-    if s3.tls_cert and is_self_signed(_certificate(config)):
+    if s3.tls_cert and is_self_signed(_certificate(s3.tls_cert)):
         lines.append(f"  export AWS_CA_BUNDLE={_shell_path(os.path.abspath(s3.tls_cert))}")
     lines += ["  aws s3 ls" if s3.buckets else "  aws s3 mb s3://my-bucket", "", ""]
     return "\n".join(map(printable, lines))
@@ -56,23 +58,28 @@ def render_banner(config: Config, root: RootPair) -> str:
 
 def console_url(config: Config) -> str:
     """The address of the web console, for a browser on this machine."""
-    return f"http://{_local_address(config.admin.listen)}/console/"
+    return f"{_url(config.admin.listen, config.admin.tls_cert)}/console/"
 
 
 def s3_url(config: Config) -> str:
-    """The S3 endpoint for a client on this machine. With TLS, the certificate covers its host."""
-    address = _local_address(config.s3.listen)
-    if not config.s3.tls_cert:
+    """The S3 endpoint for a client on this machine."""
+    return _url(config.s3.listen, config.s3.tls_cert)
+
+
+def _url(listen: Address, certificate_path: str) -> str:
+    """The URL of a listener. With TLS, the certificate covers its host."""
+    address = _local_address(listen)
+    if not certificate_path:
         return f"http://{address}"
-    hosts = certificate_hosts(_certificate(config))
+    hosts = certificate_hosts(_certificate(certificate_path))
     preferred = [address.host, *(["localhost"] if is_loopback(str(address)) else []), *hosts]
     host = next((host for host in preferred if host in hosts), address.host)
     return f"https://{Address(host=host, port=address.port)}"
 
 
-def _certificate(config: Config) -> bytes:
+def _certificate(path: str) -> bytes:
     try:
-        return clean_pem(read_file(config.s3.tls_cert))
+        return clean_pem(read_file(path))
     except ValueError:  # The file changed after the start, and `sos status` warns about that.
         return b""
 

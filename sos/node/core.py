@@ -118,6 +118,8 @@ class CoreProcess:
             ids=self._ids,
             cluster_key=config.secrets.cluster_key,
             directory=config.node.data,
+            protects_reads=config.admin.auth == "all",
+            token=config.secrets.admin_token,
         )
         admin = ChannelServer(routes.handle, listener=self._inheritance.sockets["private-admin"])
         admin.start()

@@ -94,11 +94,15 @@ class DiskSpaceWaiter:
 
 
 def _open_fallback(config: Config) -> FallbackServer | None:
-    """Open the fallback admin server. If the port is taken, the next start reports that."""
+    """Open the fallback admin server. The next start reports a taken port or a bad certificate."""
+    from sos.net.tls import tls_context  # Imported late: it costs 1 MiB of memory.
+
+    admin = config.admin
     reason = f"{config.node.name} has stopped and waits for room on the disk of {config.node.data}"
     try:
-        listener = open_listener(config.admin.listen, purpose="administration", flag="--admin")
-        return FallbackServer(listener, reason)
+        tls = tls_context(admin.tls_cert, admin.tls_key, "admin") if admin.tls_cert else None
+        listener = open_listener(admin.listen, purpose="administration", flag="--admin")
+        return FallbackServer(listener, reason, tls)
     except (StartRefused, OSError):
         return None
 

@@ -12,13 +12,13 @@ from sos.admin.signing import CHALLENGE_PATH
 _PROMETHEUS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
-@ROUTES.public_get("/healthz", Scheduling.IMMEDIATE)
+@ROUTES.public_get("/healthz", Scheduling.IMMEDIATE, reveals_state=False)
 async def liveness(call: PublicCall) -> Response:
     """Answer 200 while the process runs, even if the cluster has no majority."""
     return Response(status=200, body=b"ok\n")
 
 
-@ROUTES.public_get("/readyz", Scheduling.COALESCED)
+@ROUTES.public_get("/readyz", Scheduling.COALESCED, reveals_state=False)
 async def readiness(call: PublicCall) -> Response:
     """Answer 200 if a read barrier succeeds after the request has arrived, and 503 otherwise.
 
@@ -41,7 +41,7 @@ async def metrics(call: PublicCall) -> Response:
     return Response(status=200, body=await call.backend.scrape(), content_type=_PROMETHEUS_TYPE)
 
 
-@ROUTES.public_get(CHALLENGE_PATH)
+@ROUTES.public_get(CHALLENGE_PATH, reveals_state=False)
 async def challenge(call: PublicCall) -> Response:
     """Return a `challenge` with which to sign one request."""
     return json_response({"challenge": call.challenges.new()})

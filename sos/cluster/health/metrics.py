@@ -18,6 +18,7 @@ from sos.cluster.health.status import all_warnings, leader_rows, under_replicati
 from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.local_member import LocalMember
 from sos.link.server import GatewayConnection
+from sos.net.tls import CertificateWarnings
 
 _GATEWAY_S_MAX: Final = 1.0  # A slower gateway is left out of the scrape.
 _SCRAPE_INTERVAL_S_MIN: Final = 0.1  # A scrape blocks Raft's event loop for up to 15 ms.
@@ -58,6 +59,15 @@ class CoreMetrics:
             "1, labelled with the version",
             ("version",),
             lambda: [((__version__,), 1.0)],
+        )
+
+    def observe_certificates(self, certificates: list[CertificateWarnings]) -> None:
+        """Register the expiry of the certificates that clients see."""
+        self._metrics.gauges(
+            "sos_certificate_expiry_timestamp_seconds",
+            "Unix time at which the HTTPS certificate of the S3 or admin port expires",
+            ("port",),
+            lambda: [((one.port,), at_s) for one in certificates if (at_s := one.expires_at_s())],
         )
 
     def _observe_raft(self, member: LocalMember) -> None:

@@ -10,10 +10,10 @@ from sos.base.limits import DRAIN_S_MAX, GIB, KIB, LISTEN_BACKLOG
 from sos.base.telemetry import log
 from sos.net.connection_limits import connection_limit, descriptors_max
 from sos.net.listener import Listener, adopt
+from sos.net.tls_handshake import accept_tls
 from sos.s3.errors import SlowDown
 from sos.s3.http.connection import LINGER_S_MAX, Connection
 from sos.s3.http.parser import render_head
-from sos.s3.http.tls import accept_tls
 from sos.s3.http.unauthenticated import UnauthenticatedConnections
 from sos.s3.protocol.xml import DECLARATION, element
 

@@ -54,7 +54,7 @@ function insecureNotice() {
   const port = location.port || 80;
   return [
     notice("warning", "Signing in needs HTTPS or loopback, so that your secret key stays private."),
-    h("p", {}, "Use an HTTPS proxy that the node trusts, or open a tunnel:"),
+    h("p", {}, "Use --admin-tls-cert or an HTTPS proxy that the node trusts, or open a tunnel:"),
     h("pre", {}, `ssh -L ${port}:localhost:${port} ${location.hostname}`),
     h("p", {}, "Then open ", h("code", {}, `http://localhost:${port}/console/`), "."),
   ];
