@@ -13,11 +13,11 @@ from cryptography.hazmat.primitives.asymmetric import ec
 _LOOPBACK = x509.IPAddress(ipaddress.ip_address("127.0.0.1"))
 
 
-def make_certificate(directory: Path) -> tuple[Path, Path]:
+def make_certificate(directory: Path, *, days_left: float = 1) -> tuple[Path, Path]:
     """Write a self-signed certificate for 127.0.0.1 and its key, and return their paths."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = _name("127.0.0.1")
-    builder = _builder(name, name, key.public_key(), is_authority=True)
+    builder = _builder(name, name, key.public_key(), is_authority=True, days_left=days_left)
     builder = builder.add_extension(x509.SubjectAlternativeName([_LOOPBACK]), critical=False)
     return _write(directory, builder.sign(key, hashes.SHA256()), key)
 
@@ -46,7 +46,12 @@ def _name(common: str) -> x509.Name:
 
 
 def _builder(
-    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, *, is_authority: bool
+    subject: x509.Name,
+    issuer: x509.Name,
+    key: ec.EllipticCurvePublicKey,
+    *,
+    is_authority: bool,
+    days_left: float = 1,
 ) -> x509.CertificateBuilder:
     now = datetime.datetime.now(datetime.UTC)
     return (
@@ -56,7 +61,7 @@ def _builder(
         .public_key(key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - datetime.timedelta(days=1))
-        .not_valid_after(now + datetime.timedelta(days=1))
+        .not_valid_after(now + datetime.timedelta(days=days_left))
         .add_extension(x509.BasicConstraints(ca=is_authority, path_length=None), critical=True)
     )
 

@@ -1,0 +1,22 @@
+"""The console on an admin port with HTTPS and ``--admin-auth all``."""
+
+from playwright.sync_api import expect
+
+from tests.console.test_sign_in_page import sign_in
+from tests.support.browser import Visitor, visit
+from tests.support.cluster.admin_https import https_node
+from tests.support.cluster.nodes import ROOT_SECRET_KEY
+
+
+def test_sign_in_sets_a_secure_cookie_and_shows_the_cluster(browser, tmp_path):
+    with https_node(tmp_path) as served:
+        visitor = Visitor(browser, served.url, ignore_https_errors=True)
+        with visitor.context:
+            page = visitor.page
+            visit(page, "/cluster")
+            with page.expect_response("**/console/api/cluster") as overview:
+                sign_in(page, ROOT_SECRET_KEY)
+            assert overview.value.json()["status"]["ready"]
+            expect(page.get_by_text("n1").first).to_be_visible()
+            assert [cookie["secure"] for cookie in visitor.context.cookies()] == [True]
+        assert visitor.problems == []
