@@ -146,6 +146,22 @@ class UploadService:
         if refusal := session.peek(quota_refusal) and await session.read(quota_refusal):
             return refusal
         stored, salt = (body, b"") if key is None else self._encryption.of_part(body, key, number)
+        return await self.put_stored_part(
+            session, target, upload, number, stored, is_checksum_sent=is_checksum_sent, salt=salt
+        )
+
+    async def put_stored_part(
+        self,
+        session: CatalogSession,
+        target: ObjectRef,
+        upload: UploadRecord,
+        number: int,
+        stored: UploadBody,
+        *,
+        is_checksum_sent: bool,
+        salt: bytes,
+    ) -> Result:
+        """Like ``put_part``, but store the bytes as they are. Ciphertext comes with its salt."""
         staged = await self._bodies.stage(stored)
         digests = staged.digests
         whole = None if whole_algorithm(upload) is None else digests.also or digests.checksum
