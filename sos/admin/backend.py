@@ -281,6 +281,13 @@ class AdminBackend(Protocol):
     def pauses(self) -> PauseStore | None:
         """Return the lifecycle pauses, or None until the node belongs to a cluster."""
 
+    async def rotate_cluster_key(self, key: str) -> tuple[str, list[str]] | None:
+        """Begin a rotation to ``key``, unless it has begun. Raises: Conflict.
+
+        Return its phase and the members that it waits for, or None until the node belongs to a
+        cluster.
+        """
+
     def scrub_states(self) -> list[JsonObject]:
         """Return each member's scrub progress, or nothing until the node belongs to a cluster."""
 

@@ -22,6 +22,7 @@ class _Commands(click.Group):
         "account": ("sos.cli.account", "account"),
         "backup": ("sos.cli.backup", "backup"),
         "bucket": ("sos.cli.bucket", "bucket"),
+        "cluster": ("sos.cli.cluster", "cluster"),
         "status": ("sos.cli.status", "status"),
         "doctor": ("sos.cli.doctor", "doctor"),
         "import": ("sos.cli.importer", "import_buckets"),

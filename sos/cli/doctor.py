@@ -14,6 +14,7 @@ from sos.cli.status import fetch
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.health.status_types import ClusterStatus, parse_status
 from sos.net.address import Address
 
 
@@ -23,8 +24,10 @@ from sos.net.address import Address
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON list.")
 def doctor(admin: Address, data: str | None, as_json: bool) -> None:
     """Say what is wrong and what to do. The exit code is 1 if anything is broken or at risk."""
+    status = None
     try:
-        findings = diagnose(fetch(admin))
+        document = fetch(admin)
+        status, findings = parse_status(document), diagnose(document)
     except WaitingForDiskSpace as error:
         do = (
             "free space on that file system, or enlarge it (and mount it, if it is not mounted): "
@@ -46,6 +49,9 @@ def doctor(admin: Address, data: str | None, as_json: bool) -> None:
         click.echo(json.dumps([finding.as_json() for finding in findings], indent=2))
     else:
         _show(findings)
+        tls = status.node_tls if isinstance(status, ClusterStatus) else None
+        if tls is not None and all(finding.what != tls.describe() for finding in findings):
+            click.echo(tls.describe())
     if any(finding.severity is not Severity.NOTE for finding in findings):
         raise SystemExit(1)
 

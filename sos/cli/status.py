@@ -142,6 +142,10 @@ def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
         Text(f"{name} is in no list: it went down during a rebuild, or `sos recover` left it out")
         for name in state.may_come_back
     ]
+    if (tls := state.node_tls) is not None:
+        parts.append(Text(tls.describe()))
+        if tls.outdated_key and tls.key_rotation is None:
+            parts.append(Text(f"started with a former cluster key: {', '.join(tls.outdated_key)}"))
     parts += [Text(line) for line in (_backup_line(state), state.describe_pauses()) if line]
     parts += [Text(f"warning: {warning}") for warning in state.warnings]
     return Group(*parts)

@@ -58,6 +58,8 @@ class AppKind(IntEnum):
     LOG_END = 18
     UNREACHED = 22
     CATALOG_COPY = 23
+    TLS_REPORT = 30
+    CLUSTER_KEY = 31
 
 
 class InvalidMessage(ValueError):

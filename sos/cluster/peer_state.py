@@ -14,6 +14,7 @@ from sos.cluster.health.partitions import ConnectivityReport
 from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.messages import LogEnd, NodeReport
+from sos.cluster.node_tls.messages import TlsReport
 from sos.link.snapshot_progress import SnapshotProgress
 from sos.raft.member_list import MemberList
 
@@ -93,6 +94,7 @@ class PeerState:
         self._clock = clock
         self._reports: dict[NodeId, _ReceivedReport] = {}
         self._disks: _LatestByPeer[DiskReport] = _LatestByPeer(clock)
+        self._tls: _LatestByPeer[TlsReport] = _LatestByPeer(clock)
         self._clocks: dict[NodeId, tuple[float, int]] = {}
         self._unreached: _LatestByPeer[ConnectivityReport] = _LatestByPeer(clock)
         self._snapshot_downloads: _LatestByPeer[SnapshotProgress] = _LatestByPeer(
@@ -187,6 +189,7 @@ class PeerState:
         self._intact.discard(peer)
         self._reports.pop(peer, None)
         self._disks.forget(peer)
+        self._tls.forget(peer)
         self._clocks.pop(peer, None)
         self._unreached.forget(peer)
         self._snapshot_downloads.forget(peer)
@@ -197,6 +200,13 @@ class PeerState:
     def disk(self, peer: NodeId) -> DiskReport | None:
         """Return the peer's disk report, if it is fresh."""
         return self._disks.fresh(peer)
+
+    def take_tls(self, peer: NodeId, report: TlsReport) -> None:
+        self._tls.take(peer, report)
+
+    def tls(self, peer: NodeId) -> TlsReport | None:
+        """Return the peer's TLS report, if it is fresh."""
+        return self._tls.fresh(peer)
 
     def take_unreached(self, peer: NodeId, unreached: ConnectivityReport) -> None:
         self._unreached.take(peer, unreached)

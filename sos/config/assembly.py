@@ -81,6 +81,7 @@ def build_config(draft: Draft, *, cores: int) -> Config | None:
     test = _assemble_test(draft)
     if node is not None:
         _check_ports(node, s3.listen, admin.listen, draft.problems)
+        _check_node_tls(node, draft.problems)
     if draft.problems or node is None or secrets is None:
         return None
     return Config(
@@ -133,6 +134,23 @@ def _assemble_node(draft: Draft, *, cores: int) -> NodeConfig | None:
         "memory_bytes": memory,
     }
     return NodeConfig(**(given | computed))
+
+
+def _check_node_tls(node: NodeConfig, problems: list[str]) -> None:
+    paths = (node.tls_ca, node.tls_cert, node.tls_key)
+    if not any(paths):
+        return
+    if node.tls == "off":
+        problems.append("--node-tls off excludes --node-tls-ca, --node-tls-cert and --node-tls-key")
+    elif not all(paths):
+        problems.append("--node-tls-ca, --node-tls-cert and --node-tls-key: give all three or none")
+    else:
+        from sos.net import mutual_tls  # Imported late: it costs 1 MiB of memory.
+
+        try:
+            mutual_tls.check_certificates(mutual_tls.read_certificates(*paths))
+        except ValueError as error:
+            problems.append(str(error))
 
 
 def _check_data(draft: Draft) -> None:

@@ -36,6 +36,17 @@ def plain_key(key: str) -> str:
     return plain if len(plain) >= CLUSTER_KEY_CHARS_MIN else key
 
 
+def check_new_key(key: str) -> str:
+    """Return the plain spelling of a key that is to replace the cluster key. Raises: ValueError."""
+    plain = plain_key(key)
+    if not CLUSTER_KEY_CHARS_MIN <= len(plain) <= _KEY_CHARS_MAX or not plain.isprintable():
+        raise ValueError(
+            f"a cluster key is one line of {CLUSTER_KEY_CHARS_MIN} to {_KEY_CHARS_MAX} characters "
+            "(try: openssl rand -hex 32)"
+        )
+    return plain
+
+
 def key_spellings(key: bytes) -> tuple[bytes, ...]:
     """Return the forms of ``key`` that a peer may use, starting with ``key`` itself."""
     try:

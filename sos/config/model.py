@@ -118,6 +118,37 @@ class NodeConfig:
             "while the node's disk is behind.",
         ),
     ] = 128 * limits.MIB
+    tls: Annotated[
+        str,
+        Option(
+            "--node-tls",
+            one_of("on", "off"),
+            "With `on`, nodes use mutual TLS, and the cluster requires it once every member does. "
+            "Until then, `off` opts out, for a trusted network.",
+        ),
+    ] = "on"
+    tls_ca: Annotated[
+        str,
+        Option(
+            "--node-tls-ca",
+            parsers.FILE,
+            "The PEM certificates of the authorities that issue node certificates.",
+            default_text="derived from the cluster key",
+        ),
+    ] = ""
+    tls_cert: Annotated[
+        str,
+        Option(
+            "--node-tls-cert",
+            parsers.FILE,
+            "This node's PEM certificate chain, for server and client authentication.",
+            default_text="derived from the cluster key",
+        ),
+    ] = ""
+    tls_key: Annotated[
+        str,
+        Option("--node-tls-key", parsers.FILE, "That certificate's unencrypted PEM private key."),
+    ] = ""
 
 
 @value()

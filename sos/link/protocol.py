@@ -17,6 +17,8 @@ from sos.base.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
 from sos.base.packing import PackingError, check_request_rows, pack, unpack
 from sos.base.values import value
 from sos.catalog.schema.model import BlobId, NodeId
+from sos.net.mutual_tls import Certificates
+from sos.peer.credentials import TlsState
 
 _LENGTH: Final = struct.Struct(">I")
 VERSION: Final = 1
@@ -124,6 +126,7 @@ class NodeState:
     other_domains: tuple[str, ...] | None = None
     # The lowest feature level among the members that have reported theirs.
     reported_level: int = LEVEL
+    tls: TlsState = field(default_factory=lambda: TlsState(keys=()))
 
 
 @value()
@@ -227,6 +230,7 @@ def check_blob_ids(rows: object) -> tuple[BlobId, ...]:
 
 def encode_state(state: NodeState) -> bytes:
     """Encode a STATE frame."""
+    certificates = state.tls.certificates and list(state.tls.certificates)
     return encode_frame(
         Kind.STATE,
         state.node,
@@ -246,13 +250,14 @@ def encode_state(state: NodeState) -> bytes:
         state.is_clock_off,
         state.other_domains,
         state.reported_level,
+        [state.tls.keys, state.tls.is_enabled, state.tls.is_required, certificates],
     )
 
 
 def decode_state(fields: Sequence[Any]) -> NodeState:
     """Decode the fields after the kind of a STATE frame. Raises: ProtocolError."""
     try:
-        node, cluster, formed, generation, applied, leader, leads, *rest = fields
+        node, cluster, formed, generation, applied, leader, leads, *rest, tls = fields
         members, quorum, low, others, removed, full, takes_rows, is_clock_off, domains, level = rest
         return NodeState(
             node=NodeId(node),
@@ -272,9 +277,20 @@ def decode_state(fields: Sequence[Any]) -> NodeState:
             is_clock_off=is_clock_off,
             other_domains=None if domains is None else tuple(domains),
             reported_level=level,
+            tls=_tls_from(tls),
         )
     except (TypeError, ValueError) as error:
-        raise ProtocolError("invalid state frame: expected 17 fields") from error
+        raise ProtocolError("invalid state frame: expected 18 fields") from error
+
+
+def _tls_from(fields: Sequence[Any]) -> TlsState:
+    keys, is_enabled, is_required, certificates = fields
+    return TlsState(
+        keys=tuple(keys),
+        is_enabled=is_enabled,
+        is_required=is_required,
+        certificates=None if certificates is None else Certificates(*certificates),
+    )
 
 
 def _member_fields(member: MemberState) -> list[object]:

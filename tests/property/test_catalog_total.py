@@ -22,6 +22,7 @@ from sos.catalog.schema.codec import (
 )
 from sos.catalog.schema.commands import (
     AbortUpload,
+    AdvanceKeyRotation,
     BeginHold,
     Command,
     CompleteUpload,
@@ -55,6 +56,7 @@ from sos.catalog.schema.commands import (
     RaiseSweepFloor,
     RenewHold,
     ReportHolders,
+    RequireTls,
     ResumeLifecycle,
     ReviseImported,
     RevokeAccessKey,
@@ -89,6 +91,7 @@ from sos.catalog.schema.model import (
     VersionNumber,
     WriteCondition,
 )
+from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.object_lock import DefaultRetention, pack_retention
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.signers import operator_id
@@ -418,6 +421,10 @@ holds = st.sampled_from([b"1" * 16, b"2" * 16])
 reasons = st.sampled_from(PauseReason)
 backups = st.builds(CompletedBackup, finished_ms=numbers, index=numbers, size_bytes=numbers)
 pauses = st.builds(LifecyclePause, reason=reasons, since_ms=numbers)
+tls_records = st.builds(
+    NodeTlsRecord, rotation=st.integers(0, 2), phase=st.sampled_from(RotationPhase)
+)
+node_tls_commands = st.just(RequireTls()) | st.builds(AdvanceKeyRotation, to=tls_records)
 hold_and_pause_commands = st.one_of(
     st.builds(BeginHold, hold=holds, lease_s=numbers),
     st.builds(RenewHold, hold=holds),
@@ -550,6 +557,7 @@ commands: st.SearchStrategy[Command] = (
         st.builds(RaiseSweepFloor, floor_index=numbers),
         st.builds(RaiseLevel),
         hold_and_pause_commands,
+        node_tls_commands,
         st.builds(
             SetBucketQuota,
             bucket=buckets,

@@ -20,6 +20,7 @@ from sos.catalog.rules import (  # noqa: F401
     invocation,
     lifecycle,
     multipart,
+    node_tls,
     object,  # noqa: A004
     quota,
 )

@@ -89,6 +89,7 @@ from sos.catalog.schema.model import (
     VersionNumber,
     WriteCondition,
 )
+from sos.catalog.schema.node_tls import NodeTlsRecord
 from sos.catalog.schema.signers import operator_account, operator_id
 
 COMMAND_REGISTRY: Final[Registry[Command]] = Registry("command")
@@ -725,6 +726,21 @@ class RaiseLevel:
     level: int = LEVEL_PAGED_INLINE
 
 
+# --- TLS between nodes ----------------------------------------------------------------------------
+@command(63, Version(1, LEVEL_QUOTAS))
+@value()
+class RequireTls:
+    """Make every node refuse plain connections. This cannot be undone."""
+
+
+@command(64, Version(1, LEVEL_QUOTAS))
+@value()
+class AdvanceKeyRotation:
+    """Begin a rotation of the cluster key, or enter its next phase. The key is not in the log."""
+
+    to: NodeTlsRecord
+
+
 # --- backups and lifecycle pauses -----------------------------------------------------------------
 @command(50, Version(1, LEVEL_QUOTAS))
 @value()
@@ -1024,6 +1040,8 @@ Command = (
     | ReportHolders
     | RaiseSweepFloor
     | RaiseLevel
+    | RequireTls
+    | AdvanceKeyRotation
     | BeginHold
     | RenewHold
     | EndHold

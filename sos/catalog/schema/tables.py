@@ -18,6 +18,7 @@ from sos.catalog.schema.backups import BackupState, LifecyclePause
 from sos.catalog.schema.layout import Layout
 from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import AccountRecord, Manifest, PartRecord, UploadId
+from sos.catalog.schema.node_tls import NodeTlsRecord
 from sos.catalog.schema.records import unseal_fields
 
 Key = TypeVar("Key")
@@ -103,6 +104,11 @@ WHOLE_CLUSTER: Final = ""
 # This table has one row once the cluster has adopted a master key.
 MASTER_KEYS: Final[Table[None, MasterKeyState]] = declare_table(
     0x4B, "master_keys", MasterKeyState, tag=91, key=lambda _: b"state"
+)
+
+# This table has one row once the cluster requires TLS between nodes.
+NODE_TLS: Final[Table[None, NodeTlsRecord]] = declare_table(
+    0x4E, "node_tls", NodeTlsRecord, tag=94, key=lambda _: b"state"
 )
 
 # These two tables have compact released encodings that cannot be derived from the record type.

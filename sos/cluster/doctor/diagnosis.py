@@ -11,6 +11,7 @@ from sos.admin.authentication import ROOT_REVOKED_WORDS
 from sos.base.advice import DAMAGED_BLOBS_TEXT, STALLED_LEADER_TEXT
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.members import check_cluster_size, check_members, own_name
+from sos.cluster.doctor.node_tls import check_node_tls
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.status_types import (
     ClusterStatus,
@@ -69,6 +70,7 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
         *_check_settings(status),
         *_check_backups(status),
         *_check_lifecycle(status),
+        *check_node_tls(status),
     ]
     if all(finding.severity is Severity.NOTE for finding in findings):
         findings += _pending_checks(status)

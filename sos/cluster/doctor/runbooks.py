@@ -36,6 +36,8 @@ class Runbook(Enum):
     CHECKS_PENDING = "checks-are-pending"
     BACKUP_TOO_OLD = "backup-is-too-old"
     LIFECYCLE_PAUSED = "lifecycle-rules-are-paused"
+    NODE_TLS = "node-tls-is-not-required"
+    KEY_ROTATION = "key-rotation-is-unfinished"
     OTHER_WARNINGS = "other-warnings"
 
     @property

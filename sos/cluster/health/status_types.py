@@ -137,6 +137,29 @@ class BackupStatus(Struct, frozen=True, kw_only=True):
         return "less than a minute ago"
 
 
+class NodeTlsStatus(Struct, frozen=True, kw_only=True):
+    """The state of TLS between nodes."""
+
+    # "required", "optional" while plain connections are accepted, or "off" if a member opts out.
+    state: str
+    key_rotation: str | None = None  # The phase of a running rotation: "trust" or "use".
+    waiting_for: list[str] = []  # The members that keep TLS from being required, or the rotation.
+    outdated_key: list[str] = []  # The members that were started with a former cluster key.
+    certificate_expires_ms: int | None = None  # Of this node's --node-tls-cert.
+
+    def describe(self) -> str:
+        """Return the state as a sentence."""
+        names = ", ".join(self.waiting_for)
+        if self.key_rotation is not None:
+            waits = f" and waits for {names}" if names else ""
+            return f"node TLS is required; a rotation of the cluster key is running{waits}"
+        if self.state == "off":
+            return f"node TLS is off on {names} (--node-tls off), whose traffic is not encrypted"
+        if self.state == "optional" and names:
+            return f"node TLS is optional until these members run with it: {names}"
+        return f"node TLS is {self.state}"
+
+
 class ClusterStatus(Struct, frozen=True, kw_only=True):
     """The status of a node that knows its cluster."""
 
@@ -176,6 +199,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     backups_running: int = 0
     lifecycle_paused: bool = False  # The pause of the whole cluster.
     lifecycle_paused_buckets: int = 0
+    node_tls: NodeTlsStatus | None = None  # Releases before 0.4.0 have no TLS between nodes.
 
     def describe_pauses(self) -> str:
         """Return a sentence that says where lifecycle rules are paused, or "" if nowhere."""

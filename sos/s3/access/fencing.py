@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from sos.catalog.schema.commands import (
+    AdvanceKeyRotation,
     BeginHold,
     CompleteUpload,
     CopyObject,
@@ -29,6 +30,7 @@ from sos.catalog.schema.commands import (
     RaiseSweepFloor,
     RenewHold,
     ReportHolders,
+    RequireTls,
     ResumeLifecycle,
     ReviseImported,
     RevokeAccessKey,
@@ -74,6 +76,8 @@ def with_token(command: Command, token: FencingToken) -> Command:
         case SetBucketQuota():
             return command
         case SetKeyLimits():
+            return command
+        case RequireTls() | AdvanceKeyRotation():
             return command
         case BeginHold() | RenewHold() | EndHold() | PauseLifecycle() | ResumeLifecycle():
             return command

@@ -30,7 +30,7 @@ from sos.catalog.schema.codec import (
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.model import FormationRecord, Member, ObjectRecord, PartRecord
 from sos.catalog.schema.records import CatalogState
-from sos.catalog.schema.tables import BACKUPS, LIFECYCLE_PAUSES, WHOLE_CLUSTER
+from sos.catalog.schema.tables import BACKUPS, LIFECYCLE_PAUSES, NODE_TLS, WHOLE_CLUSTER
 from sos.catalog.store.apply import CHAIN_BYTES, FORMAT_VERSION
 from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.row_reader import RowReader
@@ -58,6 +58,7 @@ _DROPPED_TABLES: Final = frozenset(
         *(keys.MEMBER, keys.OWED, keys.FORGOTTEN, keys.TOMBSTONE, keys.DIGEST),
         *(keys.REQUEST, keys.REQUESTS_OF, keys.INVOCATION, keys.INVOCATION_EXPIRY),
         BACKUPS.prefix,
+        NODE_TLS.prefix,
     }
 )
 _DROPPED_ROWS: Final = frozenset(

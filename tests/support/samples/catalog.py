@@ -11,6 +11,7 @@ from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseRea
 from sos.catalog.schema.codec import decode_result, encode_command, encode_entry
 from sos.catalog.schema.commands import (
     AbortUpload,
+    AdvanceKeyRotation,
     BeginHold,
     Command,
     CompleteUpload,
@@ -44,6 +45,7 @@ from sos.catalog.schema.commands import (
     RaiseSweepFloor,
     RenewHold,
     ReportHolders,
+    RequireTls,
     ResumeLifecycle,
     ReviseImported,
     RevokeAccessKey,
@@ -83,6 +85,7 @@ from sos.catalog.schema.model import (
     VersionNumber,
     WriteCondition,
 )
+from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.results import (
     Deleted,
     DeletedMany,
@@ -494,6 +497,10 @@ SEVENTH_COMMANDS: dict[str, Command] = {
 _IMPORTED = {"bucket": "bucket", "key": "key", "origin": b"o" * 16, "now_ms": 5}
 EIGHTH_COMMANDS: dict[str, Command] = {
     "raise_level_8": RaiseLevel(level=8),
+    "require_tls": RequireTls(),
+    "advance_key_rotation": AdvanceKeyRotation(
+        to=NodeTlsRecord(rotation=1, phase=RotationPhase.TRUST)
+    ),
     "begin_hold": BeginHold(hold=b"h" * 16, lease_s=300),
     "renew_hold": RenewHold(hold=b"h" * 16),
     "expire_hold": EndHold(hold=b"h" * 16, if_renewals=2),

@@ -33,6 +33,7 @@ export function summaryPanel() {
         Number.isFinite(status.usable_bytes) && `Room for ${formatBytes(status.usable_bytes)} more`,
       ),
       backupStat(status),
+      nodeTlsStat(status),
     );
     refill(explanation, whyUnavailable(status));
   }
@@ -51,6 +52,16 @@ function backupStat({ last_backup: last, backups_running: running }) {
   const age = unit ? `${plural(Math.floor(last.age_s / unitS), unit)} ago` : "Just now";
   const detail = `${formatBytes(last.size_bytes)}, ${formatTime(last.finished_ms / 1000)}`;
   return stat("Last backup", age, activity || detail);
+}
+
+const TLS_STATES = { required: "Required", optional: "Optional", off: "Off" };
+
+function nodeTlsStat({ node_tls: tls }) {
+  if (!tls) return stat("Node TLS", "–");
+  const names = tls.waiting_for.join(", ");
+  let detail = names && `${tls.state === "off" ? "On" : "Waiting for"} ${names}`;
+  if (tls.key_rotation) detail = "Rotating the cluster key";
+  return stat("Node TLS", TLS_STATES[tls.state], detail);
 }
 
 function buckets(status) {

@@ -1,0 +1,23 @@
+"""The record of TLS between nodes. It holds nothing that is derived from a cluster key. Pure."""
+
+from __future__ import annotations
+
+from enum import Enum
+
+from sos.base.values import value
+
+
+class RotationPhase(Enum):
+    """How far a rotation of the cluster key has come. Values are stored: never reuse one."""
+
+    TRUST = 1  # Members receive the new key and trust both keys.
+    USE = 2  # Members present the new key.
+    DONE = 3  # Members refuse the old key.
+
+
+@value()
+class NodeTlsRecord:
+    """While this row exists, the cluster requires TLS. It describes the latest key rotation."""
+
+    rotation: int = 0  # Counts the rotations that have begun.
+    phase: RotationPhase = RotationPhase.DONE

@@ -1,0 +1,234 @@
+"""Makes the cluster require TLS, and moves a key rotation through its phases.
+
+The catalog holds the phase, and every member follows it. The leader commits the next phase once all
+members report that they have stored the current one, so any leader can continue a rotation. The key
+itself goes from member to member over TLS, outside the log.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import replace
+
+from sos.admin.messages import Conflict
+from sos.base.errors import FatalStop, OutcomeUnknown, StartRefused, Unavailable
+from sos.base.features import LEVEL_QUOTAS
+from sos.base.telemetry import log
+from sos.catalog.schema.commands import AdvanceKeyRotation, Command, RequireTls
+from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
+from sos.catalog.schema.results import Done
+from sos.catalog.schema.tables import NODE_TLS
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.cluster.feature_gate import FeatureGate
+from sos.cluster.health.status_types import NodeTlsStatus
+from sos.cluster.node_tls.key_state import ClusterKey
+from sos.cluster.node_tls.local import LocalTls
+from sos.cluster.node_tls.messages import TlsReport, encode_cluster_key, encode_tls_report
+from sos.cluster.peer_state import PeerState
+from sos.cluster.proposer import CoreProposals
+from sos.raft.node import RaftNode
+
+
+class TlsCoordinator:
+    """One member's part in the cluster's TLS state."""
+
+    def __init__(
+        self,
+        local: LocalTls,
+        *,
+        node: NodeId,
+        cluster_id: bytes,
+        raft: RaftNode,
+        store: CatalogStore,
+        peers: PeerState,
+        feature_gate: FeatureGate,
+        proposals: CoreProposals,
+        connected: Callable[[], Collection[str]],
+        stop: Callable[[BaseException], None],
+    ) -> None:
+        self.local = local
+        self._node = node
+        self._cluster_id = cluster_id.hex()
+        self._raft = raft
+        self._store = store
+        self._peers = peers
+        self._feature_gate = feature_gate
+        self._proposals = proposals
+        self._connected = connected
+        self._stop = stop
+        self._proposal: asyncio.Task[None] | None = None
+        self._beginning = asyncio.Lock()
+
+    def follow_catalog(self) -> NodeTlsRecord | None:
+        """Bring this node's credentials up to date with its catalog, and return the record."""
+        record = self._record()
+        try:
+            self.local.adopt(self.local.state.following(self._cluster_id, record))
+        except (StartRefused, FatalStop) as error:
+            self._stop(error)
+        return record
+
+    def report(self) -> None:
+        """Follow the catalog, report to the peers, and pass on the key of a running rotation."""
+        record, stored = self.follow_catalog(), self.local.stored
+        report = TlsReport(
+            is_enabled=self.local.credentials.is_tls_enabled,
+            trusted_rotation=stored.newest.rotation,
+            used_rotation=stored.current.rotation,
+            trusts_old_key=stored.outgoing is not None,
+            are_settings_outdated=self.local.are_settings_outdated,
+        )
+        self._peers.take_tls(self._node, report)
+        payload = encode_tls_report(report)
+        for peer in self._connected():
+            self._raft.send_app(peer, payload)
+        if record is not None and self._holds_key_in_rotation(record):
+            assert not self.local.credentials.allows_plain
+            for node, other in self._reports().items():
+                if node != self._node and other and other.trusted_rotation != record.rotation:
+                    self._raft.send_app(node, encode_cluster_key(self.local.state.newest))
+
+    def take_key(self, sender: NodeId, key: ClusterKey) -> None:
+        """Trust the key of the running rotation. The sender repeats a key that comes too early."""
+        record, state = self.follow_catalog(), self.local.state
+        if record is None or record.phase is RotationPhase.DONE:
+            return
+        is_missing = key.rotation == record.rotation != state.newest.rotation
+        if is_missing and sender in self._raft.members.nodes:
+            self.local.adopt(state.with_key(key))
+            log.info("node_tls.key.trusted", rotation=key.rotation)
+
+    def lead(self) -> None:
+        """On the leader, propose the next step if all members are ready for it."""
+        if self._proposal is None and (command := self._next_step()) is not None:
+            self._proposal = asyncio.create_task(self._commit(command))
+
+    async def rotate_key(self, text: str) -> tuple[str, list[str]]:
+        """Begin a rotation to the key ``text``, unless it has begun.
+
+        Return the phase and the names of the members that it waits for.
+
+        Raises: Conflict, Unavailable, OutcomeUnknown.
+        """
+        async with self._beginning:
+            record = self.follow_catalog()
+            if record is None:
+                why = self.status().describe()
+                raise Conflict(f"a rotation needs a cluster that requires TLS: {why}")
+            is_same = ClusterKey(text).digest == self.local.state.newest.digest
+            if self._holds_key_in_rotation(record):
+                if not is_same:
+                    raise Conflict("a rotation to another key is running: see `sos status`")
+            elif record.phase is RotationPhase.DONE:
+                if not is_same:
+                    record = await self._begin(record, text)
+            elif not any(
+                report and report.trusted_rotation == record.rotation
+                for report in self._reports().values()
+            ):  # The node that began the rotation stopped before it stored the key.
+                record = await self._begin(record, text)
+        return record.phase.name.lower(), self._awaited(record)
+
+    def status(self) -> NodeTlsStatus:
+        """Return the cluster's state as this node sees it."""
+        record, reports = self._record(), self._reports()
+        opted_out = _names(node for node, one in reports.items() if one and not one.is_enabled)
+        if self.local.state.is_required:
+            state, waiting_for = "required", []
+        elif opted_out:
+            state, waiting_for = "off", opted_out
+        else:
+            state, waiting_for = "optional", _names(n for n in reports if reports[n] is None)
+        key_rotation = None
+        if record is not None and record.phase is not RotationPhase.DONE:
+            key_rotation, waiting_for = record.phase.name.lower(), self._awaited(record)
+        files = self.local.certificates
+        return NodeTlsStatus(
+            state=state,
+            key_rotation=key_rotation,
+            waiting_for=waiting_for,
+            outdated_key=_names(
+                n for n, one in reports.items() if one and one.are_settings_outdated
+            ),
+            certificate_expires_ms=None if files is None else int(files.expires_s * 1000),
+        )
+
+    async def _begin(self, record: NodeTlsRecord, text: str) -> NodeTlsRecord:
+        if not self.local.cluster_key():
+            raise Conflict("this node has no cluster key: restart it with SOS_CLUSTER_KEY")
+        if down := _names(node for node, report in self._reports().items() if report is None):
+            raise Conflict(
+                f"a rotation needs every member, and these are down: {', '.join(down)}; "
+                "start them, or remove them with `sos member remove`",
+            )
+        if joining := _names(set(self._connected()) - self._raft.members.nodes):
+            raise Conflict(
+                f"a rotation would lock out nodes that are not members yet: {', '.join(joining)}; "
+                "wait until they are, or stop them",
+            )
+        begun = NodeTlsRecord(rotation=record.rotation + 1, phase=RotationPhase.TRUST)
+        command = AdvanceKeyRotation(to=begun)
+        if await self._proposals.propose(command) != Done():
+            raise Conflict("another rotation of the cluster key came first")
+        self.follow_catalog()
+        self.local.adopt(self.local.state.with_key(ClusterKey(text, begun.rotation)))
+        log.info("node_tls.key.trusted", rotation=begun.rotation)
+        return begun
+
+    def _next_step(self) -> Command | None:
+        record = self._record()
+        if record is None:
+            return RequireTls() if self._can_require_tls() else None
+        if record.phase is RotationPhase.DONE or self._awaited(record):
+            return None
+        return AdvanceKeyRotation(to=replace(record, phase=RotationPhase(record.phase.value + 1)))
+
+    def _can_require_tls(self) -> bool:
+        """Connected non-members count too, because a rebuilding member is briefly one of them."""
+        gate, members = self._feature_gate, self._raft.members.nodes
+        if len(members) == 1 and gate.applied_level() < LEVEL_QUOTAS:
+            return False  # This would rule out a downgrade, and protect no connection.
+        reports = [self._peers.tls(NodeId(node)) for node in {*members, *self._connected()}]
+        is_everywhere = all(report and report.is_enabled for report in reports)
+        return is_everywhere and gate.supported_level() >= LEVEL_QUOTAS
+
+    def _awaited(self, record: NodeTlsRecord) -> list[str]:
+        """Return the names of the members that have not completed the phase."""
+
+        def is_complete(report: TlsReport | None) -> bool:
+            if record.phase is RotationPhase.DONE:  # A member that is down finishes on its return.
+                return report is None or not report.trusts_old_key
+            if report is None:
+                return False
+            is_trust = record.phase is RotationPhase.TRUST
+            return record.rotation == (
+                report.trusted_rotation if is_trust else report.used_rotation
+            )
+
+        return _names(node for node, report in self._reports().items() if not is_complete(report))
+
+    def _holds_key_in_rotation(self, record: NodeTlsRecord) -> bool:
+        is_running = record.phase is not RotationPhase.DONE
+        return is_running and self.local.state.newest.rotation == record.rotation
+
+    def _record(self) -> NodeTlsRecord | None:
+        with self._store.view() as view:
+            return view.get(NODE_TLS, None)
+
+    def _reports(self) -> dict[str, TlsReport | None]:
+        """Return each member's report. A member that is down or runs an older release has none."""
+        return {node: self._peers.tls(NodeId(node)) for node in sorted(self._raft.members.nodes)}
+
+    async def _commit(self, command: Command) -> None:
+        try:
+            await self._proposals.propose(command)
+        except (Unavailable, OutcomeUnknown) as error:
+            log.info("core.propose.later", command=type(command).__name__, why=str(error))
+        finally:
+            self._proposal = None
+
+
+def _names(nodes: Iterable[str]) -> list[str]:
+    return sorted(node.partition("@")[0] for node in nodes)

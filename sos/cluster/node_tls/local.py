@@ -1,0 +1,146 @@
+"""Keeps a core's credentials equal to its key state and to the operator's certificate files."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from typing import Final
+
+from sos.base.cipher import validity
+from sos.base.clock import Clock, IdSource
+from sos.base.errors import StartRefused
+from sos.base.telemetry import RateLimitedLog, log
+from sos.cluster.node_tls.key_file import KeyFile
+from sos.cluster.node_tls.key_state import ClusterKey, KeyState
+from sos.config.master_key import MasterKeys
+from sos.config.model import Config, NodeConfig
+from sos.host.disk_interface import Disk
+from sos.net.mutual_tls import Certificates, check_certificates, read_certificates
+from sos.peer.credentials import NodeCredentials, TlsState, tls_off_refusal
+
+UPDATE_KEY_ADVICE: Final = "put the new key into SOS_CLUSTER_KEY or the --cluster-key-file"
+_POLL_S: Final = 2.0
+_RENEW_WITHIN: Final = timedelta(days=14)
+
+
+class CertificateFiles:
+    """The operator's certificates. Invalid files are reported, and the last valid ones stay."""
+
+    def __init__(self, node: NodeConfig, clock: Clock) -> None:
+        """Raises: StartRefused."""
+        self._paths = (node.tls_ca, node.tls_cert, node.tls_key)
+        self._clock = clock
+        self._checked_s = clock.monotonic()
+        self._problem = ""
+        try:
+            self._use(read_certificates(*self._paths))
+        except ValueError as error:
+            raise StartRefused(str(error)) from error
+
+    def reload(self) -> None:
+        """Use the files if they have changed and are valid."""
+        if self._clock.monotonic() - self._checked_s < _POLL_S:
+            return
+        self._checked_s, problem = self._clock.monotonic(), ""
+        try:
+            if (found := read_certificates(*self._paths)) != self.current:
+                self._use(found)
+                log.info("node_tls.reloaded", certificate=self._paths[1])
+        except ValueError as error:
+            if (problem := str(error)) != self._problem:
+                log.error("node_tls.kept", reason=problem)
+        self._problem = problem
+
+    @property
+    def expires_s(self) -> float:
+        """The Unix time at which the certificate in use expires."""
+        return self._end.timestamp()
+
+    def warnings(self) -> list[str]:
+        found = []
+        if self._problem:
+            found.append(f"{self._problem}; fix these files: until then, this node cannot restart")
+        left = self._end - datetime.fromtimestamp(self._clock.wall_ms() / 1000, UTC)
+        # Renewal tools act when about a third of the lifetime is left, be that hours or a year.
+        if left <= min(_RENEW_WITHIN, (self._end - self._begin) / 10):
+            found.append(
+                f"--node-tls-cert {self._paths[1]} {'expires' if left > timedelta() else 'expired'}"
+                f" at {self._end:%F %T}Z: replace it, or peers refuse this node's new connections"
+            )
+        return found
+
+    def _use(self, certificates: Certificates) -> None:
+        check_certificates(certificates)
+        if (period := validity(certificates.chain)) is None:
+            raise ValueError(f"--node-tls-cert {self._paths[1]}: malformed certificate")
+        self.current, (self._begin, self._end) = certificates, period
+
+
+class LocalTls:
+    """This node's key state, and the ``credentials`` that follow from it."""
+
+    def __init__(self, config: Config, *, disk: Disk, clock: Clock, ids: IdSource) -> None:
+        """Raises: StartRefused, NewerFormat, OSError."""
+        node, secrets = config.node, config.secrets
+        self._is_enabled = node.tls == "on"
+        self._given = ClusterKey(secrets.cluster_key)
+        # A single node may have no cluster key. A random key then admits no peer.
+        self._random_key = b"" if secrets.cluster_key else ids.random_bytes(32)
+        self._seldom = RateLimitedLog(clock)
+        self.certificates = CertificateFiles(node, clock) if node.tls_cert else None
+        wrapper = MasterKeys(secrets.master_key, secrets.master_key_file)
+        self._file = KeyFile(disk, node.data, given=secrets.cluster_key, wrapper=wrapper)
+        self.state = self._file.load()
+        self.stored = self.state  # A restart would find this state.
+        self.credentials = NodeCredentials(self._tls_state())
+        self._check_opt_out()
+        self._warn_of_outdated_settings()
+
+    def cluster_key(self) -> str:
+        """Return the key in use, or "" on a single node that has none."""
+        return self.state.current.text
+
+    @property
+    def are_settings_outdated(self) -> bool:
+        """Whether a rotation has replaced the key in this node's settings."""
+        return self._given.digest != self.state.current.digest
+
+    def adopt(self, state: KeyState) -> None:
+        """Store ``state`` and use it. Call this periodically. Raises: StartRefused, FatalStop."""
+        old, self.state = self.state, state
+        try:
+            self._file.store(state)
+            self.stored = state
+        except OSError as error:  # A rotation waits until the next call succeeds.
+            self._seldom.warning("node_tls.file.unsaved", "", why=str(error))
+        self._check_opt_out()
+        if self.certificates is not None:
+            self.certificates.reload()
+        self.credentials.update(self._tls_state())
+        if state.is_required and not old.is_required:
+            log.info("node_tls.required")
+        if state.current.digest != old.current.digest:
+            log.info("node_tls.key.switched", rotation=state.current.rotation)
+            self._warn_of_outdated_settings()
+
+    def warnings(self) -> list[str]:
+        return [] if self.certificates is None else self.certificates.warnings()
+
+    def _tls_state(self) -> TlsState:
+        return TlsState(
+            keys=tuple(key.text.encode() or self._random_key for key in self.state.trusted),
+            is_enabled=self._is_enabled,
+            is_required=self.state.is_required,
+            certificates=None if self.certificates is None else self.certificates.current,
+        )
+
+    def _check_opt_out(self) -> None:
+        if self.state.is_required and not self._is_enabled:
+            raise tls_off_refusal()
+
+    def _warn_of_outdated_settings(self) -> None:
+        if self.are_settings_outdated:
+            log.warning(
+                "node_tls.key.outdated",
+                why="the cluster key was rotated, and this node uses the new key from its data "
+                f"directory: {UPDATE_KEY_ADVICE}",
+            )
