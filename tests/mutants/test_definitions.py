@@ -25,14 +25,14 @@ _REQUIRED_LAYERS = {
     range(39, 43): [_HOSTILE],
     range(43, 48): [_UNIT, _HOSTILE],
     range(48, 54): [_UNIT, _SIM],
-    range(54, 57): [_UNIT, _CLUSTER],
+    range(54, 59): [_UNIT, _CLUSTER],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 58)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 59)]
 
 
 @each_mutant

@@ -915,4 +915,15 @@ MUTANTS: Final = (
             ],
         },
     ),
+    # Encryption
+    Mutant(
+        name="M58",
+        bug="A copy shares the ciphertext of its source, but not its data key.",
+        promises=("P7",),
+        edits=[Edit("_bytes_of_copy", "_has_same_key(...)", "True")],
+        tests={
+            "unit": ["test_copy_shares_a_body_only_with_its_data_key"],
+            "integration": ["test_copy_between_any_two_modes_returns_the_same_bytes"],
+        },
+    ),
 )
