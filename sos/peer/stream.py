@@ -44,6 +44,10 @@ class NoTlsAnswer(ConnectionError):
     """The dialed peer closed the connection without a byte, as a node without TLS does."""
 
 
+class BadRecord(ConnectionError):
+    """TLS rejected bytes of an established connection, which were forged, replayed or corrupt."""
+
+
 class _Scratch(threading.local):
     """The buffer for ciphertext. A thread's streams share it, because each read empties it."""
 
@@ -272,7 +276,8 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
             problem = "it says that this node's certificate"
             detail = reason.partition("ALERT_")[2].lower().replace("_", " ")
         elif self._is_open:
-            return ConnectionError(f"TLS error: {reason}")
+            is_from_peer = "ALERT" in reason or isinstance(error, ssl.SSLZeroReturnError)
+            return (ConnectionError if is_from_peer else BadRecord)(f"TLS error: {reason}")
         else:
             return HandshakeFailed(
                 RefusalCode.NOT_A_NODE,

@@ -21,23 +21,19 @@ import uvloop
 from sos.base.clock import SystemClock
 from sos.base.limits import MIB
 from sos.cluster.bootstrap import formation_messages
-from sos.raft.messages import decode
-from sos.raft.transport.frames import (
-    CHANNEL_FORMATION,
-    CHANNEL_PING,
-    CHANNEL_RAFT,
-    FrameWriter,
-)
-from sos.raft.transport.handshake import (
+from sos.peer.compat.node_frames import SealedFrameWriter
+from sos.peer.compat.node_handshake import (
     HELLO_BYTES,
     MESSAGE_BYTES,
     NONCE_BYTES,
     VERSION,
-    Claim,
     Handshake,
-    RefusalCode,
     SessionKeys,
 )
+from sos.peer.handshake import Claim
+from sos.peer.refusals import RefusalCode
+from sos.raft.messages import decode
+from sos.raft.transport.codec import CHANNEL_FORMATION, CHANNEL_PING, CHANNEL_RAFT
 from sos.raft.transport.interface import TransportSettings
 from tests.support.cluster.node_ports import (
     CLUSTER,
@@ -206,9 +202,9 @@ def _check(frame: bytes) -> None:
 
 
 def _frames(keys: SessionKeys, channel: int, *payloads: bytes) -> bytes:
-    writer, parts = FrameWriter(keys.send, VERSION), list[bytes]()
+    writer, parts = SealedFrameWriter(keys.send, VERSION), list[bytes]()
     for payload in payloads:
-        writer.seal_into(parts, channel, payload)
+        writer.append(parts, channel, payload)
     return b"".join(parts)
 
 
@@ -471,8 +467,8 @@ def test_a_refused_peer_that_keeps_dialing_costs_no_descriptor() -> None:
 
 def test_no_pickle_is_imported_by_the_transport() -> None:
     """P20: unpickling data from a socket would run an attacker's code."""
-    names = [name for name in sys.modules if name.startswith("sos.raft.transport.")]
-    assert "sos.raft.transport.handshake" in names
+    names = [name for name in sys.modules if name.startswith(("sos.raft.transport.", "sos.peer."))]
+    assert "sos.peer.handshake" in names
     for name in names:
         assert "pickle" not in vars(sys.modules[name])
     assert "pickle" not in vars(sys.modules["sos.net.listener"])

@@ -22,8 +22,9 @@ from sos.cluster.bootstrap.identity import DataDirectory, Empty, Formed, Prepare
 from sos.config.parsers import Seed
 from sos.host.disk import SystemDisk
 from sos.net.address import parse_address
+from sos.peer.credentials import NodeCredentials, TlsState
 from sos.raft.transport.boot_numbers import PeerBoots
-from sos.raft.transport.handshake import LocalIdentity
+from sos.raft.transport.identity_rules import LocalIdentity
 from sos.raft.transport.node_transport import NodeTransport
 from tests.support.cluster.node_ports import KEY, Recorder, address_of, listening_socket, until
 
@@ -77,7 +78,7 @@ class Member:
                 boot=identity.boot,
                 cluster_id=state.cluster_id if isinstance(state, Formed) else None,
             ),
-            key=self.key,
+            credentials=NodeCredentials(TlsState(keys=(self.key,))),
             listener=self.listener,
             clock=self.clock,
             ids=ids,

@@ -17,11 +17,11 @@ import uvloop
 
 from sos.base.clock import ManualClock
 from sos.base.errors import FatalStop
+from sos.peer.refusals import Refusal, RefusalCode
 from sos.raft.epochs import next_epoch
 from sos.raft.messages import MessageRefused
 from sos.raft.transport import dialer as dialing
 from sos.raft.transport.boot_numbers import PeerBoots
-from sos.raft.transport.handshake import Refusal, RefusalCode
 from sos.raft.transport.interface import TransportSettings
 from tests.support.cluster.node_ports import (
     CLUSTER,

@@ -18,10 +18,10 @@ from sos.catalog.schema.model import AccessKeyId, Versioning
 from sos.catalog.schema.results import Done
 from sos.net.address import parse_address
 from sos.node.periodic import Reporter
+from sos.peer.refusals import RefusalCode
 from sos.raft.epochs import next_epoch
 from sos.raft.member_list import MemberList
 from sos.raft.messages import encode_members
-from sos.raft.transport.handshake import RefusalCode
 from sos.service.services import Services
 from tests.support.crash.calls import PATHS, Run, _read
 from tests.support.node_sim.checks import Watch

@@ -46,8 +46,10 @@ from sos.cluster.bootstrap.formation_rules import (
     round_to_propose,
 )
 from sos.cluster.bootstrap.identity import DataDirectory, Empty, Prepared, damaged_message
+from sos.peer.handshake import Claim
+from sos.peer.refusals import RefusalCode
 from sos.raft.messages import MessageRefused
-from sos.raft.transport.handshake import Claim, LocalIdentity, RefusalCode
+from sos.raft.transport.identity_rules import LocalIdentity
 from sos.raft.transport.interface import LinkStatus
 from sos.raft.transport.node_transport import NodeTransport
 
@@ -441,6 +443,11 @@ class FormationDriver:
                 RefusalCode.OTHER_KEY,
                 "the cluster key of this node differs from that of the others: give every node "
                 "the same SOS_CLUSTER_KEY" + (_ONE_WITHOUT_KEY if self._founder.join else ""),
+            ),
+            (
+                RefusalCode.BAD_CERTIFICATE,
+                "this node and the others do not accept each other's certificates: give every node "
+                "the same --node-tls-ca and a valid --node-tls-cert",
             ),
             (
                 RefusalCode.CLOCK_SKEW,

@@ -28,9 +28,9 @@ from sos.cluster.peer_state import PeerState
 from sos.cluster.recovery.rollback_detection import ClusterObservation, RollbackDetector
 from sos.config.model import Config
 from sos.link.protocol import MemberState
+from sos.peer.refusals import RefusalCode
 from sos.raft.member_list import RaftMember
 from sos.raft.node import RaftNode
-from sos.raft.transport.handshake import RefusalCode
 from sos.raft.transport.interface import LinkStatus
 from sos.raft.transport.node_transport import NodeTransport
 
@@ -38,6 +38,8 @@ from sos.raft.transport.node_transport import NodeTransport
 _PERMANENT_REFUSALS: Final = frozenset(
     {
         RefusalCode.OTHER_KEY,
+        RefusalCode.BAD_CERTIFICATE,
+        RefusalCode.TLS_REQUIRED,
         RefusalCode.OTHER_VERSION,
         RefusalCode.OTHER_CLUSTER,
         RefusalCode.OTHER_NAME,

@@ -96,7 +96,7 @@ class SealedFrameReader(FrameReader):
 
     head_bytes = _LENGTH.size
 
-    def __init__(self, key: bytes, version: int, *, buffer_bytes: int) -> None:
+    def __init__(self, key: bytes, version: int, *, buffer_bytes: int = 128 * KIB) -> None:
         super().__init__(_check_length, buffer_bytes=buffer_bytes)
         self._mac = _mac_of_version(key, version)
         self._counter = 0

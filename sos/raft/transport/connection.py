@@ -1,50 +1,41 @@
-"""One TCP connection between two nodes: a handshake followed by authenticated frames.
+"""One connection to a peer's node port: a handshake followed by frames.
 
-During the handshake, the connection reads exactly the bytes of the next fixed-size message, so an
-unauthenticated socket holds less than 1 KiB. The ``ConnectionOwner`` decides which peers to accept
-and which of several connections to keep.
+The ``ConnectionOwner`` decides which peers to accept and which of several connections to keep.
 """
 
 from __future__ import annotations
 
 import asyncio
 import socket
+from collections.abc import Callable
 from enum import Enum
-from typing import Final, Protocol, cast
+from typing import Final, Protocol
 
-from sos.base.limits import MIB, PEER_UNACKED_BYTES_MAX
+from sos.base.limits import KIB, MIB, PEER_UNACKED_BYTES_MAX
 from sos.base.values import value
-from sos.config.cluster_key import KeyRing
-from sos.raft.transport.frames import (
-    CHANNEL_PING,
-    PAYLOAD_BYTES_MAX,
-    FrameError,
-    FrameReader,
-    FrameWriter,
-)
-from sos.raft.transport.handshake import (
-    HARMLESS,
-    HELLO_BYTES,
-    MESSAGE_BYTES,
-    Acceptance,
-    Claim,
-    Handshake,
-    HandshakeFailed,
-    Refusal,
-    RefusalCode,
-)
+from sos.net.listener import adopt
+from sos.net.resolver import reason_of
+from sos.peer.compat.node_codec import Downgraded, OtherSpelling
+from sos.peer.compat.node_frames import PAYLOAD_BYTES_MAX
+from sos.peer.credentials import NodeCredentials
+from sos.peer.frames import FrameError, FrameReader
+from sos.peer.handshake import Acceptance, Claim, Message
+from sos.peer.refusals import HARMLESS, HandshakeFailed, Refusal, RefusalCode
+from sos.peer.stream import BadRecord, NoTlsAnswer, PeerStream, Role
+from sos.raft.transport.codec import CHANNEL_PING, FrameWriter, NodeCodec, TlsCodec
 
 # Larger than Raft's replication window, so only a peer that has stopped reading reaches it.
 OUTPUT_BYTES_MAX: Final = 2 * PEER_UNACKED_BYTES_MAX
 # At this size, writing starts before the loop iteration ends, so that the kernel and the peer work
 # in parallel.
 _FLUSH_BYTES: Final = 1 * MIB
+_READ_BYTES: Final = 128 * KIB
 
 
 class Stage(Enum):
     """The message that a connection is waiting for."""
 
-    HELLO = "hello"
+    HELLO = "hello"  # The TLS handshake, or the hello of the released protocol.
     CLAIM = "claim"
     ACCEPTANCE = "acceptance"
     OPEN = "open"
@@ -59,7 +50,7 @@ class ConnectionOwner(Protocol):
         ...
 
     def check_claim(self, connection: NodeConnection, claim: Claim) -> Refusal | None:
-        """Return the reason to refuse a peer that has proved the cluster key, or None to accept."""
+        """Return the reason to refuse an authenticated peer, or None to accept it."""
         ...
 
     def take_refusal(self, refusal: Refusal) -> Ended:
@@ -93,6 +84,8 @@ class Ended:
     detail: int = 0
     wrong_frame: bool = False
     is_intended: bool = False  # This node is reconnecting or has a better connection.
+    has_untried_key: bool = False  # Another spelling of the cluster key remains to be tried.
+    lacks_tls: bool = False  # The dialed peer hung up on TLS.
 
     @property
     def is_ordinary(self) -> bool:
@@ -107,21 +100,22 @@ class NodeConnection(asyncio.BufferedProtocol):
         self,
         owner: ConnectionOwner,
         *,
-        keys: KeyRing,
-        nonce: bytes,
+        credentials: NodeCredentials,
+        released_codec: Callable[[PeerStream, bool], NodeCodec],
+        role: Role,
         wanted: str | None,
         loop: asyncio.AbstractEventLoop,
         output_bytes_max: int = OUTPUT_BYTES_MAX,
     ) -> None:
+        """``released_codec(stream, is_dialing)`` creates the codec for a stream without TLS."""
+        # The owner refuses a plain peer after its claim, so that the refusal is authenticated.
+        self.transport = PeerStream(self, credentials, role=role, refuses_plain=False)
         self.stage = Stage.HELLO
         self.wanted = wanted
         self.peer: Claim | None = None
         self.number = 0  # The dialer's sequence number for this attempt, known to both sides.
         self.ended: Ended | None = None
-        self.remote = "?"
         self.was_opened = False
-        # The peer rejected one spelling of the cluster key, and another one remains to be tried.
-        self.has_untried_key = False
         # How far the peer's clock was ahead when the connection opened.
         self.skew_ms: int | None = None
         self.clock_base_ms = 0.0  # The local wall clock minus the monotonic clock at that time.
@@ -134,16 +128,8 @@ class NodeConnection(asyncio.BufferedProtocol):
         self.stalled_at = self.created_at
         self._loop = loop
         self._owner = owner
-        self._keys = keys
-        own, *others = keys.spellings
-        self._handshake = Handshake(
-            dialing=wanted is not None, key=own, nonce=nonce, other_spellings=others
-        )
-        self.transport: asyncio.Transport | None = None
-        self._message = bytearray(MESSAGE_BYTES)
-        self._expected = HELLO_BYTES
-        self._filled = 0
-        self._receive_key = b""
+        self._released_codec = released_codec
+        self._codec: NodeCodec | None = None
         self._reader: FrameReader | None = None
         self._writer: FrameWriter | None = None
         self._out: list[bytes] = []
@@ -153,62 +139,59 @@ class NodeConnection(asyncio.BufferedProtocol):
 
     # --- asyncio ----------------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports are not subclasses of asyncio's.
-        made = self.transport = cast(asyncio.Transport, transport)
-        sock = made.get_extra_info("socket")
-        if sock is not None:
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        peer = made.get_extra_info("peername")
-        if peer:
-            self.remote = f"{peer[0]}:{peer[1]}"
-        if self.stage is Stage.CLOSED:
-            made.abort()
-        elif self.wanted is not None:
-            made.write(self._handshake.hello())
+        stream, is_dialing = self.transport, self.wanted is not None
+        self._codec = (
+            TlsCodec(stream) if stream.is_tls else self._released_codec(stream, is_dialing)
+        )
+        self._take_messages(self._codec)
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        if self._reader is not None:
-            return self._reader.space()
-        return memoryview(self._message)[self._filled : self._expected]
+        source = self._reader or self._codec
+        assert source is not None
+        return source.space()
 
     def buffer_updated(self, nbytes: int) -> None:
+        if self._reader is not None:
+            self._reader.filled(nbytes)
+        else:
+            assert self._codec is not None
+            self._codec.filled(nbytes)
+            self._take_messages(self._codec)
         if self.stage is Stage.OPEN:
-            self._take_frames(nbytes)
-            return
-        if self.stage is Stage.CLOSED:
-            self._filled = 0
-            return
-        self._filled += nbytes
-        if self._filled == self._expected:
-            message = bytes(self._message[: self._expected])
-            self._filled, self._expected = 0, MESSAGE_BYTES
-            try:
-                self._on_message(message)
-            except HandshakeFailed as failure:
-                self._on_handshake_failed(failure)
-
-    def eof_received(self) -> bool:
-        return False
+            self._take_frames()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._end(
-            Ended(f"connection lost: {exc}" if exc else "the other side closed the connection")
-        )
+        if isinstance(exc, HandshakeFailed):
+            self._end(Ended(str(exc), refusal=exc.code))
+        elif isinstance(exc, NoTlsAnswer):
+            self._end(Ended(str(exc), lacks_tls=True))
+        elif exc is not None:
+            self._end(Ended(f"connection lost: {exc}", wrong_frame=isinstance(exc, BadRecord)))
+        else:
+            self._end(Ended("the other side closed the connection"))
 
     # --- calls from the node transport ------------------------------------------------------------
+    async def attach(self, sock: socket.socket) -> None:
+        """Start the handshake on a connected socket, which the connection then owns."""
+        try:
+            await adopt(sock, self.transport)
+        except OSError as error:
+            sock.close()
+            self.close(Ended(f"not reachable: {reason_of(error)}"))
+
     def send(self, channel: int, payload: bytes) -> bool:
         """Queue a frame for the end of this loop iteration. Returns False if it cannot be
         queued.
         """
         transport, writer = self.transport, self._writer
-        if self.stage is not Stage.OPEN or transport is None or writer is None:
+        if self.stage is not Stage.OPEN or writer is None:
             return False
         size = len(payload)
         if size > PAYLOAD_BYTES_MAX:
             return False
         if self._out_bytes + transport.get_write_buffer_size() + size > self._out_bytes_max:
             return False
-        self._out_bytes += writer.seal_into(self._out, channel, payload)
+        self._out_bytes += writer.append(self._out, channel, payload)
         if self._out_bytes >= _FLUSH_BYTES:
             self.flush()
         elif not self._flush_due:
@@ -218,8 +201,8 @@ class NodeConnection(asyncio.BufferedProtocol):
 
     def refuse(self, refusal: Refusal) -> None:
         """Send the refusal to the peer and close."""
-        if self.transport is not None and self.stage is not Stage.CLOSED:
-            self.transport.write(self._handshake.refusal(refusal))
+        if self._codec is not None:
+            self._codec.send(refusal)
         ended = Ended(refusal.text, refusal=refusal.code, detail=refusal.detail)
         self.close(ended, graceful=True)
 
@@ -227,107 +210,82 @@ class NodeConnection(asyncio.BufferedProtocol):
         """Close now and ignore further input. With ``graceful``, written bytes are still
         delivered.
         """
-        transport = self.transport
         self._end(ended)
-        if transport is not None:
-            if graceful:
-                transport.close()
-            else:
-                transport.abort()
+        if graceful:
+            self.transport.close()
+        else:
+            self.transport.abort()
+
+    @property
+    def remote(self) -> str:
+        """The peer's HOST:PORT."""
+        return self.transport.remote
 
     @property
     def version(self) -> int:
         """The negotiated version of the node protocol, or 0 before negotiation."""
-        return self._handshake.version
+        return 0 if self._codec is None else self._codec.version
 
     @property
     def queued_bytes(self) -> int:
         """The bytes that were accepted for sending and have not reached the kernel."""
-        buffered = 0 if self.transport is None else self.transport.get_write_buffer_size()
-        return self._out_bytes + buffered
-
-    def shrink(self) -> None:
-        """Release the buffer space that large frames needed."""
-        if self._reader is not None and self.stage is Stage.OPEN:
-            self._reader.shrink()
+        return self._out_bytes + self.transport.get_write_buffer_size()
 
     # --- handshake --------------------------------------------------------------------------------
-    def _on_message(self, message: bytes) -> None:
-        if self.stage is Stage.HELLO:
-            self._on_hello(message)
-            return
-        opened = self._handshake.open(message)
-        if self.wanted is not None:
-            self._keys.confirm(self.remote, self._handshake.key)
-        if isinstance(opened, Refusal):
-            self.close(self._owner.take_refusal(opened))
-        elif self.stage is Stage.CLAIM and isinstance(opened, Claim):
-            self._on_claim(opened)
-        elif self.stage is Stage.ACCEPTANCE and isinstance(opened, Acceptance):
-            self._open()
+    def _take_messages(self, codec: NodeCodec) -> None:
+        try:
+            while self.stage not in (Stage.OPEN, Stage.CLOSED):
+                message = codec.take()
+                if self.stage is Stage.HELLO and codec.is_ready:
+                    self.stage = Stage.CLAIM
+                    if self.wanted is not None:
+                        self._send_claim(codec)
+                if message is None:
+                    return
+                self._on_message(codec, message)
+        except HandshakeFailed as failure:
+            if self.transport.is_tls:
+                codec.send(Refusal(code=failure.code))
+            self.close(Ended(str(failure), refusal=failure.code), graceful=True)
+        except OtherSpelling as error:
+            self.close(Ended(str(error), is_intended=True, has_untried_key=True))
+        except Downgraded as error:
+            self.close(Ended(str(error)), graceful=True)
+
+    def _on_message(self, codec: NodeCodec, message: Message) -> None:
+        if isinstance(message, Refusal):
+            self.close(self._owner.take_refusal(message))
+        elif self.stage is Stage.CLAIM and isinstance(message, Claim):
+            self._on_claim(codec, message)
+        elif self.stage is Stage.ACCEPTANCE and isinstance(message, Acceptance):
+            self._open(codec)
         else:
             raise HandshakeFailed(RefusalCode.NOT_A_NODE)
 
-    def _on_hello(self, message: bytes) -> None:
-        assert self.transport is not None
-        self._handshake.take_hello(message)
-        self.stage = Stage.CLAIM
-        if self.wanted is None:
-            self.transport.write(self._handshake.hello())
-        else:
-            self._handshake.key = self._keys.choose(self.remote)
-            self._send_claim()
-
-    def _send_claim(self) -> bool:
-        assert self.transport is not None
+    def _send_claim(self, codec: NodeCodec) -> bool:
         claim = self._owner.own_claim(self)
         if claim is None:
             self.close(Ended("another connection was faster", is_intended=True))
             return False
         self.number = claim.connection
-        self.transport.write(self._handshake.claim(claim))
+        codec.send(claim)
         return True
 
-    def _on_claim(self, claim: Claim) -> None:
-        assert self.transport is not None
+    def _on_claim(self, codec: NodeCodec, claim: Claim) -> None:
         if self.wanted is None:
             self.number = claim.connection
         self.peer = claim
         refusal = self._owner.check_claim(self, claim)
         if refusal is not None:
             self.refuse(refusal)
-        elif self.wanted is None:
-            if self._send_claim():
-                self.stage = Stage.ACCEPTANCE
-                self._set_up_session()
-        else:
-            self._set_up_session()
-            self.transport.write(self._handshake.acceptance())
-            self._open()
+        elif self.wanted is not None:
+            codec.send(Acceptance())
+            self._open(codec)
+        elif self._send_claim(codec):
+            self.stage = Stage.ACCEPTANCE
 
-    def _on_handshake_failed(self, failure: HandshakeFailed) -> None:
-        code = failure.code
-        if self.transport is not None and code is RefusalCode.OTHER_KEY and self.wanted is None:
-            # The dialer cannot verify this message's MAC either, which shows it that the keys
-            # differ.
-            self.refuse(Refusal(code=code))
-        elif code is RefusalCode.OTHER_KEY and self._keys.reject(self.remote, self._handshake.key):
-            self.has_untried_key = True
-            self.close(Ended("trying another spelling of the cluster key", is_intended=True))
-        else:
-            # The hello shows the peer which versions this node supports.
-            graceful = code is RefusalCode.OTHER_VERSION
-            if graceful and self.transport is not None and self.wanted is None:
-                self.transport.write(self._handshake.hello())
-            self.close(Ended(str(failure), refusal=code), graceful=graceful)
-
-    def _set_up_session(self) -> None:
-        keys = self._handshake.session_keys()
-        self._receive_key = keys.receive
-        self._writer = FrameWriter(keys.send, self._handshake.version)
-
-    def _open(self) -> None:
-        self._reader = FrameReader(self._receive_key, self._handshake.version)
+    def _open(self, codec: NodeCodec) -> None:
+        self._reader, self._writer = codec.open(_READ_BYTES)
         self.stage = Stage.OPEN
         self.was_opened = True
         self.heard_at = self._loop.time()
@@ -336,16 +294,15 @@ class NodeConnection(asyncio.BufferedProtocol):
             self.settled.set_result(None)
 
     # --- frames -----------------------------------------------------------------------------------
-    def _take_frames(self, nbytes: int) -> None:
+    def _take_frames(self) -> None:
         reader = self._reader
         assert reader is not None
         self.heard_at = self._loop.time()
-        reader.filled(nbytes)
         received = self._owner.received
         try:
             while (payload := reader.take()) is not None:
-                if reader.channel != CHANNEL_PING:
-                    received(self, reader.channel, payload)
+                if reader.kind != CHANNEL_PING:
+                    received(self, reader.kind, bytes(payload))
                     if self.stage is not Stage.OPEN:
                         return
         except FrameError as error:
@@ -357,7 +314,7 @@ class NodeConnection(asyncio.BufferedProtocol):
 
     def flush(self) -> None:
         """Write the queued frames."""
-        if not self._out or self.transport is None or self.stage is not Stage.OPEN:
+        if not self._out or self.stage is not Stage.OPEN:
             return
         parts, self._out, self._out_bytes = self._out, [], 0
         self.sent_at = self._loop.time()

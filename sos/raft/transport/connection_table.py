@@ -6,10 +6,10 @@ from typing import Final
 
 from sos.base.limits import PEER_PING_S
 from sos.net.connection_limits import choose_evictions, connection_limit
+from sos.peer.handshake import Claim
 from sos.raft.api import NodeId
+from sos.raft.transport.codec import CHANNEL_PING
 from sos.raft.transport.connection import Ended, NodeConnection, Stage
-from sos.raft.transport.frames import CHANNEL_PING
-from sos.raft.transport.handshake import Claim
 from sos.raft.transport.identity_rules import LiveLink
 from sos.raft.transport.interface import TransportSettings
 
@@ -20,7 +20,7 @@ _UNAUTHENTICATED_SHARE: Final = 8
 
 
 def _host_of(connection: NodeConnection) -> str:
-    return connection.remote.rpartition(":")[0]
+    return connection.transport.host
 
 
 class ConnectionTable:
@@ -138,7 +138,6 @@ class ConnectionTable:
                 continue
             if now - connection.sent_at > self._settings.ping_s - SWEEP_S:
                 connection.send(CHANNEL_PING, b"")
-            connection.shrink()
         for connection in tuple(self.pending):
             age_s = now - connection.created_at
             if age_s > self._settings.unauthenticated_s_max or (

@@ -9,14 +9,16 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from sos.base.clock import IdSource
 from sos.base.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
 from sos.net.address import parse_address
-from sos.net.listener import adopt
 from sos.net.resolver import Resolver, reason_of
+from sos.peer.credentials import NodeCredentials
+from sos.peer.dialer import connect, dial
+from sos.peer.stream import NoTlsAnswer, Role
 from sos.raft.transport.connection import Ended, NodeConnection
 
 _DELAY_S_MIN: Final = 0.05
@@ -25,7 +27,7 @@ _YIELD_S: Final = 0.02
 
 
 class Dialer:
-    """Dials one name at one address. ``connection(name)`` creates the protocol for each attempt."""
+    """Dials one name at one address. ``connection(name, role)`` creates each connection."""
 
     def __init__(
         self,
@@ -33,7 +35,8 @@ class Dialer:
         name: str,
         address: str,
         own_name: str,
-        connection: Callable[[str], NodeConnection],
+        credentials: NodeCredentials,
+        connection: Callable[[str, Role], NodeConnection],
         is_connected: Callable[[str], bool],
         failed: Callable[[str, Ended], None],
         ids: IdSource,
@@ -42,13 +45,13 @@ class Dialer:
         self.address = address
         self._target = parse_address(address)
         self._yields = own_name < name
+        self._credentials = credentials
         self._new_connection = connection
         self._is_connected = is_connected
         self._failed = failed
         self._ids = ids
         self._resolver = Resolver(self._target.host, self._target.port)
         self._wake = asyncio.Event()
-        self._attempts = 0
         self._task: asyncio.Task[None] | None = None
 
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -99,41 +102,45 @@ class Dialer:
 
     async def _attempt(self) -> Ended | None:
         """Dial once. Returns None if the connection opened, and otherwise the reason."""
-        loop = asyncio.get_running_loop()
         try:
-            async with asyncio.timeout(PEER_CONNECT_S_MAX):
-                addresses = await self._resolver.addresses(loop)
-                family, address = addresses[self._attempts % len(addresses)]
-                self._attempts += 1
-                sock = await connect(loop, family, address)
+            connection = await shake_hands(
+                self._connect, self._credentials, lambda role: self._new_connection(self.name, role)
+            )
         except TimeoutError:
             return Ended(f"not reachable: no answer within {PEER_CONNECT_S_MAX:g} s")
+        except NoTlsAnswer as error:
+            return Ended(str(error), lacks_tls=True)
         except OSError as error:
             return Ended(f"not reachable: {reason_of(error)}")
-        connection = self._new_connection(self.name)
-        try:
-            await adopt(sock, connection)
-        except OSError as error:
-            sock.close()
-            connection.close(Ended(f"not reachable: {reason_of(error)}"))
-            return connection.ended
-        await asyncio.wait({connection.settled}, timeout=PEER_DEAD_S)
-        if not connection.settled.done():
-            connection.close(Ended(f"it does not answer the handshake within {PEER_DEAD_S:g} s"))
-        if connection.has_untried_key:
-            # Skip the back-off, because a peer with the wrong key exits soon.
-            return await self._attempt()
         return None if connection.was_opened else connection.ended
 
+    async def _connect(self) -> socket.socket:
+        async with asyncio.timeout(PEER_CONNECT_S_MAX):
+            return await connect(self._resolver)
 
-async def connect(
-    loop: asyncio.AbstractEventLoop, family: socket.AddressFamily, address: tuple[str, int]
-) -> socket.socket:
-    sock = socket.socket(family, socket.SOCK_STREAM)
-    try:
-        sock.setblocking(False)
-        await loop.sock_connect(sock, address)
-    except BaseException:
-        sock.close()
-        raise
-    return sock
+
+async def shake_hands(
+    new_socket: Callable[[], Awaitable[socket.socket]],
+    credentials: NodeCredentials,
+    new_connection: Callable[[Role], NodeConnection],
+) -> NodeConnection:
+    """Dial, and return the connection once it is open or has ended. Raises: OSError."""
+
+    async def handshake(sock: socket.socket, role: Role) -> NodeConnection:
+        connection = new_connection(role)
+        try:
+            await connection.attach(sock)
+            await asyncio.wait({connection.settled}, timeout=PEER_DEAD_S)
+        finally:
+            if not connection.settled.done():
+                late = f"it does not answer the handshake within {PEER_DEAD_S:g} s"
+                connection.close(Ended(late))
+        ended = connection.ended
+        if ended is not None and ended.lacks_tls:
+            raise NoTlsAnswer(ended.text)
+        if ended is not None and ended.has_untried_key:
+            # Skip the back-off, because a peer with the wrong key exits soon.
+            return await handshake(await new_socket(), role)
+        return connection
+
+    return await dial(new_socket, credentials, handshake)

@@ -13,20 +13,15 @@ from typing import Final
 
 from sos.base.clock import Clock, IdSource
 from sos.base.limits import PEER_CONFLICT_S_MAX
+from sos.peer.handshake import ANY_NAME, Claim
+from sos.peer.refusals import Refusal, RefusalCode
 from sos.raft import epochs
 from sos.raft.api import NodeId
 from sos.raft.transport.boot_numbers import PeerBoots
 from sos.raft.transport.connection import Ended
-from sos.raft.transport.handshake import (
-    ANY_NAME,
-    SESSION_BYTES,
-    Claim,
-    LocalIdentity,
-    Refusal,
-    RefusalCode,
-)
-from sos.raft.transport.identity_rules import KnownPeers, LiveLink, check_peer
+from sos.raft.transport.identity_rules import KnownPeers, LiveLink, LocalIdentity, check_peer
 
+_SESSION_BYTES: Final = 8
 # Added to the boot number of a rolled-back peer. No disk is started this many times.
 _BOOTS_REFUSED: Final = 1 << 20
 # Refusals that mean that the cluster has gone on without the refused node.
@@ -57,7 +52,7 @@ class IdentityPolicy:
         self._boots = boots
         self._clock = clock
         self._left_behind = left_behind
-        self._session = ids.random_bytes(SESSION_BYTES)
+        self._session = ids.random_bytes(_SESSION_BYTES)
 
     def claim(self, number: int, wanted: str) -> Claim:
         """Return this node's claim for connection attempt ``number``."""

@@ -7,15 +7,19 @@ carries its node id.
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import Callable
 from typing import Final
 
-from sos.base.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
-from sos.net.listener import adopt
+from sos.base.limits import PEER_CONNECT_S_MAX
 from sos.net.resolver import Resolved
+from sos.peer.credentials import NodeCredentials
+from sos.peer.dialer import connect_to_any
+from sos.peer.handshake import Claim
+from sos.peer.refusals import Refusal, RefusalCode
+from sos.peer.stream import NoTlsAnswer, Role
 from sos.raft.transport.connection import ConnectionOwner, Ended, NodeConnection
-from sos.raft.transport.dialer import connect
-from sos.raft.transport.handshake import Claim, Refusal, RefusalCode
+from sos.raft.transport.dialer import shake_hands
 
 PROBE_NAME: Final = "?"
 UNKNOWN_NODE: Final = (
@@ -51,30 +55,28 @@ class _Probe:
 
 
 async def probe_identity(
-    addresses: Resolved, claim: Claim, new_connection: Callable[[ConnectionOwner], NodeConnection]
+    addresses: Resolved,
+    claim: Claim,
+    credentials: NodeCredentials,
+    new_connection: Callable[[ConnectionOwner, Role], NodeConnection],
 ) -> str | None:
     """Return the id of the node at the first of ``addresses`` that accepts a connection.
 
-    Returns ``UNKNOWN_NODE`` if the node does not send its id, "" if it does not prove the cluster
-    key, and None if no address accepts a connection.
+    Returns ``UNKNOWN_NODE`` if the node does not send its id, "" if it fails to
+    authenticate, and None if no address accepts a connection.
     """
-    loop = asyncio.get_running_loop()
-    for family, address in addresses:
-        try:
-            async with asyncio.timeout(PEER_CONNECT_S_MAX / len(addresses)):
-                sock = await connect(loop, family, address)
-        except OSError:  # This includes TimeoutError.
-            continue
-        probe = _Probe(claim)
-        connection = new_connection(probe)
-        try:
-            await adopt(sock, connection)
-            await asyncio.wait({connection.settled}, timeout=PEER_DEAD_S)
-        except OSError:
-            sock.close()
-        finally:
-            connection.close(Ended("the identity probe is finished", is_intended=True))
-        if connection.has_untried_key:
-            return await probe_identity([(family, address)], claim, new_connection)
-        return probe.node
-    return None
+
+    async def new_socket() -> socket.socket:
+        async with asyncio.timeout(PEER_CONNECT_S_MAX):
+            return await connect_to_any(addresses)
+
+    if not addresses:
+        return None
+    probe = _Probe(claim)
+    try:
+        await shake_hands(new_socket, credentials, lambda role: new_connection(probe, role))
+    except NoTlsAnswer:
+        return ""
+    except OSError:  # This includes TimeoutError.
+        return None
+    return probe.node

@@ -1,4 +1,4 @@
-"""The rules for accepting a peer that has proved the cluster key. Pure.
+"""The rules for accepting an authenticated peer. Pure.
 
 docs/internals/formation.md (Handshake rules) explains them.
 """
@@ -11,12 +11,33 @@ from typing import Final
 
 from sos.base.limits import CLOCK_SKEW_S_MAX
 from sos.base.values import value
+from sos.peer.handshake import NODE_ID, Claim
+from sos.peer.refusals import Refusal, RefusalCode
 from sos.raft import epochs
 from sos.raft.api import NodeId
-from sos.raft.transport.handshake import Claim, LocalIdentity, Refusal, RefusalCode
 
 # These refusals carry the later of the two epochs as their detail.
 _EPOCH_CODES: Final = frozenset({RefusalCode.OLD_EPOCH, RefusalCode.NEW_EPOCH})
+
+
+@value()
+class LocalIdentity:
+    """This node's identity. ``cluster_id`` is None until it is formed; ``boot`` counts its
+    starts.
+    """
+
+    node: NodeId
+    boot: int
+    cluster_id: bytes | None
+    epoch: int = 0
+
+    def __post_init__(self) -> None:
+        assert NODE_ID.fullmatch(self.node)
+        assert self.cluster_id is None or (len(self.cluster_id) == 16 and any(self.cluster_id))
+
+    @property
+    def name(self) -> str:
+        return self.node.partition("@")[0]
 
 
 @value()
@@ -55,7 +76,7 @@ def check_peer(
     wall_ms: int,
     known: KnownPeers,
 ) -> Refusal | None:
-    """Return the reason to refuse a peer that has proved the key and sent ``claim``, or None.
+    """Return the reason to refuse an authenticated peer that sent ``claim``, or None.
 
     ``wanted`` is the dialed name or ``ANY_NAME``, and None on the accepting side. An unknown
     incarnation is accepted, because a wiped node could otherwise never rejoin. Clock skew is a

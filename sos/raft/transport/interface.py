@@ -6,9 +6,10 @@ from typing import Final, Protocol
 
 from sos.base.limits import PEER_DEAD_S, PEER_PING_S
 from sos.base.values import value
+from sos.peer.handshake import Claim
+from sos.peer.refusals import RefusalCode
 from sos.raft.api import NodeId
 from sos.raft.transport.connection import OUTPUT_BYTES_MAX
-from sos.raft.transport.handshake import Claim, RefusalCode
 
 # Above this count, connections are evicted. A real peer authenticates within milliseconds.
 UNAUTHENTICATED_MAX: Final = 64

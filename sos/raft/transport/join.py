@@ -8,9 +8,11 @@ from dataclasses import dataclass
 
 from sos.base.clock import IdSource
 from sos.base.telemetry import RateLimitedLog
+from sos.peer.credentials import NodeCredentials
+from sos.peer.handshake import ANY_NAME
+from sos.peer.stream import Role
 from sos.raft.transport.connection import Ended, NodeConnection
 from sos.raft.transport.dialer import Dialer
-from sos.raft.transport.handshake import ANY_NAME
 from sos.raft.transport.interface import LinkStatus
 
 
@@ -35,13 +37,15 @@ class Joins:
         self,
         *,
         own_name: str,
-        connection: Callable[[str], NodeConnection],
+        credentials: NodeCredentials,
+        connection: Callable[[str, Role], NodeConnection],
         is_connected: Callable[[str], bool],
         knows_cluster: Callable[[], bool],
         ids: IdSource,
         seldom: RateLimitedLog,
     ) -> None:
         self._own_name = own_name
+        self._credentials = credentials
         self._new_connection = connection
         self._is_connected = is_connected
         self._knows_cluster = knows_cluster
@@ -94,11 +98,11 @@ class Joins:
         )
 
     def _join(self, address: str) -> _Join:
-        def connection(_: str) -> NodeConnection:
+        def connection(_: str, role: Role) -> NodeConnection:
             # Dial by name once it is known. Two nodes that dial each other need the names to agree
             # on one connection.
             join.name = join.answered
-            join.link = self._new_connection(join.name)
+            join.link = self._new_connection(join.name, role)
             return join.link
 
         def is_connected(_: str) -> bool:
@@ -124,6 +128,7 @@ class Joins:
                 name=ANY_NAME,
                 address=address,
                 own_name=self._own_name,
+                credentials=self._credentials,
                 connection=connection,
                 is_connected=is_connected,
                 failed=failed,

@@ -17,33 +17,29 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable, Collection, Mapping
-from functools import partial
 from typing import Final
 
 from sos.base.clock import Clock, IdSource
 from sos.base.limits import CLOCK_SKEW_S_MAX
 from sos.base.telemetry import RateLimitedLog, log
 from sos.config.cluster_key import KeyRing
-from sos.net.listener import Listener, adopt
+from sos.net.listener import Listener
 from sos.net.resolver import Resolved
+from sos.peer.compat.node_codec import ReleasedCodec
+from sos.peer.credentials import NodeCredentials, tls_off_refusal
+from sos.peer.handshake import Claim
+from sos.peer.refusals import Refusal, RefusalCode
+from sos.peer.stream import PeerStream, Role
 from sos.raft.api import NodeId
 from sos.raft.messages import MessageRefused
 from sos.raft.transport import identity_probe
 from sos.raft.transport.boot_numbers import PeerBoots
+from sos.raft.transport.codec import CHANNEL_FORMATION, CHANNEL_RAFT
 from sos.raft.transport.connection import ConnectionOwner, Ended, NodeConnection
 from sos.raft.transport.connection_table import SWEEP_S, ConnectionTable
 from sos.raft.transport.dialer import Dialer
-from sos.raft.transport.frames import CHANNEL_FORMATION, CHANNEL_RAFT
-from sos.raft.transport.handshake import (
-    NONCE_BYTES,
-    NONCE_END,
-    Claim,
-    LocalIdentity,
-    Refusal,
-    RefusalCode,
-)
 from sos.raft.transport.identity_policy import IdentityPolicy
-from sos.raft.transport.identity_rules import skew_ms
+from sos.raft.transport.identity_rules import LocalIdentity, skew_ms
 from sos.raft.transport.interface import (
     FormationHandler,
     LinkStatus,
@@ -65,21 +61,24 @@ class NodeTransport:
         self,
         *,
         identity: LocalIdentity,
-        key: bytes,
+        credentials: NodeCredentials,
         listener: socket.socket,
         clock: Clock,
         ids: IdSource,
         boots: PeerBoots,
         settings: TransportSettings | None = None,
         left_behind: Callable[[int, NodeId], None] | None = None,
+        stop: Callable[[BaseException], object] = lambda _: None,
     ) -> None:
         """``left_behind(epoch, peer)`` is called when a peer shows that a recovery excluded this
-        node.
+        node. ``stop(error)`` is called when this node has TLS off and its cluster requires TLS.
         """
         self.refused_frames = 0  # Counts frames that were forged, replayed, too long or malformed.
-        # Counts incoming connections that either side refused or that did not prove the key.
+        # Counts incoming connections that either side refused or that failed to authenticate.
         self.refused_connections = 0
-        self._keys = KeyRing(key)
+        self._credentials = credentials
+        self._keys = KeyRing(credentials.cluster_key)
+        self._stop = stop
         self._listener = Listener(
             listener, self._adopt, name="transport", accepts_per_turn=_ACCEPTS_PER_ITERATION
         )
@@ -96,6 +95,7 @@ class NodeTransport:
         self._seldom = RateLimitedLog(clock)
         self._joins = Joins(
             own_name=identity.name,
+            credentials=credentials,
             connection=self._new_connection,
             is_connected=self.connections.is_connected,
             knows_cluster=self._knows_cluster,
@@ -106,6 +106,7 @@ class NodeTransport:
         self._timer: asyncio.TimerHandle | None = None
         self._tick_due = 0.0
         self._loop: asyncio.AbstractEventLoop | None = None
+        credentials.on_change(self._on_credentials_changed)
 
     # --- what the handshakes have shown -----------------------------------------------------------
     @property
@@ -208,6 +209,7 @@ class NodeTransport:
                     name=name,
                     address=address,
                     own_name=self.identity.name,
+                    credentials=self._credentials,
                     connection=self._new_connection,
                     is_connected=self.connections.is_connected,
                     failed=self._dial_failed,
@@ -285,9 +287,12 @@ class NodeTransport:
 
     async def probe_identity(self, addresses: Resolved) -> str | None:
         """Run ``identity_probe.probe_identity``, which does not affect the open connections."""
-        new_connection = partial(self._connection_of, wanted=identity_probe.PROBE_NAME)
+        name = identity_probe.PROBE_NAME
         return await identity_probe.probe_identity(
-            addresses, self._policy.claim(0, identity_probe.PROBE_NAME), new_connection
+            addresses,
+            self._policy.claim(0, name),
+            self._credentials,
+            lambda owner, role: self._connection_of(owner, name, role),
         )
 
     def status(
@@ -336,6 +341,8 @@ class NodeTransport:
 
     def check_claim(self, connection: NodeConnection, claim: Claim) -> Refusal | None:
         assert self._loop is not None
+        if not self._credentials.admits(connection.transport.peer_certificate):
+            return Refusal(code=self._why_not_admitted(connection, claim), node=self.identity.node)
         live = self.connections.live_links(self._loop.time())
         refusal = self._policy.check(claim, wanted=connection.wanted, live=live)
         if refusal is not None:
@@ -348,8 +355,18 @@ class NodeTransport:
         self._policy.record_boot(claim)  # It must be durable before this side accepts.
         return None
 
+    def _why_not_admitted(self, connection: NodeConnection, claim: Claim) -> RefusalCode:
+        if connection.transport.is_tls:
+            return RefusalCode.OTHER_KEY  # A key rotation ended during the handshake.
+        # TLS_REQUIRED stops the peer, which a node of another cluster must not cause.
+        is_foreign = claim.cluster_id not in (None, self.identity.cluster_id)
+        return RefusalCode.OTHER_CLUSTER if is_foreign else RefusalCode.TLS_REQUIRED
+
     def take_refusal(self, refusal: Refusal) -> Ended:
-        return self._policy.take_refusal(refusal)
+        ended = self._policy.take_refusal(refusal)
+        if ended.refusal is RefusalCode.TLS_REQUIRED and not self._credentials.is_tls_enabled:
+            self._stop(tls_off_refusal())
+        return ended
 
     def opened(self, connection: NodeConnection) -> None:
         claim = connection.peer
@@ -368,6 +385,7 @@ class NodeTransport:
             remote=connection.remote,
             dialed=connection.wanted is not None,
             version=connection.version,
+            tls=connection.transport.is_tls,
         )
         if connection.is_same_cluster:
             if self._raft is not None:
@@ -431,33 +449,50 @@ class NodeTransport:
         self._joins.lost()
 
     # --- accepting and dialing --------------------------------------------------------------------
-    def _new_connection(self, wanted: str | None) -> NodeConnection:
-        connection = self._connection_of(self, wanted)
+    def _new_connection(self, wanted: str | None, role: Role) -> NodeConnection:
+        connection = self._connection_of(self, wanted, role)
         self.connections.pending[connection] = None
         return connection
 
-    def _connection_of(self, owner: ConnectionOwner, wanted: str | None) -> NodeConnection:
+    def _connection_of(
+        self, owner: ConnectionOwner, wanted: str | None, role: Role
+    ) -> NodeConnection:
         return NodeConnection(
             owner,
-            keys=self._keys,
-            nonce=self._ids.random_bytes(NONCE_BYTES - len(NONCE_END)) + NONCE_END,
+            credentials=self._credentials,
+            released_codec=self._released_codec,
+            role=role,
             wanted=wanted,
             loop=asyncio.get_running_loop(),
             output_bytes_max=self._settings.output_bytes_max,
         )
 
+    def _released_codec(self, stream: PeerStream, is_dialing: bool) -> ReleasedCodec:
+        has_tls = self._credentials.is_tls_enabled
+        return ReleasedCodec(
+            stream, is_dialing=is_dialing, has_tls=has_tls, keys=self._keys, ids=self._ids
+        )
+
     async def _adopt(self, sock: socket.socket) -> None:
         self.connections.evict_unauthenticated()
-        connection = self._new_connection(None)
-        try:
-            await adopt(sock, connection)
-        except OSError as error:
-            sock.close()
-            connection.close(Ended(f"connection lost: {error}"))
+        await self._new_connection(None, Role.ACCEPT).attach(sock)
+
+    def _on_credentials_changed(self) -> None:
+        """Close the connections that are plain or use a retired key, if they are now refused."""
+        if self._keys.spellings[0] != self._credentials.cluster_key:
+            self._keys = KeyRing(self._credentials.cluster_key)
+        # A connection without the peer's claim is checked when the claim arrives.
+        for connection in (*self.connections.links.values(), *self.connections.pending):
+            certificate = connection.transport.peer_certificate
+            if connection.peer is not None and not self._credentials.admits(certificate):
+                connection.close(Ended("this node's TLS settings changed", is_intended=True))
 
     def _dial_failed(self, name: str, ended: Ended) -> None:
         if ended.is_ordinary or self.connections.link_to(name) is not None:
             return
+        known = self._last_errors.get(name)
+        if ended.lacks_tls and known is not None and known.refusal is RefusalCode.TLS_REQUIRED:
+            return  # The peer's own dial has shown why it hangs up.
         if ended.refusal is not None or not self._has_other_key(name):
             self._last_errors[name] = ended
         address = self._dialers[name].address if name in self._dialers else ""
@@ -499,7 +534,7 @@ class NodeTransport:
         self.refused_connections += 1
         self._seldom.warning(
             "transport.refused",
-            f"{node or connection.remote.rpartition(':')[0]} {ended.refusal.name}",
+            f"{node or connection.transport.host} {ended.refusal.name}",
             remote=connection.remote,
             peer=node,
             by_peer=ended.by_peer,

@@ -8,8 +8,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from sos.base.clock import Clock, SystemClock, SystemIds
+from sos.peer.credentials import NodeCredentials, TlsState
 from sos.raft.transport.boot_numbers import PeerBoots
-from sos.raft.transport.handshake import LocalIdentity
+from sos.raft.transport.identity_rules import LocalIdentity
 from sos.raft.transport.interface import TransportSettings
 from sos.raft.transport.node_transport import NodeTransport
 from tests.support.cluster.nodes import own_ports
@@ -102,6 +103,10 @@ class Node:
         self.listener.close()
 
 
+def credentials_of(key: bytes = KEY, **state) -> NodeCredentials:
+    return NodeCredentials(TlsState(keys=(key,), **state))
+
+
 def make_node(
     name: str,
     *,
@@ -115,6 +120,8 @@ def make_node(
     settings: TransportSettings | None = None,
     boots: PeerBoots | None = None,
     left_behind: Callable[[int, str], None] | None = None,
+    credentials: NodeCredentials | None = None,
+    stop: Callable[[BaseException], None] = lambda _: None,
 ) -> Node:
     listener = listener or listening_socket()
     handler = Recorder()
@@ -122,13 +129,14 @@ def make_node(
         identity=LocalIdentity(
             node=node_id(name, incarnation), boot=boot, cluster_id=cluster_id, epoch=epoch
         ),
-        key=key,
+        credentials=credentials or credentials_of(key),
         listener=listener,
         clock=clock or SystemClock(),
         ids=SystemIds(),
         boots=boots or PeerBoots.load(SimDisk(), "/"),
         settings=settings or TransportSettings(),
         left_behind=left_behind,
+        stop=stop,
     )
     transport.set_raft_handler(handler)
     return Node(transport, listener, handler)

@@ -47,6 +47,8 @@ from sos.cluster.recovery import quarantine
 from sos.host import atomic_file
 from sos.link.pending import Operations
 from sos.link.protocol import Answer, answer_of
+from sos.peer.compat.node_handshake import MESSAGE_BYTES, NONCE_BYTES, Handshake
+from sos.peer.refusals import HandshakeFailed, RefusalCode
 from sos.raft.log.format import (
     ProgressHint,
     SegmentHeader,
@@ -61,13 +63,6 @@ from sos.raft.log.format import (
 from sos.raft.member_list import MemberList, RaftMember
 from sos.raft.messages import decode_members
 from sos.raft.transport.boot_numbers import decode_boots, encode_boots
-from sos.raft.transport.handshake import (
-    MESSAGE_BYTES,
-    NONCE_BYTES,
-    Handshake,
-    HandshakeFailed,
-    RefusalCode,
-)
 from tests.support.faults.simdisk import SimDisk
 from tests.support.samples.catalog import (
     COMMANDS,

@@ -29,8 +29,8 @@ from sos.cli.scrub import follow_scrub, scrub_problems
 from sos.cli.status import render, show
 from sos.cluster.health.status import waiting_status
 from sos.net.address import Address
+from sos.peer.refusals import Refusal, RefusalCode
 from sos.raft.log.load import damaged
-from sos.raft.transport.handshake import Refusal, RefusalCode
 from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.nodes import free_ports
 

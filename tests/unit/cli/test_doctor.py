@@ -10,7 +10,7 @@ from sos.base.advice import DAMAGED_BLOBS_TEXT, STALLED_LEADER_TEXT
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Severity
 from sos.cluster.recovery.quarantine import KEPT_WORDS
-from sos.raft.transport.handshake import Refusal, RefusalCode
+from sos.peer.refusals import Refusal, RefusalCode
 
 REMOVED = Refusal(code=RefusalCode.REMOVED).text_for_refused
 

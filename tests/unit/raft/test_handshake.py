@@ -10,28 +10,21 @@ import pytest
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
 from sos.base.limits import FRAME_BYTES_MAX
-from sos.raft.epochs import next_epoch
-from sos.raft.transport.frames import (
-    CHANNEL_RAFT,
-    FrameError,
-    FrameReader,
-    FrameWriter,
-)
-from sos.raft.transport.handshake import (
+from sos.peer.compat.node_frames import SealedFrameReader, SealedFrameWriter
+from sos.peer.compat.node_handshake import (
     HELLO_BYTES,
     MESSAGE_BYTES,
     NONCE_BYTES,
     VERSION,
-    Acceptance,
-    Claim,
     Handshake,
-    HandshakeFailed,
-    LocalIdentity,
-    Refusal,
-    RefusalCode,
     SessionKeys,
 )
-from sos.raft.transport.identity_rules import KnownPeers, LiveLink, check_peer
+from sos.peer.frames import FrameError
+from sos.peer.handshake import Acceptance, Claim
+from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
+from sos.raft.epochs import next_epoch
+from sos.raft.transport.codec import CHANNEL_RAFT
+from sos.raft.transport.identity_rules import KnownPeers, LiveLink, LocalIdentity, check_peer
 
 KEY = b"key"
 CLUSTER = b"c" * 16
@@ -325,7 +318,7 @@ def test_verdicts(
     assert _verdict(claim, **circumstances) is expected  # type: ignore[arg-type]
 
 
-def _feed(reader: FrameReader, data: bytes, step: int) -> list[bytes]:
+def _feed(reader: SealedFrameReader, data: bytes, step: int) -> list[bytes]:
     frames = []
     for start in range(0, len(data), step):
         piece = data[start : start + step]
@@ -336,14 +329,14 @@ def _feed(reader: FrameReader, data: bytes, step: int) -> list[bytes]:
             reader.filled(count)
             piece = piece[count:]
             while (frame := reader.take()) is not None:
-                assert reader.channel == CHANNEL_RAFT
+                assert reader.kind == CHANNEL_RAFT
                 frames.append(frame)
     return frames
 
 
-def _sealed(writer: FrameWriter, payloads: list[bytes]) -> bytes:
+def _sealed(writer: SealedFrameWriter, payloads: list[bytes]) -> bytes:
     parts: list[bytes] = []
-    size = sum(writer.seal_into(parts, CHANNEL_RAFT, payload) for payload in payloads)
+    size = sum(writer.append(parts, CHANNEL_RAFT, payload) for payload in payloads)
     data = b"".join(parts)
     assert len(data) == size
     return data
@@ -358,15 +351,17 @@ def test_frames_arrive_whole_whatever_the_pieces(step: int, version: int) -> Non
     if step > 7:
         sizes += [127 * 1024, 128 * 1024, 129 * 1024, 3 << 20, 5, 300_000, 300_000]
     payloads = [os.urandom(size) for size in sizes]
-    data = _sealed(FrameWriter(dialer.send, version), payloads)
-    assert _feed(FrameReader(acceptor.receive, version), data, step) == payloads
+    data = _sealed(SealedFrameWriter(dialer.send, version), payloads)
+    assert _feed(SealedFrameReader(acceptor.receive, version), data, step) == payloads
 
 
 def test_a_frame_beyond_the_cap_is_refused_before_it_is_allocated() -> None:
     """P18: a length of 2 GiB closes the connection without an allocation."""
     _, acceptor = _session()
     with pytest.raises(FrameError, match="2147483648"):
-        _feed(FrameReader(acceptor.receive, VERSION), (2**31).to_bytes(4, "big") + b"x" * 20, 24)
+        _feed(
+            SealedFrameReader(acceptor.receive, VERSION), (2**31).to_bytes(4, "big") + b"x" * 20, 24
+        )
 
 
 @pytest.mark.parametrize("change", ["flip", "repeat", "skip", "swap", "other direction"])
@@ -374,7 +369,7 @@ def test_a_frame_beyond_the_cap_is_refused_before_it_is_allocated() -> None:
 def test_an_out_of_sequence_frame_closes_the_connection(change: str, version: int) -> None:
     """Modified, repeated, lost, reordered and reflected frames are refused."""
     dialer, acceptor = _session()
-    writer = FrameWriter(dialer.send, version)
+    writer = SealedFrameWriter(dialer.send, version)
     first, second = _sealed(writer, [b"first"]), _sealed(writer, [b"second"])
     flipped = bytearray(first)
     flipped[14] ^= 1
@@ -383,19 +378,17 @@ def test_an_out_of_sequence_frame_closes_the_connection(change: str, version: in
         "repeat": first + first,
         "skip": second,
         "swap": second + first,
-        "other direction": _sealed(FrameWriter(acceptor.send, version), [b"x"]),
+        "other direction": _sealed(SealedFrameWriter(acceptor.send, version), [b"x"]),
     }[change]
     with pytest.raises(FrameError):
-        _feed(FrameReader(acceptor.receive, version), data, len(data))
+        _feed(SealedFrameReader(acceptor.receive, version), data, len(data))
 
 
 def test_a_large_frame_does_not_keep_its_memory() -> None:
     """P18: memory use returns to its idle level after a large frame."""
     dialer, acceptor = _session()
-    reader = FrameReader(acceptor.receive, VERSION)
-    _feed(reader, _sealed(FrameWriter(dialer.send, VERSION), [bytes(4 << 20)]), 1 << 20)
-    assert len(reader.space()) > 1 << 20
-    reader.shrink()
+    reader = SealedFrameReader(acceptor.receive, VERSION)
+    _feed(reader, _sealed(SealedFrameWriter(dialer.send, VERSION), [bytes(4 << 20)]), 1 << 20)
     assert len(reader.space()) <= 128 * 1024
 
 
@@ -403,19 +396,19 @@ def test_a_large_frame_does_not_keep_its_memory() -> None:
 def test_no_bit_of_a_frame_is_outside_its_mac(version: int) -> None:
     """The MAC also covers length, counter and channel. A lengthened frame is padded with zeros."""
     key = bytes(32)
-    frame = _sealed(FrameWriter(key, version), [b"payload"])
+    frame = _sealed(SealedFrameWriter(key, version), [b"payload"])
     for bit in range(8 * len(frame)):
         flipped = (int.from_bytes(frame) ^ 1 << bit).to_bytes(len(frame))
         data = flipped.ljust(min(4 + int.from_bytes(flipped[:4]), FRAME_BYTES_MAX + 4), b"\0")
         is_of_length = bit >= 8 * (len(frame) - 4)
         with pytest.raises(FrameError, match=None if is_of_length else "wrong MAC"):
-            _feed(FrameReader(key, version), data, len(data))
+            _feed(SealedFrameReader(key, version), data, len(data))
 
 
 def test_frames_of_version_1_are_those_of_the_release_before() -> None:
     """The bytes are pinned on both sides of the size at which version 1 changes its MAC."""
     payloads = [b"x" * size for size in (0, 100, 16 * 1024 - 14, 16 * 1024 - 13, 70_000)]
-    data = _sealed(FrameWriter(bytes(range(32)), 1), payloads)
+    data = _sealed(SealedFrameWriter(bytes(range(32)), 1), payloads)
     assert hashlib.sha256(data).hexdigest().startswith("0689200499d40630cbbee461164572d5")
 
 
@@ -427,6 +420,6 @@ def test_the_bytes_of_version_2_frames() -> None:
     headers = [bytes.fromhex(f"0000001d {counter:016x} 01") for counter in range(2)]
     tags = [ChaCha20Poly1305(key).encrypt(header[1:], b"", b"same") for header in headers]
 
-    data = _sealed(FrameWriter(key, 2), [b"same", b"same"])
+    data = _sealed(SealedFrameWriter(key, 2), [b"same", b"same"])
 
     assert data == b"".join([headers[0], b"same", tags[0], headers[1], b"same", tags[1]])
