@@ -58,9 +58,10 @@ from sos.node.core_state import CoreState
 from sos.node.inheritance import Inheritance
 from sos.node.link_handler import CoreLinkHandler
 from sos.node.wiring import build_replica
+from sos.peer.credentials import NodeCredentials, TlsState
 from sos.raft.log.journal import FileJournal
 from sos.raft.transport.boot_numbers import PeerBoots
-from sos.raft.transport.handshake import LocalIdentity
+from sos.raft.transport.identity_rules import LocalIdentity
 from sos.raft.transport.node_transport import NodeTransport
 
 _LEADER_TRANSFER_S: Final = 1.5  # How long a shutdown waits for another member to take over.
@@ -170,12 +171,13 @@ class CoreProcess:
                 cluster_id=formation.cluster_id if isinstance(formation, Formed) else None,
                 epoch=identity.epoch,
             ),
-            key=self._cluster_key(),
+            credentials=NodeCredentials(TlsState(keys=(self._cluster_key(),))),
             listener=self._inheritance.sockets["node"],
             clock=self._clock,
             ids=self._ids,
             boots=PeerBoots.load(self._disk, self._config.node.data),
             left_behind=self._on_later_epoch,
+            stop=self.stop_now,
         )
         if self._directory.damage is not None and self._listed is not None:
             self._transport.set_membership(members=self._listed, removed=())
