@@ -43,6 +43,7 @@ nav:
       - Managing buckets: guides/buckets.md
       - Keys and access control: guides/access-control.md
       - Versioning, lifecycle and locks: guides/versioning.md
+      - Encrypting objects: guides/encryption.md
       - The web console: guides/console.md
       - Objects in the console: guides/console-objects.md
       - Buckets, keys and cluster in the console: guides/console-administration.md
@@ -53,6 +54,7 @@ nav:
       - Deploying: operating/deploying.md
       - Sizing: operating/sizing.md
       - TLS and reverse proxies: operating/tls-and-proxies.md
+      - Security: operating/security.md
       - Monitoring: operating/monitoring.md
       - Membership: operating/membership.md
       - Upgrades: operating/upgrades.md

@@ -142,6 +142,7 @@ class BucketRow:
     public_prefixes: tuple[str, ...]
     allows_public_acls: bool
     lifecycle_paused: Literal["bucket", "cluster"] | None = None
+    default_encryption: Literal["bucket", "cluster"] | None = None
 
 
 # JavaScript clients would round a 63-bit number.
@@ -202,6 +203,12 @@ class BucketStore(Protocol):
 
     async def make_private(self, name: str) -> None:
         """Undo ``make_public`` for every prefix."""
+
+    async def has_default_encryption(self) -> bool:
+        """Return whether SSE-S3 is the default in every bucket."""
+
+    async def set_default_encryption(self, *, is_enabled: bool) -> None:
+        """Change the cluster-wide default. Raises: Conflict, if there is no master key."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

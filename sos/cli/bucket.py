@@ -19,6 +19,11 @@ from sos.cli.quantities import COUNT_LIMIT, SIZE_LIMIT
 from sos.net.address import Address
 
 _UNFINISHED = "what was deleted so far is gone; run the command again to finish"
+_ENCRYPTION = {
+    None: "no default",
+    "bucket": "SSE-S3 by default",
+    "cluster": "SSE-S3 by the cluster-wide default",
+}
 
 
 def _common_options(function: Function) -> Function:
@@ -92,6 +97,7 @@ def info(admin: Address, data: str | None, as_json: bool, name: str) -> None:
         "quota": _quota(row),
         "versioning": "off" if row["versioning"] == "never" else row["versioning"],
         "object lock": "on" if row["has_object_lock"] else "off",
+        "encryption": _ENCRYPTION[row.get("default_encryption")],
         "access": _access(row),
     }
     _print(row, as_json, "\n".join(f"{label:12} {fact}" for label, fact in facts.items()))

@@ -25,6 +25,7 @@ class _Commands(click.Group):
         "cluster": ("sos.cli.cluster", "cluster"),
         "status": ("sos.cli.status", "status"),
         "doctor": ("sos.cli.doctor", "doctor"),
+        "encryption": ("sos.cli.encryption", "encryption"),
         "import": ("sos.cli.importer", "import_buckets"),
         "key": ("sos.cli.key", "key"),
         "lifecycle": ("sos.cli.lifecycle", "lifecycle"),

@@ -34,11 +34,13 @@ from sos.s3.http.request_body import QUEUE_BYTES_MAX, ClientGone, ClientTimeout
 from sos.s3.http.response import ResponseSender
 from sos.s3.probes import PROBE_PATHS, UNCOUNTED_HEADER, Probes
 from sos.s3.protocol.dates import format_http_date
+from sos.s3.protocol.encryption import customer_key_error
 from sos.s3.protocol.retries import attempt_number
 from sos.s3.protocol.xml import render_error
 from sos.s3.request_log import RequestRecord
 from sos.s3.routing.addressing import host_bucket, may_name_bucket
 from sos.s3.routing.target import parse_target
+from sos.service.encryption.keys import CustomerKeyError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -212,6 +214,8 @@ class S3App:
             failure = unavailable_error(error, is_retry=attempt_number(wire.headers) > 1)
         except NotAllowed as error:
             failure = error.answer if isinstance(error.answer, S3Error) else AccessDenied()
+        except CustomerKeyError as error:
+            failure = customer_key_error(error)
         except OutcomeUnknown as error:
             log.warning("s3.request.unknown", operation=record.operation, reason=str(error))
             failure = InternalError()

@@ -21,6 +21,7 @@ from sos.base.errors import (
     Unavailable,
 )
 from sos.base.features import StorageClassNotEnabled
+from sos.base.key_wrapping import MASTER_KEY_SETTING, MasterKeyUnavailable
 from sos.base.limits import MULTIPART_BYTES_MAX
 from sos.base.values import value
 from sos.catalog.schema.results import Rejection
@@ -50,6 +51,7 @@ from sos.s3.errors import (
     ServiceUnavailable,
     SlowDown,
 )
+from sos.service.encryption.keys import NoMasterKey
 
 _NOT_APPLIED: Final = "Nothing was changed by this attempt."
 _RETRY_NOT_APPLIED: Final = (
@@ -68,6 +70,11 @@ def unavailable_error(error: Unavailable, *, is_retry: bool = False) -> S3Error:
         return InvalidStorageClass(
             error.storage_class,
             message=f"Not every node of the cluster stores this storage class: {error}.",
+        )
+    if isinstance(error, NoMasterKey):
+        return FeatureNotImplemented(
+            message="SSE-S3 needs a master key. Start every node with this release and with"
+            f" {MASTER_KEY_SETTING}."
         )
     if isinstance(error, FeatureNotEnabled):
         return FeatureNotImplemented(
@@ -99,6 +106,11 @@ def _cause_and_advice(error: Unavailable) -> tuple[str, str]:
             return (
                 "The disk of this node, or the disks of too many others, are nearly full",
                 "Use another node; if all say so, delete objects or add space",
+            )
+        case MasterKeyUnavailable():
+            return (
+                "This node lacks the master key that the request needs",
+                f"Please use another node, or give this node the key with {MASTER_KEY_SETTING}",
             )
         case Shortage():
             return "This node is short of memory or file descriptors", "Please try again"
@@ -228,6 +240,18 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             return EntityTooLarge("", str(MULTIPART_BYTES_MAX))
         case Rejection.QUOTA_EXCEEDED:
             return QuotaExceeded(subject.bucket)
+        case Rejection.ENCRYPTION_REQUIRED:
+            return _try_again("A default encryption was set during this request")
+        case Rejection.UPLOAD_IN_CLEAR:
+            return InvalidRequest(
+                message="This upload began without encryption, which a default now requires."
+                " Abort the upload and start it again."
+            )
+        case Rejection.CUSTOMER_KEYS_BLOCKED:
+            return AccessDenied(
+                message="Access Denied: this bucket has blocked upload requests that specify Server"
+                " Side Encryption with Customer provided keys (SSE-C)."
+            )
         case Rejection.SOURCE_CHANGED:
             return _try_again("The source of the copy was replaced again and again")
         case Rejection.ACCESS_CHANGED:

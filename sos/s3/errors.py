@@ -666,7 +666,16 @@ class ServerSideEncryptionConfigurationNotFoundError(
     message="The server side encryption configuration was not found",
     fields=("BucketName",),
 ):
-    """The answer to ``?encryption``, which SOS cannot configure."""
+    """The bucket has no default encryption."""
+
+
+class InvalidEncryptionAlgorithmError(
+    S3Error,
+    status=400,
+    message="The Encryption request you specified is not valid. Supported value: AES256.",
+    fields=ARGUMENT,
+):
+    """The algorithm of a customer key is not AES256."""
 
 
 # --- server errors --------------------------------------------------------------------------------

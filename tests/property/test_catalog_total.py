@@ -62,6 +62,7 @@ from sos.catalog.schema.commands import (
     RevokeAccessKey,
     RotateRootKey,
     SetBucketQuota,
+    SetDefaultEncryption,
     SetKeyLimits,
     SetVersioning,
     UploadPart,
@@ -429,6 +430,7 @@ hold_and_pause_commands = st.one_of(
     st.builds(BeginHold, hold=holds, lease_s=numbers),
     st.builds(RenewHold, hold=holds),
     st.builds(EndHold, hold=holds, backup=st.none() | backups, if_renewals=st.none() | numbers),
+    st.builds(SetDefaultEncryption, is_enabled=st.booleans()),
     st.builds(PauseLifecycle, bucket=st.none() | buckets, pause=pauses),
     st.builds(ResumeLifecycle, bucket=st.none() | buckets, if_reason=st.none() | reasons),
 )

@@ -19,6 +19,7 @@ _TRANSIENT: Final = frozenset(
         Rejection.BLOB_ALREADY_NAMED,
         Rejection.BLOB_BELOW_FLOOR,
         Rejection.DELETE_NEEDS_TIME,
+        Rejection.ENCRYPTION_REQUIRED,
         Rejection.HOLDERS_TOO_FEW,
         Rejection.MASTER_KEY_NOT_IN_USE,
         Rejection.SOURCE_CHANGED,

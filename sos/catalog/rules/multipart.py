@@ -29,6 +29,7 @@ from sos.catalog.rules.blob import References, decide_body, size_of
 from sos.catalog.rules.bucket import authorized_bucket, recounted
 from sos.catalog.rules.conditions import write_refusal
 from sos.catalog.rules.encryption import master_key_refusal
+from sos.catalog.rules.encryption_default import encryption_refusal, upload_encryption_refusal
 from sos.catalog.rules.quota import part_quota_refusal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange, lifecycle, lock_refusal, stored
@@ -98,6 +99,7 @@ def decide_create_upload(view: CatalogView, command: CreateUpload, position: Pos
         return Decision(bucket)
     refusal = lock_refusal(bucket, command.lock, command.initiated_ms)
     refusal = refusal or master_key_refusal(view, command.encryption)
+    refusal = refusal or encryption_refusal(view, bucket, command.encryption)
     if refusal is not None:
         return Decision(refusal)
     current = view.object(bucket.bucket_id, command.key)
@@ -132,6 +134,7 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
     if upload is None or is_encrypted != (upload.encryption is not None):
         return Decision(Rejection.NO_SUCH_UPLOAD)
     refusal = part_refusal(upload, None if command.sent is None else command.sent.algorithm)
+    refusal = refusal or upload_encryption_refusal(view, bucket, upload)
     if refusal is not None:
         return Decision(refusal)
     if (command.whole is None) != upload.composite:
@@ -246,6 +249,7 @@ def decide_complete_upload(
     refusal = ownership_refusal(
         view, bucket, command, current, own_objects_only=command.own_objects_only
     ) or write_refusal(command.condition, current)
+    refusal = refusal or upload_encryption_refusal(view, bucket, upload)
     if refusal is not None:
         return Decision(refusal)
     condition = command.condition

@@ -16,6 +16,7 @@ from sos.catalog.rules.blob import decide_body, size_of
 from sos.catalog.rules.bucket import authorized_bucket, is_still_authorized
 from sos.catalog.rules.conditions import source_allows, write_refusal
 from sos.catalog.rules.encryption import master_key_refusal
+from sos.catalog.rules.encryption_default import encryption_refusal
 from sos.catalog.rules.imports import with_client_changes
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange, has_lock, lock_refusal, stored
@@ -64,6 +65,7 @@ def decide_put_object(view: CatalogView, command: PutObject, position: Position)
         or write_refusal(command.condition, current)
         or lock_refusal(bucket, command.lock, command.modified_ms)
         or master_key_refusal(view, command.encryption)
+        or encryption_refusal(view, bucket, command.encryption)
     )
     if refusal is not None:
         return Decision(refusal)
@@ -110,6 +112,7 @@ def decide_copy_object(view: CatalogView, command: CopyObject, position: Positio
         or write_refusal(command.condition, current)
         or lock_refusal(bucket, command.lock, command.modified_ms)
         or master_key_refusal(view, command.encryption)
+        or encryption_refusal(view, bucket, command.encryption)
     )
     if refusal is not None:
         return Decision(refusal)

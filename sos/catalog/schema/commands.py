@@ -156,7 +156,10 @@ class SetVersioning:
     access_epoch: int = 0
 
 
-def _has_policy_escapes(change: PutBucketSetting) -> bool:
+def _needs_level_8(change: PutBucketSetting) -> bool:
+    """Whether the change concerns encryption, or is a policy with escapes."""
+    if change.setting is BucketSetting.ENCRYPTION:
+        return True
     document = change.document or b""
     is_policy = change.setting is BucketSetting.POLICY
     return is_policy and b"${" in document and b"2012-10-17" in document
@@ -171,7 +174,7 @@ def _has_policy_escapes(change: PutBucketSetting) -> bool:
         LEVEL_ACCESS_CONTROL,
         when=lambda c: c.setting not in (BucketSetting.TAGGING, BucketSetting.CORS),
     ),
-    Version(3, LEVEL_QUOTAS, when=_has_policy_escapes),
+    Version(3, LEVEL_QUOTAS, when=_needs_level_8),
 )
 @value()
 class PutBucketSetting:
@@ -193,6 +196,14 @@ class SetBucketQuota:
     quota: Quota
     keeps_size_bytes: bool = False
     keeps_object_count: bool = False
+
+
+@command(70, Version(1, LEVEL_QUOTAS))
+@value()
+class SetDefaultEncryption:
+    """Turn the cluster-wide default of SSE-S3 on or off."""
+
+    is_enabled: bool
 
 
 # --- objects --------------------------------------------------------------------------------------
@@ -1056,6 +1067,7 @@ Command = (
     | SetVersioning
     | PutBucketSetting
     | SetBucketQuota
+    | SetDefaultEncryption
     | PutObjectTags
     | PutObjectAcl
     | PutObjectLock

@@ -203,6 +203,7 @@ class BucketSetting(Enum):
     OWNERSHIP = 6
     PUBLIC_ACCESS_BLOCK = 7
     OBJECT_LOCK = 8  # This setting enables object lock and is never removed.
+    ENCRYPTION = 9  # While it is set, no new object is stored in clear.
 
 
 @value()

@@ -72,6 +72,9 @@ class Rejection(Enum):
     RETENTION_IN_THE_PAST = 64
     NOTHING_TO_BYPASS = 65  # Object lock is not enabled for the bucket.
     SOURCE_IN_PARTS = 48  # Parts or encryption keep a copy from sharing the source's body.
+    ENCRYPTION_REQUIRED = 67  # The write is in clear, and a default requires encryption.
+    UPLOAD_IN_CLEAR = 68  # The upload began in clear, and a default now requires encryption.
+    CUSTOMER_KEYS_BLOCKED = 69  # The bucket's encryption configuration blocks SSE-C.
     OBJECT_OF_OTHERS = 66  # The writer may not replace another account's object.
     BUCKET_ALREADY_EXISTS = 70  # Another account owns the bucket.
     ACCOUNT_EXISTS = 71

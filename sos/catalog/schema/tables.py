@@ -15,6 +15,7 @@ from sos.base.packing import pack
 from sos.base.values import value
 from sos.catalog.schema import keys, upload_records
 from sos.catalog.schema.backups import BackupState, LifecyclePause
+from sos.catalog.schema.encryption_default import ClusterEncryption
 from sos.catalog.schema.layout import Layout
 from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import AccountRecord, Manifest, PartRecord, UploadId
@@ -100,6 +101,10 @@ LIFECYCLE_PAUSES: Final[Table[str, LifecyclePause]] = declare_table(
     0x45, "lifecycle_pauses", LifecyclePause, tag=81, key=str.encode
 )
 WHOLE_CLUSTER: Final = ""
+# This table has a row while SSE-S3 is the default in every bucket.
+CLUSTER_ENCRYPTION: Final[Table[None, ClusterEncryption]] = declare_table(
+    0x56, "cluster_encryption", ClusterEncryption, tag=97, key=lambda _: b"default"
+)
 
 # This table has one row once the cluster has adopted a master key.
 MASTER_KEYS: Final[Table[None, MasterKeyState]] = declare_table(

@@ -18,11 +18,19 @@ from sos.admin.messages import Conflict
 from sos.base.bucket_names import check_bucket_name
 from sos.base.clock import Clock
 from sos.base.errors import FeatureNotEnabled, Unavailable
+from sos.base.key_wrapping import MASTER_KEY_SETTING
+from sos.catalog.rules.encryption_default import default_scope, has_cluster_default
 from sos.catalog.rules.versions import has_lock
-from sos.catalog.schema.commands import AbortUpload, CreateBucket, PutBucketSetting, SetBucketQuota
+from sos.catalog.schema.commands import (
+    AbortUpload,
+    CreateBucket,
+    PutBucketSetting,
+    SetBucketQuota,
+    SetDefaultEncryption,
+)
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Quota, UploadId, account_number
 from sos.catalog.schema.results import Rejection
-from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES, MASTER_KEYS, WHOLE_CLUSTER
 from sos.catalog.store.views import View
 from sos.cluster.access_keys import AccessKeys
 from sos.cluster.buckets.catalog import OperatorCatalog, signer_for
@@ -148,6 +156,21 @@ class Buckets:
 
         await self._change_access(name, closed)
 
+    async def has_default_encryption(self) -> bool:
+        with await self._catalog.view() as view:
+            return has_cluster_default(view)
+
+    async def set_default_encryption(self, *, is_enabled: bool) -> None:
+        with await self._catalog.view() as view:
+            if has_cluster_default(view) == is_enabled:
+                return  # A command would raise the feature level for nothing.
+            if is_enabled and view.get(MASTER_KEYS, None) is None:
+                raise Conflict(
+                    "default encryption needs a master key: start every node with this release "
+                    f"and with {MASTER_KEY_SETTING}"
+                )
+        await self._catalog.propose("the cluster", SetDefaultEncryption(is_enabled=is_enabled))
+
     async def _change_access(self, name: str, change: Callable[[_Access], _Access]) -> None:
         """Apply ``change``, one setting at a time and the policy first, until it changes nothing.
 
@@ -209,6 +232,7 @@ def _row(view: View, bucket: BucketRecord) -> BucketRow:
         public_prefixes=tuple(public_read.public_prefixes(policy, bucket.name) if grants else ()),
         allows_public_acls=allows_public_acls,
         lifecycle_paused=_pause_scope(view, bucket.name),
+        default_encryption=default_scope(view, bucket),
     )
 
 

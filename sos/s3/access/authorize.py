@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import NotAllowed
 from sos.catalog.schema.commands import CopyObject, SeenSource
-from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, account_number
+from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, EncryptionMode, account_number
 from sos.catalog.schema.results import Rejection
 from sos.s3.access.acl import (
     BUCKET_OWNER,
@@ -63,6 +63,8 @@ from sos.s3.access.policy_context import (
     context_of_request,
     context_of_tags,
     has_existing_tag_keys,
+    uses_encryption_keys,
+    with_encryption,
     with_entry,
     with_version,
 )
@@ -416,6 +418,12 @@ class RequestAuthorization:
         if self._awaits_document and policy is not None and policy.uses_document_keys:
             return None  # checked after the body is read; ``fence`` asserts that
         context = with_version(self._context_for(rules), permission)
+        if (
+            permission.action == PUT
+            and policy is not None
+            and uses_encryption_keys(policy.condition_keys)
+        ):
+            context = self._with_upload_encryption(view, rules, permission, context)
         reads = permission.key != "" and permission.action.startswith("s3:getobject")
         sees_tags = (
             policy is not None and policy.uses_object_tags and has_existing_tag_keys(permission)
@@ -447,6 +455,25 @@ class RequestAuthorization:
         if not self._auth_type:
             self._client.note_authenticated()
         return record
+
+    def _with_upload_encryption(
+        self, view: View, rules: BucketRules, permission: Permission, context: Mapping[str, str]
+    ) -> Mapping[str, str]:
+        """Give a part or a completion the encryption keys of its upload, as it has no such headers.
+
+        A missing upload takes any mode that the policy allows, so that the caller gets NoSuchUpload
+        or the result of its earlier completion.
+        """
+        if not isinstance(self._operation, ops.UploadOperation):
+            return context
+        upload = view.upload(self._operation.upload)
+        if upload is not None:
+            encryption = upload.encryption
+            return with_encryption(context, None if encryption is None else encryption.mode)
+        self.depends_on_object = True  # an older view may not have the upload yet
+        choices = (with_encryption(context, mode) for mode in (None, *EncryptionMode))
+        allowed = (each for each in choices if may(self._principal, rules, permission, each))
+        return next(allowed, context)
 
     def _is_own_upload(self, view: View, bucket: BucketRecord) -> bool:
         """Whether the caller aborts or lists an upload that it started, which needs no grant.

@@ -36,6 +36,7 @@ from sos.catalog.schema.commands import (
     RevokeAccessKey,
     RotateRootKey,
     SetBucketQuota,
+    SetDefaultEncryption,
     SetKeyLimits,
 )
 from sos.catalog.schema.signers import revised_id
@@ -73,7 +74,7 @@ def with_token(command: Command, token: FencingToken) -> Command:
             return command
         case ReportHolders() | RaiseSweepFloor() | RaiseLevel() | Expire() | RotateRootKey():
             return command
-        case SetBucketQuota():
+        case SetBucketQuota() | SetDefaultEncryption():
             return command
         case SetKeyLimits():
             return command

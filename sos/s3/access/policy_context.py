@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.lifecycle import DAY_MS
+from sos.catalog.schema.model import EncryptionMode
 from sos.s3.access.policy_conditions import (
     EXISTING_TAG_PREFIX,
     LOCK_KEY_PREFIX,
@@ -20,10 +21,11 @@ from sos.s3.auth import sigv2
 from sos.s3.auth.sigv4 import ALGORITHM, has_sigv4_query
 from sos.s3.http.head import with_query_headers
 from sos.s3.protocol.dates import parse_request_date
+from sos.s3.protocol.encryption import AES256, ALGORITHM_HEADER, SSE_HEADER
 from sos.s3.routing import operations as ops
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Container, Mapping
 
     from sos.catalog.schema.commands import DeleteEntry
     from sos.catalog.schema.model import ObjectLock
@@ -49,6 +51,10 @@ _CREATING: Final = (
     ops.CompleteMultipartUpload,
 )
 _MULTIPART_STEPS: Final = (ops.CreateMultipartUpload, ops.UploadPart, ops.UploadPartCopy)
+_ENCRYPTION_KEYS: Final = {
+    EncryptionMode.SSE_S3: f"s3:{SSE_HEADER}",
+    EncryptionMode.SSE_C: f"s3:{ALGORITHM_HEADER}",
+}
 _ACTIONS_WITH_TAG_KEYS: Final = ("s3:getobject", "s3:putobjectacl", "s3:putobjectversionacl")
 
 
@@ -142,6 +148,16 @@ def with_version(context: Mapping[str, str], permission: Permission) -> Mapping[
     if permission.version_id is None:
         return context
     return {**context, "s3:versionid": permission.version_id}
+
+
+def uses_encryption_keys(condition_keys: Container[str]) -> bool:
+    return any(key in condition_keys for key in _ENCRYPTION_KEYS.values())
+
+
+def with_encryption(context: Mapping[str, str], mode: EncryptionMode | None) -> Mapping[str, str]:
+    """Make the encryption keys describe ``mode``, whatever the request's headers say."""
+    found = {key: value for key, value in context.items() if key not in _ENCRYPTION_KEYS.values()}
+    return found if mode is None else found | {_ENCRYPTION_KEYS[mode]: AES256}
 
 
 def with_entry(context: Mapping[str, str], entry: DeleteEntry) -> Mapping[str, str]:

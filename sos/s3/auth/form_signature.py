@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from sos.s3.auth import sigv2
+from sos.s3.auth.redaction import shown_policy
 from sos.s3.auth.sigv4 import (
     ALGORITHM,
     SigningKeys,
@@ -83,4 +84,4 @@ def verify_form(claim: FormClaim, secret_key: str, keys: SigningKeys) -> None:
     else:
         expected = keys.derive(secret_key, *claim.scope).sign(claim.policy)
     if not hmac.compare_digest(expected.encode(), claim.signature.encode()):
-        raise SignatureDoesNotMatch(claim.access_key, claim.policy, claim.signature)
+        raise SignatureDoesNotMatch(claim.access_key, shown_policy(claim.policy), claim.signature)

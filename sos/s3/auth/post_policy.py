@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Final
 
+from sos.s3.auth.redaction import shown_value
 from sos.s3.errors import AccessDenied, InvalidPolicyDocument, MaxPostPreDataLengthExceededError
 from sos.s3.protocol.form import FIELD_BYTES_MAX
 
@@ -159,7 +160,7 @@ def check_policy(
         if not _holds(operator, name, value, wanted):
             raise AccessDenied(
                 message=f'Invalid according to Policy: Policy Condition failed: ["{operator}",'
-                f' "${name}", "{wanted}"]'
+                f' "${name}", "{shown_value(name, wanted)}"]'
             )
     for name in values:
         if name not in covered and name not in _EXEMPT and not name.startswith(_EXEMPT_PREFIX):

@@ -16,6 +16,7 @@ from operator import itemgetter
 from typing import Final, NamedTuple
 
 from sos.s3.auth.canonical import canonical_paths
+from sos.s3.auth.redaction import without_customer_keys
 from sos.s3.auth.sigv4 import (
     UNSIGNED,
     Payload,
@@ -223,8 +224,8 @@ def verify(claim: ClaimV2, secret_key: str) -> Verified:
             return without_chunk_signatures(
                 claim.access_key, claim.payload, presigned=claim.presigned
             )
-    text = claim.strings_to_sign[0]
-    raise SignatureDoesNotMatch(claim.access_key, text, claim.signature, text.encode().hex(" "))
+    shown = without_customer_keys(claim.strings_to_sign[0].encode())
+    raise SignatureDoesNotMatch(claim.access_key, shown.decode(), claim.signature, shown.hex(" "))
 
 
 def sign(secret_key: str, text: str) -> str:

@@ -21,6 +21,7 @@ from typing import Final, NamedTuple
 from sos.base.limits import CLOCK_SKEW_S_MAX
 from sos.catalog.schema.model import ANONYMOUS
 from sos.s3.auth.canonical import canonical_requests, with_removed_headers
+from sos.s3.auth.redaction import HIDDEN, without_customer_keys
 from sos.s3.errors import (
     AccessDenied,
     AuthorizationHeaderMalformed,
@@ -585,8 +586,9 @@ def _mismatch(claim: Claim, head: RequestHead, *, minio_compat: bool) -> Signatu
     if "cookie" in head.headers:
         # Browsers send the console's HttpOnly cookie to every port of the host, and a stored page
         # could read it from this error.
-        masked = head._replace(headers=head.headers | {"cookie": "(hidden)"})
+        masked = head._replace(headers=head.headers | {"cookie": HIDDEN})
         canonical = next(canonical_requests(masked, claim.signed_headers, claim.payload.text))
+    canonical = without_customer_keys(canonical)
     message = SignatureDoesNotMatch.default_message
     sent = {name for name, _ in head.raw_headers}
     if not minio_compat and "transfer-encoding" in set(claim.signed_headers) - sent:

@@ -13,7 +13,6 @@ from sos.s3.errors import (
     NoSuchWebsiteConfiguration,
     ReplicationConfigurationNotFoundError,
     S3Error,
-    ServerSideEncryptionConfigurationNotFoundError,
 )
 from sos.s3.protocol.xml import child_texts, document, parse_document
 from sos.s3.routing.operations import GetSubresource
@@ -30,7 +29,6 @@ _EMPTY_LISTS: Final = {
     "intelligent-tiering": "ListBucketIntelligentTieringConfigurationsOutput",
 }
 _NOT_FOUND: Final[dict[str, type[S3Error]]] = {
-    "encryption": ServerSideEncryptionConfigurationNotFoundError,
     "replication": ReplicationConfigurationNotFoundError,
     "website": NoSuchWebsiteConfiguration,
 }

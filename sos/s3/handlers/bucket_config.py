@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sos.base.errors import NotAllowed
 from sos.base.values import value
+from sos.catalog.schema.encryption_default import BucketEncryption
 from sos.catalog.schema.lifecycle import pack_rules, unpack_rules
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.object_lock import pack_retention, unpack_retention
@@ -35,6 +36,7 @@ from sos.s3.documents.cors import (
     response_headers,
     unpack_cors,
 )
+from sos.s3.documents.encryption import parse_bucket_encryption, render_bucket_encryption
 from sos.s3.documents.lifecycle import (
     MINIMUM,
     MINIMUM_HEADER,
@@ -62,6 +64,7 @@ from sos.s3.errors import (
     ObjectLockConfigurationNotFoundError,
     OwnershipControlsNotFoundError,
     S3Error,
+    ServerSideEncryptionConfigurationNotFoundError,
 )
 from sos.s3.exchange import Response
 from sos.s3.handlers.common import rejected
@@ -79,6 +82,7 @@ if TYPE_CHECKING:
     from sos.s3.routing.target import Target
     from sos.s3.settings import S3Settings
     from sos.service.buckets import BucketService
+    from sos.service.encryption.defaults import EncryptionDefaults
     from sos.service.session import SessionFactory
 
 _CORS_REFUSED: Final = (
@@ -191,6 +195,12 @@ _DOCUMENT_TYPES: Final = {
         missing=ObjectLockConfigurationNotFoundError,
         put_status=200,
     ),
+    BucketSetting.ENCRYPTION: _DocumentType(
+        to_stored=lambda data, *_: parse_bucket_encryption(data),
+        to_document=render_bucket_encryption,
+        missing=ServerSideEncryptionConfigurationNotFoundError,
+        put_status=200,
+    ),
 }
 
 
@@ -216,11 +226,13 @@ class SettingHandlers:
     def __init__(
         self,
         buckets: BucketService,
+        defaults: EncryptionDefaults,
         sessions: SessionFactory,
         checker: BucketChecker,
         settings: S3Settings,
     ) -> None:
         self._buckets = buckets
+        self._defaults = defaults
         self._sessions = sessions
         self._checker = checker
         self._settings = settings
@@ -235,6 +247,13 @@ class SettingHandlers:
             raise rejected(found, exchange, operation.bucket)
         kind = _DOCUMENT_TYPES[operation.setting]
         stored = kind.default if found is None else found
+        is_encryption = operation.setting is BucketSetting.ENCRYPTION
+        if (
+            stored is None
+            and is_encryption
+            and await self._defaults.is_cluster_wide(exchange.session)
+        ):
+            stored = BucketEncryption(has_bucket_key=False, blocks_customer_keys=False).pack()
         if stored is None or stored == kind.removed:
             raise kind.missing(operation.bucket)
         return Response(
@@ -252,6 +271,8 @@ class SettingHandlers:
         document = kind.to_stored(data, bucket, self._settings.minio_compat)
         if operation.setting is BucketSetting.POLICY:
             await self._check_principals(exchange, bucket, document)
+        elif operation.setting is BucketSetting.ENCRYPTION:
+            await self._defaults.check_master_key()
         if kind.check is not None:
             exchange.authorization.require(kind.check(document, bucket))
         await self._change(exchange, bucket, operation.setting, document)

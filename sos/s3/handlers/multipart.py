@@ -30,6 +30,12 @@ from sos.s3.handlers.common import invocation_if
 from sos.s3.protocol.body import Upload, read_document
 from sos.s3.protocol.checksums import COMPOSITE, FULL_OBJECT, TYPE_HEADER, checksum_header
 from sos.s3.protocol.display_names import with_display_names
+from sos.s3.protocol.encryption import (
+    check_upload_encryption,
+    customer_key_of,
+    encryption_headers,
+    mode_of,
+)
 from sos.s3.routing.addressing import object_url
 from sos.service.requests import (
     CompleteRequest,
@@ -59,6 +65,7 @@ if TYPE_CHECKING:
         UploadPartCopy,
     )
     from sos.s3.settings import S3Settings
+    from sos.service.encryption.defaults import EncryptionDefaults
     from sos.service.multipart import UploadService
 
 
@@ -68,12 +75,14 @@ class MultipartHandlers:
     def __init__(
         self,
         uploads: UploadService,
+        defaults: EncryptionDefaults,
         checker: BucketChecker,
         cluster: ClusterInfo,
         settings: S3Settings,
         admission: UploadAdmission,
     ) -> None:
         self._uploads = uploads
+        self._defaults = defaults
         self._checker = checker
         self._cluster = cluster
         self._settings = settings
@@ -85,6 +94,9 @@ class MultipartHandlers:
         target = ObjectRef(
             access_key=exchange.access_key, bucket=operation.bucket, key=operation.key
         )
+        encryption = operation.encryption or self._defaults.of_bucket(
+            exchange.session, operation.bucket
+        )
         result = await self._uploads.create(
             exchange.session,
             CreateUploadRequest(
@@ -94,11 +106,12 @@ class MultipartHandlers:
                 composite=operation.composite,
                 tags=operation.tags,
                 lock=operation.lock,
+                encryption=encryption,
             ),
         )
         if not isinstance(result, UploadCreated):
             raise self._rejected(result, exchange, target)
-        headers = abort_headers(result.expiry)
+        headers = abort_headers(result.expiry) + encryption_headers(mode_of(encryption), encryption)
         if operation.algorithm is not None:
             kind = COMPOSITE if operation.composite else FULL_OBJECT
             headers += [
@@ -130,10 +143,12 @@ class MultipartHandlers:
             operation.number,
             body,
             is_checksum_sent=sent is not None,
+            customer_key=customer_key_of(operation.encryption),
         )
         if not isinstance(result, Stored):
             raise self._rejected(result, exchange, target, upload)
         headers = [("ETag", f'"{result.etag}"')]
+        headers += encryption_headers(result.encryption_mode, operation.encryption)
         if sent is not None:
             headers.append(checksum_header(result.checksum))
         return Response(headers=headers)
@@ -156,6 +171,8 @@ class MultipartHandlers:
                 ),
                 span=operation.span,
                 source_condition=operation.source_condition,
+                customer_key=customer_key_of(operation.encryption),
+                source_customer_key=operation.source_customer_key,
             ),
             upload,
         )
@@ -175,7 +192,7 @@ class MultipartHandlers:
             )
             raise s3_error_for(result, subject)
         assert isinstance(result, Stored)
-        headers = []
+        headers = encryption_headers(result.encryption_mode, operation.encryption)
         if result.source_version is not None:
             source_id = self._cluster.version_id(result.source_version)
             headers.append(("x-amz-copy-source-version-id", source_id))
@@ -188,6 +205,10 @@ class MultipartHandlers:
         target = ObjectRef(
             access_key=exchange.access_key, bucket=operation.bucket, key=operation.key
         )
+        if operation.encryption is not None:
+            upload = await self._uploads.find(exchange.session, target, operation.upload)
+            if not isinstance(upload, Rejection):  # Otherwise this may be a repeated completion.
+                check_upload_encryption(upload.encryption, operation.encryption)
         result = await self._uploads.complete(
             exchange.session,
             CompleteRequest(
@@ -210,6 +231,7 @@ class MultipartHandlers:
         )
         document = render_complete(target.bucket, target.key, location, result)
         headers = expiration_headers(result.expiry)
+        headers += encryption_headers(result.encryption_mode, operation.encryption)
         headers += self._cluster.written_version_headers(result.version)
         return xml_response(document, headers)
 
@@ -239,6 +261,8 @@ class MultipartHandlers:
         )
         if isinstance(found, Rejection):
             raise self._rejected(found, exchange, target, upload_id=operation.upload.hex())
+        if operation.encryption is not None:
+            check_upload_encryption(found.record.encryption, operation.encryption)
         authorization = exchange.authorization
         document = render_list_parts(
             operation,
@@ -287,6 +311,12 @@ class MultipartHandlers:
         upload = await self._uploads.find(exchange.session, target, operation.upload)
         if isinstance(upload, Rejection):
             raise self._rejected(upload, exchange, target, upload_id=operation.upload.hex())
+        check_upload_encryption(upload.encryption, operation.encryption)
+        # Apply would reject the part too, but only after its bytes were written in clear.
+        if upload.encryption is None and await self._defaults.applies_to(
+            exchange.session, target.bucket
+        ):
+            raise self._rejected(Rejection.UPLOAD_IN_CLEAR, exchange, target, upload)
         return target, upload
 
     def _rejected(

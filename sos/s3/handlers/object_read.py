@@ -23,7 +23,9 @@ from sos.s3.protocol.checksums import (
 )
 from sos.s3.protocol.conditional import Full, NotModified, evaluate_read
 from sos.s3.protocol.dates import format_http_date
+from sos.s3.protocol.encryption import encryption_headers
 from sos.s3.protocol.metadata import DEFAULT_CONTENT_TYPE, META_PREFIX, STORAGE_CLASS_HEADER
+from sos.service.encryption.keys import check_customer_key
 from sos.service.requests import ObjectRef
 
 if TYPE_CHECKING:
@@ -118,6 +120,11 @@ class ObjectReadHandlers:
             raise rejected(found, exchange, operation.bucket, operation.key, operation.version_id)
         if found.record.is_marker:
             raise self._marker_error(exchange, operation, found.record)
+        if found.record.encryption is None and operation.customer_key is None:
+            return found
+        if with_body:
+            return self._reader.unlock(found, operation.customer_key)
+        check_customer_key(found.record.encryption, operation.customer_key)
         return found
 
     # --- tags and attributes ------------------------------------------------------------------
@@ -130,6 +137,7 @@ class ObjectReadHandlers:
         """GetObjectAttributes (S3 API)."""
         found = await self._find_version(exchange, operation)
         record = found.record
+        check_customer_key(record.encryption, operation.customer_key)
         parts = await self._reader.list_parts(
             exchange.session, found, after=operation.after, limit=operation.max_parts + 1
         )
@@ -198,6 +206,8 @@ class ObjectReadHandlers:
                 headers.append(("Expires", stored.expires))
             return _ReadPlan(304, headers, 0, 0)
         headers.append(("Accept-Ranges", "bytes"))
+        if record.encryption is not None:
+            headers += encryption_headers(record.encryption.mode, operation.customer_key)
         if found.expiry is not None:
             headers += expiration_headers(found.expiry)
         if record.lock is not None or record.tags:

@@ -19,6 +19,7 @@ from sos.s3.protocol.body import Upload, read_document
 from sos.s3.protocol.checksums import (
     checksum_headers,
 )
+from sos.s3.protocol.encryption import encryption_headers
 from sos.s3.protocol.xml import parse_delete, render_copy_result, render_delete_result
 from sos.service.requests import CopyRequest, ObjectRef, PutRequest
 from sos.service.session import conflict_attempts
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
         PutObjectTagging,
         VersionOperation,
     )
+    from sos.service.encryption.defaults import EncryptionDefaults
     from sos.service.object_copy import CopyService
     from sos.service.objects import ObjectService
 
@@ -57,6 +59,7 @@ class ObjectWriteHandlers:
         self,
         objects: ObjectService,
         copies: CopyService,
+        defaults: EncryptionDefaults,
         checker: BucketChecker,
         cluster: ClusterInfo,
         clock: Clock,
@@ -64,6 +67,7 @@ class ObjectWriteHandlers:
     ) -> None:
         self._objects = objects
         self._copies = copies
+        self._defaults = defaults
         self._checker = checker
         self._cluster = cluster
         self._clock = clock
@@ -89,6 +93,8 @@ class ObjectWriteHandlers:
             tags=operation.tags,
             lock=operation.lock,
             invocation=invocation,
+            encryption=operation.encryption
+            or self._defaults.of_bucket(exchange.session, operation.bucket),
         )
         # The command carries a fencing token, so apply rejects it if access has changed since.
         result = await self._objects.put(exchange.session, request, upload)
@@ -96,6 +102,8 @@ class ObjectWriteHandlers:
             raise rejected(result, exchange, operation.bucket, operation.key)
         headers = [("ETag", f'"{result.etag}"'), *checksum_headers(result.checksum)]
         headers += self._cluster.written_version_headers(result.version)
+        if result.encryption_mode is not None:
+            headers += encryption_headers(result.encryption_mode, operation.encryption)
         if result.expiry is not None:
             headers += expiration_headers(result.expiry)
         return Response(headers=headers)
@@ -106,6 +114,9 @@ class ObjectWriteHandlers:
         source = operation.source
         await self._checker.check_owner(exchange, source.bucket, operation.expected_source_owner)
         is_conditional = operation.condition != ALWAYS or bool(operation.source_condition_names)
+        encryption = operation.encryption or self._defaults.of_bucket(
+            exchange.session, operation.bucket
+        )
         result = await self._copies.copy(
             exchange.session,
             CopyRequest(
@@ -119,11 +130,13 @@ class ObjectWriteHandlers:
                 headers=operation.headers,
                 source_condition=operation.source_condition,
                 condition=operation.condition,
-                changes_something=operation.changes_something,
+                changes_something=operation.changes_something or encryption is not None,
                 algorithm=operation.algorithm,
                 tags=operation.tags,
                 lock=operation.lock,
                 storage_class=operation.storage_class,
+                encryption=encryption,
+                source_customer_key=operation.source_customer_key,
                 invocation=invocation_if(exchange, is_conditional=is_conditional),
             ),
         )
@@ -145,6 +158,7 @@ class ObjectWriteHandlers:
         )
         headers = expiration_headers(result.expiry)
         headers += self._cluster.written_version_headers(result.version)
+        headers += encryption_headers(result.encryption_mode, encryption)
         if result.source_version is not None:
             name = "x-amz-copy-source-version-id"
             headers.append((name, self._cluster.version_id(result.source_version)))

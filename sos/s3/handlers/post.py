@@ -30,6 +30,7 @@ from sos.s3.exchange import XML, Response
 from sos.s3.http.head import check_header
 from sos.s3.protocol.body import read_piece
 from sos.s3.protocol.checksums import BodyDigests, DigestPlan, checksum_headers, parse_digests
+from sos.s3.protocol.encryption import ENCRYPTION_HEADERS, encryption_headers, parse_encryption
 from sos.s3.protocol.form import FormParser, parse_boundary
 from sos.s3.protocol.metadata import META_PREFIX, SYSTEM_NAMES, parse_stored_headers
 from sos.s3.protocol.xml import DECLARATION, element
@@ -53,6 +54,7 @@ if TYPE_CHECKING:
     from sos.s3.http.head import RequestHead
     from sos.s3.routing.target import Target as RequestTarget
     from sos.s3.settings import S3Settings
+    from sos.service.encryption.defaults import EncryptionDefaults
     from sos.service.objects import ObjectService
 
 # A form is not authenticated by these HTTP headers, and they do not affect what it stores.
@@ -66,6 +68,7 @@ class PostHandlers:
     def __init__(
         self,
         objects: ObjectService,
+        defaults: EncryptionDefaults,
         authenticator: Authenticator,
         authorizer: Authorizer,
         cluster: ClusterInfo,
@@ -73,6 +76,7 @@ class PostHandlers:
         clock: Clock,
     ) -> None:
         self._objects = objects
+        self._defaults = defaults
         self._authenticator = authenticator
         self._authorizer = authorizer
         self._cluster = cluster
@@ -111,6 +115,8 @@ class PostHandlers:
         )
         acl, headers = _stored_headers(fields)
         lock = parse_lock_headers(fields)
+        is_secure = client.scheme == "https" or self._settings.superset
+        encryption = parse_encryption(fields, is_secure=is_secure)
         policy_head = _head_for_policies(head, fields)
         operation = PostObject(bucket=bucket, key=name, acl=acl, tags=tags, lock=lock)
         session = self._authorizer.begin_form(
@@ -135,11 +141,14 @@ class PostHandlers:
             raise s3_error_for(rejection, subject)
 
         async def store() -> Response:
-            result = await self._objects.put(session, request, body)
+            effective = encryption or self._defaults.of_bucket(session, bucket)
+            result = await self._objects.put(session, request._replace(encryption=effective), body)
             if isinstance(result, Rejection):
                 raise s3_error_for(result, subject)
             assert isinstance(result, Stored)
-            return self._response(head, client, fields, bucket, name, result)
+            response = self._response(head, client, fields, bucket, name, result)
+            reported = encryption_headers(result.encryption_mode, encryption)
+            return response._replace(headers=[*response.headers, *reported])
 
         return store
 
@@ -240,7 +249,7 @@ def _stored_headers(fields: Mapping[str, str]) -> tuple[str, StoredHeaders]:
     Raises: InvalidArgument for a value that is not a valid header; NotImplemented,
     InvalidStorageClass, MetadataTooLarge.
     """
-    refuse_headers(fields, LOCK_HEADERS)
+    refuse_headers(fields, LOCK_HEADERS | ENCRYPTION_HEADERS)
     acl = parse_new_object_acl({**fields, **_as_headers(fields)})
     stored = parse_stored_headers(fields)
     for name, value in fields.items():

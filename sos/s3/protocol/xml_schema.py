@@ -162,6 +162,16 @@ _LIFECYCLE_RULE: Final = _group(
 _DEFAULT_RETENTION: Final = _group(
     Mode=_required(_LOCK_MODE), Days=_INTEGER, Years=_INTEGER, DefaultEventHold=_EVENT_HOLD
 )
+_ENCRYPTION_RULE: Final = _group(
+    ApplyServerSideEncryptionByDefault=_group(
+        SSEAlgorithm=_required(
+            _one_of("AES256", "aws:kms", "aws:kms:dsse", "aws:fsx", "aws:backup")
+        ),
+        KMSMasterKeyID=_TOKEN,
+    ),
+    BucketKeyEnabled=_BOOLEAN,
+    BlockedEncryptionTypes=_group(EncryptionType=_many(_one_of("NONE", "SSE-C"))),
+)
 
 # By the name of the root element. Early releases of the AWS SDK for JavaScript v3 name the root
 # after its shape in the API model; those names are the aliases.
@@ -220,6 +230,7 @@ SCHEMAS: Final[Mapping[str, Element]] = {
             EventHoldDuration=_EVENT_HOLD,
         ),
     ),
+    "ServerSideEncryptionConfiguration": _group(Rule=_required(_ENCRYPTION_RULE)),
     "Tagging": _group(TagSet=_required(_TAGS)),
     "VersioningConfiguration": _group(
         Status=_required(_one_of("Enabled", "Suspended")),

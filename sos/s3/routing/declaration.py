@@ -70,6 +70,7 @@ class Request:
     settings: S3Settings
     expected_owner: str | None
     is_conditional: bool  # the request has an If-* header
+    is_secure: bool = False  # the request may carry a customer key
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)

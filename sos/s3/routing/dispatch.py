@@ -24,6 +24,7 @@ from sos.s3.routing.empty_values import without_empty_values
 from sos.s3.routing.parsing import parse_operation
 from sos.s3.routing.registry import DECLARATIONS
 from sos.s3.routing.resolution import Resolver
+from sos.service.encryption.defaults import EncryptionDefaults
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Coroutine
@@ -62,20 +63,25 @@ class Handlers:
         reader, objects = services.reader, services.objects
         cluster = ClusterInfo(sessions.catalog)
         checker = BucketChecker(buckets, cluster)
+        defaults = EncryptionDefaults(services.keys, clock)
         self.authorizer = Authorizer(sessions, cluster, clock)
-        self.forms = PostHandlers(objects, gate, self.authorizer, cluster, settings, clock)
+        self.forms = PostHandlers(
+            objects, defaults, gate, self.authorizer, cluster, settings, clock
+        )
         self._settings = settings
         self._resolver = Resolver(sessions.catalog, self.authorizer)
         self.buckets = BucketHandlers(buckets, checker, cluster, settings)
         self.listings = ListingHandlers(buckets, checker, cluster, settings)
         self.reads = ObjectReadHandlers(reader, checker, cluster, clock)
         self.writes = ObjectWriteHandlers(
-            objects, services.copies, checker, cluster, clock, admission
+            objects, services.copies, defaults, checker, cluster, clock, admission
         )
-        self.settings = SettingHandlers(buckets, sessions, checker, settings)
+        self.settings = SettingHandlers(buckets, defaults, sessions, checker, settings)
         self.acls = AclHandlers(buckets, objects, reader, checker, cluster, settings)
         self.locks = LockHandlers(objects, reader, checker, cluster, clock)
-        self.multipart = MultipartHandlers(services.uploads, checker, cluster, settings, admission)
+        self.multipart = MultipartHandlers(
+            services.uploads, defaults, checker, cluster, settings, admission
+        )
         self._handlers = {
             each.operation: each.handler(self) for each in DECLARATIONS if each.handler is not None
         }
@@ -94,6 +100,7 @@ class Handlers:
             verified.payload,
             self._settings,
             presigned=verified.presigned,
+            is_https=exchange.client.scheme == "https",
         )
         auth_type = PRESIGNED if verified.presigned else SIGNED
         if exchange.key is ANONYMOUS_KEY:

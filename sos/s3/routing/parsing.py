@@ -21,7 +21,13 @@ from sos.s3.settings import S3Settings
 
 
 def parse_operation(
-    target: Target, head: RequestHead, payload: Payload, settings: S3Settings, *, presigned: bool
+    target: Target,
+    head: RequestHead,
+    payload: Payload,
+    settings: S3Settings,
+    *,
+    presigned: bool,
+    is_https: bool = False,
 ) -> Operation:
     """Parse the operation that ``target`` names.
 
@@ -44,7 +50,16 @@ def parse_operation(
     assert declaration.parse is not None, "the handler of a form parses it"
     operation: Operation = declaration.parse(
         Request(
-            bucket, key, selector, headers, head.params, payload, settings, owner, is_conditional
+            bucket,
+            key,
+            selector,
+            headers,
+            head.params,
+            payload,
+            settings,
+            owner,
+            is_conditional,
+            is_https or settings.superset,
         )
     )
     if payload.is_chunked and not declaration.streams:

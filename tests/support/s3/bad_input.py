@@ -1077,8 +1077,8 @@ GROUPS: tuple[Group, ...] = (
                 code="InvalidStorageClass",
             ),
             Case(
-                name="SSE",
-                send=put({"x-amz-server-side-encryption": "AES256"}),
+                name="SSE-KMS",
+                send=put({"x-amz-server-side-encryption": "aws:kms"}),
                 status=501,
                 code="NotImplemented",
             ),

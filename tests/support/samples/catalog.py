@@ -52,6 +52,7 @@ from sos.catalog.schema.commands import (
     RotateRootKey,
     SeenSource,
     SetBucketQuota,
+    SetDefaultEncryption,
     SetKeyLimits,
     SetVersioning,
     UploadPart,
@@ -511,6 +512,7 @@ EIGHTH_COMMANDS: dict[str, Command] = {
         bucket=None, pause=LifecyclePause(reason=PauseReason.RESTORE, since_ms=5)
     ),
     "resume_lifecycle": ResumeLifecycle(bucket="bucket", if_reason=PauseReason.IMPORT),
+    "set_default_encryption": SetDefaultEncryption(is_enabled=True),
     "set_quota": SetBucketQuota(bucket="bucket", quota=Quota(size_bytes=1 << 40, object_count=5)),
     "import_marker": ImportVersion(**_IMPORTED, follows=None, is_null=True, modified_ms=3),
     "import_whole": ImportVersion(

@@ -44,6 +44,7 @@ STATUS: dict[str, int] = {  # the status of each error code
     "InvalidChunkSizeError": 403,
     "InvalidDigest": 400,
     "InvalidLocationConstraint": 400,
+    "InvalidEncryptionAlgorithmError": 400,
     "InvalidPart": 400,
     "InvalidPartNumber": 416,
     "InvalidPartOrder": 400,

@@ -5,15 +5,32 @@ import { h } from "../lib/dom.js";
 import { formatBytes, formatTime, plural, visible } from "../lib/format.js";
 import { toast } from "../lib/toast.js";
 import { button, facts, iconButton, load } from "../lib/ui.js";
-import { getTags, head, putTags } from "./object.js";
+import { CUSTOMER_KEY_NEEDED, getTags, headUnlessSseC, putTags } from "./object.js";
 
 const USER_METADATA = "x-amz-meta-";
 
 export async function metadataTab(object) {
-  const { size, headers } = await head(object);
+  const found = await headUnlessSseC(object);
+  const tags = h("div", { class: "stack" });
+  const showTags = () => load(tags, () => tagList(object, showTags));
+  showTags();
+  return [found ? storedSections(object, found) : sseCSection(object), section("Tags", tags)];
+}
+
+function keyFact(object) {
+  return ["Key", h("span", { class: "mono exact" }, visible(object.key))];
+}
+
+/** S3 returns no metadata of an SSE-C object without its key. */
+function sseCSection(object) {
+  const properties = facts([keyFact(object), ["Encryption", "SSE-C"]]);
+  return section("Properties", [properties, h("p", { class: "muted" }, CUSTOMER_KEY_NEEDED)]);
+}
+
+function storedSections(object, { size, headers }) {
   const shown = (name) => visible(decodeHeader(headers[name] ?? ""));
   const properties = facts([
-    ["Key", h("span", { class: "mono exact" }, visible(object.key))],
+    keyFact(object),
     ["Size", size < 1024 ? plural(size, "byte") : `${formatBytes(size)} (${plural(size, "byte")})`],
     ["Modified", formatTime(headers["last-modified"])],
     ["Content type", shown("content-type")],
@@ -25,6 +42,7 @@ export async function metadataTab(object) {
     ["ETag", shown("etag")],
     ["Version", shown("x-amz-version-id")],
     ["Storage class", shown("x-amz-storage-class")],
+    ["Encryption", headers["x-amz-server-side-encryption"] ? "SSE-S3" : "None"],
     ["Lifecycle", shown("x-amz-expiration")],
     ["Retention mode", shown("x-amz-object-lock-mode")],
     ["Retained until", formatTime(headers["x-amz-object-lock-retain-until-date"])],
@@ -33,14 +51,9 @@ export async function metadataTab(object) {
   const metadata = Object.keys(headers)
     .filter((name) => name.startsWith(USER_METADATA))
     .map((name) => [name.slice(USER_METADATA.length), shown(name)]);
-
-  const tags = h("div", { class: "stack" });
-  const showTags = () => load(tags, () => tagList(object, showTags));
-  showTags();
   return [
     section("Properties", properties),
     section("User metadata", pairList(metadata, "This object has no user metadata.")),
-    section("Tags", tags),
   ];
 }
 

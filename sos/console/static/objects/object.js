@@ -3,6 +3,9 @@
 import { childText, escapeXml, s3, s3Url, s3Xml, xml } from "../lib/s3.js";
 
 const RENAMED = /^(cache-control|content-(disposition|encoding|language)|expires)$/;
+export const CUSTOMER_KEY_NEEDED =
+  "The object is encrypted with a customer key (SSE-C), which SOS does not store. " +
+  "Only an S3 client that has the key can read or copy it.";
 
 /** Returns the target of an S3 request for this object. */
 export function target({ bucket, key, versionId }, query = {}) {
@@ -28,8 +31,26 @@ export async function head(object) {
     // The answer to a HEAD request has no body that could explain the status.
     if (error.status === 404) error.message = "The object does not exist, or has been deleted.";
     if (error.status === 403) error.message = "This key may not read the object.";
+    if (error.status === 400 && (await needsCustomerKey(object))) {
+      Object.assign(error, { needsCustomerKey: true, message: CUSTOMER_KEY_NEEDED });
+    }
     throw error;
   }
+}
+
+/** Repeats a failed HEAD as a GET, whose error document has the cause. */
+function needsCustomerKey(object) {
+  return s3("GET", { ...target(object), headers: { Range: "bytes=0-0" } }).then(
+    () => false,
+    (error) => error.message.includes("Server Side Encryption"),
+  );
+}
+
+/** Like `head`, but returns undefined for an SSE-C object. */
+export function headUnlessSseC(object) {
+  return head(object).catch((error) => {
+    if (!error.needsCustomerKey) throw error;
+  });
 }
 
 /** Returns the tags as [name, value] pairs. */

@@ -6,13 +6,15 @@ import { formatBytes } from "../lib/format.js";
 import { s3 } from "../lib/s3.js";
 import { emptyState } from "../lib/ui.js";
 import { kindOf, nameOf } from "./keys.js";
-import { head, target } from "./object.js";
+import { CUSTOMER_KEY_NEEDED, headUnlessSseC, target } from "./object.js";
 
 const TEXT_BYTES_MAX = 256 * 1024;
 const IMAGE_BYTES_MAX = 32 * 1024 * 1024;
 
 export async function previewTab(object) {
-  const { size, headers } = await head(object);
+  const found = await headUnlessSseC(object);
+  if (!found) return emptyState("file", "No preview", CUSTOMER_KEY_NEEDED);
+  const { size, headers } = found;
   const kind = kindOf(object.key, headers["content-type"]);
   const { bucket, key, versionId } = object;
   const url = `api/preview?${encodeQuery({ bucket, key, version_id: versionId })}`;

@@ -6,22 +6,28 @@ import { getTags, head } from "./object.js";
 
 const COPY_BYTES_MAX = 5 * 1024 ** 3; // The limit of CopyObject.
 const PART_BYTES = 256 * 1024 ** 2;
+const ENCRYPTION = "x-amz-server-side-encryption";
 const COPIED_HEADERS = [
   /^(content-(type|encoding|language|disposition)|cache-control|expires)$/,
-  /^x-amz-(meta-.*|storage-class)$/,
+  /^x-amz-(meta-.*|storage-class|server-side-encryption)$/,
 ];
 
 /** Makes {bucket, key, versionId, size} the current version. `onProgress` receives a fraction. */
 export async function restoreVersion(version, signal, onProgress) {
   const { bucket, key, versionId } = version;
   const source = `${bucket}/${encodeURIComponent(key)}?versionId=${encodeURIComponent(versionId)}`;
-  if (version.size > COPY_BYTES_MAX) await copyInParts(version, source, signal, onProgress);
-  else await s3Xml("PUT", { bucket, key, headers: { "x-amz-copy-source": source } });
+  const { headers: stored } = await head(version);
+  if (version.size > COPY_BYTES_MAX) return copyInParts(version, source, stored, signal, onProgress);
+  // A copy does not take its encryption from its source.
+  const headers = { "x-amz-copy-source": source };
+  if (stored[ENCRYPTION]) headers[ENCRYPTION] = stored[ENCRYPTION];
+  await s3Xml("PUT", { bucket, key, headers });
 }
 
 /** Unlike CopyObject, a multipart copy takes neither metadata nor tags from its source. */
-async function copyInParts(version, source, signal, onProgress) {
-  const [{ size, headers: stored }, tags] = await Promise.all([head(version), getTags(version)]);
+async function copyInParts(version, source, stored, signal, onProgress) {
+  const size = Number(stored["content-length"]);
+  const tags = await getTags(version);
   const isCopied = ([name]) => COPIED_HEADERS.some((pattern) => pattern.test(name));
   const headers = Object.fromEntries(Object.entries(stored).filter(isCopied));
   if (tags.length > 0) {

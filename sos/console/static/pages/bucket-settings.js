@@ -8,6 +8,7 @@ import { bucketHeader, button, card, emptyState, load } from "../lib/ui.js";
 import { deleteBucketDialog } from "./buckets/dialogs.js";
 import { CORS, LIFECYCLE, POLICY } from "./settings/documents.js";
 import { editorCard } from "./settings/editor.js";
+import { encryptionCard } from "./settings/encryption.js";
 import { lifecyclePauseNotice } from "./settings/lifecycle-pause.js";
 import { publicAccessCard } from "./settings/public-access.js";
 import { quotaCard } from "./settings/quota.js";
@@ -35,6 +36,7 @@ export async function render(container, { bucket: name }, signal) {
     return [
       quotaCard(bucket, describe),
       h("div", { class: "grid wide-columns" }, versioningCard(name, signal), access.element),
+      encryptionCard(name, describe, signal),
       policy.element,
       editorCard(name, CORS, signal).element,
       lifecyclePauseNotice(bucket),

@@ -24,6 +24,7 @@ _SETTINGS: Final = {
     "ownershipControls": (BucketSetting.OWNERSHIP, "bucketownershipcontrols"),
     "publicAccessBlock": (BucketSetting.PUBLIC_ACCESS_BLOCK, "bucketpublicaccessblock"),
     "object-lock": (BucketSetting.OBJECT_LOCK, "bucketobjectlockconfiguration"),
+    "encryption": (BucketSetting.ENCRYPTION, "encryptionconfiguration"),
 }
 _SELECTORS: Final = {setting: selector for selector, (setting, _) in _SETTINGS.items()}
 
@@ -129,7 +130,6 @@ for _selector, (_setting, _name) in _SETTINGS.items():
 SUBRESOURCES: Final = {
     "accelerate": "accelerateconfiguration",
     "analytics": "analyticsconfiguration",
-    "encryption": "encryptionconfiguration",
     "intelligent-tiering": "intelligenttieringconfiguration",
     "inventory": "inventoryconfiguration",
     "logging": "bucketlogging",

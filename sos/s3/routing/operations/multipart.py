@@ -40,9 +40,16 @@ from sos.s3.protocol.conditional import (
     source_condition_names,
 )
 from sos.s3.protocol.copy_source import CopySource, parse_copy_source
+from sos.s3.protocol.encryption import (
+    ENCRYPTION_HEADERS,
+    SOURCE_KEY_HEADERS,
+    parse_encryption,
+    parse_source_key,
+)
 from sos.s3.protocol.metadata import parse_stored_headers
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
 from sos.s3.routing.operations.common import ObjectOperation, parse_new_object_acl
+from sos.service.encryption.keys import CustomerKey, EncryptionRequest
 
 _COMPOSITE_ALGORITHMS: Final = frozenset(ChecksumAlgorithm) - {ChecksumAlgorithm.CRC64NVME}
 _FULL_ALGORITHMS: Final = frozenset(
@@ -64,6 +71,7 @@ class CreateMultipartUpload(ObjectOperation):
     tags: tuple[tuple[str, str], ...] = ()
     acl: str = ""
     lock: ObjectLock | None = None
+    encryption: EncryptionRequest | None = None
 
 
 def _parse_create(request: Request) -> CreateMultipartUpload:
@@ -81,6 +89,7 @@ def _parse_create(request: Request) -> CreateMultipartUpload:
         tags=parse_tags(headers),
         acl=acl,
         lock=parse_lock_headers(headers),
+        encryption=parse_encryption(request.headers, is_secure=request.is_secure),
     )
 
 
@@ -111,7 +120,7 @@ declare(
         method="POST",
         resource=Resource.OBJECT,
         selector="uploads",
-        headers=GRANT_HEADERS | LOCK_HEADERS | {TAGGING_HEADER},
+        headers=GRANT_HEADERS | LOCK_HEADERS | ENCRYPTION_HEADERS | {TAGGING_HEADER},
         parse=_parse_create,
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,
@@ -124,9 +133,10 @@ declare(
 # --- UploadPart and UploadPartCopy ----------------------------------------------------------------
 @value()
 class UploadOperation(ObjectOperation):
-    """An operation on an upload that already exists."""
+    """An operation on an upload that already exists. ``encryption`` must match the upload's."""
 
     upload: UploadId
+    encryption: EncryptionRequest | None = None
 
 
 def _parse_upload_id(params: Mapping[str, str]) -> UploadId:
@@ -165,6 +175,7 @@ def _parse_upload_part(request: Request) -> UploadPart:
         upload=_parse_upload_id(request.params),
         number=_parse_part_number(request.params),
         body=body,
+        encryption=parse_encryption(request.headers, is_secure=request.is_secure),
     )
 
 
@@ -175,6 +186,7 @@ declare(
         resource=Resource.OBJECT,
         selector="uploadId",
         parameters=("partNumber",),
+        headers=ENCRYPTION_HEADERS,
         parse=_parse_upload_part,
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,
@@ -195,6 +207,7 @@ class UploadPartCopy(UploadOperation):
     source_condition: CopySourceCondition
     source_condition_names: tuple[str, ...]
     expected_source_owner: str | None
+    source_customer_key: CustomerKey | None = None
 
 
 def _parse_upload_part_copy(request: Request) -> UploadPartCopy:
@@ -216,6 +229,8 @@ def _parse_upload_part_copy(request: Request) -> UploadPartCopy:
         source_condition=parse_source_condition(headers) if names else SOURCE_ALWAYS,
         source_condition_names=names,
         expected_source_owner=headers.get("x-amz-source-expected-bucket-owner"),
+        encryption=parse_encryption(request.headers, is_secure=request.is_secure),
+        source_customer_key=parse_source_key(headers, is_secure=request.is_secure),
     )
 
 
@@ -245,6 +260,7 @@ declare(
         is_copy=True,
         label="UploadPart",
         parameters=("partNumber",),
+        headers=ENCRYPTION_HEADERS | SOURCE_KEY_HEADERS,
         parse=_parse_upload_part_copy,
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,
@@ -270,6 +286,7 @@ def _parse_list_parts(request: Request) -> ListParts:
         expected_owner=request.expected_owner,
         key=request.key,
         upload=_parse_upload_id(request.params),
+        encryption=parse_encryption(request.headers, is_secure=request.is_secure),
         after=_parse_number(params, "part-number-marker", 0),
         max_parts=min(_parse_number(params, "max-parts", LIST_KEYS_MAX), LIST_KEYS_MAX),
     )
@@ -294,6 +311,7 @@ declare(
         resource=Resource.OBJECT,
         selector="uploadId",
         parameters=("part-number-marker", "max-parts"),
+        headers=ENCRYPTION_HEADERS,
         parse=_parse_list_parts,
         actions=("s3:listmultipartuploadparts",),
         key_level=KeyLevel.READ,
@@ -341,6 +359,7 @@ def _parse_complete(request: Request) -> CompleteMultipartUpload:
         composite=None if kind is None else kind.upper() == COMPOSITE,
         size_bytes=_parse_size(headers),
         host=headers.get("host", ""),
+        encryption=parse_encryption(request.headers, is_secure=request.is_secure),
     )
 
 
@@ -374,7 +393,7 @@ declare(
         method="POST",
         resource=Resource.OBJECT,
         selector="uploadId",
-        headers=READ_CONDITIONS,
+        headers=READ_CONDITIONS | ENCRYPTION_HEADERS,
         parse=_parse_complete,
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,

@@ -39,6 +39,13 @@ from sos.s3.protocol.conditional import (
     source_condition_names,
 )
 from sos.s3.protocol.copy_source import CopySource, parse_copy_source
+from sos.s3.protocol.encryption import (
+    ENCRYPTION_HEADERS,
+    SOURCE_KEY_HEADERS,
+    parse_encryption,
+    parse_read_key,
+    parse_source_key,
+)
 from sos.s3.protocol.metadata import parse_storage_class, parse_stored_headers
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
 from sos.s3.routing.operations.common import (
@@ -50,9 +57,11 @@ from sos.s3.routing.operations.common import (
     streaming_refused,
 )
 from sos.s3.routing.unsupported_headers import refuse_auto_extract
+from sos.service.encryption.keys import CustomerKey, EncryptionRequest
 
 # Reads and deletes ignore x-amz-tagging. Every other operation without tags refuses it.
-_READ_HEADERS: Final = READ_CONDITIONS | {TAGGING_HEADER}
+_COMMON_HEADERS: Final = READ_CONDITIONS | {TAGGING_HEADER}
+_READ_HEADERS: Final = _COMMON_HEADERS | ENCRYPTION_HEADERS
 _WRITE_HEADERS: Final = _READ_HEADERS | GRANT_HEADERS | LOCK_HEADERS
 _OVERRIDES: Final = {
     "response-content-type": "Content-Type",
@@ -73,6 +82,7 @@ class ReadOperation(ObjectOperation):
     overrides: tuple[tuple[str, str], ...]
     shows_checksum: bool
     version_id: str | None
+    customer_key: CustomerKey | None = None
 
     @classmethod
     def parse(cls, request: Request) -> Self:
@@ -91,6 +101,7 @@ class ReadOperation(ObjectOperation):
             overrides=overrides,
             shows_checksum=headers.get("x-amz-checksum-mode", "").upper() == "ENABLED",
             version_id=version_id,
+            customer_key=parse_read_key(headers, is_secure=request.is_secure),
         )
 
 
@@ -152,6 +163,7 @@ class GetObjectAttributes(VersionOperation):
     wanted: frozenset[str]
     after: int
     max_parts: int
+    customer_key: CustomerKey | None = None
 
 
 def _parse_get_attributes(request: Request) -> GetObjectAttributes:
@@ -164,6 +176,7 @@ def _parse_get_attributes(request: Request) -> GetObjectAttributes:
         wanted=parse_attributes(request.headers),
         after=after,
         max_parts=max_parts,
+        customer_key=parse_read_key(request.headers, is_secure=request.is_secure),
     )
 
 
@@ -174,6 +187,7 @@ declare(
         resource=Resource.OBJECT,
         selector="attributes",
         parameters=("versionId",),
+        headers=ENCRYPTION_HEADERS,
         parse=_parse_get_attributes,
         actions=("s3:getobjectattributes", "s3:getobject"),
         version_actions=("s3:getobjectversionattributes", "s3:getobjectversion"),
@@ -193,6 +207,7 @@ class PutObject(ObjectOperation):
     tags: tuple[tuple[str, str], ...] = ()
     acl: str = ""
     lock: ObjectLock | None = None
+    encryption: EncryptionRequest | None = None
 
 
 def _parse_put(request: Request) -> PutObject:
@@ -218,6 +233,7 @@ def _parse_put(request: Request) -> PutObject:
         tags=parse_tags(headers),
         acl=acl,
         lock=lock,
+        encryption=parse_encryption(headers, is_secure=request.is_secure),
     )
 
 
@@ -296,7 +312,8 @@ class CopyObject(ObjectOperation):
     """A copy of an object.
 
     If ``headers`` or ``tags`` is None, the copy keeps those of the source. ``algorithm`` asks for
-    a new checksum. A copy onto itself is valid only if ``changes_something`` is true.
+    a new checksum. A copy onto itself is valid only if ``changes_something`` is true, or
+    if it gets a new encryption.
     """
 
     source: CopySource
@@ -311,6 +328,8 @@ class CopyObject(ObjectOperation):
     tags: tuple[tuple[str, str], ...] | None = None
     acl: str = ""
     lock: ObjectLock | None = None
+    encryption: EncryptionRequest | None = None
+    source_customer_key: CustomerKey | None = None
 
 
 def _parse_copy(request: Request) -> CopyObject:
@@ -342,6 +361,8 @@ def _parse_copy(request: Request) -> CopyObject:
         acl=acl,
         lock=parse_lock_headers(headers),
         storage_class=parse_storage_class(headers),
+        encryption=parse_encryption(headers, is_secure=request.is_secure),
+        source_customer_key=parse_source_key(headers, is_secure=request.is_secure),
         changes_something=(
             replaces
             or replaces_tags
@@ -349,6 +370,7 @@ def _parse_copy(request: Request) -> CopyObject:
             or source.version_id is not None
             or condition.if_match is not None
             or "x-amz-storage-class" in headers
+            or not SOURCE_KEY_HEADERS.isdisjoint(headers)
         ),
     )
 
@@ -368,7 +390,7 @@ declare(
         resource=Resource.OBJECT,
         is_copy=True,
         label="PutObject",
-        headers=_WRITE_HEADERS,
+        headers=_WRITE_HEADERS | SOURCE_KEY_HEADERS,
         parse=_parse_copy,
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,
@@ -406,7 +428,7 @@ declare(
         method="DELETE",
         resource=Resource.OBJECT,
         parameters=("versionId",),
-        headers=_READ_HEADERS | {BYPASS_HEADER},
+        headers=_COMMON_HEADERS | {BYPASS_HEADER},
         parse=_parse_delete,
         actions=("s3:deleteobject",),
         version_actions=("s3:deleteobjectversion",),

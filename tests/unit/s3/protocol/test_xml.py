@@ -403,7 +403,6 @@ def test_delete_result(quiet: bool) -> None:
 UNSET_RESPONSES: dict[str, tuple[int, str]] = {  # AWS's response if the configuration is unset
     "accelerate": (200, "AccelerateConfiguration"),
     "analytics": (200, "ListBucketAnalyticsConfigurationResult"),
-    "encryption": (404, "ServerSideEncryptionConfigurationNotFoundError"),
     "intelligent-tiering": (200, "ListBucketIntelligentTieringConfigurationsOutput"),
     "inventory": (200, "ListInventoryConfigurationsResult"),
     "lifecycle": (404, "NoSuchLifecycleConfiguration"),

@@ -85,8 +85,11 @@ def test_schemas_know_every_element_of_the_api_model():
         roots.add(root)
         found.update(differences(shape, SCHEMAS[root], root))
     assert roots == set(SCHEMAS)
-    # The model has a list here, but a bucket has one ownership setting.
-    assert found == {"OwnershipControls/Rule: may repeat"}
+    # The model has lists here, but a bucket has one rule of each kind.
+    assert found == {
+        "OwnershipControls/Rule: may repeat",
+        "ServerSideEncryptionConfiguration/Rule: may repeat",
+    }
 
 
 def test_shape_names_are_accepted_as_root_names():

@@ -151,8 +151,9 @@ def test_plain_chunked_is_superset() -> None:
 @pytest.mark.parametrize(
     ("headers", "status", "code"),
     [
-        ({"x-amz-server-side-encryption": "AES256"}, 501, "NotImplemented"),
-        ({"x-amz-server-side-encryption-customer-key": "k"}, 501, "NotImplemented"),
+        ({"x-amz-server-side-encryption": "aws:kms"}, 501, "NotImplemented"),
+        ({"x-amz-server-side-encryption-context": "k"}, 501, "NotImplemented"),
+        ({"x-amz-server-side-encryption-customer-key": "k"}, 400, "InvalidArgument"),
         ({"x-amz-website-redirect-location": "/"}, 501, "NotImplemented"),
         ({"x-amz-write-offset-bytes": "0"}, 501, "NotImplemented"),
         ({"x-amz-if-match-size": "1"}, 501, "NotImplemented"),
@@ -210,7 +211,7 @@ def test_put_parameters() -> None:
 
 def test_presigned_parameters_act_as_headers() -> None:
     """An ``x-amz-*`` parameter acts as a header in a presigned URL, and is ignored otherwise."""
-    target = "/buk/k?x-amz-server-side-encryption=AES256"
+    target = "/buk/k?x-amz-server-side-encryption=aws:kms"
     assert refusal(find_operation, "PUT", target, SIZE, presigned=True).status == 501
     assert isinstance(find_operation("PUT", target, SIZE), PutObject)
     operation = find_operation("PUT", "/buk/k?X-Amz-Meta-A=1", SIZE, presigned=True)
@@ -296,7 +297,7 @@ def test_copy_headers() -> None:
         ({"x-amz-checksum-algorithm": "MD4"}, 400, "InvalidRequest"),
         ({"content-length": "3"}, 400, "InvalidRequest"),
         ({"x-amz-copy-source-range": "bytes=0-1"}, 501, "NotImplemented"),
-        ({"x-amz-copy-source-server-side-encryption-customer-key": "k"}, 501, "NotImplemented"),
+        ({"x-amz-copy-source-server-side-encryption-customer-key": "k"}, 400, "InvalidArgument"),
     ],
 )
 def test_refused_copies(headers: dict[str, str], status: int, code: str) -> None:

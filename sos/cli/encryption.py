@@ -1,0 +1,58 @@
+"""`sos encryption`: shows and changes the cluster-wide default encryption."""
+
+from __future__ import annotations
+
+import json
+
+import click
+
+from sos.admin.messages import JsonObject
+from sos.cli.credentials import data_option, request_as_root
+from sos.cli.options import Function, admin_option
+from sos.net.address import Address
+
+
+def _common_options(function: Function) -> Function:
+    as_json = click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+    return admin_option(data_option(as_json(function)))
+
+
+@click.group()
+def encryption() -> None:
+    """Encrypt new objects in every bucket by default."""
+
+
+@encryption.command()
+@_common_options
+def status(admin: Address, data: str | None, as_json: bool) -> None:
+    """Show whether the cluster-wide default is on."""
+    _print(request_as_root(admin, data, "GET", "/encryption", {}), as_json=as_json)
+
+
+@encryption.command()
+@_common_options
+def enable(admin: Address, data: str | None, as_json: bool) -> None:
+    """Encrypt every new object with SSE-S3, unless its request has a customer key.
+
+    Every node needs the master key. Existing objects stay as they are. Multipart uploads that
+    began without encryption must be started again.
+    """
+    state = request_as_root(admin, data, "POST", "/encryption", {"is_enabled": True})
+    _print(state, as_json=as_json)
+
+
+@encryption.command()
+@_common_options
+def disable(admin: Address, data: str | None, as_json: bool) -> None:
+    """Turn the cluster-wide default off. Buckets keep their own, and objects stay encrypted."""
+    state = request_as_root(admin, data, "POST", "/encryption", {"is_enabled": False})
+    _print(state, as_json=as_json)
+
+
+def _print(state: JsonObject, *, as_json: bool) -> None:
+    if as_json:
+        click.echo(json.dumps(state, indent=2))
+    elif state["is_enabled"]:
+        click.echo("default encryption is on: every new object is encrypted")
+    else:
+        click.echo("default encryption is off: each request or bucket decides")

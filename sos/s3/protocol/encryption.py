@@ -1,0 +1,195 @@
+"""Parses and renders the headers of SSE-S3 and SSE-C. Pure.
+
+No error quotes a customer key. Source: S3 User Guide, Protecting data with server-side encryption.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from base64 import b64decode, b64encode
+from typing import TYPE_CHECKING, Final
+
+from sos.catalog.schema.model import EncryptionMode
+from sos.s3.errors import (
+    AccessDenied,
+    FeatureNotImplemented,
+    InvalidArgument,
+    InvalidEncryptionAlgorithmError,
+    InvalidRequest,
+    S3Error,
+)
+from sos.service.encryption.keys import (
+    KEY_BYTES,
+    SSE_S3,
+    CustomerKey,
+    CustomerKeyError,
+    CustomerKeyMissing,
+    CustomerKeyWrong,
+    check_customer_key,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from sos.catalog.schema.model import Encryption
+    from sos.service.encryption.keys import EncryptionRequest
+
+AES256: Final = "AES256"
+SSE_HEADER: Final = "x-amz-server-side-encryption"
+# The names of the algorithm, the key and the key's MD5.
+_SUFFIXES: Final = ("customer-algorithm", "customer-key", "customer-key-md5")
+_CUSTOMER: Final = tuple(f"{SSE_HEADER}-{suffix}" for suffix in _SUFFIXES)
+_SOURCE: Final = tuple(f"x-amz-copy-source-server-side-encryption-{each}" for each in _SUFFIXES)
+ALGORITHM_HEADER: Final = _CUSTOMER[0]
+_BUCKET_KEY_HEADER: Final = f"{SSE_HEADER}-bucket-key-enabled"
+
+ENCRYPTION_HEADERS: Final = frozenset({SSE_HEADER, _BUCKET_KEY_HEADER, *_CUSTOMER})
+SOURCE_KEY_HEADERS: Final = frozenset(_SOURCE)
+
+_KMS_ALGORITHMS: Final = ("aws:kms", "aws:kms:dsse")
+_REQUESTS: Final = "Requests specifying Server Side Encryption with Customer provided keys must"
+_NOT_APPLICABLE: Final = "The encryption parameters are not applicable to this object."
+
+
+# --- requests -------------------------------------------------------------------------------------
+def parse_encryption(headers: Mapping[str, str], *, is_secure: bool) -> EncryptionRequest | None:
+    """Return the encryption that a write asks for. ``is_secure`` permits a customer key.
+
+    Raises: InvalidArgument, InvalidEncryptionAlgorithmError, NotImplemented.
+    """
+    if headers.keys().isdisjoint(ENCRYPTION_HEADERS):
+        return None
+    algorithm = headers.get(SSE_HEADER)
+    if algorithm in _KMS_ALGORITHMS:
+        raise kms_not_implemented()
+    if algorithm not in (None, AES256):
+        raise _invalid("The encryption method specified is not supported", algorithm)
+    if headers.get(_BUCKET_KEY_HEADER, "false").lower() != "false":
+        raise FeatureNotImplemented(_BUCKET_KEY_HEADER)  # Bucket keys belong to SSE-KMS.
+    if algorithm is None:
+        return _parse_key(headers, _CUSTOMER, is_secure=is_secure)
+    if not headers.keys().isdisjoint(_CUSTOMER):
+        raise _invalid(
+            "Server Side Encryption with Customer provided key is incompatible with the encryption"
+            " method specified",
+            algorithm,
+        )
+    return SSE_S3
+
+
+def parse_read_key(headers: Mapping[str, str], *, is_secure: bool) -> CustomerKey | None:
+    """Return the customer key of a read. Raises: as ``parse_encryption``."""
+    if SSE_HEADER in headers:
+        message = f"{SSE_HEADER} header is not supported for this operation."
+        raise _invalid(message, headers[SSE_HEADER])
+    return customer_key_of(parse_encryption(headers, is_secure=is_secure))
+
+
+def parse_source_key(headers: Mapping[str, str], *, is_secure: bool) -> CustomerKey | None:
+    """Return the customer key of a copy's source. Raises: as ``parse_encryption``."""
+    return _parse_key(headers, _SOURCE, is_secure=is_secure)
+
+
+def customer_key_of(request: EncryptionRequest | None) -> CustomerKey | None:
+    return request if isinstance(request, CustomerKey) else None
+
+
+def _parse_key(
+    headers: Mapping[str, str], names: tuple[str, ...], *, is_secure: bool
+) -> CustomerKey | None:
+    if headers.keys().isdisjoint(names):
+        return None
+    algorithm, key_text, md5_text = (headers.get(name) for name in names)
+    if not is_secure:
+        raise _invalid(f"{_REQUESTS} be made over a secure connection.")
+    if algorithm is None:
+        raise _invalid(f"{_REQUESTS} provide a valid encryption algorithm.")
+    if algorithm != AES256:
+        # The value is not quoted, because swapped arguments would put the key there.
+        raise InvalidEncryptionAlgorithmError(SSE_HEADER)
+    if key_text is None:
+        raise _invalid(f"{_REQUESTS} provide an appropriate secret key.")
+    if md5_text is None:
+        raise _invalid(f"{_REQUESTS} provide the client calculated MD5 of the secret key.")
+    secret = _decode(key_text, "The secret key", "The secret key")
+    md5 = _decode(md5_text, "The MD5 hash of the secret key", "The MD5 hash")
+    if len(secret) != KEY_BYTES:
+        raise _invalid("The secret key was invalid for the specified algorithm.")
+    if md5 != _md5(secret):
+        raise _invalid(
+            "The calculated MD5 hash of the key did not match the hash that was provided."
+        )
+    return CustomerKey(secret)
+
+
+def _decode(text: str, subject: str, short_subject: str) -> bytes:
+    try:
+        return b64decode(text, validate=True)
+    except ValueError as error:
+        message = f"{subject} was improperly encoded. {short_subject} must be Base64 encoded."
+        raise _invalid(message) from error
+
+
+def _md5(secret: bytes) -> bytes:
+    return hashlib.md5(secret, usedforsecurity=False).digest()
+
+
+def check_upload_encryption(stored: Encryption | None, request: EncryptionRequest | None) -> None:
+    """Check the headers of a request against its upload. Raises: InvalidRequest."""
+    try:
+        check_customer_key(stored, customer_key_of(request))
+    except CustomerKeyMissing as error:
+        raise InvalidRequest(
+            message="The multipart upload initiate requested encryption. Subsequent part requests"
+            " must include the appropriate encryption parameters."
+        ) from error
+    except CustomerKeyWrong as error:
+        raise InvalidRequest(
+            message="The provided encryption parameters did not match the ones used originally."
+        ) from error
+    except CustomerKeyError as error:
+        raise InvalidRequest(message=_NOT_APPLICABLE) from error
+    # AWS refuses the SSE-S3 header here, but MinIO's SDKs repeat it.
+    if request is SSE_S3 and stored is None:
+        raise InvalidRequest(message=_NOT_APPLICABLE)
+
+
+# --- responses ------------------------------------------------------------------------------------
+def encryption_headers(
+    mode: EncryptionMode | None, request: EncryptionRequest | None
+) -> list[tuple[str, str]]:
+    """Return the headers that report ``mode``. SSE-C is confirmed only to a request with a key."""
+    if mode is EncryptionMode.SSE_S3:
+        return [(SSE_HEADER, AES256)]
+    if mode is None or not isinstance(request, CustomerKey):
+        return []
+    return [(ALGORITHM_HEADER, AES256), (_CUSTOMER[2], b64encode(_md5(request.secret)).decode())]
+
+
+def mode_of(request: EncryptionRequest | None) -> EncryptionMode | None:
+    """Return the mode of an object that is written with ``request``."""
+    if request is None:
+        return None
+    return EncryptionMode.SSE_S3 if request is SSE_S3 else EncryptionMode.SSE_C
+
+
+def customer_key_error(error: CustomerKeyError) -> S3Error:
+    """Return the error for a key that does not fit the object of a read or the source of a copy."""
+    if isinstance(error, CustomerKeyMissing):
+        return InvalidRequest(
+            message="The object was stored using a form of Server Side Encryption. The correct"
+            " parameters must be provided to retrieve the object."
+        )
+    if isinstance(error, CustomerKeyWrong):
+        return AccessDenied(message=f"{_REQUESTS} provide the correct secret key.")
+    return InvalidRequest(message=_NOT_APPLICABLE)
+
+
+def kms_not_implemented() -> FeatureNotImplemented:
+    return FeatureNotImplemented(
+        SSE_HEADER, message=f"SSE-KMS is not implemented. Use {SSE_HEADER}: {AES256}."
+    )
+
+
+def _invalid(message: str, *value: str) -> InvalidArgument:
+    return InvalidArgument(SSE_HEADER, *value, message=message)
