@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -80,6 +81,8 @@ from sos.catalog.schema.model import (
     Checksum,
     ChecksumAlgorithm,
     CopySourceCondition,
+    Encryption,
+    EncryptionMode,
     InlineBody,
     LockMode,
     NodeId,
@@ -571,6 +574,23 @@ commands: st.SearchStrategy[Command] = (
         st.builds(RevokeAccessKey, access_key=access_keys),
     )
 )
+encryptions = st.builds(
+    Encryption,
+    st.just(EncryptionMode.SSE_C) | st.sampled_from(EncryptionMode),
+    texts,
+    st.binary(max_size=3),
+    st.sampled_from([b"1" * 16, b"2" * 16]),
+)
+
+
+def _encrypted(command: Command, encryption: Encryption) -> Command:
+    """Add encryption to a command that can have it, whether or not its body has a valid size."""
+    if isinstance(command, UploadPart):
+        return replace(command, salt=encryption.salt)
+    return replace(command, encryption=encryption) if hasattr(command, "encryption") else command
+
+
+commands = st.builds(_encrypted, commands, encryptions) | commands
 # Commands of later releases are excluded, because a node stops instead of rejecting them.
 encoded = commands.map(encode_command) | st.binary(max_size=20).filter(
     lambda data: command_level(data) <= LEVEL
@@ -593,8 +613,13 @@ def _is_command(data: bytes) -> bool:
 
 
 @settings(max_examples=150, deadline=None)
-@given(groups=st.lists(st.lists(operations, min_size=1, max_size=6), max_size=10))
-def test_no_operation_stops_the_state_machine(groups: list[list[Operation]]) -> None:
+@given(
+    groups=st.lists(st.lists(operations, min_size=1, max_size=6), max_size=10),
+    encryption=st.none() | encryptions,
+)
+def test_no_operation_stops_the_state_machine(
+    groups: list[list[Operation]], encryption: Encryption | None
+) -> None:
     """An exception in apply would stop every node, and again at each restart."""
     first = Operation(
         request_id=RequestId(b"f" * 16),
@@ -612,6 +637,7 @@ def test_no_operation_stops_the_state_machine(groups: list[list[Operation]]) -> 
                 random=b"rrrrrrrr",
                 initiated_ms=1,
                 headers=StoredHeaders(),
+                encryption=encryption,
             )
         ),
     )
