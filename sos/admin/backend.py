@@ -295,6 +295,12 @@ class AdminBackend(Protocol):
         cluster.
         """
 
+    async def rotate_master_key(self) -> bool | None:
+        """Begin a rotation to this node's newest unused master key, and return whether it has one.
+
+        Returns None until the node belongs to a cluster. Raises: Conflict.
+        """
+
     def scrub_states(self) -> list[JsonObject]:
         """Return each member's scrub progress, or nothing until the node belongs to a cluster."""
 

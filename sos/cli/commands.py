@@ -29,6 +29,7 @@ class _Commands(click.Group):
         "import": ("sos.cli.importer", "import_buckets"),
         "key": ("sos.cli.key", "key"),
         "lifecycle": ("sos.cli.lifecycle", "lifecycle"),
+        "master-key": ("sos.cli.master_key", "master_key"),
         "member": ("sos.cli.member", "member"),
         "prove": ("sos.cli.prove", "prove"),
         "recover": ("sos.cli.recover", "recover"),

@@ -57,7 +57,14 @@ def _stored_secret(data: str) -> str:
     try:
         secret = root_keys_file.read_file(data).secret_key
     except OSError as error:
-        fail(f"{path}: cannot be read: {error.strerror}")
+        if not isinstance(error, FileNotFoundError) or not os.path.isdir(data):
+            fail(f"{path}: cannot be read: {error.strerror}")
+        # The operator of a cluster with a master key may have deleted the file.
+        if not (secret := environment_root_secret()):
+            fail(
+                f"{path}: cannot be read: {error.strerror}. If it was deleted, set "
+                "SOS_ROOT_SECRET_KEY, or get a new pair from `sos key rotate-root --data DIR`"
+            )
     except ValueError as error:
         fail(f"{path} names no SOS_ROOT_SECRET_KEY: {error}")
     if not secret:

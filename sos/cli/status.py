@@ -147,6 +147,8 @@ def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
         if tls.outdated_key and tls.key_rotation is None:
             parts.append(Text(f"started with a former cluster key: {', '.join(tls.outdated_key)}"))
     parts += [Text(line) for line in (_backup_line(state), state.describe_pauses()) if line]
+    if state.master_key is not None:
+        parts.append(Text(state.master_key.describe()))
     parts += [Text(f"warning: {warning}") for warning in state.warnings]
     return Group(*parts)
 

@@ -125,11 +125,13 @@ class AccessKeys:
         expires_ms: int,
     ) -> None:
         what = "a key with --access write" if limits.objects_only else "this key"
+        sealed = self._member.master_keys.seal(pair.secret_key)
         result = await self._propose(
             "a key with --expires" if expires_ms else what,
             CreateAccessKey(
                 access_key=AccessKeyId(pair.access_key),
-                secret_key=pair.secret_key,
+                secret_key="" if sealed else pair.secret_key,
+                sealed_secret=sealed,
                 created_ms=self._clock.wall_ms(),
                 name=limits.name,
                 read_only=limits.read_only,
@@ -145,6 +147,8 @@ class AccessKeys:
                 f"the access key {pair.access_key} already exists; an id cannot be used again, "
                 "even after its key was revoked or has expired"
             )
+        if result is Rejection.ACCESS_CHANGED:
+            raise Unavailable("the master key was rotated during this request: try again")
         assert not isinstance(result, Rejection), "accounts are never deleted"
 
     async def find_account(self, name: str) -> AccountId:
@@ -200,11 +204,13 @@ class AccessKeys:
     async def rotate_root(self, replaces: str) -> KeyPair | None:
         secret = self._ids.random_bytes(_SECRET_BYTES).hex()
         access = rotated_access_key(self._member.record, secret)
+        sealed = self._member.master_keys.seal(secret)
         result = await self._propose(
             "rotating the root key",
             RotateRootKey(
                 access_key=access,
-                secret_key=secret,
+                secret_key="" if sealed else secret,
+                sealed_secret=sealed,
                 created_ms=self._clock.wall_ms(),
                 replaces=AccessKeyId(replaces),
             ),

@@ -26,6 +26,7 @@ from sos.cluster.health.partitions import PartitionDetector
 from sos.cluster.health.under_replication import UnderReplicationMonitor
 from sos.cluster.inbox import Inbox
 from sos.cluster.jobs import Jobs
+from sos.cluster.master_keys.local import LocalMasterKeys
 from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.reconciler import MembershipReconciler
@@ -101,6 +102,7 @@ class LocalMember:
     core_proposals: CoreProposals
     barriers: Barriers
     feature_gate: FeatureGate
+    master_keys: LocalMasterKeys
 
     # Communication with other cores and with this node's gateways.
     transport: NodeTransport
@@ -184,8 +186,9 @@ class LocalMember:
         return await self.core_proposals.propose(command, deadline_s=deadline_s)
 
     async def is_ready(self, *, within_s: float = _BARRIER_S_MAX) -> bool:
-        """Return whether a gateway is serving and a read barrier passes in time."""
-        return self.link.is_serving and await self.passes_barrier(within_s=within_s)
+        """Return whether a gateway is serving, a read barrier passes, and no key is missing."""
+        is_current = self.link.is_serving and await self.passes_barrier(within_s=within_s)
+        return is_current and not self.master_keys.missing()
 
     async def passes_barrier(self, *, within_s: float = _BARRIER_S_MAX) -> bool:
         """Return whether this node confirms in time that it has applied all acknowledged writes."""

@@ -77,7 +77,7 @@ class NodeReport:
     applied_index: int
     digests: tuple[tuple[int, bytes], ...]  # The most recent (index, digest) pairs.
     is_disk_low: bool
-    is_fit: bool  # Gateway 0 is running, and no corrupt inline bodies await repair.
+    is_fit: bool  # Gateway 0 runs, no master key is missing, and no inline bodies await repair.
     version: str
     free_bytes: int
     # The inventory generation. It rises whenever a replica may have been lost unreported, and the
@@ -86,6 +86,9 @@ class NodeReport:
     level: int = LEVEL_BASE  # The highest level that the release supports (``sos.base.features``).
     # The settings that should be equal on all members, by flag.
     settings: Mapping[str, str] = field(default_factory=dict)
+    # The ids of the master keys that the node is configured with, and that its catalog needs.
+    master_keys: tuple[str, ...] = ()
+    master_keys_needed: tuple[str, ...] = ()
 
 
 def encode_proposals(rows: Sequence[tuple[bytes, int, bytes]]) -> bytes:
@@ -342,8 +345,10 @@ def _decode_level(fields: Sequence[Any], at: int) -> int:
     return level
 
 
-def _encode_settings(report: NodeReport) -> Sequence[Mapping[str, str]]:
-    """Return the settings field. It follows the level, so it is omitted whenever the level is."""
+def _encode_settings(report: NodeReport) -> Sequence[object]:
+    """Return the fields after the level. They are omitted whenever the level is."""
+    if report.master_keys and _encode_level(report.level):
+        return (report.settings, report.master_keys, report.master_keys_needed)
     return (report.settings,) if report.settings and _encode_level(report.level) else ()
 
 
@@ -357,6 +362,12 @@ def _decode_settings(fields: Sequence[Any], at: int) -> dict[str, str]:
         for flag, text in sent.items()
         if type(flag) is str and type(text) is str and len(text) <= _ADDRESS_CHARS_MAX
     }
+
+
+def _decode_key_ids(fields: Sequence[Any], at: int) -> tuple[str, ...]:
+    """Read master key ids, which a node without a master key omits."""
+    sent = fields[at] if len(fields) > at and type(fields[at]) is list else ()
+    return tuple(one for one in sent if type(one) is str and len(one) <= _ADDRESS_CHARS_MAX)
 
 
 def check_rows(rows: object, *, middle_max: int) -> list[tuple[bytes, int, bytes]]:
@@ -389,6 +400,8 @@ def decode_report(fields: Sequence[Any]) -> NodeReport:
         inventory_generation=inventory_generation,
         level=_decode_level(fields, len(kinds)),
         settings=_decode_settings(fields, len(kinds) + 1),
+        master_keys=_decode_key_ids(fields, len(kinds) + 2),
+        master_keys_needed=_decode_key_ids(fields, len(kinds) + 3),
     )
 
 

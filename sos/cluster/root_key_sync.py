@@ -1,4 +1,8 @@
-"""Keeps a node's ``root-keys`` file equal to the root key in its catalog."""
+"""Keeps a node's ``root-keys`` file equal to the root key in its catalog.
+
+On a node with a master key, the file is the only unencrypted copy of the root secret. It is written
+at the first start, and stays deleted if the operator deletes it.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,9 @@ from typing import Final
 from sos.admin.authentication import DIRECTORY_SIGNER, ROOT_REVOKED_WORDS
 from sos.base.clock import Clock
 from sos.base.errors import Unavailable
+from sos.base.key_wrapping import MasterKeyUnavailable
 from sos.base.telemetry import RateLimitedLog, log
+from sos.catalog.schema.master_keys import with_plain_secret
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
 from sos.cluster.bootstrap.formation_record import is_root_pair_of
 from sos.cluster.local_member import LocalMember
@@ -38,14 +44,19 @@ class RootKeySync:
         self._given_key = given.root_access_key  # This is cleared after the warning.
         self._written: RootPair | None = None
         self._is_file_ahead = False
+        self._has_master_key = bool(given.master_key)
+        self._is_first_start = False
         self._seldom = RateLimitedLog(clock)
         self._task: asyncio.Task[None] | None = None
 
-    def start(self) -> None:
+    def start(self, *, is_first_start: bool) -> None:
         """Write the file, and keep it current until ``stop``. Raises: OSError, Corruption."""
         ahead = self._pair_ahead_of_catalog()
         self._is_file_ahead = ahead is not None
-        self._write(ahead or _pair_of(self.current()))
+        self._is_first_start = is_first_start
+        with suppress(MasterKeyUnavailable):  # The catalog is behind, and ``refresh`` retries.
+            if self._is_file_wanted():
+                self._write(ahead or _pair_of(self.current()))
         self._task = asyncio.create_task(self._follow())
         self._task.add_done_callback(self._on_ended)
 
@@ -55,8 +66,15 @@ class RootKeySync:
 
     def current(self) -> AccessKeyRecord:
         """The root key in this node's catalog, which may be stale. Raises: Unavailable."""
+        return with_plain_secret(self._stored(), self._member.master_keys.wrapper)
+
+    def _stored(self) -> AccessKeyRecord:
         with self._member.store.view() as view:
             return view.root_key()
+
+    def _is_file_wanted(self) -> bool:
+        is_new = self._is_first_start and self._written is None
+        return is_new or not self._has_master_key or os.path.lexists(self.path)
 
     def is_valid(self, access_key: str) -> bool:
         """Whether this node's catalog has ``access_key`` as its root key, and not revoked.
@@ -64,7 +82,7 @@ class RootKeySync:
         An empty id stands for the first root key: release 0.2.0 accepts no other, and sends no id.
         A node's data directory may sign in place of a revoked root key.
         """
-        root = self.current()
+        root = self._stored()
         if access_key == DIRECTORY_SIGNER:
             return not root.enabled
         signer = access_key or self._member.record.root_access_key
@@ -72,7 +90,7 @@ class RootKeySync:
 
     def warnings(self) -> list[str]:
         with suppress(Unavailable):  # The rest of the status is still worth reporting.
-            if not self.current().enabled:
+            if not self._stored().enabled:
                 return [_REVOKED_WARNING]
         return []
 
@@ -81,7 +99,8 @@ class RootKeySync:
         try:
             root = self.current()
             self._warn_of_former_pair(root)
-            if not self._is_file_ahead and self._written != _pair_of(root):
+            is_stale = not self._is_file_ahead and self._written != _pair_of(root)
+            if is_stale and self._is_file_wanted():
                 self._write(_pair_of(root))
                 log.info("core.root_keys.rewritten", path=self.path, access_key=root.access_key)
         except (OSError, Unavailable) as error:
@@ -105,7 +124,7 @@ class RootKeySync:
             pair = root_keys_file.read_file(self._directory)
         except (OSError, ValueError):
             return None
-        if not is_root_pair_of(self._member.record, pair.access_key, pair.secret_key):
+        if not is_root_pair_of(self._member.record, pair.access_key, pair.secret_key, None):
             return None
         return None if self._is_known(pair.access_key) else pair
 

@@ -74,10 +74,14 @@ class MasterKeys:
     def unwrap(self, wrapped: WrappedKey) -> bytes:
         return self._key(wrapped.key_id).unwrap(wrapped.ciphertext)
 
-    def _key(self, key_id: str) -> MasterKey:
+    def can_use(self, key_id: str) -> bool:
+        """Whether the key is configured, or was at any time since this process started."""
         if key_id not in self._keys:
             self._reload()
-        if key_id not in self._keys:
+        return key_id in self._keys
+
+    def _key(self, key_id: str) -> MasterKey:
+        if not self.can_use(key_id):
             raise MasterKeyUnavailable(
                 f"this node does not have master key {key_id}: add it to {MASTER_KEY_SETTING}"
             )

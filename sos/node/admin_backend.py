@@ -108,6 +108,10 @@ class CoreAdminBackend:
         member = self._state.member
         return None if member is None else await member.change_requests.ask(document, access_key)
 
+    async def rotate_master_key(self) -> bool | None:
+        replica = self._state.replica
+        return None if replica is None else await replica.master_key.rotate()
+
     def scrub_states(self) -> list[dict[str, Any]]:
         member = self._state.member
         return [] if member is None else member.scrub_states()

@@ -6,6 +6,7 @@ import os
 import shlex
 import sys
 from contextlib import suppress
+from typing import Final
 
 from sos import __version__
 from sos.base.cipher import certificate_hosts, is_self_signed
@@ -15,6 +16,8 @@ from sos.config.model import Config
 from sos.config.root_keys_file import ACCESS_VARIABLE, SECRET_VARIABLE, RootPair
 from sos.host.user_files import clean_pem, read_file
 from sos.net.address import ANY_HOSTS, Address, is_loopback, reachable_address
+
+_OWN_KEYS_LINE: Final = "  # Also export your AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
 
 
 def print_banner(config: Config, root: RootPair) -> None:
@@ -29,7 +32,8 @@ def print_banner(config: Config, root: RootPair) -> None:
 def render_banner(config: Config, root: RootPair) -> str:
     """The text of the banner. ``root`` only decides how the lines to paste read the secret."""
     s3, admin = config.s3, config.admin.listen
-    keys = _shell_path(os.path.join(config.node.data, root_keys_file.FILE_NAME))
+    path = os.path.join(config.node.data, root_keys_file.FILE_NAME)
+    keys = _shell_path(path)
     endpoint = s3_url(config)
     lines = [
         "",
@@ -42,12 +46,13 @@ def render_banner(config: Config, root: RootPair) -> str:
         lines.append(
             "             To sign in, use HTTPS (--admin-tls-cert) or --admin on 127.0.0.1."
         )
+    is_deleted = bool(config.secrets.master_key) and not os.path.exists(path)
     lines += [
-        f"  Root keys  {keys}",
+        f"  Root keys  {keys}{' (deleted)' if is_deleted else ''}",
         "",
         "To use the AWS CLI, paste this into another terminal:",
         "",
-        *_key_lines(keys, root),
+        *([_OWN_KEYS_LINE] if is_deleted else _key_lines(keys, root)),
         f"  export AWS_DEFAULT_REGION={s3.region} AWS_ENDPOINT_URL={shlex.quote(endpoint)}",
     ]
     if s3.tls_cert and is_self_signed(_certificate(s3.tls_cert)):

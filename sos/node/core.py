@@ -36,13 +36,14 @@ from sos.cluster.access_keys import AccessKeys
 from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.formation import form
 from sos.cluster.bootstrap.formation_record import FormationConfig, member_nodes
-from sos.cluster.bootstrap.identity import DataDirectory, Formed, damaged_message
+from sos.cluster.bootstrap.identity import DataDirectory, Formed, Prepared, damaged_message
 from sos.cluster.health.disk_latency import MeasuredDisk
 from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.recovery import rebuild
 from sos.cluster.recovery.directory_checks import OpenDirectory
 from sos.cluster.recovery.epoch_fencing import stop_left_behind
 from sos.cluster.recovery.rebuild_quorum import RebuildQuorum
+from sos.config.master_key import MasterKeys
 from sos.host.io_errors import (
     is_caused_by_full_disk,
     is_disk_fault,
@@ -200,6 +201,7 @@ class CoreProcess:
     async def _become_member(self) -> None:
         config, directory = self._config, self._directory
         was_formed = directory.is_formed
+        is_first_start = directory.is_new or isinstance(directory.identity.formation, Prepared)
         if not was_formed:
             await self._transport.start()
         record = await self._formation_record()
@@ -222,7 +224,8 @@ class CoreProcess:
             is_new_cluster=not was_formed and directory.identity.node in member_nodes(record),
             stop=self.stop_now,
         )
-        replica.root_key.start()
+        replica.master_key.check_at_start()
+        replica.root_key.start(is_first_start=is_first_start)
         log.info("core.formed", cluster=record.cluster_id, root_keys=replica.root_key.path)
         self._state.replica = replica
         self._state.waiting_for = ()
@@ -277,6 +280,7 @@ class CoreProcess:
                 root_secret_key=config.secrets.root_secret_key or None,
                 join=tuple(map(str, config.node.join)),
                 alone_s=single_node.listen_duration_s(config),
+                master_keys=MasterKeys(config.secrets.master_key),
             ),
             codec=codec,
             clock=self._clock,

@@ -9,6 +9,7 @@ from typing import Final
 from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.telemetry import RateLimitedLog, log
+from sos.catalog.schema.master_keys import with_plain_secret
 from sos.cluster.local_member import LocalMember
 from sos.config.model import Config
 from sos.config.root_keys_file import RootPair
@@ -71,7 +72,7 @@ class FirstReadiness:
                     log.info("core.bucket.created", bucket=self._missing[0])
                 del self._missing[0]
             with member.store.view() as view:
-                root = view.root_key()
+                root = with_plain_secret(view.root_key(), member.master_keys.wrapper)
         except (Unavailable, OutcomeUnknown) as error:
             self._seldom.warning("core.ready.delayed", "", buckets=self._missing, why=str(error))
             return None

@@ -9,6 +9,7 @@ from pathlib import Path
 from sos.admin.bulk.export import ExportRoutes
 from sos.admin.bulk.server import BulkServer
 from sos.admin.bulk.snapshots import ExportSnapshots
+from sos.catalog.schema.master_keys import with_plain_secret
 from sos.catalog.store.views import View
 from sos.config.disk_sizes import disk_sizes
 from sos.node.gateway_jobs import run_in_background
@@ -22,7 +23,9 @@ def open_bulk(
     gateway: Gateway, services: Services, listener: socket.socket, stack: AsyncExitStack
 ) -> None:
     """Serve the sessions that the admin process relays to ``listener``."""
-    server = BulkServer(listener, lambda: gateway.access.peek(View.root_key))
+    server = BulkServer(
+        listener, lambda: with_plain_secret(gateway.access.peek(View.root_key), gateway.master_keys)
+    )
     snapshots = ExportSnapshots(
         Path(gateway.config.node.data) / "catalog",
         reader=gateway.reader,

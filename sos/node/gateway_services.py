@@ -254,7 +254,9 @@ def open_app(app: S3App, gateway: Gateway, settings: S3Settings, stack: AsyncExi
     executor = ThreadPool(_HASH_THREADS, thread_name_prefix="hash")
     stack.callback(executor.shutdown)
     services = open_services(gateway, stack, executor)
-    gate = Authenticator(gateway.access, settings=settings, clock=gateway.clock)
+    gate = Authenticator(
+        gateway.access, settings=settings, clock=gateway.clock, master_keys=gateway.master_keys
+    )
     handlers = Handlers(
         services=services,
         gate=gate,

@@ -113,12 +113,16 @@ class Reporter:
             is_disk_low=member.disk.is_low,
             # A node with corrupt bodies may still have to rebuild. Reporting it as unfit keeps a
             # leader of any release from counting it as in sync.
-            is_fit=member.has_job_gateway and not member.corrupt_bodies.exists(),
+            is_fit=member.has_job_gateway
+            and not member.corrupt_bodies.exists()
+            and not member.master_keys.missing(),
             version=__version__,
             free_bytes=member.disk.free_bytes,
             inventory_generation=member.inventory_generation.value,
             level=features.LEVEL,
             settings=self._settings,
+            master_keys=member.master_keys.wrapper.key_ids(),
+            master_keys_needed=member.master_keys.needed(),
         )
 
     def _disk_report(self) -> DiskReport:

@@ -10,6 +10,7 @@ from sos.base.errors import FatalStop
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.cluster.local_member import LocalMember
+from sos.cluster.master_keys.rotation import MasterKeyRotation
 from sos.cluster.messages import encode_log_end
 from sos.cluster.peer_state import ApplyBacklog
 from sos.cluster.recovery.epoch_fencing import EpochFence
@@ -30,6 +31,7 @@ class Replica:
         *,
         clock: Clock,
         root_key: RootKeySync,
+        master_key: MasterKeyRotation,
         first_readiness: FirstReadiness,
         epoch_fence: EpochFence,
         member_list: MemberListWatcher,
@@ -40,6 +42,7 @@ class Replica:
     ) -> None:
         self.member = member
         self.root_key = root_key
+        self.master_key = master_key
         self.first_readiness = first_readiness
         self.epoch_fence = epoch_fence
         self.member_list = member_list
@@ -65,6 +68,7 @@ class Replica:
         for task in self._tasks:
             member.ticker.repeat(task.period_s, task.run)
         self._gateway_state.publish()
+        self.master_key.start()
         self.first_readiness.start()
 
     async def transfer_leadership(self, timeout_s: float) -> None:
@@ -81,6 +85,7 @@ class Replica:
     async def quiesce(self) -> None:
         """Stop the timers, ignore further messages, and wait for a running compaction."""
         self.root_key.stop()
+        self.master_key.stop()
         self.first_readiness.stop()
         self.member.ticker.stop()
         await self.member.compaction.wait()

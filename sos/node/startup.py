@@ -32,6 +32,7 @@ from sos.cluster.bootstrap.identity import (
 from sos.cluster.recovery.directory_checks import OpenDirectory, has_catalog, is_journal_unused
 from sos.cluster.recovery.rebuild import load_or_rebuild
 from sos.config.disk_sizes import disk_sizes
+from sos.config.master_key import MasterKeys
 from sos.config.model import Config, Secrets
 from sos.host.disk_interface import Disk
 from sos.host.io_errors import is_disk_fault
@@ -114,7 +115,8 @@ def check_root_keys(given: Secrets, record: FormationRecord) -> None:
     StartRefused.
     """
     access_key, secret_key = given.root_access_key, given.root_secret_key
-    if access_key and not is_root_pair_of(record, access_key, secret_key):
+    master_keys = MasterKeys(given.master_key)
+    if access_key and not is_root_pair_of(record, access_key, secret_key, master_keys):
         raise StartRefused(
             "SOS_ROOT_ACCESS_KEY or SOS_ROOT_SECRET_KEY differs from the cluster's: unset both "
             "(the cluster keeps its keys); `sos key rotate-root` replaces them"

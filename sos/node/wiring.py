@@ -28,6 +28,8 @@ from sos.cluster.health.under_replication import UnderReplicationMonitor
 from sos.cluster.inbox import Inbox
 from sos.cluster.jobs import Jobs
 from sos.cluster.local_member import CorruptBodiesMarker, InventoryGeneration, LocalMember
+from sos.cluster.master_keys.local import LocalMasterKeys
+from sos.cluster.master_keys.rotation import MasterKeyRotation
 from sos.cluster.member_list import to_raft_list
 from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.pending_change import PendingChange
@@ -48,6 +50,7 @@ from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch, installed_at
 from sos.cluster.ticker import Ticker
 from sos.config.disk_sizes import disk_sizes
+from sos.config.master_key import MasterKeys
 from sos.config.model import Config, compared_settings
 from sos.link.server import LinkServer
 from sos.node.first_readiness import FirstReadiness
@@ -234,6 +237,9 @@ def build_replica(
         core_proposals=core_proposals,
         barriers=barriers,
         feature_gate=feature_gate,
+        master_keys=LocalMasterKeys(
+            MasterKeys(config.secrets.master_key, config.secrets.master_key_file), store
+        ),
         transport=transport,
         inbox=Inbox(
             raft=raft,
@@ -307,6 +313,7 @@ def build_replica(
         member,
         clock=clock,
         root_key=root_key,
+        master_key=MasterKeyRotation(member, clock),
         first_readiness=FirstReadiness(
             member, config=config, clock=clock, ensure_bucket=buckets.create
         ),

@@ -20,6 +20,7 @@ from sos.catalog.rules import (  # noqa: F401
     imports,
     invocation,
     lifecycle,
+    master_keys,
     multipart,
     node_tls,
     object,  # noqa: A004

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from sos.base.key_wrapping import WrappedKey
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
     CatalogView,
@@ -39,7 +40,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.signers import operator_account, plain_id, revised_id
-from sos.catalog.schema.tables import ACCOUNTS
+from sos.catalog.schema.tables import ACCOUNTS, MASTER_KEYS
 
 
 def account_of(view: CatalogView, access_key: AccessKeyId) -> AccountId | None:
@@ -95,6 +96,14 @@ def ownership_refusal(
     return None if account == owner else Rejection.OBJECT_OF_OTHERS
 
 
+def _is_key_retired(view: CatalogView, sealed: WrappedKey | None) -> bool:
+    """Return whether a secret is wrapped by a master key that the nodes need not have."""
+    if sealed is None:
+        return False
+    state = view.get(MASTER_KEYS, None)
+    return state is None or sealed.key_id not in state.key_ids
+
+
 @rule_for(CreateAccessKey)
 def decide_create_access_key(
     view: CatalogView, command: CreateAccessKey, position: Position
@@ -104,6 +113,8 @@ def decide_create_access_key(
         return Decision(Rejection.ACCESS_KEY_EXISTS)
     if command.account and view.get(ACCOUNTS, account_number(command.account)) is None:
         return Decision(Rejection.NO_SUCH_ACCOUNT)
+    if _is_key_retired(view, command.sealed_secret):
+        return Decision(Rejection.ACCESS_CHANGED)
     record = AccessKeyRecord(
         access_key=command.access_key,
         secret_key=command.secret_key,
@@ -117,6 +128,7 @@ def decide_create_access_key(
         account=command.account,
         objects_only=command.objects_only,
         expires_ms=command.expires_ms,
+        sealed_secret=command.sealed_secret,
     )
     return Decision(Done(existed=False), [PutAccessKey(record)])
 
@@ -147,7 +159,7 @@ def decide_rotate_root_key(
 ) -> Decision:
     """Replace the root key. Of two concurrent rotations only the first succeeds."""
     former = view.root_key()
-    if former.access_key != command.replaces:
+    if former.access_key != command.replaces or _is_key_retired(view, command.sealed_secret):
         return Decision(Rejection.ACCESS_CHANGED)
     if view.access_key(command.access_key) is not None:
         return Decision(Rejection.ACCESS_KEY_EXISTS)
@@ -157,6 +169,7 @@ def decide_rotate_root_key(
         root=True,
         enabled=True,
         created_ms=command.created_ms,
+        sealed_secret=command.sealed_secret,
     )
     revoked = replace(former, enabled=False)
     return Decision(

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import Any, Generic, Protocol
 
 from sos.base.values import value
+from sos.catalog.schema.master_keys import MasterKeyState, RewrappedRow
 from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
@@ -315,6 +316,19 @@ class SetRootKey:
     access_key: AccessKeyId
 
 
+@value(kw_only=False)
+class SetMasterKeys:
+    state: MasterKeyState
+
+
+@value(kw_only=False)
+class RewrapRows:
+    """Store keys that ``key_id`` wraps. A row that no longer holds the old key is skipped."""
+
+    key_id: str
+    rows: tuple[RewrappedRow, ...]
+
+
 @value()
 class SaveInvocation:
     """Save the result of a client's call, and delete a few results that expired by ``now_ms``."""
@@ -354,6 +368,8 @@ Write = (
     | SetSweepFloor
     | PutAccessKey
     | SetRootKey
+    | SetMasterKeys
+    | RewrapRows
     | SaveInvocation
 )
 

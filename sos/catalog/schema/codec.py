@@ -39,6 +39,7 @@ from sos.catalog.schema.fields import (
     version_or_none,
 )
 from sos.catalog.schema.layout import decode_versioned
+from sos.catalog.schema.master_keys import wrapped_key_fields, wrapped_key_from
 from sos.catalog.schema.model import (
     Checksum,
     EncryptionMode,
@@ -364,14 +365,15 @@ def _listed_member(value: object) -> Member:
 
 def encode_formation(record: FormationRecord) -> bytes:
     """Return the bytes of the formation record, as nodes exchange and store them."""
+    sealed = record.sealed_root_secret
     return pack(
         (
             1,
-            1,
+            1 if sealed is None else 2,
             record.cluster_id,
             [_member_fields(member) for member in record.members],
             record.root_access_key,
-            record.root_secret_key,
+            record.root_secret_key if sealed is None else wrapped_key_fields(sealed),
             record.token_secret,
             record.owner_id,
             record.region,
@@ -394,6 +396,12 @@ def _formation(fields: list[Any]) -> FormationRecord:
     )
 
 
+def _sealed_formation(fields: list[Any]) -> FormationRecord:
+    record = _formation([*fields[:3], "", *fields[4:]])
+    return replace(record, sealed_root_secret=wrapped_key_from(fields[3]))
+
+
 def decode_formation(data: bytes) -> FormationRecord:
     """Return the formation record in ``data``. Raises: PackingError."""
-    return decode_versioned({(1, 1): _formation}, data, "formation record")
+    decoders = {(1, 1): _formation, (1, 2): _sealed_formation}
+    return decode_versioned(decoders, data, "formation record")

@@ -31,6 +31,7 @@ from sos.base.features import (
     LEVEL_QUOTAS,
     LEVEL_RECOVERY_EPOCH,
 )
+from sos.base.key_wrapping import WrappedKey
 from sos.base.values import value
 from sos.catalog.schema.backups import CompletedBackup, HoldId, LifecyclePause, PauseReason
 from sos.catalog.schema.encryption import SALT_BYTES, encryption_fields, encryption_from
@@ -64,6 +65,7 @@ from sos.catalog.schema.fields import (
     text,
 )
 from sos.catalog.schema.layout import Computed, Layout, Registry, Version, codec_of
+from sos.catalog.schema.master_keys import RewrappedRow, wrapped_key_fields, wrapped_key_from
 from sos.catalog.schema.model import (
     ALWAYS,
     ANONYMOUS,
@@ -828,7 +830,7 @@ def _check_surplus(fields: dict[str, Any]) -> None:
     layout="""access_key secret_key created_ms
         v2: [name read_only buckets prefixes v3: account *surplus] ...""",
     finish=_check_surplus,
-    indirect="expires_ms",
+    indirect="expires_ms sealed_secret",
 )
 @value()
 class CreateAccessKey:
@@ -844,6 +846,7 @@ class CreateAccessKey:
     account: _OptionalAccount = AccountId("")
     objects_only: bool = False
     expires_ms: int = 0
+    sealed_secret: WrappedKey | None = None
 
 
 @command(45, Version(1, LEVEL_QUOTAS))
@@ -868,7 +871,12 @@ class RevokeAccessKey:
     access_key: AccessKeyId
 
 
-@command(42, Version(1, LEVEL_IDEMPOTENT_WRITES))
+@command(
+    42,
+    Version(1, LEVEL_IDEMPOTENT_WRITES),
+    layout="access_key secret_key created_ms replaces",
+    indirect="sealed_secret",
+)
 @value()
 class RotateRootKey:
     """Make a new pair the root key and revoke ``replaces``, which must be the current root key."""
@@ -877,6 +885,7 @@ class RotateRootKey:
     secret_key: str
     created_ms: int
     replaces: AccessKeyId
+    sealed_secret: WrappedKey | None = None
 
 
 @command(40, Version(1, LEVEL_ACCESS_CONTROL))
@@ -887,6 +896,30 @@ class CreateAccount:
     account: AccountId
     name: str
     created_ms: int
+
+
+# --- master keys ----------------------------------------------------------------------------------
+@command(71, Version(1, LEVEL_QUOTAS))
+@value()
+class AdoptMasterKey:
+    """Make ``key_id`` the current master key, if ``replaces`` is. "" stands for no key."""
+
+    key_id: str
+    replaces: str
+
+
+@command(72, Version(1, LEVEL_QUOTAS))
+@value()
+class RewrapKeys:
+    """One batch of a rewrapping pass, computed from the ``MasterKeyState`` with this ``step``.
+
+    The pass continues at ``position``, or ends if that is None.
+    """
+
+    step: int
+    rows: tuple[RewrappedRow, ...]
+    rows_scanned: int
+    position: bytes | None
 
 
 # --- wrappers -------------------------------------------------------------------------------------
@@ -952,6 +985,21 @@ COMMAND_REGISTRY.declare_wrapper(
     (CreateAccessKey,),
     split=lambda c: (replace(c, expires_ms=0), c.expires_ms),
     join=_join_expiry,
+)
+
+
+def _join_sealed_secret(inner: CreateAccessKey | RotateRootKey, sealed: object) -> Command:
+    if inner.secret_key or inner.sealed_secret is not None:
+        raise refuse("sealed secret")
+    return replace(inner, sealed_secret=wrapped_key_from(sealed))
+
+
+COMMAND_REGISTRY.declare_wrapper(
+    73,
+    Version(1, LEVEL_QUOTAS, when=lambda c: c.sealed_secret is not None),
+    (CreateAccessKey, RotateRootKey),
+    split=lambda c: (replace(c, sealed_secret=None), wrapped_key_fields(c.sealed_secret)),
+    join=_join_sealed_secret,
 )
 
 
@@ -1062,6 +1110,8 @@ Command = (
     | SetKeyLimits
     | RevokeAccessKey
     | RotateRootKey
+    | AdoptMasterKey
+    | RewrapKeys
     | Expire
     | CreateAccount
     | SetVersioning

@@ -5,7 +5,15 @@ See docs/internals/catalog.md, "Master keys".
 
 from __future__ import annotations
 
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from sos.base.key_wrapping import KeyWrapper, WrappedKey
 from sos.base.values import value
+from sos.catalog.schema.layout import codec_of
+from sos.catalog.schema.model import AccessKeyRecord
+
+RETIRED_KEYS_KEPT: Final = 100
 
 
 @value()
@@ -32,3 +40,27 @@ class MasterKeyState:
     def key_ids(self) -> tuple[str, ...]:
         """The keys that a node needs in order to read this catalog, and that apply accepts."""
         return (*self.previous, self.current)
+
+
+class RewrappedRow(NamedTuple):
+    """The wrapped key of one row, before and after. ``old`` is empty for an unencrypted secret."""
+
+    row_key: bytes
+    old: bytes
+    new: bytes
+
+
+wrapped_key_from: Final = codec_of(WrappedKey).decode
+
+
+def wrapped_key_fields(wrapped: WrappedKey) -> tuple[str, bytes]:
+    """Return the stored form of a wrapped key."""
+    return (wrapped.key_id, wrapped.ciphertext)
+
+
+def with_plain_secret(record: AccessKeyRecord, wrapper: KeyWrapper) -> AccessKeyRecord:
+    """Return ``record`` with its secret decrypted. Raises: MasterKeyUnavailable."""
+    if record.sealed_secret is None:
+        return record
+    secret_key = wrapper.unwrap(record.sealed_secret).decode()
+    return replace(record, secret_key=secret_key, sealed_secret=None)

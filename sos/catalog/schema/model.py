@@ -6,6 +6,7 @@ import re
 from enum import Enum
 from typing import Final, NamedTuple, NewType
 
+from sos.base.key_wrapping import WrappedKey
 from sos.base.values import value
 
 # 16 bytes: the applied index when the upload began (8, big-endian), then 8 more. See
@@ -344,6 +345,8 @@ class AccessKeyRecord:
     Unless they are empty, ``buckets`` and ``prefixes`` restrict the key to those buckets and key
     prefixes. With ``objects_only``, the key may write objects but may not create, configure or
     delete buckets. ``revision`` counts the changes of these limits.
+
+    With a master key, ``secret_key`` is empty and ``sealed_secret`` holds the secret.
     """
 
     access_key: AccessKeyId
@@ -359,6 +362,7 @@ class AccessKeyRecord:
     objects_only: bool = False
     expires_ms: int = 0  # 0 if the key never expires.
     revision: int = 0
+    sealed_secret: WrappedKey | None = None
 
     def is_expired(self, now_ms: int) -> bool:
         return 0 < self.expires_ms <= now_ms
@@ -415,6 +419,8 @@ class FormationRecord:
     owner_id: str  # The canonical id of the root account, in 64 hex digits.
     region: str
     created_ms: int
+    # Replaces ``root_secret_key`` if the cluster was formed with a master key, which it adopts.
+    sealed_root_secret: WrappedKey | None = None
 
 
 # --- conditions -----------------------------------------------------------------------------------

@@ -18,6 +18,7 @@ from typing import Any, Final
 from sos.base.checksum import crc64nvme
 from sos.base.errors import Corruption, CorruptRow
 from sos.base.features import check_version
+from sos.base.key_wrapping import WrappedKey
 from sos.base.packing import PackingError, pack, unpack, unpack_each
 from sos.catalog.schema.encryption import encryption_fields, encryption_from
 from sos.catalog.schema.fields import (
@@ -471,8 +472,11 @@ def decode_member(node: NodeId, row_key: bytes, value: bytes) -> MemberReplicas:
 def encode_access_key(record: AccessKeyRecord) -> bytes:
     plain = (record.secret_key, record.root, record.enabled, record.created_ms)
     more = (record.name, record.account, record.read_only, record.buckets, record.prefixes)
+    limits = (record.objects_only, record.expires_ms, record.revision)
+    if (sealed := record.sealed_secret) is not None:
+        return pack((41, 5, *plain, *more, *limits, (sealed.key_id, sealed.ciphertext)))
     if record.expires_ms or record.revision:
-        return pack((41, 4, *plain, *more, record.objects_only, record.expires_ms, record.revision))
+        return pack((41, 4, *plain, *more, *limits))
     if record.objects_only:
         return pack((41, 3, *plain, *more, True))
     return pack((41, 1, *plain) if more == _PLAIN_ACCESS_KEY else (41, 2, *plain, *more))
@@ -482,10 +486,10 @@ _PLAIN_ACCESS_KEY: Final = ("", AccountId(""), False, (), ())
 
 
 def decode_access_key(row_key: bytes, value: bytes) -> AccessKeyRecord:
-    fields = unseal_fields(row_key, value, 41, 4, 9, 10, 12)
+    fields = unseal_fields(row_key, value, 41, 4, 9, 10, 12, 13)
     _, _, secret_key, root, enabled, created_ms, *more = fields
-    more += (*_PLAIN_ACCESS_KEY, False, 0, 0)[len(more) :]
-    name, account, read_only, buckets, prefixes, objects_only, expires_ms, revision = more
+    more += (*_PLAIN_ACCESS_KEY, False, 0, 0, None)[len(more) :]
+    name, account, read_only, buckets, prefixes, objects_only, expires_ms, revision, sealed = more
     return AccessKeyRecord(
         access_key=AccessKeyId(row_key[PREFIX_BYTES:].decode()),
         secret_key=secret_key,
@@ -500,6 +504,7 @@ def decode_access_key(row_key: bytes, value: bytes) -> AccessKeyRecord:
         objects_only=objects_only,
         expires_ms=expires_ms,
         revision=revision,
+        sealed_secret=None if sealed is None else WrappedKey(*sealed),
     )
 
 

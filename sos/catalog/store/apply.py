@@ -15,7 +15,7 @@ from sos.base.failpoints import hit
 from sos.base.features import LEVEL_QUOTAS, LEVEL_RECOVERY_EPOCH, LEVEL_UNKNOWN, check_level
 from sos.base.packing import PackingError
 from sos.catalog.rules import decide
-from sos.catalog.rules.view import PutAccessKey
+from sos.catalog.rules.view import PutAccessKey, SetMasterKeys
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.codec import (
     MEMBERS,
@@ -29,6 +29,7 @@ from sos.catalog.schema.codec import (
     encode_result,
 )
 from sos.catalog.schema.commands import Position
+from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import AccessKeyRecord, FormationRecord, Member, Removal, RequestId
 from sos.catalog.schema.records import CatalogState
 from sos.catalog.schema.results import Rejection, Result
@@ -36,6 +37,7 @@ from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.part_counter import PartCounter
 from sos.catalog.store.upload_writer import UploadWriter
+from sos.catalog.store.wrapped_keys import KeyRewrapper
 from sos.catalog.store.writer import RowWriter
 
 FORMAT_VERSION: Final = 1
@@ -76,7 +78,8 @@ class Batch:
         self._part_counter = PartCounter(self._rows)
         self._uploads = UploadWriter(self._rows, self._blobs, self._part_counter)
         self._handlers = self._rows.handlers() | self._blobs.handlers() | self._uploads.handlers()
-        self._handlers |= self._part_counter.handlers()
+        self._rewrapper = KeyRewrapper(self._rows)
+        self._handlers |= self._part_counter.handlers() | self._rewrapper.handlers()
         self._dedupe_entries = dedupe_entries
         self._epoch: int | None = None  # The recovery epoch, loaded on first use.
         self.held_bytes = 0  # An estimate of how much the commit will write.
@@ -159,6 +162,7 @@ class Batch:
         for write in decision.writes:
             handlers[type(write)](write)
             hit("apply.in_command")
+        self._rewrapper.note_writes(decision.writes)
         return decision.result
 
     def _recovered_epoch(self) -> int:
@@ -217,8 +221,13 @@ class Batch:
             root=True,
             enabled=True,
             created_ms=record.created_ms,
+            sealed_secret=record.sealed_root_secret,
         )
         self._handlers[PutAccessKey](PutAccessKey(root))
+        if record.sealed_root_secret is not None:
+            self._raise_level(LEVEL_QUOTAS, 1)
+            adopted = MasterKeyState(current=record.sealed_root_secret.key_id)
+            self._handlers[SetMasterKeys](SetMasterKeys(adopted))
         self._rows.set_members(())
         self._set_members(1, record.members)
         self._advance_chain(1, 0)

@@ -111,7 +111,7 @@ class RowWriter(RowReader):
             writes.PutSetting: self._put_setting,
             writes.AddVersionRow: self._add_version,
             writes.RemoveVersionRow: self._remove_version,
-            writes.PutAccessKey: self._write_access_key,
+            writes.PutAccessKey: self.write_access_key,
             writes.SetRootKey: self._set_root_key,
             writes.SaveInvocation: self._save_invocation,
         }
@@ -284,7 +284,7 @@ class RowWriter(RowReader):
         """Update the cached member list."""
         self._voters = members
 
-    def _write_access_key(self, write: writes.PutAccessKey) -> None:
+    def write_access_key(self, write: writes.PutAccessKey) -> None:
         record = write.record
         row_key = keys.access_key_key(record.access_key)
         self.replace(row_key, records.encode_access_key(record))

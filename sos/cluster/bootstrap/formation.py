@@ -32,6 +32,7 @@ from sos.cluster.bootstrap.formation_record import (
     config_mismatch,
     find_obstacle,
     make_record,
+    master_key_mismatch,
     member_nodes,
 )
 from sos.cluster.bootstrap.formation_rules import (
@@ -268,6 +269,8 @@ class FormationDriver:
             own, self._founder.names, self._seen(), peer, offer
         ):
             return
+        if (mismatch := master_key_mismatch(self._founder, record)) is not None:
+            raise StartRefused(mismatch)
         if not agrees(self._founder, record):
             return
         if record.region != self._founder.region:

@@ -6,9 +6,11 @@ import base64
 import hashlib
 import hmac
 from collections.abc import Mapping
+from dataclasses import replace
 
 from sos.base.clock import IdSource
 from sos.base.errors import StartRefused
+from sos.base.key_wrapping import MASTER_KEY_SETTING, KeyWrapper, MasterKeyUnavailable
 from sos.base.values import value
 from sos.catalog.schema.model import AccessKeyId, FormationRecord, Member, NodeId
 from sos.cluster.bootstrap.formation_messages import FormationReport
@@ -35,6 +37,11 @@ class FormationConfig:
     root_secret_key: str | None
     join: tuple[str, ...] = ()
     alone_s: float = 0.0
+    master_keys: KeyWrapper | None = None
+
+    @property
+    def master_key_ids(self) -> tuple[str, ...]:
+        return () if self.master_keys is None else self.master_keys.key_ids()
 
     @property
     def only_joins(self) -> bool:
@@ -101,7 +108,7 @@ def make_record(
     if not access_key or not secret_key:
         access_key = "SOS" + random(8).hex().upper()
         secret_key = base64.urlsafe_b64encode(random(30)).decode()
-    return FormationRecord(
+    record = FormationRecord(
         cluster_id=random(16),
         members=tuple(members),
         root_access_key=AccessKeyId(access_key),
@@ -111,12 +118,41 @@ def make_record(
         region=founder.region,
         created_ms=created_ms,
     )
+    if founder.master_keys is None or not (key_ids := founder.master_key_ids):
+        return record
+    sealed = founder.master_keys.wrap(key_ids[-1], secret_key.encode())
+    return replace(record, root_secret_key="", sealed_root_secret=sealed)
+
+
+def _first_root_secret(record: FormationRecord, master_keys: KeyWrapper | None) -> str | None:
+    """Return the root secret in ``record``, or None if this node lacks its master key."""
+    if record.sealed_root_secret is None:
+        return record.root_secret_key
+    if master_keys is None:
+        return None
+    try:
+        return master_keys.unwrap(record.sealed_root_secret).decode()
+    except MasterKeyUnavailable:
+        return None
+
+
+def master_key_mismatch(founder: FormationConfig, record: FormationRecord) -> str | None:
+    """Return the reason why this node's master key does not fit a proposed record, or None."""
+    sealed, key_ids, creator = record.sealed_root_secret, founder.master_key_ids, founder.names[0]
+    if (sealed is None and not key_ids) or (sealed is not None and sealed.key_id in key_ids):
+        return None
+    theirs = "no master key" if sealed is None else f"master key {sealed.key_id}"
+    return (
+        f"{creator}, which creates the cluster, has {theirs}, and this node has "
+        f"{', '.join(key_ids) or 'none'}: give every node the same {MASTER_KEY_SETTING}"
+    )
 
 
 def agrees(founder: FormationConfig, record: FormationRecord) -> bool:
     """Whether a proposed record matches this node's seed list and root keys."""
     listed = tuple(f"{member.name}={member.address}" for member in record.members)
-    keys = _root_keys_digest(record.root_access_key, record.root_secret_key)
+    secret_key = _first_root_secret(record, founder.master_keys) or ""
+    keys = _root_keys_digest(record.root_access_key, secret_key)
     return listed == founder.seed_texts and founder.root_keys in (None, keys)
 
 
@@ -130,16 +166,29 @@ def rotated_access_key(record: FormationRecord, secret_key: str) -> AccessKeyId:
     return AccessKeyId("SOS" + tag[:8].hex().upper())
 
 
-def is_root_pair_of(record: FormationRecord, access_key: str, secret_key: str) -> bool:
-    """Whether this is the current or a former root pair of the cluster."""
-    is_first = (access_key, secret_key) == (record.root_access_key, record.root_secret_key)
+def is_root_pair_of(
+    record: FormationRecord, access_key: str, secret_key: str, master_keys: KeyWrapper | None
+) -> bool:
+    """Whether this is the current or a former root pair of the cluster.
+
+    The record never changes, so its master key may have been retired and removed. The first pair is
+    then recognized by its access key alone.
+    """
+    first_secret = _first_root_secret(record, master_keys)
+    is_first = access_key == record.root_access_key and first_secret in (None, secret_key)
     return is_first or access_key == rotated_access_key(record, secret_key)
 
 
 def config_mismatch(founder: FormationConfig, record: FormationRecord) -> str | None:
     """Return the reason why this node's configuration prevents it from joining, or None."""
     access_key, secret_key = founder.root_access_key, founder.root_secret_key
-    if access_key and secret_key and not is_root_pair_of(record, access_key, secret_key):
+    if record.sealed_root_secret is not None and not founder.master_key_ids:
+        return (
+            "the cluster that this node joins has a master key: give this node the same "
+            f"{MASTER_KEY_SETTING} as the other nodes"
+        )
+    keys = founder.master_keys
+    if access_key and secret_key and not is_root_pair_of(record, access_key, secret_key, keys):
         return (
             "the root keys of this node are not those of the cluster that it joins: unset "
             "SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY (the cluster keeps its keys)"

@@ -10,6 +10,7 @@ from sos import __version__
 from sos.admin.authentication import ROOT_REVOKED_WORDS
 from sos.base.advice import DAMAGED_BLOBS_TEXT, STALLED_LEADER_TEXT
 from sos.cluster.doctor.findings import Finding, Severity
+from sos.cluster.doctor.master_keys import check_master_keys
 from sos.cluster.doctor.members import check_cluster_size, check_members, own_name
 from sos.cluster.doctor.node_tls import check_node_tls
 from sos.cluster.doctor.runbooks import Runbook
@@ -68,6 +69,7 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
         *_check_replicas(status),
         *_check_versions(status),
         *_check_settings(status),
+        *check_master_keys(status.master_key),
         *_check_backups(status),
         *_check_lifecycle(status),
         *check_node_tls(status),

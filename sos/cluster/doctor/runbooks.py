@@ -32,6 +32,7 @@ class Runbook(Enum):
     DAMAGED_BLOBS = "blobs-are-damaged"
     UNREACHABLE_BLOBS = "blobs-are-unreachable"
     ROOT_KEY_REVOKED = "root-key-is-revoked"
+    MASTER_KEY = "master-key-needs-attention"
     MEMBERS_DIFFER = "versions-or-settings-differ"
     CHECKS_PENDING = "checks-are-pending"
     BACKUP_TOO_OLD = "backup-is-too-old"

@@ -28,6 +28,7 @@ from sos.cluster.health.status_types import (
 from sos.cluster.health.summary import health_of, usable_bytes
 from sos.cluster.health.under_replication import UnderReplication
 from sos.cluster.local_member import LocalMember
+from sos.cluster.master_keys.status import master_key_status
 from sos.host.disk import name_exists
 
 _PAUSES_COUNTED_MAX: Final = 500  # The status is built on Raft's event loop.
@@ -99,6 +100,7 @@ def formed_status(
         backups_running=len(backups.holds),
         lifecycle_paused=is_paused,
         lifecycle_paused_buckets=paused_buckets,
+        master_key=master_key_status(member),
     )
     return to_document(replace(status, health=health_of(status)))
 
@@ -140,6 +142,7 @@ def all_warnings(member: LocalMember, process_warnings: list[str]) -> list[str]:
         *process_warnings,
         *_cluster_warnings(member),
         *member.snapshots.warnings(),
+        *member.master_keys.warnings(),
         *_divergence_warnings(member.digests.diverged),
         *_damaged_blob_warnings(member.scrubs.damaged_blobs),
         *_unreadable_replica_warnings(member),

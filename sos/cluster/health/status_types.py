@@ -160,6 +160,46 @@ class NodeTlsStatus(Struct, frozen=True, kw_only=True):
         return f"node TLS is {self.state}"
 
 
+class MemberKeys(Struct, frozen=True, kw_only=True):
+    """The ids of the master keys that a member is configured with, and that its catalog needs."""
+
+    name: str
+    keys: list[str] | None = None  # None if the member is not reachable.
+    needs: list[str] = []
+
+
+class MasterKeyStatus(Struct, frozen=True, kw_only=True):
+    """The cluster's master keys, by id. See ``sos.catalog.schema.master_keys``."""
+
+    current: str | None = None  # None until every member has the same key.
+    previous: list[str] = []
+    retired: list[str] = []
+    removable: list[str] = []  # Retired keys that can be removed from the members that have them.
+    is_rewrapping: bool = False
+    rows_scanned: int = 0
+    rows_rewrapped: int = 0
+    # The root secret predates the master key, so the formation record has it unencrypted.
+    is_root_secret_in_identity: bool = False
+    members: list[MemberKeys] = []
+
+    def describe(self) -> str:
+        """Return the state in one line."""
+        if self.current is None:
+            found = "; ".join(
+                f"{row.name} is not reachable"
+                if row.keys is None
+                else f"{row.name} has {', '.join(row.keys) or 'none'}"
+                for row in self.members
+            )
+            return f"no master key is in use until every member has the same one: {found}"
+        if not self.is_rewrapping:
+            return f"master key {self.current} is in use"
+        return (
+            f"rewrapping with master key {self.current}: {self.rows_rewrapped:,} keys rewrapped, "
+            f"{self.rows_scanned:,} rows scanned in this pass"
+        )
+
+
 class ClusterStatus(Struct, frozen=True, kw_only=True):
     """The status of a node that knows its cluster."""
 
@@ -199,6 +239,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     backups_running: int = 0
     lifecycle_paused: bool = False  # The pause of the whole cluster.
     lifecycle_paused_buckets: int = 0
+    master_key: MasterKeyStatus | None = None
     node_tls: NodeTlsStatus | None = None  # Releases before 0.4.0 have no TLS between nodes.
 
     def describe_pauses(self) -> str:

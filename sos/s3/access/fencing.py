@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from sos.catalog.schema.commands import (
+    AdoptMasterKey,
     AdvanceKeyRotation,
     BeginHold,
     CompleteUpload,
@@ -34,6 +35,7 @@ from sos.catalog.schema.commands import (
     ResumeLifecycle,
     ReviseImported,
     RevokeAccessKey,
+    RewrapKeys,
     RotateRootKey,
     SetBucketQuota,
     SetDefaultEncryption,
@@ -76,7 +78,7 @@ def with_token(command: Command, token: FencingToken) -> Command:
             return command
         case SetBucketQuota() | SetDefaultEncryption():
             return command
-        case SetKeyLimits():
+        case SetKeyLimits() | AdoptMasterKey() | RewrapKeys():
             return command
         case RequireTls() | AdvanceKeyRotation():
             return command

@@ -1,15 +1,19 @@
 """Establishes who sent a request. Every S3 request passes through here before its handler.
 
-Access keys are cached. A stale entry can only let a request proceed, because the services check the
-key again in the view or log entry that decides the request. A key is rejected only after a lookup
-behind a read barrier. A key's expiry time never changes, and this node's clock decides it.
+Access keys are cached, with their secrets decrypted. A stale entry can only let a request proceed,
+because the services check the key again in the view or log entry that decides the request. A key is
+rejected only after a lookup behind a read barrier. A key's expiry time never changes, and this
+node's clock decides it.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from sos.base.key_wrapping import KeyWrapper, MasterKeyUnavailable
+from sos.catalog.schema.master_keys import with_plain_secret
 from sos.catalog.schema.model import ANONYMOUS, NOBODY, AccessKeyId, AccessKeyRecord
+from sos.config.master_key import MasterKeys
 from sos.s3.auth import sigv2
 from sos.s3.auth.sigv4 import (
     EVERY_REGION,
@@ -50,8 +54,16 @@ ANONYMOUS_KEY: Final = AccessKeyRecord(
 class Authenticator:
     """Verifies request signatures against the access keys in the catalog."""
 
-    def __init__(self, catalog: CatalogClient, *, settings: S3Settings, clock: Clock) -> None:
+    def __init__(
+        self,
+        catalog: CatalogClient,
+        *,
+        settings: S3Settings,
+        clock: Clock,
+        master_keys: KeyWrapper | None = None,
+    ) -> None:
         self._catalog = catalog
+        self._master_keys = master_keys or MasterKeys()
         self._settings = settings
         self._clock = clock
         self._keys = SigningKeys()
@@ -73,9 +85,7 @@ class Authenticator:
         if (now_s := self._clock.monotonic()) > self._cache_expiry_s:
             self._records.clear()
             self._cache_expiry_s = now_s + _CACHE_LIFETIME_S
-        record = self._records.get(claim.access_key) or self._catalog.peek(
-            lambda view: _enabled(view, claim.access_key)
-        )
+        record = self._records.get(claim.access_key) or self._peek(claim.access_key)
         if record is not None:
             try:
                 verified = self._verify(claim, record.secret_key, head)
@@ -108,8 +118,19 @@ class Authenticator:
 
         Raises: InvalidAccessKeyId if the key has expired; Unavailable.
         """
-        record = await self._catalog.read(lambda view: _enabled(view, access_key))
+        record = await self._read(access_key)
         return None if record is None else self._unless_expired(record)
+
+    def _peek(self, access_key: str) -> AccessKeyRecord | None:
+        record = self._catalog.peek(lambda view: _enabled(view, access_key))
+        try:
+            return None if record is None else with_plain_secret(record, self._master_keys)
+        except MasterKeyUnavailable:  # A stale catalog may name a key that has been retired.
+            return None
+
+    async def _read(self, access_key: str) -> AccessKeyRecord | None:
+        record = await self._catalog.read(lambda view: _enabled(view, access_key))
+        return None if record is None else with_plain_secret(record, self._master_keys)
 
     def _unless_expired(self, record: AccessKeyRecord) -> AccessKeyRecord:
         if record.expires_ms and record.is_expired(self._clock.wall_ms()):
@@ -135,7 +156,7 @@ class Authenticator:
     async def _authenticate_after_barrier(
         self, claim: Claim | sigv2.ClaimV2, head: RequestHead
     ) -> tuple[Verified, AccessKeyRecord]:
-        record = await self._catalog.read(lambda view: _enabled(view, claim.access_key))
+        record = await self._read(claim.access_key)
         if record is None:
             raise InvalidAccessKeyId(claim.access_key)
         return self._verify(claim, record.secret_key, head), self._unless_expired(record)

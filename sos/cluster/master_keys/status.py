@@ -1,0 +1,54 @@
+"""The master keys of the cluster and of each member, as `sos status` shows them."""
+
+from __future__ import annotations
+
+from sos.catalog.schema.master_keys import MasterKeyState
+from sos.catalog.schema.model import NodeId
+from sos.cluster.health.status_types import MasterKeyStatus, MemberKeys
+from sos.cluster.local_member import LocalMember
+
+
+def member_keys(member: LocalMember) -> list[MemberKeys]:
+    """Return the keys in each member's latest report. This node's own keys are read afresh."""
+    rows = []
+    for row in member.raft.members.members:
+        if row.node == member.node:
+            keys, needed = member.master_keys.wrapper.key_ids(), member.master_keys.needed()
+        elif (report := member.peers.report(NodeId(row.node))) is not None:
+            keys, needed = report.master_keys, report.master_keys_needed
+        else:
+            rows.append(MemberKeys(name=row.name))
+            continue
+        rows.append(MemberKeys(name=row.name, keys=list(keys), needs=list(needed)))
+    return rows
+
+
+def master_key_status(member: LocalMember) -> MasterKeyStatus | None:
+    """Return the status, or None if neither the cluster nor any member has a master key."""
+    state, rows = member.master_keys.state(), member_keys(member)
+    if state is None:
+        return MasterKeyStatus(members=rows) if any(row.keys for row in rows) else None
+    with member.store.view() as view:
+        root = view.root_key()
+    is_first_root = root.enabled and root.access_key == member.record.root_access_key
+    return MasterKeyStatus(
+        current=state.current,
+        previous=list(state.previous),
+        retired=list(state.retired),
+        removable=_removable(state, rows),
+        is_rewrapping=state.position is not None,
+        rows_scanned=state.rows_scanned,
+        rows_rewrapped=state.rows_rewrapped,
+        is_root_secret_in_identity=is_first_root and member.record.sealed_root_secret is None,
+        members=rows,
+    )
+
+
+def _removable(state: MasterKeyState, rows: list[MemberKeys]) -> list[str]:
+    """Return the retired keys that a member still has, and that no member needs for its start."""
+    return [
+        key_id
+        for key_id in state.retired
+        if any(key_id in (row.keys or ()) for row in rows)
+        and all(row.keys is not None and key_id not in row.needs for row in rows)
+    ]
