@@ -7,6 +7,7 @@ import os
 import pickle
 import select
 import socket
+import ssl
 import struct
 import sys
 import tracemalloc
@@ -21,6 +22,7 @@ import uvloop
 from sos.base.clock import SystemClock
 from sos.base.limits import MIB
 from sos.cluster.bootstrap import formation_messages
+from sos.peer import handshake as messages
 from sos.peer.compat.node_frames import SealedFrameWriter
 from sos.peer.compat.node_handshake import (
     HELLO_BYTES,
@@ -30,6 +32,7 @@ from sos.peer.compat.node_handshake import (
     Handshake,
     SessionKeys,
 )
+from sos.peer.frames import FRAME_HEAD, encode_frame
 from sos.peer.handshake import Claim
 from sos.peer.refusals import RefusalCode
 from sos.raft.messages import decode
@@ -41,6 +44,7 @@ from tests.support.cluster.node_ports import (
     Node,
     close_all,
     connected,
+    credentials_of,
     make_node,
     node_id,
     start_all,
@@ -61,9 +65,9 @@ class Raw:
         self.sent = b""
 
     @classmethod
-    async def dial(cls, node: Node) -> Raw:
+    async def dial(cls, node: Node, tls: ssl.SSLContext | None = None) -> Raw:
         host, port = node.listener.getsockname()[:2]
-        raw = cls(*await asyncio.open_connection(host, port))
+        raw = cls(*await asyncio.open_connection(host, port, ssl=tls))
         cls.dialed.append(raw)
         return raw
 
@@ -77,7 +81,7 @@ class Raw:
         try:
             async with asyncio.timeout(WAIT_S):
                 return await self.reader.read()
-        except ConnectionResetError:
+        except (ConnectionResetError, ssl.SSLError):
             return b""
         except TimeoutError:
             raise AssertionError("the node keeps the connection") from None
@@ -157,8 +161,13 @@ async def _still_works(one: Node, two: Node) -> None:
         b"SOSN\x01\x00\x00\x00" + b"n" * 32 + b"\x01" * 4096,
         b"SOSN\x09\x00\x00\x00" + b"n" * 32,
         b"\xdf\xff\xff\xff\xff" * 1000,
+        b"\x16" + b"\xff" * 4096,
+        b"\x16\x03\x01\x00\x04\x01\xff\xff\xff",
     ],
-    ids=["http", "zeros", "ones", "random", "2 GiB", "hello + junk", "version 9", "msgpack map"],
+    ids=[
+        *("http", "zeros", "ones", "random", "2 GiB", "hello + junk", "version 9", "msgpack map"),
+        *("TLS junk", "TLS hello of 16 MiB"),
+    ],
 )
 def test_garbage_is_closed_and_peers_go_on(garbage: bytes) -> None:
     """The connection is closed before any payload is parsed, and peers are unaffected."""
@@ -214,7 +223,13 @@ def test_half_a_handshake_is_closed_in_time() -> None:
     async def scenario() -> None:
         async with _pair() as (one, two):
             handshake = Handshake(dialing=True, key=KEY, nonce=os.urandom(NONCE_BYTES))
-            for data in (b"", b"S", handshake.hello()[:-1], handshake.hello() + b"\x01" * 100):
+            for data in (
+                b"",
+                b"S",
+                b"\x16\x03",
+                handshake.hello()[:-1],
+                handshake.hello() + b"\x01" * 100,
+            ):
                 raw = await Raw.dial(one)
                 await raw.send(data)
                 await raw.rest()
@@ -243,6 +258,68 @@ def test_a_client_with_a_wrong_key_learns_only_the_mismatch() -> None:
             assert one.transport.refused_connections == 1
             await raw.close()
             await _still_works(one, two)
+
+    uvloop.run(scenario())
+
+
+def _tls_claim(port: messages.Port = messages.Port.NODE) -> bytes:
+    claim = Claim(node=node_id("n7"), cluster_id=CLUSTER, wanted="", boot=1, connection=1)
+    return encode_frame(*messages.encode(port, claim))
+
+
+def test_a_tls_client_without_a_certificate_gets_no_answer() -> None:
+    async def scenario() -> None:
+        async with _pair() as (one, two):
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+            raw = await Raw.dial(one, context)
+            raw.writer.write(_tls_claim())
+            assert await raw.rest() == b""
+            assert one.transport.refused_connections == 1
+            await _still_works(one, two)
+
+    uvloop.run(scenario())
+
+
+def test_an_endless_tls_handshake_is_refused() -> None:
+    """The hello is below OpenSSL's own limit, so only the stream's limit refuses it."""
+
+    async def scenario() -> None:
+        async with _pair() as (one, two):
+            raw = await Raw.dial(one)
+            record = b"\x16\x03\x01\x40\x00"
+            raw.writer.write(record + b"\x01\x01\xff\xff".ljust(0x4000, b"\0"))
+            raw.writer.write((record + bytes(0x4000)) * 4)
+            await raw.rest()
+            assert one.transport.refused_connections == 1
+            await _still_works(one, two)
+
+    uvloop.run(scenario())
+
+
+_TLS_OPENING = _tls_claim() + encode_frame(
+    *messages.encode(messages.Port.NODE, messages.Acceptance())
+)
+INVALID_INSIDE_TLS = {
+    "long claim": (FRAME_HEAD.pack(messages.Kind.CLAIM, MIB), (1, 0)),
+    "malformed claim": (encode_frame(messages.Kind.CLAIM, b"\x91\x01"), (1, 0)),
+    "blob port": (_tls_claim(messages.Port.BLOB), (1, 0)),
+    "no claim": (encode_frame(messages.Kind.ACCEPTANCE, b"\x90"), (1, 0)),
+    "long frame": (_TLS_OPENING + FRAME_HEAD.pack(CHANNEL_RAFT, 2**31), (0, 1)),
+    "channel": (_TLS_OPENING + encode_frame(77, b"x"), (0, 1)),
+}
+
+
+@pytest.mark.parametrize(("data", "refused"), INVALID_INSIDE_TLS.values(), ids=INVALID_INSIDE_TLS)
+def test_invalid_bytes_inside_tls_close_their_connection(data, refused) -> None:
+    async def scenario() -> None:
+        async with _pair() as (one, two):
+            raw = await Raw.dial(one, credentials_of().client_context())
+            await raw.send(data)
+            await raw.rest()
+            assert (one.transport.refused_connections, one.transport.refused_frames) == refused
+            assert one.transport.connected() == (two.id,)
+            assert one.handler.frames == []
 
     uvloop.run(scenario())
 

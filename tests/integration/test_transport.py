@@ -693,7 +693,9 @@ def test_running_out_of_descriptors_does_not_end_the_listening(run: Run, capfd) 
         held: list[socket.socket] = []
         client = socket.socket()
         _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-        highest = max(int(fd) for fd in os.listdir("/proc/self/fd")) + 4
+        "".encode("idna")  # uvloop imports this codec when it first connects.
+        # Afterwards, three sockets need a descriptor, and so does loading the TLS key.
+        highest = max(int(fd) for fd in os.listdir("/proc/self/fd")) + 5
         resource.setrlimit(resource.RLIMIT_NOFILE, (highest, hard))
         try:
             while True:
