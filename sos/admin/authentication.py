@@ -9,7 +9,7 @@ from __future__ import annotations
 import enum
 import hashlib
 import hmac
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar, Final, Protocol
 
@@ -144,10 +144,12 @@ def has_token(request: Request, token: str) -> bool:
 class AdminAuthenticator:
     """Authenticates the requests of one admin listener."""
 
-    def __init__(self, challenges: Challenges, *, cluster_key: str, directory: str) -> None:
-        """``cluster_key`` is empty on a single node that has none."""
+    def __init__(
+        self, challenges: Challenges, *, cluster_key: Callable[[], str], directory: str
+    ) -> None:
+        """``cluster_key`` returns the key in use, or "" on a single node that has none."""
         self._challenges = challenges
-        self._cluster_key = plain_key(cluster_key)
+        self._cluster_key = cluster_key
         self._directory = directory
         self._unverified_waiters = 0
 
@@ -226,8 +228,8 @@ class AdminAuthenticator:
         # cluster key.
         if root is not None:
             yield Credential.ROOT_KEY, root.secret_key
-        if policy.accepts_cluster_key and self._cluster_key:
-            yield Credential.CLUSTER_KEY, self._cluster_key
+        if policy.accepts_cluster_key and (cluster_key := plain_key(self._cluster_key())):
+            yield Credential.CLUSTER_KEY, cluster_key
         if policy.directory is DirectoryAccess.ALWAYS or (
             policy.directory is DirectoryAccess.IF_ROOT_REVOKED and root and not root.enabled
         ):

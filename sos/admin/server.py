@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
@@ -48,7 +48,7 @@ class AdminServer:
         *,
         clock: Clock,
         ids: IdSource,
-        cluster_key: str,
+        cluster_key: Callable[[], str],
         directory: str,
         protects_reads: bool = False,
         token: str = "",

@@ -11,6 +11,8 @@ from sos.cluster import messages
 from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.requests import ChangeRequests
 from sos.cluster.messages import AppKind, InvalidMessage, UnknownKind
+from sos.cluster.node_tls.coordinator import TlsCoordinator
+from sos.cluster.node_tls.messages import decode_cluster_key, decode_tls_report
 from sos.cluster.peer_state import PeerState, check_leader
 from sos.cluster.proposer import Proposer, RemoteOrigin
 from sos.cluster.schedulers.log_holds import LogHolds
@@ -35,6 +37,7 @@ class Inbox:
         discovery: PeerDiscovery,
         change_requests: ChangeRequests,
         log_holds: LogHolds,
+        node_tls: TlsCoordinator,
     ) -> None:
         self._raft = raft
         self._proposer = proposer
@@ -44,6 +47,7 @@ class Inbox:
         self._discovery = discovery
         self._change_requests = change_requests
         self._log_holds = log_holds
+        self._node_tls = node_tls
         self._origins: dict[NodeId, RemoteOrigin] = {}
 
     def receive(self, peer: str, payload: bytes) -> None:
@@ -74,6 +78,10 @@ class Inbox:
                 self._peers.record_durable_index(peer, report.applied_index)
         elif kind is AppKind.DISK:
             self._peers.take_disk(peer, messages.decode_disk(fields))
+        elif kind is AppKind.TLS_REPORT:
+            self._peers.take_tls(peer, decode_tls_report(fields))
+        elif kind is AppKind.CLUSTER_KEY:
+            self._node_tls.take_key(peer, decode_cluster_key(fields))
         elif kind is AppKind.UNREACHED:
             self._peers.take_unreached(peer, messages.decode_connectivity(fields))
         elif kind is AppKind.CATALOG_COPY:

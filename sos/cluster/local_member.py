@@ -31,6 +31,7 @@ from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.reconciler import MembershipReconciler
 from sos.cluster.membership.requests import ChangeRequests
+from sos.cluster.node_tls.coordinator import TlsCoordinator
 from sos.cluster.peer_state import PeerState
 from sos.cluster.proposer import CoreProposals, Proposer
 from sos.cluster.read_barrier import Barriers
@@ -106,6 +107,7 @@ class LocalMember:
 
     # Communication with other cores and with this node's gateways.
     transport: NodeTransport
+    node_tls: TlsCoordinator
     inbox: Inbox
     peers: PeerState
     cluster_clock: ClusterClock

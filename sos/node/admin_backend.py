@@ -112,6 +112,10 @@ class CoreAdminBackend:
         replica = self._state.replica
         return None if replica is None else await replica.master_key.rotate()
 
+    async def rotate_cluster_key(self, key: str) -> tuple[str, list[str]] | None:
+        member = self._state.member
+        return None if member is None else await member.node_tls.rotate_key(key)
+
     def scrub_states(self) -> list[dict[str, Any]]:
         member = self._state.member
         return [] if member is None else member.scrub_states()
@@ -142,6 +146,7 @@ class CoreAdminBackend:
         member = replica.member
         warnings += single_node.warnings(self._config.node, member.raft.members)
         warnings += replica.root_key.warnings()
+        warnings += member.node_tls.local.warnings()
         if member.corrupt_bodies.exists():
             warnings.append(
                 "inline bodies in this node's catalog are corrupt: they are repaired once a "

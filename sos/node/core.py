@@ -39,6 +39,7 @@ from sos.cluster.bootstrap.formation_record import FormationConfig, member_nodes
 from sos.cluster.bootstrap.identity import DataDirectory, Formed, Prepared, damaged_message
 from sos.cluster.health.disk_latency import MeasuredDisk
 from sos.cluster.health.metrics import CoreMetrics
+from sos.cluster.node_tls.local import LocalTls
 from sos.cluster.recovery import rebuild
 from sos.cluster.recovery.directory_checks import OpenDirectory
 from sos.cluster.recovery.epoch_fencing import stop_left_behind
@@ -59,7 +60,6 @@ from sos.node.core_state import CoreState
 from sos.node.inheritance import Inheritance
 from sos.node.link_handler import CoreLinkHandler
 from sos.node.wiring import build_replica
-from sos.peer.credentials import NodeCredentials, TlsState
 from sos.raft.log.journal import FileJournal
 from sos.raft.transport.boot_numbers import PeerBoots
 from sos.raft.transport.identity_rules import LocalIdentity
@@ -106,6 +106,7 @@ class CoreProcess:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stopped.set)
         config = self._config
+        self._tls = LocalTls(config, disk=self._disk, clock=self._clock, ids=self._ids)
         await self._start_link(LinkAddress(config.node.data), self._inheritance.link_token)
         if self._directory.is_formed:
             # The journal is checked before any peer can connect. Otherwise members that lost their
@@ -118,7 +119,7 @@ class CoreProcess:
             self._admin_backend,
             clock=self._clock,
             ids=self._ids,
-            cluster_key=config.secrets.cluster_key,
+            cluster_key=self._tls.cluster_key,
             directory=config.node.data,
             protects_reads=config.admin.auth == "all",
             token=config.secrets.admin_token,
@@ -172,7 +173,7 @@ class CoreProcess:
                 cluster_id=formation.cluster_id if isinstance(formation, Formed) else None,
                 epoch=identity.epoch,
             ),
-            credentials=NodeCredentials(TlsState(keys=(self._cluster_key(),))),
+            credentials=self._tls.credentials,
             listener=self._inheritance.sockets["node"],
             clock=self._clock,
             ids=self._ids,
@@ -190,13 +191,6 @@ class CoreProcess:
         # Before the replica exists the event is dropped, and the transport reports it again later.
         elif self._state.replica is not None:
             self._state.replica.epoch_fence.on_later_epoch(epoch, by)
-
-    def _cluster_key(self) -> bytes:
-        """Return the cluster key. A single node without one uses a random key, which rejects every
-        peer.
-        """
-        key = self._config.secrets.cluster_key.encode()
-        return key or self._ids.random_bytes(32)
 
     async def _become_member(self) -> None:
         config, directory = self._config, self._directory
@@ -217,6 +211,7 @@ class CoreProcess:
             journal=journal,
             store=store,
             transport=self._transport,
+            tls=self._tls,
             link=self._link,
             clock=self._clock,
             ids=self._ids,

@@ -41,6 +41,7 @@ from sos.host.memory_budget import MemorySizes, sizes_for
 from sos.host.thread_pool import ThreadPool
 from sos.link import CoreLink, NodeState
 from sos.node.inheritance import Inheritance
+from sos.peer.credentials import NodeCredentials
 from sos.s3.app import S3App
 from sos.s3.auth.authenticate import Authenticator
 from sos.s3.handlers import Handlers
@@ -130,9 +131,12 @@ async def open_gateway(
         TokenBucket(platform.clock, config.node.resync_bytes_s), files.is_behind
     )
     link.is_disk_hung = lambda: files.is_behind(BLOB_DURABLE_S_MAX)
-    # A single node may have no cluster key. A random key then admits no peer.
-    key = config.secrets.cluster_key.encode() or platform.ids.random_bytes(32)
-    identity = PeerIdentity(cluster_id=state.cluster_id, node=state.node, cluster_key=key)
+    # The state may have changed while the files were opened.
+    credentials = NodeCredentials(link.state.tls)
+    link.on_state(lambda new: credentials.update(new.tls))
+    identity = PeerIdentity(
+        cluster_id=state.cluster_id, node=state.node, cluster_key=credentials.cluster_key
+    )
     peers = PeerClient(identity, ids=platform.ids, belongs=lambda node: members.has_any((node,)))
     stack.push_async_callback(peers.close)
     elsewhere = PeerFallback(members=members, peers=peers, self_id=state.node)

@@ -26,6 +26,7 @@ class GatewayState:
         self._published = NodeState()
         self._is_removed = False
         self._cleanup_retry: asyncio.TimerHandle | None = None
+        member.node_tls.local.credentials.on_change(self.publish)
 
     def publish(self) -> None:
         """Send the current state, unless it equals the last one sent."""
@@ -51,6 +52,7 @@ class GatewayState:
             is_clock_off=member.cluster_clock.is_own_clock_off,
             other_domains=self._other_domains(),
             reported_level=member.peers.lowest_reported_level(members.nodes),
+            tls=member.node_tls.local.credentials.state,
         )
         if state != self._published:
             self._published = state

@@ -90,6 +90,7 @@ class Reporter:
         report, disk = self._node_report(), self._disk_report()
         peers = member.connected()
         self._send_reports(peers, report, disk)
+        member.node_tls.report()
         member.proposer.is_blocked_by_full_disks = (
             member.disk_admission.do_full_disks_block_commits(
                 member.raft.members, {*member.connected(), member.node}
@@ -100,6 +101,8 @@ class Reporter:
         self._report_to_leader()
         if member.raft.is_leader:
             self._leader_tasks.run(disk, peers)
+            if not member.proposer.is_blocked_by_full_disks:
+                member.node_tls.lead()
         member.proposer.expire()
         member.core_proposals.expire()
         member.scrubs.update()

@@ -61,6 +61,7 @@ class Replica:
         """Dial the members, start Raft and the timers, and send the gateways their first state."""
         member = self.member
         member.disk.look()
+        member.node_tls.follow_catalog()
         self.member_list.refresh()
         member.transport.set_raft_handler(self)
         member.raft.begin()

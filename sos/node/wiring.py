@@ -36,6 +36,8 @@ from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.reconciler import MembershipReconciler
 from sos.cluster.membership.removal_check import RemovalCheck
 from sos.cluster.membership.requests import ChangeRequests
+from sos.cluster.node_tls.coordinator import TlsCoordinator
+from sos.cluster.node_tls.local import LocalTls
 from sos.cluster.peer_state import PeerState
 from sos.cluster.proposer import CoreProposals, Proposer
 from sos.cluster.read_barrier import Barriers
@@ -82,6 +84,7 @@ def build_replica(
     journal: FileJournal,
     store: CatalogStore,
     transport: NodeTransport,
+    tls: LocalTls,
     link: LinkServer,
     clock: Clock,
     ids: IdSource,
@@ -138,6 +141,18 @@ def build_replica(
     barriers = Barriers(raft)
     core_proposals = CoreProposals(
         proposer, clock=clock, session=ids.random_bytes(8), applied=lambda: raft.applied_index
+    )
+    node_tls = TlsCoordinator(
+        tls,
+        node=node,
+        cluster_id=identity.formation.cluster_id,
+        raft=raft,
+        store=store,
+        peers=peers,
+        feature_gate=feature_gate,
+        proposals=core_proposals,
+        connected=transport.connected,
+        stop=stop,
     )
 
     # Background work. Gateway 0 runs the jobs, and the core schedules them.
@@ -241,6 +256,7 @@ def build_replica(
             MasterKeys(config.secrets.master_key, config.secrets.master_key_file), store
         ),
         transport=transport,
+        node_tls=node_tls,
         inbox=Inbox(
             raft=raft,
             proposer=proposer,
@@ -250,6 +266,7 @@ def build_replica(
             discovery=discovery,
             change_requests=change_requests,
             log_holds=log_holds,
+            node_tls=node_tls,
         ),
         peers=peers,
         cluster_clock=cluster_clock,

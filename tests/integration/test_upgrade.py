@@ -107,6 +107,8 @@ class Rolling:
         cluster = self._cluster
         assert cluster.stop_node(node) == 0
         node.program = program
+        # Requiring TLS would rule out the downgrade.
+        node.environment = {"SOS_NODE_TLS": "off"} if program == REPOSITORY else {}
         cluster.start_node(node)
         cluster.wait_ready([node])
         self.wait_versions()

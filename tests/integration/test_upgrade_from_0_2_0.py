@@ -13,6 +13,7 @@ BUCKET = "upgrade"
 def upgrade(cluster, node):
     assert cluster.stop_node(node) == 0
     node.program = REPOSITORY
+    node.environment["SOS_NODE_TLS"] = "off"  # Requiring TLS would raise the level.
     cluster.start_node(node)
     cluster.wait_ready()
     cluster.wait_in_sync()

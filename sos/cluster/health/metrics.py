@@ -52,6 +52,7 @@ class CoreMetrics:
         self._observe_members(member)
         self._observe_risk(member)
         self._observe_storage(member)
+        self._observe_tls(member)
         observe_backups(self._metrics, member.store.view)
         self._buckets = BucketMetrics(self._metrics, member.store.view)
         self._metrics.gauges(
@@ -68,6 +69,24 @@ class CoreMetrics:
             "Unix time at which the HTTPS certificate of the S3 or admin port expires",
             ("port",),
             lambda: [((one.port,), at_s) for one in certificates if (at_s := one.expires_at_s())],
+        )
+
+    def _observe_tls(self, member: LocalMember) -> None:
+        tls, gauge = member.node_tls, self._metrics.gauge
+        gauge(
+            "sos_node_tls_required",
+            "1 once the cluster refuses plain connections between nodes",
+            lambda: tls.local.state.is_required,
+        )
+        gauge(
+            "sos_cluster_key_rotating",
+            "1 during a rotation of the cluster key",
+            lambda: tls.status().key_rotation is not None,
+        )
+        gauge(
+            "sos_node_tls_certificate_expiry_timestamp_seconds",
+            "Unix time at which --node-tls-cert expires, or 0 with derived certificates",
+            lambda: tls.local.certificates.expires_s if tls.local.certificates else 0,
         )
 
     def _observe_raft(self, member: LocalMember) -> None:

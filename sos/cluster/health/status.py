@@ -100,6 +100,7 @@ def formed_status(
         backups_running=len(backups.holds),
         lifecycle_paused=is_paused,
         lifecycle_paused_buckets=paused_buckets,
+        node_tls=member.node_tls.status(),
         master_key=master_key_status(member),
     )
     return to_document(replace(status, health=health_of(status)))

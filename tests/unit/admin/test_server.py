@@ -104,7 +104,7 @@ class Node:
             cast(AdminBackend, self.core),
             clock=self.clock,
             ids=SystemIds(),
-            cluster_key=cluster_key,
+            cluster_key=lambda: cluster_key,
             directory=str(directory),
         )
 
