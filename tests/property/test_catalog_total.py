@@ -23,6 +23,7 @@ from sos.catalog.schema.codec import (
 )
 from sos.catalog.schema.commands import (
     AbortUpload,
+    AdoptMasterKey,
     AdvanceKeyRotation,
     BeginHold,
     Command,
@@ -61,6 +62,7 @@ from sos.catalog.schema.commands import (
     ResumeLifecycle,
     ReviseImported,
     RevokeAccessKey,
+    RewrapKeys,
     RotateRootKey,
     SetBucketQuota,
     SetDefaultEncryption,
@@ -69,7 +71,9 @@ from sos.catalog.schema.commands import (
     UploadPart,
     WholeContent,
 )
+from sos.catalog.schema.keys import access_key_key
 from sos.catalog.schema.lifecycle import LifecycleRule, pack_rules
+from sos.catalog.schema.master_keys import RewrappedRow
 from sos.catalog.schema.model import (
     ANONYMOUS,
     NULL_VERSION,
@@ -438,7 +442,19 @@ hold_and_pause_commands = st.one_of(
     st.builds(ResumeLifecycle, bucket=st.none() | buckets, if_reason=st.none() | reasons),
 )
 
+master_key_ids = st.sampled_from(["", "old", "new"])
+row_keys = st.binary(max_size=8) | access_keys.map(access_key_key)
+rewrapped_rows = st.builds(RewrappedRow, row_keys, st.binary(max_size=1), st.binary(max_size=1))
+
 key_and_operator_commands = st.one_of(
+    st.builds(AdoptMasterKey, key_id=master_key_ids, replaces=master_key_ids),
+    st.builds(
+        RewrapKeys,
+        step=st.integers(0, 2),
+        rows=st.lists(rewrapped_rows, max_size=3).map(tuple),
+        rows_scanned=st.integers(0, 1000),
+        position=st.none() | row_keys,
+    ),
     st.builds(
         SetKeyLimits,
         access_key=access_keys,

@@ -7,10 +7,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
+from sos.base.key_wrapping import WrappedKey
 from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseReason
 from sos.catalog.schema.codec import decode_result, encode_command, encode_entry
 from sos.catalog.schema.commands import (
     AbortUpload,
+    AdoptMasterKey,
     AdvanceKeyRotation,
     BeginHold,
     Command,
@@ -49,6 +51,7 @@ from sos.catalog.schema.commands import (
     ResumeLifecycle,
     ReviseImported,
     RevokeAccessKey,
+    RewrapKeys,
     RotateRootKey,
     SeenSource,
     SetBucketQuota,
@@ -58,6 +61,7 @@ from sos.catalog.schema.commands import (
     UploadPart,
     WholeContent,
 )
+from sos.catalog.schema.master_keys import RewrappedRow
 from sos.catalog.schema.model import (
     NULL_VERSION,
     AccessKeyId,
@@ -544,6 +548,24 @@ EIGHTH_COMMANDS: dict[str, Command] = {
     "clear_quota": SetBucketQuota(bucket="bucket", quota=Quota()),
     "create_expiring_key": CreateAccessKey(
         access_key=AccessKeyId("BRIEF"), secret_key="secret", created_ms=5, expires_ms=9
+    ),
+    "adopt_master_key": AdoptMasterKey(key_id="new", replaces="old"),
+    "rewrap_keys": RewrapKeys(
+        step=3, rows=(RewrappedRow(b"row", b"old", b"new"),), rows_scanned=7, position=b"next"
+    ),
+    "create_sealed_key": CreateAccessKey(
+        access_key=AccessKeyId("SEALED"),
+        secret_key="",
+        created_ms=5,
+        expires_ms=9,
+        sealed_secret=WrappedKey("id", b"sealed"),
+    ),
+    "rotate_sealed_root_key": RotateRootKey(
+        access_key=AccessKeyId("NEWROOT"),
+        secret_key="",
+        created_ms=5,
+        replaces=ROOT,
+        sealed_secret=WrappedKey("id", b"sealed"),
     ),
     "set_key_limits": SetKeyLimits(
         access_key=AccessKeyId("WRITER"),
