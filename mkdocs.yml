@@ -55,6 +55,7 @@ nav:
       - Sizing: operating/sizing.md
       - TLS and reverse proxies: operating/tls-and-proxies.md
       - Security: operating/security.md
+      - The master key: operating/encryption.md
       - Monitoring: operating/monitoring.md
       - Membership: operating/membership.md
       - Upgrades: operating/upgrades.md
