@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 from sos.base import failpoints
 from sos.cli.options import CommandFailed
+from sos.host.allocator import reuse_large_buffers
 
 Result = TypeVar("Result")
 
@@ -39,6 +40,7 @@ def run_tool(work: Coroutine[Any, Any, Result], *, interrupted: str = "interrupt
     with contextlib.closing(work):
         is_test = os.environ.get("SOS_TEST_MODE") == "1"
         failpoints.arm(os.environ.get("SOS_FAILPOINTS"), test_mode=is_test)
+        reuse_large_buffers()
         try:
             return asyncio.run(run())
         except asyncio.CancelledError:
