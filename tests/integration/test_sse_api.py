@@ -34,7 +34,9 @@ def b64(data):
 
 
 def sse_c(key):
-    return {"SSECustomerAlgorithm": "AES256", "SSECustomerKey": key}
+    """boto3 encodes a raw key for only some operations, and for none if the MD5 is given."""
+    names = ("SSECustomerAlgorithm", "SSECustomerKey", "SSECustomerKeyMD5")
+    return dict(zip(names, key_headers(key).values(), strict=True))
 
 
 def key_headers(key=KEY):
