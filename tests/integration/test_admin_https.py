@@ -89,15 +89,15 @@ def test_every_admin_command_works_over_https(plain, tmp_path):
         ("lifecycle pause", "", ""),
         ("lifecycle status", "", ""),
         ("lifecycle resume", "", ""),
-        ("key create", "--access-key application", ""),
+        ("key create", f"--access-key application --secret-key-file {tmp_path}/token", ""),
         ("key list", "", ""),
         ("key limit", "application --bucket photos", ""),
         ("key rotate", "application", ""),
         ("key revoke", "application", ""),
         ("member list", "", ""),
-        ("member add", "n1 --wait 1", ""),
+        ("member add", "n1={node} --wait 1", ""),
         ("member remove", "n1", "n1"),
-        ("member replace", "n7 n8 --wait 1", "n7"),
+        ("member replace", "n7 n8=127.0.0.1:1 --wait 1", "n7"),
         ("member move", "n7 127.0.0.1:1", "n7"),
         ("key rotate-root", "", ""),
     ]
@@ -111,12 +111,14 @@ def test_every_admin_command_works_over_https(plain, tmp_path):
             "AWS_ACCESS_KEY_ID": ROOT_ACCESS_KEY,
             "AWS_SECRET_ACCESS_KEY": ROOT_SECRET_KEY,
         }
+        until(lambda: run("doctor", **environment)[0] == 0, "the node is in sync", 30)
         failures = []
         for command, arguments, reason in table:
             if command == "key rotate-root":
                 restored = s3_client(served.node).get_object(Bucket="restored", Key="large")
                 assert restored["Body"].read() == body
-            code, output = run(*command.split(), *arguments.split(), **environment)
+            words = arguments.format(node=f"127.0.0.1:{served.node.node_port}").split()
+            code, output = run(*command.split(), *words, **environment)
             if code != (1 if reason else 0) or reason not in output:
                 failures.append((command, code, output))
         assert not failures, "\n".join(map(str, failures))
