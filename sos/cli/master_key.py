@@ -34,8 +34,9 @@ def master_key() -> None:
 
 @master_key.command()
 @admin_option
+@data_option
 @_json_option
-def status(admin: AdminEndpoint, as_json: bool) -> None:
+def status(admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
     """Show the ids of the cluster's master keys, and which of them each member has."""
     _show(_status_of(admin), as_json=as_json)
 

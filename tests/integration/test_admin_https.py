@@ -99,6 +99,12 @@ def test_every_admin_command_works_over_https(plain, tmp_path):
         ("member remove", "n1", "n1"),
         ("member replace", "n7 n8=127.0.0.1:1 --wait 1", "n7"),
         ("member move", "n7 127.0.0.1:1", "n7"),
+        ("encryption enable", "", ""),
+        ("encryption status", "", ""),
+        ("encryption disable", "", ""),
+        ("master-key status", "", ""),
+        ("master-key rotate", "", "no new master key"),
+        ("cluster rotate-key", f"--new-key-file {tmp_path}/cluster-key", ""),
         ("key rotate-root", "", ""),
     ]
     assert {command for command, _, _ in table} == set(admin_commands())

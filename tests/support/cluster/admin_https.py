@@ -6,7 +6,7 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.support.cluster.nodes import Cluster, TestNode
+from tests.support.cluster.nodes import MASTER_KEY, Cluster, TestNode
 from tests.support.s3.tls import make_signed_certificate
 
 TOKEN = "token-of-the-admin-port"
@@ -46,7 +46,9 @@ def https_node(directory, *, is_formed=True):
     """With ``is_formed`` false, the node is one of three seeds and waits for the others."""
     ca, certificate, key = make_signed_certificate(directory, DOMAIN)
     (directory / "token").write_text(f"{TOKEN}\n")
+    (directory / "master-key").write_text(f"{MASTER_KEY}\n")
     flags = [
+        f"--master-key-file={directory}/master-key",
         *(f"--admin-tls-cert={certificate}", f"--admin-tls-key={key}"),
         *("--admin-auth=all", f"--admin-token-file={directory}/token"),
     ]

@@ -18,6 +18,8 @@ def test_help_offers_every_setting_except_secrets_and_test_settings():
         "secrets.root_access_key",
         "secrets.root_secret_key",
         "secrets.cluster_key",
+        "secrets.master_key",
+        "secrets.admin_token",
     }
     assert {setting.key for setting in SETTINGS if setting.section == "test"} <= hidden
 
