@@ -42,12 +42,15 @@ from sos.blob.rpc.connection import BlobConnection
 from sos.blob.rpc.errors import Damaged, NotHere, PeerFull, PeerRefused, PeerUnreachable
 from sos.blob.rpc.exchange import PeerExchange
 from sos.blob.rpc.handshake import PeerAddress, greet
-from sos.blob.rpc.messages import Frame, Hello, RequestHead, Status, encode_hello, encode_request
+from sos.blob.rpc.messages import Frame, RequestHead, Status, encode_request
 from sos.blob.rpc.server import receive_ids
 from sos.blob.slow_peers import SLOW_S
 from sos.blob.store.layout import BEGUN, PINS, TEMPORARY
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.host.disk import SystemDisk
+from sos.peer.compat.blob import Hello, Kind, encode_hello
+from sos.peer.credentials import NodeCredentials, TlsState
+from sos.peer.stream import Role
 from tests.support.cluster.blob_nodes import (
     CLUSTER,
     DeafPeer,
@@ -333,18 +336,30 @@ def _outsider(tmp_path: Path, **options: bytes) -> Node:
     return Node(7, tmp_path / "n7", **options)
 
 
+async def _connect_plain(client: Node, server: Node) -> BlobConnection:
+    host, port = server.address.address.split(":")
+    connection = BlobConnection(client.credentials, Role.DIAL_PLAIN)
+    await asyncio.get_running_loop().create_connection(lambda: connection.stream, host, int(port))
+    return connection
+
+
 @pytest.mark.parametrize(
-    ("options", "reason"),
+    ("options", "has_tls", "reason"),
     [
-        ({"key": b"another key"}, "another cluster key"),
-        ({"cluster": b"another cluster!"}, "another cluster"),
+        ({"key": b"another key"}, False, "another cluster key"),
+        ({"key": b"another key"}, True, "cluster key is different"),
+        ({"cluster": b"another cluster!"}, False, "another cluster"),
+        ({"cluster": b"another cluster!"}, True, "another cluster"),
     ],
 )
-def test_foreign_key_and_cluster(tmp_path: Path, options: dict[str, bytes], reason: str) -> None:
+def test_foreign_key_and_cluster(
+    tmp_path: Path, options: dict[str, bytes], has_tls: bool, reason: str
+) -> None:
     """A different key or cluster is rejected, with the reason, before any body byte is read."""
 
     async def test(made: list[Node]) -> None:
         outsider = _outsider(tmp_path, **options)
+        outsider.set_tls(is_enabled=has_tls)
         with pytest.raises(PeerRefused, match=reason):
             async with outsider.peers.put(made[0].address, blob(1)):
                 pass
@@ -358,29 +373,29 @@ def test_wrong_key_is_refused_by_the_server_too(tmp_path: Path) -> None:
     """P20: a client that ignores the server's proof still fails its own."""
 
     async def test(made: list[Node]) -> None:
-        host, port = made[0].address.address.split(":")
-        loop = asyncio.get_running_loop()
-        _, connection = await loop.create_connection(BlobConnection, host, int(port))
+        connection = await _connect_plain(made[0], made[0])
         hello = Hello(
             nonce=b"n" * 16, cluster_id=CLUSTER, sender=NodeId("n9@9"), receiver=made[0].id
         )
-        connection.write_frame(Frame.HELLO, encode_hello(hello))
-        kind, _ = await connection.read_frame()
-        assert kind is Frame.CHALLENGE
-        connection.write_frame(Frame.PROOF, bytes(32))
-        kind, reason = await connection.read_frame()
-        assert (kind, bytes(reason)) == (Frame.REFUSED, b"wrong cluster key")
+        connection.write_frame(Kind.HELLO, encode_hello(hello))
+        kind, _ = await connection.read_handshake()
+        assert kind == Kind.CHALLENGE
+        connection.write_frame(Kind.PROOF, bytes(32))
+        kind, reason = await connection.read_handshake()
+        assert (kind, bytes(reason)) == (Kind.REFUSED, b"wrong cluster key")
         with pytest.raises(PeerUnreachable):
             await connection.read_frame()
 
     run(tmp_path, 1, test)
 
 
-def test_wrong_incarnation(tmp_path: Path) -> None:
+@pytest.mark.parametrize("has_tls", [True, False])
+def test_wrong_incarnation(tmp_path: Path, has_tls: bool) -> None:
     """The server rejects calls meant for another incarnation, and calls from removed members."""
 
     async def test(made: list[Node]) -> None:
         one, two = made
+        one.set_tls(is_enabled=has_tls)
         elder = PeerAddress(node=NodeId("n2@00000000000000ff"), address=two.address.address)
         with pytest.raises(PeerRefused, match="this is n2@"):
             await one.peers.ping(elder)
@@ -391,12 +406,14 @@ def test_wrong_incarnation(tmp_path: Path) -> None:
     run(tmp_path, 2, test)
 
 
-def test_replayed_connection(tmp_path: Path) -> None:
+@pytest.mark.parametrize("has_tls", [True, False])
+def test_replayed_connection(tmp_path: Path, has_tls: bool) -> None:
     """Replaying the recorded bytes of a valid connection has no effect."""
 
     async def test(made: list[Node]) -> None:
         one, two = made
         await two.put(blob(1), b"bytes")
+        one.set_tls(is_enabled=has_tls)
         recorded = bytearray()
         host, port = two.address.address.split(":")
         there = int(port)
@@ -440,10 +457,10 @@ def test_replayed_connection(tmp_path: Path) -> None:
     [
         b"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
         b"\x80\x04\x95" + bytes(100),
-        struct.pack(">BI", Frame.HELLO, 2**31),
+        struct.pack(">BI", Kind.HELLO, 2**31),
         struct.pack(">BI", Frame.DATA, 2**20),
         struct.pack(">BI", Frame.REQUEST, 10) + bytes(10),
-        struct.pack(">BI", Frame.HELLO, 8) + b"\xdd\xff\xff\xff\xff\xff\xff\xff",
+        struct.pack(">BI", Kind.HELLO, 8) + b"\xdd\xff\xff\xff\xff\xff\xff\xff",
         struct.pack(">BI", 200, 1),
     ],
 )
@@ -467,12 +484,13 @@ def test_flood_of_empty_frames_is_not_parsed() -> None:
     """Parsing a MiB of empty frames before the handshake would block a gateway for a second."""
 
     async def frames_taken() -> int:
-        connection, flood = BlobConnection(), struct.pack(">BI", Frame.HELLO, 0) * 1000
+        connection = BlobConnection(NodeCredentials(TlsState(keys=(b"key",))), Role.ACCEPT)
+        flood = struct.pack(">BI", Kind.HELLO, 0) * 1000
         connection.get_buffer(-1)[: len(flood)] = flood
         connection.buffer_updated(len(flood))
         count = 0
         while connection.has_frame:
-            await connection.read_frame()
+            await connection.read_handshake()
             count += 1
         return count
 
@@ -577,14 +595,13 @@ def test_request_out_of_place(tmp_path: Path) -> None:
     async def test(made: list[Node]) -> None:
         one, two = made
         await two.put(blob(1), b"bytes")
-        host, port = two.address.address.split(":")
-        loop = asyncio.get_running_loop()
-        _, connection = await loop.create_connection(BlobConnection, host, int(port))
+        one.set_tls(is_enabled=False)
+        connection = await _connect_plain(one, two)
         await greet(connection, one.identity, two.id, SystemIds())
-        assert connection.seal_out is not None
+        assert connection.seals is not None
         head = RequestHead(method="DELETE", target=f"/blob/{blob(1).hex()}", has_body=False)
-        connection.seal_out.wrap(Frame.REQUEST, b"one that is dropped on the way")
-        connection.write_sealed(Frame.REQUEST, encode_request(head))
+        connection.seals.outgoing.wrap(Frame.REQUEST, b"one that is dropped on the way")
+        connection.write_control(Frame.REQUEST, encode_request(head))
         with pytest.raises(PeerUnreachable):
             await connection.read_frame()
         assert two.stored() == [blob(1).hex()]

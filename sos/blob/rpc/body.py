@@ -9,7 +9,8 @@ from sos.base.checksum import combine_crc64nvme
 from sos.base.limits import PEER_CONNECT_S_MAX
 from sos.blob.rpc.connection import BlobConnection, data_of, deadline
 from sos.blob.rpc.errors import Damaged
-from sos.blob.rpc.messages import Frame, WireError, decode_end
+from sos.blob.rpc.messages import Frame, decode_end
+from sos.peer.frames import FrameError
 
 _WHY_BYTES_MAX: Final = 40  # An ABORT frame carries only the name of an error.
 
@@ -30,7 +31,7 @@ class IncomingBody:
     async def pieces(self) -> AsyncGenerator[tuple[memoryview, int], None]:
         """Yield each verified piece with its CRC64NVME, up to the END frame.
 
-        Raises: WireError, PeerUnreachable (silent or disconnected), Damaged (the sender aborted).
+        Raises: FrameError, PeerUnreachable (silent or disconnected), Damaged (the sender aborted).
         """
         size_bytes, crc64 = 0, 0
         while not self.is_complete:
@@ -43,26 +44,26 @@ class IncomingBody:
                     yield data, crc
                     del data, payload  # Release the buffer; the next piece may take long to arrive.
                 case Frame.END:
-                    end = decode_end(self._connection.open_seal(kind, payload))
+                    end = decode_end(self._connection.control_content(kind, payload))
                     if end != (size_bytes, crc64):
-                        raise WireError("body length or checksum mismatch")
+                        raise FrameError("body length or checksum mismatch")
                     self.is_complete = True
                 case Frame.ABORT if self._voidable:
                     self.is_complete = True
                     why = bytes(payload[:_WHY_BYTES_MAX]).decode("ascii", "replace")
                     raise Damaged(f"the peer aborted its response: {why}")
                 case _:
-                    raise WireError(f"unexpected frame {kind.name}")
+                    raise FrameError(f"unexpected frame {kind.name}")
 
     async def discard(self, bytes_max: int) -> None:
         """Skip the rest of the body without verifying it, up to ``bytes_max`` bytes.
 
-        Raises: WireError, PeerUnreachable.
+        Raises: FrameError, PeerUnreachable.
         """
         while not self.is_complete and bytes_max > 0:
             async with deadline(PEER_CONNECT_S_MAX):
                 kind, payload = await self._connection.read_frame()
             bytes_max -= len(payload)
             if kind is Frame.END:
-                self._connection.open_seal(kind, payload)
+                self._connection.control_content(kind, payload)
             self.is_complete = kind is not Frame.DATA

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
+from functools import partial
 from typing import Final
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
@@ -25,7 +27,6 @@ from sos.blob.rpc.messages import (
     Frame,
     RequestHead,
     Status,
-    WireError,
     decode_answer,
     encode_end,
     encode_request,
@@ -33,7 +34,12 @@ from sos.blob.rpc.messages import (
 from sos.blob.rpc.server import split_ids
 from sos.blob.store.writer import StoredBlob
 from sos.catalog.schema.model import BlobId, NodeId
+from sos.net.listener import adopt
 from sos.net.resolver import Resolver
+from sos.peer.dialer import connect, dial
+from sos.peer.frames import FrameError
+from sos.peer.refusals import HandshakeFailed
+from sos.peer.stream import Role
 
 SCAN_S_MAX: Final = 120.0  # An inventory makes the peer list all of its blob files.
 # The pool size per peer. Calls beyond it open a new connection each time.
@@ -91,7 +97,7 @@ class PutStream:
 
         Raises: PeerUnreachable, PeerFull, PeerRefused.
         """
-        self._connection.write_sealed(Frame.END, encode_end(self._size_bytes, self._crc64))
+        self._connection.write_control(Frame.END, encode_end(self._size_bytes, self._crc64))
         async with deadline(BLOB_DURABLE_S_MAX):
             head = await _read_answer(self._connection)
         self.is_ended = True
@@ -126,6 +132,7 @@ class PeerClient:
         self._down: set[NodeId] = set()
         self._probed: dict[NodeId, PeerAddress] = {}
         self._resolvers: dict[str, Resolver] = {}  # Keyed by address.
+        identity.credentials.on_change(self._forget_unusable)
 
     # --- health -----------------------------------------------------------------------------------
     def is_suspect(self, node: NodeId) -> bool:
@@ -247,7 +254,7 @@ class PeerClient:
         async with self._lease(peer, head, PEER_DEAD_S) as (connection, answer):
             if answer.status is not Status.ACCEPTED:
                 _raise_for(answer)
-                raise WireError("response before the request body was sent")
+                raise FrameError("response before the request body was sent")
             stream = PutStream(connection, blob_id)
             yield stream
             if not stream.is_ended:
@@ -273,7 +280,7 @@ class PeerClient:
             if first.status is Status.ACCEPTED and body is not None:
                 crc = crc64nvme(body)
                 await connection.write_data(body, crc)
-                connection.write_sealed(Frame.END, encode_end(len(body), crc))
+                connection.write_control(Frame.END, encode_end(len(body), crc))
                 async with deadline(PEER_BODY_IDLE_S_MAX):
                     first = await _read_answer(connection)
             _raise_for(first)
@@ -295,7 +302,7 @@ class PeerClient:
         """
         try:
             connection, answer = await self._begin(peer, head, answer_s_max)
-        except WireError as error:
+        except FrameError as error:
             raise PeerUnreachable(f"{peer.node}: {error}") from error
         is_good = False
         try:
@@ -304,7 +311,7 @@ class PeerClient:
         except (NotHere, PeerRefused, PeerFull):
             is_good = True  # An error response leaves the connection usable.
             raise
-        except WireError as error:
+        except FrameError as error:
             raise PeerUnreachable(f"{peer.node}: {error}") from error
         finally:
             # An older release waits for a body even after rejecting it, and would mistake the next
@@ -329,7 +336,7 @@ class PeerClient:
                     self.suspect(peer, down=True)
                     raise
                 self._forget_connections(peer.node)
-        self._forget_closed()
+        self._forget_unusable()
         connection = await self._connect(peer)
         try:
             return connection, await _ask(connection, head, answer_s_max)
@@ -339,37 +346,40 @@ class PeerClient:
 
     async def _connect(self, peer: PeerAddress) -> BlobConnection:
         try:
-            async with deadline(PEER_CONNECT_S_MAX):
-                connection = await self._dial(peer.address)
+            return await dial(
+                partial(self._new_socket, peer.address),
+                self._identity.credentials,
+                partial(self._handshake, peer.node),
+            )
+        except HandshakeFailed as error:
+            raise PeerRefused(f"{peer.node}: {error}") from error
         except (OSError, PeerUnreachable) as error:
             self.suspect(peer, down=True)
             raise PeerUnreachable(f"{peer.node} at {peer.address}: {error}") from error
-        try:
-            async with deadline(PEER_DEAD_S):
-                await greet(connection, self._identity, peer.node, self._ids)
-        except BaseException as error:
-            connection.abort()
-            if isinstance(error, PeerUnreachable):
-                self.suspect(peer, down=True)
-            raise
-        return connection
 
-    async def _dial(self, address: str) -> BlobConnection:
-        """Connect to the first of the host's addresses that accepts. Raises: OSError."""
+    async def _new_socket(self, address: str) -> socket.socket:
         if not address:  # The formation record of a restored cluster has no addresses.
             raise ConnectionError("its address is not known yet")
         if address not in self._resolvers:
             host, _, port = address.rpartition(":")
             self._resolvers[address] = Resolver(host.strip("[]"), int(port))
-        loop = asyncio.get_running_loop()
-        resolver = self._resolvers[address]
-        *others, (_, last) = await resolver.addresses(loop)
-        for _, other in others:
-            with suppress(OSError):
-                async with asyncio.timeout(PEER_CONNECT_S_MAX / 2 / len(others)):
-                    return (await loop.create_connection(BlobConnection, *other))[1]
-            resolver.put_last(other)
-        return (await loop.create_connection(BlobConnection, *last))[1]
+        async with deadline(PEER_CONNECT_S_MAX):
+            return await connect(self._resolvers[address])
+
+    async def _handshake(self, node: NodeId, sock: socket.socket, role: Role) -> BlobConnection:
+        connection = BlobConnection(self._identity.credentials, role)
+        try:
+            await adopt(sock, connection.stream)
+        except OSError:
+            sock.close()
+            raise
+        try:
+            async with deadline(PEER_DEAD_S):
+                await greet(connection, self._identity, node, self._ids)
+        except BaseException:
+            connection.abort()
+            raise
+        return connection
 
     def _pooled(self, node: NodeId) -> BlobConnection | None:
         idle = self._idle.get(node, [])
@@ -393,8 +403,8 @@ class PeerClient:
         for _, connection in self._idle.pop(node, []):
             connection.abort()
 
-    def _forget_closed(self) -> None:
-        """Release the closed connections of removed nodes, which no later call would clean up."""
+    def _forget_unusable(self) -> None:
+        """Release the pools of removed nodes, and all pools after the credentials changed."""
         for node, idle in tuple(self._idle.items()):
             if not any(connection.is_usable for _, connection in idle):
                 self._forget_connections(node)
@@ -412,7 +422,7 @@ class PeerClient:
 
 async def _ask(connection: BlobConnection, head: RequestHead, answer_s_max: float) -> AnswerHead:
     """Send ``head`` and return the first response. Errors and cancellation close the connection."""
-    connection.write_sealed(Frame.REQUEST, encode_request(head))
+    connection.write_control(Frame.REQUEST, encode_request(head))
     try:
         async with deadline(answer_s_max):
             return await _read_answer(connection)
@@ -422,7 +432,7 @@ async def _ask(connection: BlobConnection, head: RequestHead, answer_s_max: floa
 
 
 async def _read_answer(connection: BlobConnection) -> AnswerHead:
-    _, content = await connection.read_sealed(Frame.ANSWER)
+    content = await connection.read_control(Frame.ANSWER)
     return decode_answer(content)
 
 

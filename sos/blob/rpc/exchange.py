@@ -36,14 +36,14 @@ class PeerExchange:
     def accept(self) -> None:
         """Ask the peer to send the request body, like HTTP's 100 Continue."""
         self._is_accepted = True
-        self._connection.write_sealed(
+        self._connection.write_control(
             Frame.ANSWER, encode_answer(AnswerHead(status=Status.ACCEPTED))
         )
 
     def body(self) -> AsyncGenerator[tuple[memoryview, int], None]:
         """Yield each verified piece of the request body with its CRC64NVME.
 
-        Raises: WireError, PeerUnreachable (silent or disconnected).
+        Raises: FrameError, PeerUnreachable (silent or disconnected).
         """
         return self._body.pieces()
 
@@ -75,13 +75,13 @@ class PeerExchange:
         except (Corruption, Unavailable, OSError) as error:
             self._connection.write_frame(Frame.ABORT, type(error).__name__.encode())
             raise
-        self._connection.write_sealed(Frame.END, encode_end(sent_bytes, sent_crc))
+        self._connection.write_control(Frame.END, encode_end(sent_bytes, sent_crc))
         await self._connection.drain_while_moving()
 
     def _write_answer(self, head: AnswerHead) -> None:
         assert not self.is_answered
         self.is_answered = True
-        self._connection.write_sealed(Frame.ANSWER, encode_answer(head))
+        self._connection.write_control(Frame.ANSWER, encode_answer(head))
 
     async def drain_body(self) -> None:
         """Discard a bounded rest of the request body, so that the peer can read the response."""

@@ -1,43 +1,42 @@
-"""Both sides of the blob port's mutual authentication. ``messages`` defines the frames."""
+"""Both sides of the blob port's handshake, and its identity rules.
+
+With TLS, the client sends the claim of ``sos.peer.handshake``. Without TLS, the released handshake
+in ``sos.peer.compat.blob`` carries the same facts.
+"""
 
 from __future__ import annotations
 
-import hmac
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from functools import partial
 
 from sos.base.clock import IdSource
 from sos.blob.rpc.connection import BlobConnection
-from sos.blob.rpc.errors import PeerRefused, PeerUnreachable
-from sos.blob.rpc.messages import (
-    NONCE_BYTES,
-    PROOF_BYTES,
-    Frame,
-    Hello,
-    NoCommonVersion,
-    Proofs,
-    WireError,
-    decode_hello,
-    encode_hello,
-)
 from sos.catalog.schema.model import NodeId
 from sos.config.cluster_key import KeyRing
+from sos.peer.compat import blob as released
+from sos.peer.credentials import NodeCredentials
+from sos.peer.handshake import Acceptance, Claim, Message, Port, decode, encode
+from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
 
 Admit = Callable[[NodeId], str | None]
-_REASON_CHARS_MAX = 300
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
 class PeerIdentity:
-    """The identity that this node presents to its peers. ``cluster_key`` is never logged."""
+    """The identity that this node presents to its peers."""
 
-    cluster_id: bytes
-    node: NodeId
-    cluster_key: bytes = field(repr=False)
-    keys: KeyRing = field(init=False, repr=False, compare=False)
+    def __init__(self, *, cluster_id: bytes, node: NodeId, credentials: NodeCredentials) -> None:
+        self.cluster_id = cluster_id
+        self.node = node
+        self.credentials = credentials
+        self._keys = KeyRing(credentials.cluster_key)
 
-    def __post_init__(self) -> None:
-        object.__setattr__(self, "keys", KeyRing(self.cluster_key))
+    @property
+    def keys(self) -> KeyRing:
+        """The spellings of the current cluster key, for the released handshake."""
+        if self._keys.spellings[0] != self.credentials.cluster_key:
+            self._keys = KeyRing(self.credentials.cluster_key)
+        return self._keys
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,29 +50,26 @@ class PeerAddress:
 async def greet(
     connection: BlobConnection, identity: PeerIdentity, receiver: NodeId, ids: IdSource
 ) -> None:
-    """Run the client's side. Raises: PeerRefused (with the reason), PeerUnreachable, WireError."""
-    hello = encode_hello(
-        Hello(
-            nonce=ids.random_bytes(NONCE_BYTES),
+    """Run the client's side. Raises: HandshakeFailed, NoTlsAnswer, PeerUnreachable, FrameError."""
+    await connection.established()
+    if not connection.stream.is_tls:
+        hello = released.Hello(
+            nonce=ids.random_bytes(released.NONCE_BYTES),
             cluster_id=identity.cluster_id,
             sender=identity.node,
             receiver=receiver,
+            has_tls=identity.credentials.is_tls_enabled,
         )
-    )
-    connection.write_frame(Frame.HELLO, hello)
-    challenge = await _expect(connection, Frame.CHALLENGE)
-    if len(challenge) != NONCE_BYTES + PROOF_BYTES:
-        raise WireError("malformed challenge")
-    for key in identity.keys.spellings:
-        proofs = Proofs(key, hello, challenge[:NONCE_BYTES])
-        if hmac.compare_digest(proofs.server(), challenge[NONCE_BYTES:]):
-            identity.keys.confirm(receiver, key)
-            break
-    else:
-        raise PeerRefused(f"{receiver} has another cluster key")
-    connection.write_frame(Frame.PROOF, proofs.client())
-    await _expect(connection, Frame.READY)
-    connection.trust(seal_in=proofs.server_seal(), seal_out=proofs.client_seal())
+        connection.trust(await released.greet(connection, hello, identity.keys))
+        return
+    _send(connection, Claim(node=identity.node, cluster_id=identity.cluster_id, wanted=receiver))
+    match decode(Port.BLOB, *await connection.read_handshake()):
+        case Acceptance():
+            connection.trust(None)
+        case Refusal() as refusal:
+            raise HandshakeFailed(refusal.code, f"refused: {refusal.text}")
+        case _:
+            raise HandshakeFailed(RefusalCode.NOT_A_NODE)
 
 
 async def receive(
@@ -81,50 +77,56 @@ async def receive(
 ) -> NodeId:
     """Run the server's side, and return the client's node id.
 
-    A rejection is sent to the client before this raises. Raises: PeerRefused, PeerUnreachable,
-    WireError.
+    A refusal is sent to the client before this raises. Raises: HandshakeFailed, PeerUnreachable,
+    FrameError.
     """
-    payload = await _expect(connection, Frame.HELLO)
+    await connection.established()
+    seals = None
+    if connection.stream.is_tls:
+        sender = await _receive_claim(connection, identity, admit)
+    else:
+        sender, seals = await released.receive(
+            connection,
+            identity.keys,
+            nonce=ids.random_bytes(released.NONCE_BYTES),
+            has_tls=identity.credentials.is_tls_enabled,
+            check_receiver=partial(_check_receiver, identity),
+            check_sender=partial(_check_sender, admit),
+        )
+    connection.trust(seals)
+    return NodeId(sender)
+
+
+async def _receive_claim(connection: BlobConnection, identity: PeerIdentity, admit: Admit) -> str:
     try:
-        hello = decode_hello(payload)
-    except NoCommonVersion as error:
-        raise _refuse(connection, str(error)) from error
-    if hello.cluster_id != identity.cluster_id:
-        raise _refuse(connection, "this node belongs to another cluster")
-    if hello.receiver != identity.node:
-        raise _refuse(connection, f"this is {identity.node}, not {hello.receiver}")
-    nonce = ids.random_bytes(NONCE_BYTES)
-    key = identity.keys.choose(hello.sender)
-    proofs = Proofs(key, payload, nonce)
-    connection.write_frame(Frame.CHALLENGE, nonce + proofs.server())
-    try:
-        proof = await _expect(connection, Frame.PROOF)
-    except PeerUnreachable:
-        # A client that does not know this form of the key disconnects without a reason.
-        identity.keys.abandon(hello.sender, key)
+        claim = decode(Port.BLOB, *await connection.read_handshake())
+        if not isinstance(claim, Claim):
+            raise HandshakeFailed(RefusalCode.NOT_A_NODE)
+        refusal = _check_receiver(identity, claim.cluster_id, claim.wanted)
+        if refusal := refusal or _check_sender(admit, claim.node):
+            raise HandshakeFailed(refusal.code, refusal.text)
+    except HandshakeFailed as failure:
+        _send(connection, Refusal(code=failure.code, reason=str(failure)))
         raise
-    if not hmac.compare_digest(proofs.client(), proof):
-        raise _refuse(connection, "wrong cluster key")
-    identity.keys.confirm(hello.sender, key)
-    # The sender's claimed identity can be trusted only after its proof.
-    reason = admit(hello.sender)
-    if reason is not None:
-        raise _refuse(connection, reason)
-    connection.write_frame(Frame.READY, b"")
-    connection.trust(seal_in=proofs.client_seal(), seal_out=proofs.server_seal())
-    return hello.sender
+    _send(connection, Acceptance())
+    return claim.node
 
 
-async def _expect(connection: BlobConnection, wanted: Frame) -> bytes:
-    kind, payload = await connection.read_frame()
-    if kind is Frame.REFUSED:
-        reason = bytes(payload[: 4 * _REASON_CHARS_MAX]).decode("utf-8", "replace")
-        raise PeerRefused(f"refused: {reason[:_REASON_CHARS_MAX]}")
-    if kind is not wanted:
-        raise WireError(f"unexpected frame {kind.name}")
-    return bytes(payload)
+def _check_receiver(
+    identity: PeerIdentity, cluster_id: bytes | None, wanted: str
+) -> Refusal | None:
+    if cluster_id != identity.cluster_id:
+        reason = "this node belongs to another cluster"
+        return Refusal(code=RefusalCode.OTHER_CLUSTER, reason=reason)
+    if wanted != identity.node:
+        return Refusal(code=RefusalCode.OTHER_NAME, reason=f"this is {identity.node}, not {wanted}")
+    return None
 
 
-def _refuse(connection: BlobConnection, reason: str) -> PeerRefused:
-    connection.write_frame(Frame.REFUSED, reason.encode())
-    return PeerRefused(reason)
+def _check_sender(admit: Admit, sender: str) -> Refusal | None:
+    reason = admit(NodeId(sender))
+    return None if reason is None else Refusal(code=RefusalCode.REMOVED, reason=reason)
+
+
+def _send(connection: BlobConnection, message: Message) -> None:
+    connection.write_frame(*encode(Port.BLOB, message))

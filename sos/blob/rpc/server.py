@@ -33,21 +33,24 @@ from sos.base.limits import BLOCK_BYTES, GIB, LISTEN_BACKLOG, PEER_DEAD_S
 from sos.base.telemetry import RateLimitedLog, log
 from sos.blob.rate_limit import Throttle, unthrottled
 from sos.blob.rpc.connection import BlobConnection, Buffer, deadline
-from sos.blob.rpc.errors import PeerRefused, PeerUnreachable
+from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.rpc.exchange import PeerExchange
 from sos.blob.rpc.handshake import Admit, PeerAddress, PeerIdentity, receive
-from sos.blob.rpc.messages import Frame, Status, WireError, decode_request
+from sos.blob.rpc.messages import Frame, Status, decode_request
 from sos.blob.store.buffers import held_bytes
 from sos.blob.store.corrupt_replicas import CorruptReplicaHandler
 from sos.blob.store.files import BlobFile, BlobFiles
 from sos.blob.store.format import BLOB_ID_BYTES
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.net.connection_limits import choose_evictions, connection_limit
+from sos.peer.frames import FrameError
+from sos.peer.refusals import HandshakeFailed
+from sos.peer.stream import PeerStream, Role
 
 __all__ = ["Handler", "PeerAddress", "PeerExchange", "PeerIdentity", "PeerServer"]
 
 CONNECTIONS_MAX: Final = 1024
-UNAUTHENTICATED_MAX: Final = 512  # Connections still in the handshake. Each holds at most 8 KiB.
+UNAUTHENTICATED_MAX: Final = 512  # Connections still in the handshake.
 _UNAUTHENTICATED_SHARE: Final = 4  # They may use at most a quarter of the file descriptors.
 INVENTORY_LIMIT_MAX: Final = BLOCK_BYTES // BLOB_ID_BYTES  # A page fits in one DATA frame.
 # The idle timeout between requests. A member that lost power never closes its connections, and a
@@ -99,6 +102,8 @@ class PeerServer:
         self._server: asyncio.Server | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._unauthenticated: dict[BlobConnection, None] = {}  # Oldest first.
+        self._idle: dict[BlobConnection, None] = {}  # Waiting for the next request.
+        identity.credentials.on_change(self._close_unadmitted)
         self._routes: list[tuple[str, str, Handler]] = []
         self.add_route("PUT", "/blob/", self._put)
         self.add_route("GET", "/blob/", self._get)
@@ -148,32 +153,42 @@ class PeerServer:
         if tasks:
             await asyncio.wait(tasks)
 
-    def _connected(self) -> BlobConnection:
-        connection = BlobConnection(takes_uploads=True)
+    def _connected(self) -> PeerStream:
+        connection = BlobConnection(self._identity.credentials, Role.ACCEPT)
         task = asyncio.ensure_future(self._serve(connection))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        return connection
+        return connection.stream
+
+    def _close_unadmitted(self) -> None:
+        """Close idle connections that the new credentials exclude.
+
+        A busy one ends after its request, so that a key rotation fails no upload.
+        """
+        for connection in tuple(self._idle):
+            if not connection.is_admitted:
+                connection.close()
 
     async def _serve(self, connection: BlobConnection) -> None:
-        reason_is_sent = False
+        has_last_frame = False
         try:
             sender = await self._handshake(connection)
-            while sender is not None:
+            while sender is not None and connection.is_admitted:
                 await self._exchange(connection, sender)
-        except (WireError, PeerRefused) as error:
+            has_last_frame = sender is not None
+        except (FrameError, HandshakeFailed) as error:
             remote = connection.remote
             self._seldom.warning(
                 "blob.peer.refused", f"{remote} {error}", remote=remote, reason=str(error)
             )
-            reason_is_sent = True
+            has_last_frame = True
         except (PeerUnreachable, FatalStop):
             pass  # The peer disconnected, or this process is about to exit.
         except Exception:  # noqa: BLE001 - one connection's bug must not stop the server
             log.error("blob.peer.bug", exc_info=True)
         finally:
-            if reason_is_sent:
-                connection.close()  # Close after the reason has been sent.
+            if has_last_frame:
+                connection.close()  # The peer still gets the response or the refusal.
             else:
                 connection.abort()
 
@@ -192,8 +207,12 @@ class PeerServer:
             self._unauthenticated.pop(connection, None)
 
     async def _exchange(self, connection: BlobConnection, sender: NodeId) -> None:
-        async with deadline(IDLE_S_MAX):
-            _, content = await connection.read_sealed(Frame.REQUEST)
+        self._idle[connection] = None
+        try:
+            async with deadline(IDLE_S_MAX):
+                content = await connection.read_control(Frame.REQUEST)
+        finally:
+            del self._idle[connection]
         head = decode_request(content)
         exchange = PeerExchange(connection, head, sender)
         handler = self._handler(exchange)
@@ -212,7 +231,7 @@ class PeerServer:
             await _answer_if_open(exchange, Status.UNAVAILABLE, str(error))
         await exchange.drain_body()
         if exchange.body_left:
-            raise WireError("request body continues too long after the response")
+            raise FrameError("request body continues too long after the response")
 
     def _handler(self, exchange: PeerExchange) -> Handler | None:
         for method, prefix, handler in self._routes:
@@ -320,7 +339,7 @@ class PeerServer:
         async for data, _ in exchange.body():
             joined += data
             if len(joined) > BLOCK_BYTES:
-                raise WireError("too many pins in one request")
+                raise FrameError("too many pins in one request")
         ids = split_ids(joined)
         await exchange.answer_body(one_piece(b"".join(await self._files.pin(ids))))
 
@@ -353,9 +372,9 @@ async def receive_ids(exchange: PeerExchange, count_max: int) -> bytearray | Non
 
 
 def split_ids(joined: bytes | bytearray) -> list[BlobId]:
-    """Split concatenated blob ids. Raises: WireError."""
+    """Split concatenated blob ids. Raises: FrameError."""
     if len(joined) % BLOB_ID_BYTES:
-        raise WireError("malformed list of blob ids")
+        raise FrameError("malformed list of blob ids")
     data = bytes(joined)
     return [BlobId(data[i : i + BLOB_ID_BYTES]) for i in range(0, len(data), BLOB_ID_BYTES)]
 

@@ -6,7 +6,8 @@ import asyncio
 import random
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 
 from sos.base.clock import Clock
@@ -23,6 +24,7 @@ from sos.blob.store.layout import TEMPORARY
 from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.host.disk import SystemDisk
+from sos.peer.credentials import NodeCredentials, TlsState
 
 CLUSTER = b"cluster-id-16byt"
 KEY = b"a cluster key of 32 bytes length"
@@ -61,7 +63,8 @@ class Node:
         self.files = BlobFiles(
             str(path), on_fatal=self.fatal.append, disk=self.disk, reserve_bytes=0
         )
-        self.identity = PeerIdentity(cluster_id=cluster, node=self.id, cluster_key=key)
+        self.credentials = NodeCredentials(TlsState(keys=(key,)))
+        self.identity = PeerIdentity(cluster_id=cluster, node=self.id, credentials=self.credentials)
         self.named: set[BlobId] = set()
         self.lost: list[BlobId] = []
         self.late: list[tuple[BlobId, NodeId]] = []
@@ -91,6 +94,10 @@ class Node:
         self.address = PeerAddress(
             node=self.id, address=f"127.0.0.1:{self._listener.getsockname()[1]}"
         )
+
+    def set_tls(self, **changes: object) -> None:
+        """Change fields of this node's ``TlsState``."""
+        self.credentials.update(replace(self.credentials.state, **changes))
 
     def _admit(self, sender: NodeId) -> str | None:
         self.connected.append(sender)
@@ -234,6 +241,7 @@ class DeafPeer:
     def __init__(self, real: Node) -> None:
         self._real = real
         self._writers: list[asyncio.StreamWriter] = []
+        self._tasks: list[asyncio.Future[None]] = []
         self.address = real.address
 
     async def start(self) -> None:
@@ -243,10 +251,16 @@ class DeafPeer:
             self._writers.append(writer)
             far_reader, far_writer = await asyncio.open_connection(host, int(port))
             self._writers.append(far_writer)
-            # The exchanges are HELLO/CHALLENGE, PROOF/READY and REQUEST/ACCEPTED.
-            for _ in range(3):
-                far_writer.write(await reader.read(65536))
-                writer.write(await far_reader.read(65536))
+
+            async def back() -> None:
+                with suppress(OSError):
+                    while data := await far_reader.read(65536):
+                        writer.write(data)
+
+            self._tasks.append(asyncio.ensure_future(back()))
+            # The handshake and the request come in short writes. The body starts with a long one.
+            while 0 < len(data := await reader.read(65536)) < 4096:
+                far_writer.write(data)
 
         self._proxy = await asyncio.start_server(forward, sock=listener(), limit=1024)
         port_of_proxy = self._proxy.sockets[0].getsockname()[1]
@@ -254,5 +268,7 @@ class DeafPeer:
 
     async def stop(self) -> None:
         self._proxy.close()
+        for task in self._tasks:
+            task.cancel()
         for writer in self._writers:
             writer.close()

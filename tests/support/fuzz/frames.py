@@ -24,6 +24,8 @@ from sos.cluster import messages
 from sos.cluster.bootstrap import formation_messages
 from sos.cluster.messages import AppKind, InvalidMessage
 from sos.link import protocol
+from sos.peer.compat import blob as released_blob
+from sos.peer.frames import FrameError
 from sos.raft import messages as raft_messages
 from sos.raft.messages import MessageRefused
 from sos.s3.http.parser import WireError
@@ -58,7 +60,7 @@ def _core(data: bytes) -> object:
 def _blob(data: bytes) -> object:
     """Decode a blob RPC frame. The first byte selects the decoder."""
     decoders = (
-        blob_wire.decode_hello,
+        released_blob.decode_hello,
         blob_wire.decode_request,
         blob_wire.decode_answer,
         blob_wire.decode_end,
@@ -102,7 +104,7 @@ def _with_declared_errors(decode: Callable[[bytes], object], *declared: type[Exc
 
 
 DECODERS: Final[dict[str, Callable[[bytes], object]]] = {
-    "frame_blob": _with_declared_errors(_blob, blob_wire.WireError),
+    "frame_blob": _with_declared_errors(_blob, FrameError),
     "frame_catalog": _with_declared_errors(_catalog, PackingError),
     "frame_core": _with_declared_errors(_core, InvalidMessage, PackingError),
     "frame_formation": _with_declared_errors(formation_messages.decode, MessageRefused),

@@ -38,6 +38,7 @@ from sos.catalog.schema.results import Result
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.views import View
 from sos.link.protocol import Barrier, MemberState, NodeState
+from sos.peer.credentials import NodeCredentials, TlsState
 from sos.raft.api import EntryKind, LogEntry
 from sos.s3.app import S3App
 from sos.s3.auth.authenticate import Authenticator
@@ -274,7 +275,8 @@ class _Parts:
         (data / "blobs").mkdir()
         prepare_directories(str(data / "blobs"))
         self._files = BlobFiles(str(data / "blobs"), on_fatal=lambda error: None)
-        identity = PeerIdentity(cluster_id=b"c" * 16, node=NODE, cluster_key=b"k" * 32)
+        credentials = NodeCredentials(TlsState(keys=(b"k" * 32,)))
+        identity = PeerIdentity(cluster_id=b"c" * 16, node=NODE, credentials=credentials)
         self._peers = PeerClient(identity)
         lost: list[BlobId] = []
         self._executor = ThreadPoolExecutor(2)

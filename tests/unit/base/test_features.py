@@ -27,7 +27,6 @@ from sos.base.features import (
     LEVEL_UNKNOWN,
 )
 from sos.base.packing import pack
-from sos.blob.rpc.messages import Hello, NoCommonVersion, WireError, decode_hello, encode_hello
 from sos.catalog.integrity.probe import probe
 from sos.catalog.schema import keys
 from sos.catalog.schema.codec import command_level, decode_command, encode_command, encode_entry
@@ -47,7 +46,9 @@ from sos.cluster.recovery import quarantine
 from sos.host import atomic_file
 from sos.link.pending import Operations
 from sos.link.protocol import Answer, answer_of
+from sos.peer.compat.blob import Hello, NoCommonVersion, decode_hello, encode_hello
 from sos.peer.compat.node_handshake import MESSAGE_BYTES, NONCE_BYTES, Handshake
+from sos.peer.frames import FrameError
 from sos.peer.refusals import HandshakeFailed, RefusalCode
 from sos.raft.log.format import (
     ProgressHint,
@@ -559,4 +560,4 @@ def test_the_versions_of_the_blob_port(versions: tuple[int, ...], is_common: boo
         return
     with pytest.raises(NoCommonVersion, match="2 to 3 over there, 1 to 1 here"):
         decode_hello(data)
-    assert issubclass(NoCommonVersion, WireError)
+    assert issubclass(NoCommonVersion, FrameError)

@@ -10,23 +10,19 @@ from sos.blob.rpc.messages import (
     HEAD_BYTES_MAX,
     AnswerHead,
     Frame,
-    Hello,
-    Proofs,
     RequestHead,
-    Seal,
     Status,
-    WireError,
     decode_answer,
     decode_end,
-    decode_hello,
     decode_request,
     encode_answer,
     encode_end,
-    encode_hello,
     encode_request,
     length_max,
 )
 from sos.catalog.schema.model import NodeId
+from sos.peer.compat.blob import Hello, Proofs, Seal, decode_hello, encode_hello
+from sos.peer.frames import FrameError
 
 HELLO = Hello(
     nonce=b"n" * 16,
@@ -61,16 +57,16 @@ def test_heads_round_trip() -> None:
     ],
 )
 def test_malformed_hello(value: object) -> None:
-    """Malformed input from an unauthenticated peer raises only WireError."""
-    with pytest.raises(WireError):
+    """Malformed input from an unauthenticated peer raises only FrameError."""
+    with pytest.raises(FrameError):
         decode_hello(pack(value))
 
 
 @pytest.mark.parametrize("data", [b"", b"\xc1", b"\x93\x01", b"\xdd\xff\xff\xff\xff", b"\x80" * 20])
 def test_hostile_bytes(data: bytes) -> None:
-    """Every decoder raises only WireError for garbage and for decompression bombs."""
+    """Every decoder raises only FrameError for garbage and for decompression bombs."""
     for decode in (decode_hello, decode_request, decode_answer, decode_end):
-        with pytest.raises(WireError):
+        with pytest.raises(FrameError):
             decode(data)
 
 
@@ -79,7 +75,7 @@ def test_hostile_bytes(data: bytes) -> None:
 )
 def test_answers_out_of_range(value: object) -> None:
     """Out-of-range values are rejected even from an authenticated peer."""
-    with pytest.raises(WireError):
+    with pytest.raises(FrameError):
         decode_answer(pack(value))
 
 
@@ -127,11 +123,11 @@ def test_seal_binds_order() -> None:
     receiver = proofs.client_seal()
     assert receiver.unwrap(Frame.REQUEST, first) == b"content"
     assert first != second
-    with pytest.raises(WireError):
+    with pytest.raises(FrameError):
         receiver.unwrap(Frame.REQUEST, first)
-    with pytest.raises(WireError):
+    with pytest.raises(FrameError):
         proofs.client_seal().unwrap(Frame.END, first)
-    with pytest.raises(WireError):
+    with pytest.raises(FrameError):
         proofs.server_seal().unwrap(Frame.REQUEST, first)
 
 
@@ -139,5 +135,5 @@ def test_seal_is_over_the_content() -> None:
     """A changed byte or a truncated MAC is rejected."""
     good = Seal(b"k").wrap(Frame.REQUEST, b"content")
     for bad in (good[:-1] + b"x", b"", good[:15], bytes(16) + b"content"):
-        with pytest.raises(WireError):
+        with pytest.raises(FrameError):
             Seal(b"k").unwrap(Frame.REQUEST, bad)

@@ -13,8 +13,12 @@ from sos.blob.rpc.body import IncomingBody
 from sos.blob.rpc.connection import BlobConnection, Buffer
 from sos.blob.rpc.errors import Damaged, PeerUnreachable
 from sos.blob.rpc.exchange import PeerExchange
-from sos.blob.rpc.messages import CRC, FRAME_HEAD, Frame, RequestHead, Seal
+from sos.blob.rpc.messages import CRC, Frame, RequestHead
 from sos.catalog.schema.model import NodeId
+from sos.peer.compat.blob import Seal, Seals
+from sos.peer.credentials import NodeCredentials, TlsState
+from sos.peer.frames import FRAME_HEAD
+from sos.peer.stream import Role
 
 BLOCK = bytes(MIB)
 
@@ -35,9 +39,10 @@ class Link(asyncio.Transport):
         super().__init__()
         self.coming = memoryview(b"")
         self._unsent_bytes = 0
-        self.connection = BlobConnection()
-        self.connection.connection_made(self)
-        self.connection.trust(Seal(b"in"), Seal(b"out"))
+        credentials = NodeCredentials(TlsState(keys=(b"key",)))
+        self.connection = BlobConnection(credentials, Role.DIAL_PLAIN)
+        self.connection.stream.connection_made(self)
+        self.connection.trust(Seals(Seal(b"in"), Seal(b"out")))
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         """Ignore the limits. A single block always pauses writing."""
