@@ -134,9 +134,7 @@ async def open_gateway(
     # The state may have changed while the files were opened.
     credentials = NodeCredentials(link.state.tls)
     link.on_state(lambda new: credentials.update(new.tls))
-    identity = PeerIdentity(
-        cluster_id=state.cluster_id, node=state.node, cluster_key=credentials.cluster_key
-    )
+    identity = PeerIdentity(cluster_id=state.cluster_id, node=state.node, credentials=credentials)
     peers = PeerClient(identity, ids=platform.ids, belongs=lambda node: members.has_any((node,)))
     stack.push_async_callback(peers.close)
     elsewhere = PeerFallback(members=members, peers=peers, self_id=state.node)
