@@ -171,7 +171,7 @@ def _outcome_field(outcome: Rejection | Deleted | None) -> object:
     return (outcome.version, outcome.is_marker)
 
 
-def _stored(fields: list[Any]) -> Stored:
+def _stored(fields: list[Any], mode: EncryptionMode | None = None) -> Stored:
     etag, modified_ms, algorithm, digest, commit_index, *more = fields
     version, composite, source_version = items(more[0]) if more else _NOTHING_MORE_STORED
     if type(digest) is not bytes:
@@ -185,13 +185,13 @@ def _stored(fields: list[Any]) -> Stored:
         composite=flag(composite),
         source_version=version_or_none(source_version),
         expiry=_expiry(items(more[1])) if len(more) > 1 else None,
+        encryption_mode=mode,
     )
 
 
 def _stored_encrypted(fields: list[Any]) -> Stored:
     *plain, expiry, mode = fields
-    stored = _stored(plain if expiry is None else [*plain, expiry])
-    return replace(stored, encryption_mode=EncryptionMode(number(mode)))
+    return _stored(plain if expiry is None else [*plain, expiry], EncryptionMode(number(mode)))
 
 
 def _expiry(fields: list[Any]) -> Expiry:

@@ -1013,7 +1013,7 @@ COMMAND_REGISTRY.declare_wrapper(
     67,
     Version(1, LEVEL_QUOTAS, when=lambda c: c.encryption is not None),
     (PutObject, CopyObject, CreateUpload),
-    split=lambda c: (replace(c, encryption=None), encryption_fields(c.encryption)),
+    split=lambda c: (c, encryption_fields(c.encryption)),  # The inner encoders omit the field.
     join=_join_encryption,
 )
 

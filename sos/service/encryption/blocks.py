@@ -1,4 +1,4 @@
-"""The format of an encrypted body: a sequence of AES-256-GCM blocks, without a header. Pure.
+"""The format of an encrypted body: a sequence of AES-256-GCM blocks, without a header.
 
 Every block but the last holds 64 KiB of plaintext. The nonce is the block's number. The associated
 data is the part number and a flag that marks the last block. Each body has its own key, derived
@@ -13,6 +13,7 @@ from typing import Final
 
 from sos.base.cipher import AESGCM, InvalidTag
 from sos.base.errors import Corruption
+from sos.blob.store.buffers import PAGE_BYTES, aligned_buffer, block_buffer
 from sos.catalog.schema.encryption import (
     PLAIN_BLOCK_BYTES,
     STORED_BLOCK_BYTES,
@@ -95,7 +96,10 @@ class Encryptor:
             self._block += rest
             start, self._sent_bytes = self._sent_bytes, len(self._block)
             return self._encrypt_as_last()[start:-TAG_BYTES]
-        out = memoryview(bytearray(count * STORED_BLOCK_BYTES))
+        # The buffer counts towards the upload budget. It is aligned like the blob's file, so that
+        # the blob writer need not copy it.
+        skip = -self._number * STORED_BLOCK_BYTES % PAGE_BYTES
+        out = aligned_buffer(count * STORED_BLOCK_BYTES, skip=skip)
         for at in range(0, len(out), STORED_BLOCK_BYTES):
             missing = PLAIN_BLOCK_BYTES - len(self._block)
             plain = self._block + rest[:missing] if self._block else rest[:missing]
@@ -132,7 +136,11 @@ class Decryptor:
         rest = memoryview(chunk)
         number, skipped = divmod(self._position, PLAIN_BLOCK_BYTES)
         offset = self._position - skipped
-        out = memoryview(bytearray(len(self._partial) + len(rest)))
+        stored_bytes = len(self._partial) + len(rest)
+        if stored_bytes >= stored_size(self._size_bytes - offset):
+            out = block_buffer(self._size_bytes - offset)
+        else:
+            out = block_buffer(stored_bytes // STORED_BLOCK_BYTES * PLAIN_BLOCK_BYTES)
         filled = 0
         while offset + filled < self._stop:
             left_bytes = self._size_bytes - offset - filled
