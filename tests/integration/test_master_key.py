@@ -13,6 +13,7 @@ from tests.integration.test_cli import _sos as run_process
 from tests.integration.test_limited_keys import client
 from tests.integration.test_root_rotation import FIRST, post, rotate, run
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
+from tests.support.console_client import ConsoleClient
 
 NEW_KEY = "cd" * 32
 OLD_ID, NEW_ID = MasterKeys(f"{MASTER_KEY},{NEW_KEY}").key_ids()
@@ -94,7 +95,7 @@ def test_new_cluster_stores_no_secret_and_starts_only_with_its_key(tmp_path):
         assert node.status()["warnings"] == []
 
 
-def test_founder_with_another_key_exits(tmp_path):
+def test_formation_rejoin_and_recovery_with_a_master_key(tmp_path):
     with Cluster(tmp_path, count=2) as cluster:
         n1, n2 = cluster.nodes
         give_keys(n1, MASTER_KEY)
@@ -105,6 +106,20 @@ def test_founder_with_another_key_exits(tmp_path):
         cluster.start_node(n2)
         cluster.wait_ready()
         assert keys_of(n2)["current"] == OLD_ID
+        root_client(cluster).create_bucket(Bucket="bucket")
+        root_client(cluster).put_object(Key="key", Body=b"body", **SSE)
+        cluster.wait_in_sync()
+
+        for node in cluster.nodes:
+            cluster.stop_node(node)
+            (node.data / "root-keys").unlink()
+        assert run_process(["recover", str(n1.data), "--only", "n1", "--yes"]).returncode == 0
+        assert run_process(["rejoin", str(n2.data), "--yes", "--force"]).returncode == 0
+        cluster.start()
+
+        console = ConsoleClient(n2).sign_in()
+        assert console.s3("GET", "bucket", "key").body == b"body"
+        assert [files_with(node, FIRST.secret_key) for node in cluster.nodes] == [[], []]
 
 
 def test_existing_cluster_adopts_a_key_once_every_member_has_it(tmp_path):
@@ -164,7 +179,7 @@ def test_rotation_survives_writes_and_a_killed_leader(tmp_path):
         assert "has no new master key" in run(asked, "master-key rotate", **ROOT).stderr
         for node in (asked, leader):
             give_keys(node, MASTER_KEY, NEW_KEY)
-        refusal = run(asked, "master-key rotate", **ROOT).stderr
+        refusal = str(run(asked, "master-key rotate", **ROOT).exception)
         assert f"{other.name} does not have key {NEW_ID}" in refusal
         give_keys(other, MASTER_KEY, NEW_KEY)
 

@@ -14,6 +14,7 @@ from sos import __version__
 from sos.base.metrics import Metrics, render
 from sos.cluster.health.backup_metrics import observe_backups
 from sos.cluster.health.bucket_metrics import BucketMetrics
+from sos.cluster.health.master_key_metrics import observe_master_keys
 from sos.cluster.health.status import all_warnings, leader_rows, under_replication
 from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.local_member import LocalMember
@@ -54,6 +55,7 @@ class CoreMetrics:
         self._observe_storage(member)
         self._observe_tls(member)
         observe_backups(self._metrics, member.store.view)
+        observe_master_keys(self._metrics, member.master_keys)
         self._buckets = BucketMetrics(self._metrics, member.store.view)
         self._metrics.gauges(
             "sos_build_info",

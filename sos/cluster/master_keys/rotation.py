@@ -14,6 +14,7 @@ from sos.base.errors import OutcomeUnknown, StartRefused, Unavailable
 from sos.base.key_wrapping import MASTER_KEY_SETTING
 from sos.base.telemetry import RateLimitedLog, log
 from sos.catalog.schema.commands import AdoptMasterKey
+from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.wrapped_keys import next_batch
@@ -117,7 +118,14 @@ class MasterKeyRotation:
     async def _stop_if_still_missing(self) -> None:
         """Raise StartRefused if a key is missing for a catalog that is known to be current."""
         self._seldom.warning("master_key.missing", "", why=self._keys.describe_missing())
-        if await self._member.passes_barrier() and self._keys.missing():
+        member = self._member
+        if member.discovery.is_listed:
+            is_certain = await member.passes_barrier()
+        else:  # A learner passes no barrier, so it relies on the leader's report.
+            report = member.peers.report(NodeId(member.raft.leader or ""))
+            needed = () if report is None else report.master_keys_needed
+            is_certain = any(key_id in needed for key_id in self._keys.missing())
+        if is_certain and self._keys.missing():
             raise StartRefused(self._keys.describe_missing())
 
     async def _lead(self) -> bool:

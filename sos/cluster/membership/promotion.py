@@ -17,6 +17,7 @@ from dataclasses import field
 from typing import Final
 
 from sos.base.features import LEVEL_BASE
+from sos.base.key_wrapping import MASTER_KEY_SETTING
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId, Removal
 from sos.cluster.membership.join_candidates import JoinCandidate
@@ -108,6 +109,8 @@ class LeaderView:
     # Nodes that the leader dials without success, by name.
     absent: Mapping[str, Absent] = field(default_factory=dict)
     level: int = LEVEL_BASE  # The feature level that a candidate must support.
+    # The master keys in use that each node lacks. None if the node has not reported its keys yet.
+    missing_master_keys: Mapping[NodeId, tuple[str, ...] | None] = field(default_factory=dict)
     disk_low: frozenset[NodeId] = frozenset()  # Nodes that accept no blobs.
     disk_full: frozenset[NodeId] = frozenset()  # Nodes that accept no log entries either.
     # The wall clock of each member that has reported it.
@@ -323,6 +326,15 @@ def promote(candidate: JoinCandidate, situation: LeaderView) -> Step:
         )
     if not was_wiped(name, situation) and (mixed := _mixes_loopback(candidate, members)):
         return Wait(reason=mixed, needs_person=True)
+    # Such a node would exit as soon as it is a member, and could take the quorum with it.
+    if (missing := situation.missing_master_keys.get(node, ())) is None:
+        return Wait(reason=f"{name} has not reported its master keys yet", is_near=True)
+    if missing:
+        return Wait(
+            reason=f"{name} does not have master key {' and '.join(missing)}: start it with the "
+            f"same {MASTER_KEY_SETTING} as the members",
+            needs_person=True,
+        )
     match = situation.match_index.get(node, 0)
     behind = situation.commit_index - match
     if node not in situation.learners or match <= 0 or behind > CLOSE_ENTRIES:

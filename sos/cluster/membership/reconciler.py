@@ -173,6 +173,7 @@ class MembershipReconciler:
             relocated=self._discovery.relocated.known(),
             absent=self._discovery.absent(),
             level=self._level(),
+            missing_master_keys=self._missing_master_keys(),
             disk_low=frozenset(view.node for view in views if view.is_disk_low),
             disk_full=frozenset(node for node, one in disks.items() if one and one.is_full),
             clocks_ms=self._peers.clocks_ms(raft.members),
@@ -218,6 +219,18 @@ class MembershipReconciler:
                     else None,
                 )
             )
+
+    def _missing_master_keys(self) -> dict[NodeId, tuple[str, ...] | None]:
+        """Compare each learner's keys with those that this node's catalog needs."""
+        own = self._peers.report(self._node)
+        if own is None or not (needed := own.master_keys_needed):
+            return {}
+        return {
+            node: None
+            if (report := self._peers.report(node)) is None
+            else tuple(key_id for key_id in needed if key_id not in report.master_keys)
+            for node in self.learners
+        }
 
     def _removals(self) -> tuple[Removal, ...]:
         with self._store.view() as view:
