@@ -105,6 +105,7 @@ def _as_json(result: BackupResult, elapsed_s: float) -> str:
         "cluster_id": manifest.cluster_id,
         "index": manifest.index,
         "encrypted": result.is_encrypted,
+        "master_key_ids": manifest.master_key_ids,
         "bucket_count": manifest.bucket_count,
         "object_count": manifest.object_count,
         "size_bytes": manifest.size_bytes,
@@ -131,6 +132,7 @@ def _as_text(result: BackupResult, elapsed_s: float) -> str:
             f"size: {format_bytes(manifest.size_bytes)}",
             f"  written: {format_bytes(result.written_bytes)} in {format_duration(elapsed_s)}, "
             f"new blobs: {result.copied_count:,} of {manifest.body_count:,}",
+            *(f"  needs master key: {key_id}" for key_id in manifest.master_key_ids),
             *map(_describe_lost, result.lost_objects),
         ]
     )

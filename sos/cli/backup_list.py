@@ -33,7 +33,16 @@ def list_backups(
     if as_json:
         click.echo(json.dumps([_as_json(manifest) for manifest in intact], indent=2))
     elif intact:
-        heading = ("id", "taken (UTC)", "index", "buckets", "objects", "size", "added")
+        heading = (
+            "id",
+            "taken (UTC)",
+            "index",
+            "buckets",
+            "objects",
+            "size",
+            "added",
+            "master key",
+        )
         lines = [heading, *map(_cells, intact)]
         widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
         for line in lines:
@@ -61,6 +70,7 @@ def _cells(manifest: Manifest) -> tuple[str, ...]:
         f"{manifest.object_count:,}",
         format_bytes(manifest.size_bytes),
         format_bytes(manifest.written_bytes),
+        ",".join(manifest.master_key_ids) or "none",
     )
 
 
@@ -77,4 +87,5 @@ def _as_json(manifest: Manifest) -> dict[str, Any]:
         "blob_count": manifest.body_count,
         "lost_blob_count": manifest.lost_count,
         "written_bytes": manifest.written_bytes,
+        "master_key_ids": manifest.master_key_ids,
     }

@@ -36,6 +36,11 @@ from sos.tools.transfer.s3_settings import settings_from_environment
     help="Import this bucket. Repeat the flag for several. [default: all buckets]",
 )
 @click.option("--account", type=TRIMMED, help="The owner of new buckets. [default: root]")
+@click.option(
+    "--decrypt",
+    is_flag=True,
+    help="Do not carry over the source's encryption at rest. SOS's own default still applies.",
+)
 @click.option("--delete", is_flag=True, help="Delete imported versions that the source deleted.")
 @click.option(
     "--recheck",
@@ -59,6 +64,7 @@ def import_buckets(
     url: str,
     buckets: tuple[str, ...],
     account: str | None,
+    decrypt: bool,
     delete: bool,
     recheck: bool,
     dry_run: bool,
@@ -82,6 +88,7 @@ def import_buckets(
     options = Options(
         buckets=buckets,
         account=account,
+        decrypt=decrypt,
         delete=delete,
         dry_run=dry_run,
         recheck=recheck,

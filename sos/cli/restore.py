@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shlex
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator
@@ -15,12 +16,14 @@ import click
 from click.core import ParameterSource
 
 from sos.base.bucket_names import check_bucket_name
+from sos.base.key_wrapping import MASTER_KEY_SETTING
 from sos.base.limits import KEY_BYTES_MAX
 from sos.cli.backup_options import destination_options, read_passphrase
 from sos.cli.credentials import root_secret
-from sos.cli.options import DIRECTORY, TRIMMED, admin_option, fail, require_linux
+from sos.cli.options import DIRECTORY, TRIMMED, UserPath, admin_option, fail, require_linux
 from sos.cli.progress import TransferProgress
 from sos.cli.tool_runner import run_tool
+from sos.config.master_key import MasterKeys, read_master_keys
 from sos.net.address import Address
 from sos.tools.backup.manifest import Manifest
 from sos.tools.backup.repository import Repository
@@ -48,6 +51,13 @@ _Restore = Callable[..., Awaitable["RestoredNode | RestoredBucket"]]
 )
 @click.option("--name", metavar="NAME", type=TRIMMED, help="The new node's name. [default: n1]")
 @click.option(
+    "--master-key-file",
+    metavar="FILE",
+    type=UserPath(readable=False),
+    help="The backup's master keys, instead of SOS_MASTER_KEY. They are checked, and used only to "
+    "write the new node's root-keys.",
+)
+@click.option(
     "--backup",
     "backup_id",
     metavar="ID",
@@ -70,6 +80,7 @@ def restore(
     *,
     data: str | None,
     name: str | None,
+    master_key_file: str | None,
     backup_id: str | None,
     bucket: str | None,
     into: str | None,
@@ -101,10 +112,17 @@ def restore(
         from sos.tools.restore.node import restore_node
 
         name = "n1" if name is None else name
-        work = partial(restore_node, data=data, name=name, skips_damaged=skip_damaged)
+        keys = _load_master_keys(master_key_file)
+        work = partial(
+            restore_node, data=data, name=name, master_keys=keys, skips_damaged=skip_damaged
+        )
     else:
         if name is not None:
             raise click.UsageError("--name names a new node, and does not apply to --bucket")
+        if master_key_file is not None:
+            raise click.UsageError(
+                "--master-key-file does not apply to --bucket, which uses the cluster's own keys"
+            )
         if into is None:
             raise click.UsageError("--bucket needs --into NEW, the bucket that receives it")
         _check_names(bucket, into, prefix or "")
@@ -155,6 +173,15 @@ def _refuse_bucket_options() -> None:
             raise click.UsageError(f"--{option} applies only to --bucket NAME")
 
 
+def _load_master_keys(path: str | None) -> MasterKeys:
+    try:
+        if path is not None:
+            return MasterKeys(",".join(read_master_keys(path)))
+        return MasterKeys(os.environ.get("SOS_MASTER_KEY", "").strip())
+    except ValueError as error:
+        fail(f"{'SOS_MASTER_KEY' if path is None else f'--master-key-file {path}'}: {error}", 2)
+
+
 def _check_names(bucket: str, into: str, prefix: str) -> None:
     try:
         check_bucket_name(bucket)
@@ -200,6 +227,7 @@ class _Report:
             "backup": manifest.backup_id,
             "backup_index": manifest.index,
             "backup_created_ms": manifest.created_ms,
+            "master_key_ids": manifest.master_key_ids,
             "is_finished": self.result is not None,
         }
         if self.result is not None:
@@ -233,7 +261,13 @@ def _describe_node(manifest: Manifest, node: RestoredNode) -> Iterator[str]:
     )
     yield f"This is node {node.node} of the new cluster {node.cluster_id}. Start it with:"
     yield f"\n  sos serve {shlex.quote(node.data)}\n"
-    yield f"The keys are those of the backup. The root keys are in {node.data}/root-keys."
+    if manifest.master_key_ids:
+        needed = " and ".join(manifest.master_key_ids)
+        yield f"The node starts only with master key {needed} in {MASTER_KEY_SETTING}."
+    if node.has_root_keys_file:
+        yield f"The keys are those of the backup. The root keys are in {node.data}/root-keys."
+    else:
+        yield "The keys are those of the backup. Without the master key, root-keys was not written."
     yield "Keys that were revoked or rotated after the backup are valid again: revoke them again."
     yield "Lifecycle rules are paused. Check them, then run `sos lifecycle resume`."
     yield "Before you add nodes with --join, choose another cluster key than the old cluster's."

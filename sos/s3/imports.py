@@ -7,6 +7,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from sos.base.bucket_names import check_bucket_name
+from sos.base.key_wrapping import MASTER_KEY_SETTING
 from sos.base.limits import (
     HEADER_BYTES_MAX,
     KEY_BYTES_MAX,
@@ -18,6 +19,7 @@ from sos.base.limits import (
 )
 from sos.catalog.rules.versions import has_lock
 from sos.catalog.schema.commands import CreateBucket
+from sos.catalog.schema.encryption import SALT_BYTES
 from sos.catalog.schema.fields import NO_HEADERS, ORIGIN_BYTES, check_checksum_type
 from sos.catalog.schema.model import (
     CANONICAL_ID,
@@ -31,6 +33,7 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.object_lock import pack_retention
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.tables import MASTER_KEYS
 from sos.s3.access.acl import OWNER_ONLY_ACLS, accounts_in, is_public
 from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
 from sos.s3.access.policy import parse_bucket_policy
@@ -73,6 +76,7 @@ def check_version(version: NewVersion) -> None:
     _require(_ETAG.fullmatch(version.etag), "the ETag is empty, too long or has odd characters")
     _require(version.size_bytes <= MULTIPART_BYTES_MAX, "the object is larger than 50 TB")
     _check_parts(version)
+    _check_ciphertext(version)
     _check_headers(version.headers)
     check_tags(version.tags, OBJECT_TAGS_MAX)
     _check_lock(version.lock)
@@ -135,6 +139,17 @@ def _check_parts(version: NewVersion) -> None:
     _require(sum(sizes) == version.size_bytes, "the parts do not add up to the size")
     _require(max(sizes) <= OBJECT_BYTES_MAX, "a part is larger than 5 GiB")
     _require(min([PART_BYTES_MIN, *sizes[:-1]]) == PART_BYTES_MIN, "a part is smaller than 5 MiB")
+
+
+def _check_ciphertext(version: NewVersion) -> None:
+    if (ciphertext := version.ciphertext) is None:
+        return
+    parts = ciphertext.parts
+    _require(version.checksum, "an encrypted body needs its checksum")
+    _require(len(parts) == len(version.parts), "each encrypted part needs its salt and digests")
+    _require(parts or version.size_bytes <= OBJECT_BYTES_MAX, "the body is larger than 5 GiB")
+    _require(all(len(part.salt) == SALT_BYTES for part in parts), "invalid salt")
+    _require({len(ciphertext.md5), *(len(part.md5) for part in parts)} == {16}, "invalid MD5")
 
 
 def _check_headers(headers: StoredHeaders) -> None:
@@ -228,6 +243,9 @@ class BucketImports:
                 lambda view: sorted(one for one in principals if _find_account(view, one) is None)
             )
             _require(not unknown, f"the policy names unknown accounts: {', '.join(unknown)}")
+        if new.setting is BucketSetting.ENCRYPTION:
+            master_keys = await session.read(lambda view: view.get(MASTER_KEYS, None))
+            _require(master_keys, f"the cluster has no master key: set {MASTER_KEY_SETTING}")
         operator = operator_id(AccountId(found.owner))
         result = await self._buckets.put_setting(session, operator, name, new.setting, document)
         return DONE if isinstance(result, Done) else outcome_of(result)

@@ -94,5 +94,12 @@ class Services:
                 clock=clock,
             ),
             uploads=uploads,
-            ingest=IngestService(bodies=bodies, uploads=uploads, copier=copier, clock=clock),
+            ingest=IngestService(
+                bodies=bodies,
+                uploads=uploads,
+                copier=copier,
+                keys=keys,
+                encryption=encryption,
+                clock=clock,
+            ),
         )

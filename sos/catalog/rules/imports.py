@@ -11,6 +11,8 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from sos.catalog.rules.blob import decide_body, size_of
+from sos.catalog.rules.encryption import master_key_refusal
+from sos.catalog.rules.encryption_default import encryption_refusal
 from sos.catalog.rules.multipart import Assembled, assemble
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange, has_lock, new_marker
@@ -61,7 +63,8 @@ def decide_import_version(
     record = replace(marker, is_null=command.is_null, origin=Origin(command.origin))
     content: _Content | PartRefused | Rejection
     if command.whole is not None:
-        content = _whole(view, _with_metadata(record, command), command.whole)
+        record = replace(_with_metadata(record, command), encryption=command.encryption)
+        content = master_key_refusal(view, record.encryption) or _whole(view, record, command.whole)
     elif command.in_parts is not None:
         content = _in_parts(view, bucket, _with_metadata(record, command), command)
     elif bucket.versioning is Versioning.NEVER:
@@ -70,6 +73,9 @@ def decide_import_version(
         content = _Content(record, [])
     if not isinstance(content, _Content):
         return Decision(content)
+    refusal = encryption_refusal(view, bucket, content.record.encryption)
+    if refusal is not None and not content.record.is_marker:
+        return Decision(refusal)
     change = BucketChange(view, bucket, position)
     change.place(command.key, content.record)
     has_upload = command.in_parts is not None
@@ -129,7 +135,7 @@ def _whole(view: CatalogView, record: ObjectRecord, whole: WholeContent) -> _Con
         record,
         blob=None if body is None else body.blob,
         inline=isinstance(body, InlineBody),
-        size_bytes=size_of(body),
+        size_bytes=size_of(body, is_encrypted=record.encryption is not None),
         md5=whole.md5,
         checksum=whole.checksum,
     )
@@ -168,6 +174,7 @@ def _in_parts(
         composite=upload.composite,
         part_count=len(parts),
         manifest=upload.upload,
+        encryption=upload.encryption,
     )
     finished = FinishedUpload(
         bucket_id=bucket.bucket_id,

@@ -59,6 +59,27 @@ class VerifiedBody:
         return data
 
 
+class CiphertextBody:
+    """An ``UploadBody`` of bytes that are already encrypted, with the digests of the plaintext."""
+
+    def __init__(
+        self, chunks: AsyncIterator[memoryview], size_bytes: int, digests: UploadDigests
+    ) -> None:
+        self.expected_bytes = size_bytes
+        self._chunks = chunks
+        self._digests = digests
+
+    async def __aiter__(self) -> AsyncGenerator[bytes, None]:
+        async for view in self._chunks:
+            yield bytes(view)
+
+    async def read_whole(self) -> bytes:
+        return b"".join([chunk async for chunk in self])
+
+    def digests(self) -> UploadDigests:
+        return self._digests
+
+
 class Splitter:
     """Cuts a stream of exactly ``size_bytes`` into consecutive pieces."""
 

@@ -9,16 +9,18 @@ from __future__ import annotations
 import hashlib
 from enum import Enum
 from functools import cache
-from typing import Any, Final, TypeVar
+from typing import Annotated, Any, Final, TypeVar
 
 from sos.base.limits import KIB
 from sos.base.packing import PackingError, pack, unpack
 from sos.base.values import value
+from sos.catalog.schema.encryption import encryption_fields, encryption_from
 from sos.catalog.schema.fields import NO_HEADERS, ORIGIN_BYTES, Codec, Tags
 from sos.catalog.schema.layout import codec_of
 from sos.catalog.schema.model import (
     BucketSetting,
     Checksum,
+    Encryption,
     ObjectLock,
     StoredHeaders,
     Versioning,
@@ -54,6 +56,27 @@ class Part:
 
 
 @value()
+class EncryptedPart:
+    """The salt of a part's ciphertext, and the digests of its plaintext."""
+
+    salt: bytes
+    md5: bytes
+    checksum: Checksum
+
+
+@value()
+class Ciphertext:
+    """Describes a body from a backup that is already encrypted, and is stored as it is.
+
+    The gateway may lack the key, so it takes over the digests and verifies only the size.
+    """
+
+    encryption: Annotated[Encryption, Codec(encryption_from, encryption_fields)]
+    md5: bytes
+    parts: tuple[EncryptedPart, ...] = ()  # One for each of ``NewVersion.parts``.
+
+
+@value()
 class NewVersion:
     """An object version or a delete marker, which becomes the current version of its key.
 
@@ -85,6 +108,8 @@ class NewVersion:
     acl: str = ""  # Encoded like ``ObjectRecord.acl``.
     owner: str = ""  # Encoded like ``ObjectRecord.owner``.
     lock: ObjectLock | None = None  # The retention may have expired.
+    needs_encryption: bool = False  # Use SSE-S3 even if the bucket has no default encryption.
+    ciphertext: Ciphertext | None = None  # All sizes remain those of the plaintext.
 
 
 @value()
@@ -135,6 +160,7 @@ class Status(Enum):
     QUOTA_EXCEEDED = 8
     NOT_FOUND = 9  # The bucket or the version does not exist.
     BODY_FAILED = 10  # The caller's body raised an exception. Nothing was stored.
+    NO_MASTER_KEY = 11  # The cluster lacks the master key that the version needs.
 
 
 @value()

@@ -29,6 +29,7 @@ _REFUSALS: Final = {
     Rejection.BUCKET_WITHOUT_LOCK: (Status.INVALID, "the bucket has no object lock"),
     Rejection.BUCKET_STATE: (Status.INVALID, "object lock requires versioning to be enabled"),
     Rejection.VERSION_IS_MARKER: (Status.INVALID, "a delete marker has no tags and no lock"),
+    Rejection.CUSTOMER_KEYS_BLOCKED: (Status.INVALID, "the bucket blocks SSE-C objects"),
     Rejection.COMPLETE_CHECKSUM_MISMATCH: (Status.BAD_DIGEST, "the body differs from its checksum"),
 }
 
@@ -48,6 +49,7 @@ def outcome_of(result: Result) -> Outcome:
     if isinstance(result, Rejection) and result in _REFUSALS:
         status, reason = _REFUSALS[result]
         return Outcome(status=status, reason=reason)
-    # These follow from a change of the members, or from a client that touched the import's upload.
+    # These follow from a change of the members or of the default encryption, or from a client that
+    # touched the import's upload.
     assert isinstance(result, Rejection | PartRefused), f"unexpected {type(result).__name__}"
     raise Unavailable(f"the catalog rejected a step of the import: {result}")

@@ -17,20 +17,27 @@ from sos.base.limits import GIB, LIST_KEYS_MAX, OBJECT_BYTES_MAX, PARTS_MAX
 from sos.base.telemetry import log
 from sos.catalog.rules.multipart import whole_algorithm
 from sos.catalog.schema.commands import AbortUpload, CreateUpload, ListedPart, PartsContent
+from sos.catalog.schema.encryption import stored_size
 from sos.catalog.schema.fields import FULL_ALGORITHMS, NO_HEADERS
 from sos.catalog.schema.model import ChecksumAlgorithm, Stored
 from sos.catalog.schema.results import Done, UploadCreated
 from sos.catalog.schema.signers import operator_id
-from sos.service.ingest.bodies import Splitter, VerifiedBody, check_etag, has_md5_etag
-from sos.service.ingest.messages import Part
+from sos.service.ingest.bodies import (
+    CiphertextBody,
+    Splitter,
+    VerifiedBody,
+    check_etag,
+    has_md5_etag,
+)
+from sos.service.ingest.messages import Part, Status
 from sos.service.ingest.outcomes import ChangeRefused, outcome_of
-from sos.service.requests import ObjectRef
+from sos.service.requests import ObjectRef, UploadDigests
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
     from sos.base.clock import Clock
-    from sos.catalog.schema.model import BucketRecord, UploadId, UploadRecord
+    from sos.catalog.schema.model import BucketRecord, Encryption, UploadId, UploadRecord
     from sos.catalog.schema.results import Result
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogClient
@@ -71,6 +78,7 @@ class ImportUploads:
         bucket: BucketRecord,
         version: NewVersion,
         chunks: AsyncIterator[bytes | memoryview],
+        encryption: Encryption | None,
     ) -> AsyncIterator[PartsContent]:
         """Store and verify all parts. At exit, abort the upload unless it has been completed.
 
@@ -79,9 +87,10 @@ class ImportUploads:
         target = ObjectRef(operator_id(bucket.owner), bucket.name, version.key)
         for earlier in session.peek(partial(_uploads_of_key, bucket, version.key)):
             await self._uploads.abort(session, target, earlier)
-        upload = await self._create(session, target, version)
+        upload = await self._create(session, target, version, encryption)
         try:
-            yield await self._fill(session, target, upload, version, chunks)
+            fill = self._fill if version.ciphertext is None else self._fill_with_ciphertext
+            yield await fill(session, target, upload, version, chunks)
         finally:
             with suppress(Unavailable, OutcomeUnknown):  # ``abort_idle_uploads`` tries again.
                 # If this view is stale, apply finds the upload finished and changes nothing.
@@ -89,7 +98,11 @@ class ImportUploads:
                     await asyncio.shield(self._uploads.abort(session, target, upload.upload))
 
     async def _create(
-        self, session: CatalogSession, target: ObjectRef, version: NewVersion
+        self,
+        session: CatalogSession,
+        target: ObjectRef,
+        version: NewVersion,
+        encryption: Encryption | None,
     ) -> UploadRecord:
         checksum = version.checksum
         algorithm = None if checksum is None else checksum.algorithm
@@ -105,6 +118,7 @@ class ImportUploads:
                 headers=NO_HEADERS,
                 algorithm=algorithm,
                 composite=version.is_composite,
+                encryption=encryption,
             )
         )
         if not isinstance(created, UploadCreated):
@@ -138,14 +152,47 @@ class ImportUploads:
             stored = await self._uploads.put_part(
                 session, target, upload, part.number, body, is_checksum_sent=upload.composite
             )
-            if not isinstance(stored, Stored):
-                raise _refused(stored)
+            listed.append(_listed(upload, part, stored))
             md5s.update(body.digests().md5)
-            sent = stored.checksum if upload.composite else None
-            listed.append(ListedPart(number=part.number, etag=stored.etag, checksum=sent))
         if version.parts and version.is_etag_digest and not has_md5_etag(version):
             check_etag(version, f"{md5s.hexdigest()}-{len(listed)}")
         return PartsContent(upload=upload.upload, parts=tuple(listed), checksum=checksum)
+
+    async def _fill_with_ciphertext(
+        self,
+        session: CatalogSession,
+        target: ObjectRef,
+        upload: UploadRecord,
+        version: NewVersion,
+        chunks: AsyncIterator[bytes | memoryview],
+    ) -> PartsContent:
+        assert version.ciphertext is not None
+        splitter = Splitter(chunks, sum(stored_size(part.size_bytes) for part in version.parts))
+        listed = []
+        for part, encrypted in zip(version.parts, version.ciphertext.parts, strict=True):
+            if encrypted.checksum.algorithm is not (upload.algorithm or whole_algorithm(upload)):
+                raise ChangeRefused(Status.INVALID, "a part has another type of checksum")
+            size_bytes = stored_size(part.size_bytes)
+            digests = UploadDigests(md5=encrypted.md5, checksum=encrypted.checksum)
+            stored = await self._uploads.put_stored_part(
+                session,
+                target,
+                upload,
+                part.number,
+                CiphertextBody(splitter.take(size_bytes), size_bytes, digests),
+                is_checksum_sent=upload.composite,
+                salt=encrypted.salt,
+            )
+            listed.append(_listed(upload, part, stored))
+        return PartsContent(upload=upload.upload, parts=tuple(listed), checksum=version.checksum)
+
+
+def _listed(upload: UploadRecord, part: Part, stored: Result) -> ListedPart:
+    """Return a part's entry for the completion. Raises: ChangeRefused, Unavailable."""
+    if not isinstance(stored, Stored):
+        raise _refused(stored)
+    sent = stored.checksum if upload.composite else None
+    return ListedPart(number=part.number, etag=stored.etag, checksum=sent)
 
 
 def _refused(result: Result) -> ChangeRefused:

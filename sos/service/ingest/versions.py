@@ -11,26 +11,34 @@ from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING
 
+from sos.base.key_wrapping import MasterKeyUnavailable
 from sos.base.limits import LIST_KEYS_MAX
+from sos.catalog.rules.encryption_default import requires_encryption
 from sos.catalog.rules.imports import import_refusal
 from sos.catalog.schema.commands import DeleteImported, ImportVersion, ReviseImported, WholeContent
-from sos.catalog.schema.model import AccountId, ChecksumAlgorithm, Origin
+from sos.catalog.schema.encryption import stored_size
+from sos.catalog.schema.model import AccountId, ChecksumAlgorithm, EncryptionMode, Origin
 from sos.catalog.schema.results import Rejection
-from sos.service.ingest.bodies import Splitter, VerifiedBody
-from sos.service.ingest.messages import CHANGES_MAX, WHOLE_BYTES_MAX, ListedVersion
+from sos.service.encryption.keys import SSE_S3, NoMasterKey
+from sos.service.ingest.bodies import CiphertextBody, Splitter, VerifiedBody
+from sos.service.ingest.messages import CHANGES_MAX, WHOLE_BYTES_MAX, ListedVersion, Outcome, Status
 from sos.service.ingest.outcomes import UNCHANGED, ChangeRefused, outcome_of
 from sos.service.ingest.uploads import ImportUploads, parts_of
+from sos.service.requests import UploadDigests
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
     from sos.base.clock import Clock
-    from sos.catalog.schema.model import BucketRecord, ObjectRecord
+    from sos.catalog.schema.model import BucketRecord, Encryption, ObjectRecord
     from sos.catalog.schema.results import Result, VersionPosition
     from sos.catalog.store.views import View
     from sos.service.bodies import BodyStore
-    from sos.service.ingest.messages import ImportedVersion, NewVersion, Outcome, Revision
+    from sos.service.encryption.keys import DataKey, DataKeys
+    from sos.service.encryption.streams import BodyEncryption
+    from sos.service.ingest.messages import ImportedVersion, NewVersion, Revision
     from sos.service.multipart import UploadService
+    from sos.service.requests import UploadBody
     from sos.service.server_side_copy import Copier
     from sos.service.session import CatalogSession
 
@@ -39,11 +47,20 @@ class IngestService:
     """The operations on imported versions. The caller has validated their metadata."""
 
     def __init__(
-        self, *, bodies: BodyStore, uploads: UploadService, copier: Copier, clock: Clock
+        self,
+        *,
+        bodies: BodyStore,
+        uploads: UploadService,
+        copier: Copier,
+        keys: DataKeys,
+        encryption: BodyEncryption,
+        clock: Clock,
     ) -> None:
         self._bodies = bodies
         self._uploads = ImportUploads(uploads=uploads, copier=copier, clock=clock)
         self._copier = copier
+        self._keys = keys
+        self._encryption = encryption
         self._clock = clock
 
     async def store(
@@ -76,6 +93,8 @@ class IngestService:
             result = await self._store(session, bucket, version, command, chunks)
         except ChangeRefused as refusal:
             return refusal.outcome
+        except (NoMasterKey, MasterKeyUnavailable) as error:
+            return Outcome(status=Status.NO_MASTER_KEY, reason=str(error))
         is_buried = result in (Rejection.IMPORT_OUT_OF_ORDER, Rejection.WRITTEN_BY_CLIENT)
         if is_buried and await session.read(partial(_has_origin, bucket, version)):
             return UNCHANGED
@@ -92,30 +111,56 @@ class IngestService:
         self._bodies.check_space()
         if version.is_marker:
             return await session.propose(command)
+        key = encryption = None
+        if version.ciphertext is not None:
+            encryption = await self._under_current_key(version.ciphertext.encryption)
+        elif version.needs_encryption or session.peek(lambda v: requires_encryption(v, bucket)):
+            key = await self._keys.create(SSE_S3)
+            encryption = key.encryption
+        whole = replace(command, encryption=encryption)
         if version.size_bytes <= WHOLE_BYTES_MAX and not version.parts:
-            return await self._store_whole(session, version, command, chunks)
+            return await self._store_whole(session, whole, self._body(version, chunks, key))
         if refusal := await session.check(lambda view: import_refusal(view, bucket, command)):
             return refusal
         async with self._copier.slot(version.size_bytes):
             if not parts_of(version):
-                return await self._store_whole(session, version, command, chunks)
-            async with self._uploads.upload(session, bucket, version, chunks) as content:
+                return await self._store_whole(session, whole, self._body(version, chunks, key))
+            upload = self._uploads.upload(session, bucket, version, chunks, encryption)
+            async with upload as content:
                 now_ms = self._clock.wall_ms()
                 return await session.propose(replace(command, in_parts=content, now_ms=now_ms))
 
-    async def _store_whole(
-        self,
-        session: CatalogSession,
-        version: NewVersion,
-        command: ImportVersion,
-        chunks: AsyncIterator[bytes | memoryview],
-    ) -> Result:
+    async def _under_current_key(self, encryption: Encryption) -> Encryption:
+        """Rewrap a data key from a backup. Raises: MasterKeyUnavailable, NoMasterKey."""
+        if encryption.mode is EncryptionMode.SSE_C:
+            return encryption
+        self._keys.open(encryption, None)  # Its error names the master key of the backup.
+        if encryption.key_id == await self._keys.master_key_id():
+            return encryption
+        return await self._keys.rewrap(encryption) or encryption
+
+    def _body(
+        self, version: NewVersion, chunks: AsyncIterator[bytes | memoryview], key: DataKey | None
+    ) -> UploadBody:
+        """Return the bytes to store for a version without parts. ``key`` encrypts them."""
         size_bytes, checksum = version.size_bytes, version.checksum
+        if version.ciphertext is not None:
+            assert checksum is not None, "checked by ``check_version``"
+            size_bytes = stored_size(size_bytes)
+            digests = UploadDigests(md5=version.ciphertext.md5, checksum=checksum)
+            pieces = Splitter(chunks, size_bytes).take(size_bytes)
+            return CiphertextBody(pieces, size_bytes, digests)
         algorithm = ChecksumAlgorithm.CRC64NVME if checksum is None else checksum.algorithm
         body = self._copier.body(
             Splitter(chunks, size_bytes).take(size_bytes), size_bytes, algorithm
         )
-        staged = await self._bodies.stage(VerifiedBody(body, version))
+        verified = VerifiedBody(body, version)
+        return verified if key is None else self._encryption.of_object(verified, key)
+
+    async def _store_whole(
+        self, session: CatalogSession, command: ImportVersion, body: UploadBody
+    ) -> Result:
+        staged = await self._bodies.stage(body)
         digests = staged.digests
         while True:
             whole = WholeContent(body=staged.body, md5=digests.md5, checksum=digests.checksum)

@@ -199,6 +199,7 @@ class _Backup:
             lost_count=bodies.lost_count,
             written_bytes=repository.written_bytes,
             runs=rows.runs,
+            master_key_ids=rows.master_key_ids,
         )
 
     async def _choose_base(self, backup_ids: Sequence[str], lineage: str) -> tuple[Run, ...]:

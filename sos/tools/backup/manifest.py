@@ -47,6 +47,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     lost_count: int  # The bodies that the cluster had lost. The backup lacks them.
     written_bytes: int  # What this backup added to the destination, without the manifest.
     runs: tuple[Run, ...]  # The base, and then the deltas from oldest to newest.
+    master_key_ids: tuple[str, ...] = ()  # The keys that wrap its data keys and secrets.
 
     @property
     def files(self) -> list[str]:

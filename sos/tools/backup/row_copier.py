@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from operator import itemgetter
 from typing import Final
 
+from sos.catalog.schema.tables import MASTER_KEYS
 from sos.tools.backup.body_index import BodyIndex
 from sos.tools.backup.manifest import Run
 from sos.tools.backup.repository import Repository
@@ -19,6 +20,7 @@ from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.rate_limit import RateLimiter
 
 _KEY: Final = itemgetter(0)
+_MASTER_KEYS_ROW: Final = MASTER_KEYS.row_key(None)
 
 
 @dataclass(slots=True)
@@ -29,6 +31,7 @@ class CopiedRows:
     row_count: int = 0
     body_count: int = 0
     body_bytes: int = 0
+    master_key_ids: tuple[str, ...] = ()
 
 
 async def copy_rows(
@@ -55,6 +58,9 @@ async def copy_rows(
                 copied.row_count += len(batch)
                 copied.body_count += len(bodies)
                 copied.body_bytes += sum(body.size_bytes for body in bodies)
+                for row in batch:
+                    if row.key == _MASTER_KEYS_ROW:
+                        copied.master_key_ids = MASTER_KEYS.decode(row.key, row.value).key_ids
                 size_bytes = sum(len(row.key) + len(row.value) for row in batch)
                 await limiter.wait(size_bytes)
                 meter.advance(size_bytes, len(batch))

@@ -46,6 +46,7 @@ class Options:
 
     buckets: tuple[str, ...]
     account: str | None
+    decrypt: bool
     delete: bool
     dry_run: bool
     recheck: bool
@@ -83,7 +84,9 @@ class BucketImport:
         before = (await job.ingest.find_bucket(self._name)).bucket
         if before is not None and options.account is not None and before.owner != job.owner:
             raise SosError(f"the bucket exists in SOS, and {options.account} does not own it")
-        settings = await read_settings(job.source, self._name, self._report)
+        settings = await read_settings(
+            job.source, self._name, self._report, keeps_encryption=not options.decrypt
+        )
         with closing(Inventory()) as inventory:
             await self._list_source(inventory, settings)
             if before is not None:
@@ -99,6 +102,7 @@ class BucketImport:
                 self._report,
                 has_versions=self._has_version_listing,
                 may_be_public=may_be_public,
+                keeps_encryption=not options.decrypt,
             )
             copier = Copier(
                 source,

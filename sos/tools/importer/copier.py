@@ -84,7 +84,7 @@ class Copier:
         self._outages = 0
 
     async def run(self, inventory: Inventory) -> None:
-        """Raises: SourceDown, and the errors of the ingest client."""
+        """Raises: SourceDown, SosError without a master key, and the ingest client's errors."""
         keys = inventory.pending_keys()
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -133,6 +133,10 @@ class Copier:
                 return follows, not is_permanent
             return follows, False
         self._outages = 0
+        if outcome.status is Status.NO_MASTER_KEY:  # The other versions would fail too.
+            raise SosError(
+                f"{outcome.reason}, or give --decrypt to store encrypted objects in clear"
+            )
         if not outcome.is_ok:
             self._problem(kind_of(outcome), version, outcome.reason)
             return follows, outcome.status is not Status.INVALID

@@ -30,15 +30,17 @@ _SELECTORS: Final = {
     BucketSetting.CORS: "cors",
     BucketSetting.TAGGING: "tagging",
     BucketSetting.LIFECYCLE: "lifecycle",
+    BucketSetting.ENCRYPTION: "encryption",
 }
 # The configurations that cannot expire objects or grant access to them.
-_HARMLESS: Final = frozenset({BucketSetting.OBJECT_LOCK, BucketSetting.CORS, BucketSetting.TAGGING})
+_HARMLESS: Final = frozenset(
+    {BucketSetting.OBJECT_LOCK, BucketSetting.CORS, BucketSetting.TAGGING, BucketSetting.ENCRYPTION}
+)
 # The configurations that SOS lacks, each with a pattern that shows that it is in use.
 _LACKING: Final = {
     "notification": rb"<Event>|<EventBridgeConfiguration",
     "replication": rb"<Rule>",
     "website": rb"<IndexDocument>|<RedirectAllRequestsTo>",
-    "encryption": rb"<Rule>",
     "logging": rb"<TargetBucket>[^<]",
     "accelerate": rb">Enabled<",
     "requestPayment": rb">Requester<",
@@ -73,7 +75,9 @@ def _owner_id(acl: Reply) -> str:
     return acl.xml("AccessControlPolicy").findtext("Owner/ID") or ""
 
 
-async def read_settings(client: S3Client, bucket: str, report: BucketReport) -> SourceSettings:
+async def read_settings(
+    client: S3Client, bucket: str, report: BucketReport, *, keeps_encryption: bool
+) -> SourceSettings:
     """Read the configuration, and report the parts that SOS lacks. Raises: S3ClientError."""
     selectors = ["versioning", "acl", "uploads", *_SELECTORS.values(), *_LACKING]
     results = await asyncio.gather(
@@ -103,6 +107,8 @@ async def read_settings(client: S3Client, bucket: str, report: BucketReport) -> 
     }
     if b">Enabled<" not in documents.get(BucketSetting.OBJECT_LOCK, b""):
         documents.pop(BucketSetting.OBJECT_LOCK, None)
+    if not keeps_encryption or b"<Rule>" not in documents.get(BucketSetting.ENCRYPTION, b""):
+        documents.pop(BucketSetting.ENCRYPTION, None)
     acl = replies.get("acl")
     are_acls_disabled = b"BucketOwnerEnforced" in documents.get(BucketSetting.OWNERSHIP, b"")
     versioning = _parse_versioning(replies.get("versioning"), report)

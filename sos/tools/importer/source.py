@@ -50,6 +50,7 @@ class SourceBucket:
         *,
         has_versions: bool,
         may_be_public: bool,
+        keeps_encryption: bool,
     ) -> None:
         self._client = client
         self._name = name
@@ -58,6 +59,7 @@ class SourceBucket:
         self._report = report
         self._has_versions = has_versions
         self._may_be_public = may_be_public
+        self._keeps_encryption = keeps_encryption
         self._has_checked_permissions = False
 
     # --- listings ---------------------------------------------------------------------------------
@@ -141,8 +143,9 @@ class SourceBucket:
         if is_composite and not parts:
             self._lost(version, "the checksum was replaced, because the part sizes are unknown")
             checksum, is_composite = None, False
-        if _ENCRYPTION_HEADER in headers:
-            message = "objects that the source encrypts at rest are stored without encryption"
+        encryption = headers.get(_ENCRYPTION_HEADER) if self._keeps_encryption else None
+        if encryption not in (None, "AES256"):
+            message = "SOS has no SSE-KMS, so objects that use it are encrypted with SSE-S3"
             self._report.problem_once(Kind.ATTRIBUTE, message)
         has_tags = headers.get("x-amz-tagging-count", "0") != "0"
         return NewVersion(
@@ -161,6 +164,7 @@ class SourceBucket:
             tags=(await self.tags(version) or ()) if has_tags else (),
             acl=await self._acl(version),
             lock=self._lock(version, headers),
+            needs_encryption=encryption is not None,
         )
 
     # --- attributes -------------------------------------------------------------------------------

@@ -14,6 +14,7 @@ from sos.admin.client import request_json
 from sos.admin.messages import JsonObject
 from sos.base.errors import SosError, StartRefused
 from sos.base.failpoints import hit
+from sos.catalog.schema.encryption_default import BucketEncryption
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
 from sos.catalog.store.row_reader import RowReader
 from sos.net.address import Address
@@ -55,6 +56,7 @@ class BucketSetup:
         self._has_lock = bool(source.configured >> BucketSetting.OBJECT_LOCK.value & 1)
         self._existing: BucketInfo | None = None
         self._is_own = True
+        self._encryption = BucketEncryption(has_bucket_key=False, blocks_customer_keys=False)
         self.notes: list[str] = []
 
     async def check(self) -> None:
@@ -76,6 +78,9 @@ class BucketSetup:
 
     async def prepare(self, rows: RowReader, on_omission: OnOmission) -> None:
         """Create the bucket, pause its lifecycle rules, and then give it its settings."""
+        with decoding_rows():
+            if stored := rows.setting(self._source.bucket_id, BucketSetting.ENCRYPTION):
+                self._encryption = BucketEncryption.unpack(stored)
         # The settings precede the first version, so a bucket with versions already has them.
         is_unfinished = self._is_own and (self._existing is None or self._existing.is_empty)
         if is_unfinished:
@@ -91,7 +96,13 @@ class BucketSetup:
             self.notes.append(f"Unfinished multipart uploads ({count:,}) were not restored.")
 
     async def finish(self) -> None:
-        """Set the quota. This is last, because a bucket may be above its quota."""
+        """Block SSE-C and set the quota. The backup may hold older objects that either refuses."""
+        if self._is_own and self._encryption.blocks_customer_keys:
+            document = self._encryption.pack()
+            setting = Setting(setting=BucketSetting.ENCRYPTION, document=document, is_stored=True)
+            outcome = await self._ingest.put_setting(self._name, setting, replaces=True)
+            if not outcome.is_ok:
+                self.notes.append(f"{self._name} does not block SSE-C: {outcome.reason}")
         quota = self._source.quota
         if quota is None or not self._is_own:
             return
@@ -147,6 +158,8 @@ class BucketSetup:
                     )
             if document is None and (document := _GUARDS.get(setting)) is None:
                 continue
+            if setting is BucketSetting.ENCRYPTION:  # ``finish`` adds the block.
+                document = self._encryption._replace(blocks_customer_keys=False).pack()
             stored = Setting(setting=setting, document=document, is_stored=True)
             outcome = await self._ingest.put_setting(self._name, stored, replaces=True)
             if not outcome.is_ok:

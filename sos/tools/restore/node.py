@@ -9,11 +9,14 @@ from contextlib import closing
 from typing import Final
 
 from sos.base.clock import SystemClock, SystemIds
+from sos.base.errors import StartRefused
 from sos.base.failpoints import hit
 from sos.base.features import check_level
+from sos.base.key_wrapping import KeyWrapper
 from sos.base.values import value
 from sos.blob.store.layout import prepare_directories
 from sos.catalog.schema.codec import encode_formation
+from sos.catalog.schema.master_keys import with_plain_secret
 from sos.catalog.schema.model import AccessKeyRecord, Member, NodeId
 from sos.catalog.store.environment import make_generation, write_pointer
 from sos.cluster.bootstrap.identity import (
@@ -63,6 +66,7 @@ class RestoredNode:
     index: int
     region: str
     root_access_key: str
+    has_root_keys_file: bool
     lost_count: int
     warnings: tuple[str, ...]
 
@@ -73,17 +77,22 @@ async def restore_node(
     data: str,
     *,
     name: str,
+    master_keys: KeyWrapper,
     skips_damaged: bool,
     meter: Meter,
     on_omission: OnOmission,
 ) -> RestoredNode:
     """Fill the new or empty directory ``data``. No node can start on it unless this returns.
 
+    ``master_keys`` may be empty. They are needed only to write an encrypted root secret to
+    `root-keys`.
+
     Raises: DamagedBackup, after ``on_omission`` has named every damaged object; StartRefused,
     SosError, OSError.
     """
     check_name(name)
     check_level(f"the backup {manifest.backup_id}", manifest.feature_level)
+    _check_master_keys(manifest, master_keys)
     target = Target(data, manifest.backup_id)
     target.check_space(
         manifest.body_bytes
@@ -124,6 +133,8 @@ async def restore_node(
                 await _complete(staging, cluster, bodies.lost_count, meter, on_omission)
                 with staging.reading() as rows:
                     root = rows.root_key()
+            if master_keys.key_ids():
+                root = with_plain_secret(root, master_keys)
             if bodies.lost_count and not skips_damaged:
                 raise DamagedBackup(
                     "the backup is damaged, so the restore is unfinished: try another --backup, "
@@ -139,9 +150,20 @@ async def restore_node(
         index=cluster.state.index,
         region=cluster.formation.region,
         root_access_key=root.access_key,
+        has_root_keys_file=bool(root.secret_key),
         lost_count=bodies.lost_count,
         warnings=tuple(target.warnings),
     )
+
+
+def _check_master_keys(manifest: Manifest, master_keys: KeyWrapper) -> None:
+    given = master_keys.key_ids()
+    missing = [key_id for key_id in manifest.master_key_ids if key_id not in given]
+    if given and missing:
+        raise StartRefused(
+            f"the backup {manifest.backup_id} needs master key {' and '.join(missing)}, but got "
+            f"{', '.join(given)}: give the keys that the cluster had at the time of the backup"
+        )
 
 
 def _member(node: NodeId, name: str) -> Member:
@@ -203,8 +225,9 @@ def _write_node(
         journal.reset_to([(NO_OP, index - 1, 0), (NO_OP, index, term)])
         journal.setCurrentTerm(term, None)
     OnlyMember(disk, path).mark(is_only=True)
-    pair = root_keys_file.RootPair(root.access_key, root.secret_key)
-    write_file(disk, path, root_keys_file.FILE_NAME, root_keys_file.render_file(pair))
+    if root.secret_key:
+        pair = root_keys_file.RootPair(root.access_key, root.secret_key)
+        write_file(disk, path, root_keys_file.FILE_NAME, root_keys_file.render_file(pair))
     if formation.region != _DEFAULTS.region:
         write_file(disk, path, region_file.FILE_NAME, f"{formation.region}\n".encode())
     hit("restore.before_identity")

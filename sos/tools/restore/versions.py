@@ -17,10 +17,13 @@ from typing import Final, NamedTuple
 from sos.base.errors import SosError, first_error
 from sos.base.failpoints import hit
 from sos.base.limits import MIB
+from sos.catalog.schema.encryption import body_size
 from sos.catalog.schema.model import BlobId, BucketRecord, ObjectRecord, PartRecord
 from sos.catalog.store.row_reader import RowReader
 from sos.service.ingest.messages import (
     WHOLE_BYTES_MAX,
+    Ciphertext,
+    EncryptedPart,
     ListedVersion,
     NewVersion,
     Outcome,
@@ -245,6 +248,7 @@ class VersionCopier:
             acl=record.acl,
             owner=record.owner,
             lock=record.lock,
+            ciphertext=_ciphertext(record, parts),
         )
 
     def _omit(self, version: _Version, reason: str) -> None:
@@ -263,7 +267,7 @@ class VersionCopier:
                 if not _is_small(record):
                     bodies.append(partial(self._stream, record))
                 elif record.blob:
-                    bodies.append(await whole_body(items, record.size_bytes))
+                    bodies.append(await whole_body(items, body_size(record)))
                 else:
                     bodies.append(b"")
         return bodies
@@ -286,8 +290,19 @@ class VersionCopier:
         raise _BodyDamaged(DAMAGED)
 
 
+def _ciphertext(record: ObjectRecord, parts: Sequence[PartRecord]) -> Ciphertext | None:
+    if record.encryption is None:
+        return None
+    encrypted = []
+    for part in parts:
+        checksum = part.whole or part.sent
+        assert checksum is not None, "every part has a checksum"
+        encrypted.append(EncryptedPart(salt=part.salt, md5=part.md5, checksum=checksum))
+    return Ciphertext(encryption=record.encryption, md5=record.md5, parts=tuple(encrypted))
+
+
 def _is_small(record: ObjectRecord) -> bool:
-    return record.manifest is None and record.size_bytes <= WHOLE_BYTES_MAX
+    return record.manifest is None and body_size(record) <= WHOLE_BYTES_MAX
 
 
 def _likeness(version: ObjectRecord | ListedVersion) -> tuple[int, str]:
