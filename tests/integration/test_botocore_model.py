@@ -19,7 +19,9 @@ from botocore.loaders import Loader
 from botocore.model import ServiceModel
 from botocore.serialize import create_serializer
 
+from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.s3.endpoint import serve
+from tests.support.s3.raw_client import Credentials, RawClient
 
 DESCRIPTION = Loader().load_service_model("s3", "service-2")
 MODEL = ServiceModel(DESCRIPTION)
@@ -86,6 +88,11 @@ IMPLEMENTED = {
     "PutBucketAccelerateConfiguration": {"AccelerateConfiguration": {"Status": "Suspended"}},
     "PutBucketAcl": {"ACL": "private"},
     "PutBucketCors": {"CORSConfiguration": {"CORSRules": [CORS_RULE]}},
+    "PutBucketEncryption": {
+        "ServerSideEncryptionConfiguration": {
+            "Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]
+        }
+    },
     "PutBucketLifecycle": {"LifecycleConfiguration": RULES},
     "PutBucketLifecycleConfiguration": {"LifecycleConfiguration": RULES},
     "PutBucketLogging": {},
@@ -293,8 +300,19 @@ def client(tmp_path_factory):
         yield client
 
 
+@pytest.fixture
+def client_with_master_key(tmp_path):
+    credentials = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
+    with Cluster(tmp_path, count=1, environment={"SOS_MASTER_KEY": MASTER_KEY}) as cluster:
+        cluster.start()
+        with RawClient("127.0.0.1", cluster.nodes[0].s3_port, credentials) as client:
+            yield client
+
+
 @pytest.mark.parametrize("name", sorted(IMPLEMENTED))
-def test_no_member_of_an_implemented_operation_is_ignored(client, name):
+def test_no_member_of_an_implemented_operation_is_ignored(request, name):
+    needs_key = name == "PutBucketEncryption"
+    client = request.getfixturevalue("client_with_master_key" if needs_key else "client")
     assert Walker(client).ignored_members(name) == set()
 
 

@@ -17,7 +17,7 @@ from botocore.exceptions import ClientError
 
 from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import refusal, run, run_json
-from tests.support.s3.raw_client import Credentials, RawClient
+from tests.support.s3.raw_client import Credentials, RawClient, Signer
 from tests.support.s3.tls import make_certificate
 
 MIB = 1 << 20
@@ -67,7 +67,7 @@ def failure(call, **arguments):
     return response["ResponseMetadata"]["HTTPStatusCode"], response["Error"]["Code"]
 
 
-def client_of(node, certificate=None, secret_key=ROOT_SECRET_KEY, signature="s3v4", attempts=1):
+def client_of(node, certificate=None, secret_key=ROOT_SECRET_KEY, signature="s3v4"):
     return boto3.client(
         "s3",
         endpoint_url=f"{'https' if certificate else 'http'}://127.0.0.1:{node.s3_port}",
@@ -78,7 +78,7 @@ def client_of(node, certificate=None, secret_key=ROOT_SECRET_KEY, signature="s3v
         config=Config(
             signature_version=signature,
             s3={"addressing_style": "path"},
-            retries={"total_max_attempts": attempts},
+            retries={"total_max_attempts": 1},
         ),
     )
 
@@ -125,8 +125,8 @@ def s3(cluster, certificate):
 
 @pytest.fixture(scope="module")
 def other(cluster, certificate):
-    """A client of a second node. It retries, as SDKs do by default."""
-    return client_of(cluster.nodes[1], certificate, attempts=3)
+    """A client of a second node."""
+    return client_of(cluster.nodes[1], certificate)
 
 
 @pytest.fixture(scope="module")
@@ -342,18 +342,18 @@ def test_form_fields_encrypt_if_the_policy_covers_them(http, s3, target, mode, f
     assert (mode_of(read), read["Body"].read()) == (mode, b"from a form")
 
 
-def test_presigned_url_takes_the_key_from_headers_or_from_its_query(
-    http, s3, cluster, certificate, target
-):
+def test_presigned_url_takes_the_key_from_headers_or_from_its_query(http, s3, bucket, target):
     url = s3.generate_presigned_url("put_object", {**target, **sse_c(KEY)})
     assert http.request("PUT", url, headers=key_headers(), body=b"signed").status == 200
-    # With Signature Version 2, boto3 moves the headers into the query.
-    v2 = client_of(cluster.nodes[0], certificate, signature="s3")
-    url = v2.generate_presigned_url("get_object", {**target, **sse_c(KEY)})
-    assert "customer-key" in url
-    assert http.request("GET", url).data == b"signed"
-    url = v2.generate_presigned_url("put_object", {**target, **SSE_S3})
-    assert http.request("PUT", url, body=b"signed").headers[SSE] == "AES256"
+    host = urllib.parse.urlsplit(url).netloc
+
+    def with_query(method, parameters):
+        signed = Signer(CREDENTIALS).presign(method, host, f"/{bucket}/k", [*parameters.items()])
+        return http.request(method, f"https://{host}{signed}", body=b"")
+
+    assert with_query("GET", key_headers()).data == b"signed"
+    assert with_query("GET", key_headers(OTHER_KEY)).status == 403
+    assert with_query("PUT", {SSE: "AES256"}).headers[SSE] == "AES256"
 
 
 def test_customer_key_is_in_no_error_document_and_no_log(http, s3, cluster, certificate, target):
@@ -395,6 +395,44 @@ def test_bucket_default_encrypts_every_kind_of_write(http, s3, other, cluster, b
     s3.delete_bucket_encryption(Bucket=bucket)
     assert failure(other.get_bucket_encryption, Bucket=bucket) == missing
     assert mode_of(other.put_object(**target)) == "clear"
+
+
+def test_write_right_after_a_new_default_needs_no_retry_on_any_node(cluster, certificate):
+    clients = [client_of(node, certificate) for node in cluster.nodes]
+    for setter, writer in itertools.product(clients, repeat=2):
+        target = {"Bucket": f"sse-{next(NAMES)}", "Key": "k"}
+        setter.create_bucket(Bucket=target["Bucket"])
+        assert mode_of(writer.put_object(**target)) == "clear"
+        configure(setter, target["Bucket"])
+        assert mode_of(writer.put_object(**target, Body=b"x")) == "sse-s3"
+
+
+def test_write_in_clear_that_a_new_default_overtakes_is_not_committed(http, s3, bucket, target):
+    def body():
+        yield bytes(24 * MIB)  # The socket buffers are smaller, so the node has begun to read.
+        configure(s3, bucket)
+        yield b"x"
+
+    url = s3.generate_presigned_url("put_object", target)
+    length = {"Content-Length": str(24 * MIB + 1)}
+    assert http.request("PUT", url, headers=length, body=body()).status == 503
+    assert failure(s3.head_object, **target)[0] == 404
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        "<ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>"
+        "<KMSMasterKeyID></KMSMasterKeyID></ApplyServerSideEncryptionByDefault>",
+        "<BucketKeyEnabled>false</BucketKeyEnabled>",
+        "<BlockedEncryptionTypes><EncryptionType>NONE</EncryptionType></BlockedEncryptionTypes>",
+    ],
+)
+def test_configuration_may_have_empty_and_default_elements(raw, s3, bucket, target, rule):
+    root = "ServerSideEncryptionConfiguration"
+    body = f"<{root}><Rule>{rule}</Rule></{root}>".encode()
+    assert raw.request("PUT", f"/{bucket}", query=[("encryption", "")], body=body).status == 200
+    assert mode_of(s3.put_object(**target)) == "sse-s3"
 
 
 def test_configuration_is_reported_as_set_and_can_block_sse_c(s3, bucket, target):

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple, Self
+from typing import Final, NamedTuple, Self
 
 from sos.base.values import value
+
+# A gateway trusts the defaults in its view for this long after it began a read barrier. A call that
+# sets a default waits longer than that before it returns, so that every later write sees it.
+DEFAULT_LEASE_S: Final = 0.2
+DEFAULT_WAIT_S: Final = 0.25
 
 
 class BucketEncryption(NamedTuple):

@@ -28,6 +28,7 @@ from sos.catalog.schema.commands import (
     SetBucketQuota,
     SetDefaultEncryption,
 )
+from sos.catalog.schema.encryption_default import DEFAULT_WAIT_S
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Quota, UploadId, account_number
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, MASTER_KEYS, WHOLE_CLUSTER
@@ -162,7 +163,7 @@ class Buckets:
 
     async def set_default_encryption(self, *, is_enabled: bool) -> None:
         with await self._catalog.view() as view:
-            if has_cluster_default(view) == is_enabled:
+            if not is_enabled and not has_cluster_default(view):
                 return  # A command would raise the feature level for nothing.
             if is_enabled and view.get(MASTER_KEYS, None) is None:
                 raise Conflict(
@@ -170,6 +171,7 @@ class Buckets:
                     f"and with {MASTER_KEY_SETTING}"
                 )
         await self._catalog.propose("the cluster", SetDefaultEncryption(is_enabled=is_enabled))
+        await asyncio.sleep(DEFAULT_WAIT_S)
 
     async def _change_access(self, name: str, change: Callable[[_Access], _Access]) -> None:
         """Apply ``change``, one setting at a time and the policy first, until it changes nothing.

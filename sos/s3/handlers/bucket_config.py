@@ -304,6 +304,8 @@ class SettingHandlers:
         if isinstance(result, Rejection):
             raise rejected(result, exchange, bucket)
         assert isinstance(result, Done), f"the catalog answered {type(result).__name__}"
+        if setting is BucketSetting.ENCRYPTION:
+            await self._defaults.wait_for_gateways()
 
     # --- cross-origin requests ------------------------------------------------------------------
     async def preflight(self, head: RequestHead, target: Target) -> Response:

@@ -94,7 +94,7 @@ class MultipartHandlers:
         target = ObjectRef(
             access_key=exchange.access_key, bucket=operation.bucket, key=operation.key
         )
-        encryption = operation.encryption or self._defaults.of_bucket(
+        encryption = operation.encryption or await self._defaults.of_bucket(
             exchange.session, operation.bucket
         )
         result = await self._uploads.create(

@@ -85,6 +85,9 @@ class ObjectWriteHandlers:
         )
         if rejection is not None:
             raise rejected(rejection, exchange, operation.bucket, operation.key)
+        encryption = operation.encryption or await self._defaults.of_bucket(
+            exchange.session, operation.bucket
+        )
         upload = Upload(exchange, operation.body, self._admission)
         request = PutRequest(
             target=target,
@@ -93,8 +96,7 @@ class ObjectWriteHandlers:
             tags=operation.tags,
             lock=operation.lock,
             invocation=invocation,
-            encryption=operation.encryption
-            or self._defaults.of_bucket(exchange.session, operation.bucket),
+            encryption=encryption,
         )
         # The command carries a fencing token, so apply rejects it if access has changed since.
         result = await self._objects.put(exchange.session, request, upload)
@@ -114,7 +116,7 @@ class ObjectWriteHandlers:
         source = operation.source
         await self._checker.check_owner(exchange, source.bucket, operation.expected_source_owner)
         is_conditional = operation.condition != ALWAYS or bool(operation.source_condition_names)
-        encryption = operation.encryption or self._defaults.of_bucket(
+        encryption = operation.encryption or await self._defaults.of_bucket(
             exchange.session, operation.bucket
         )
         result = await self._copies.copy(

@@ -141,7 +141,7 @@ class PostHandlers:
             raise s3_error_for(rejection, subject)
 
         async def store() -> Response:
-            effective = encryption or self._defaults.of_bucket(session, bucket)
+            effective = encryption or await self._defaults.of_bucket(session, bucket)
             result = await self._objects.put(session, request._replace(encryption=effective), body)
             if isinstance(result, Rejection):
                 raise s3_error_for(result, subject)

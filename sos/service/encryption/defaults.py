@@ -1,10 +1,17 @@
-"""Applies the default encryption of a bucket or of the cluster to writes that name none."""
+"""Applies the default encryption of a bucket or of the cluster to writes that name none.
+
+Apply rejects a write in clear that missed a default, but by then its bytes are on disk. A gateway
+therefore writes in clear only by a view that is at most ``DEFAULT_LEASE_S`` old.
+"""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+import asyncio
+from functools import partial
+from typing import TYPE_CHECKING
 
 from sos.catalog.rules.encryption_default import has_cluster_default, requires_encryption
+from sos.catalog.schema.encryption_default import DEFAULT_LEASE_S, DEFAULT_WAIT_S
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.service.encryption.keys import SSE_S3
 
@@ -14,49 +21,56 @@ if TYPE_CHECKING:
     from sos.service.encryption.keys import DataKeys, EncryptionRequest
     from sos.service.session import CatalogSession
 
-# A cluster without a master key has no default, so its writes skip the lookup for this long.
-_KEYLESS_CACHE_S: Final = 0.1
-
 
 class EncryptionDefaults:
-    """Reads the defaults. Each gateway has one."""
+    """Reads the defaults. Each gateway has one. Methods raise Unavailable."""
 
     def __init__(self, keys: DataKeys, clock: Clock) -> None:
         self._keys = keys
         self._clock = clock
-        self._keyless_until = 0.0
+        self._lease_until = 0.0
+        self._has_master_key = False
 
-    def of_bucket(self, session: CatalogSession, bucket: str) -> EncryptionRequest | None:
-        """Return the default in the local view. If that view is stale, apply rejects the write."""
+    async def of_bucket(self, session: CatalogSession, bucket: str) -> EncryptionRequest | None:
+        """Return the encryption of a write that names none.
+
+        A cluster without a master key has no default, so its writes pass no barrier.
+        """
         now = self._clock.monotonic()
-        if now < self._keyless_until:
-            return None
-
-        def query(view: View) -> EncryptionRequest | None:
-            if _has_default(session, view, bucket):
-                return SSE_S3
-            if view.get(MASTER_KEYS, None) is None:
-                self._keyless_until = now + _KEYLESS_CACHE_S
-            return None
-
-        return session.peek(query)
+        if not self._has_master_key:
+            if now < self._lease_until:
+                return None
+            if session.peek(lambda view: view.get(MASTER_KEYS, None)) is None:
+                self._lease_until = now + DEFAULT_LEASE_S
+                return None
+            self._has_master_key = True
+        query = partial(_has_default, session, bucket)
+        if now < self._lease_until:
+            return SSE_S3 if session.peek(query) else None
+        has_default = await session.read_unauthorized(query)
+        self._lease_until = max(self._lease_until, now + DEFAULT_LEASE_S)
+        return SSE_S3 if has_default else None
 
     async def applies_to(self, session: CatalogSession, bucket: str) -> bool:
         """Like ``of_bucket``, but confirm a default after a read barrier, to refuse a request."""
-        if self.of_bucket(session, bucket) is None:
+        if await self.of_bucket(session, bucket) is None:
             return False
-        return await session.read(lambda view: _has_default(session, view, bucket))
+        return await session.read(partial(_has_default, session, bucket))
 
     async def is_cluster_wide(self, session: CatalogSession) -> bool:
-        """Return whether the cluster-wide default is on. Raises: Unavailable, NotAllowed."""
+        """Return whether the cluster-wide default is on. Raises: NotAllowed."""
         return await session.read(has_cluster_default)
 
     async def check_master_key(self) -> None:
-        """Check that the cluster can honour a default. Raises: NoMasterKey, Unavailable."""
+        """Check that the cluster can honour a default. Raises: NoMasterKey."""
         await self._keys.master_key_id()
 
+    async def wait_for_gateways(self) -> None:
+        """Wait until no gateway trusts a view from before a change that has just committed."""
+        await asyncio.sleep(DEFAULT_WAIT_S)
 
-def _has_default(session: CatalogSession, view: View, bucket: str) -> bool:
+
+def _has_default(session: CatalogSession, bucket: str, view: View) -> bool:
     """A bucket that is too new for ``view`` still has the cluster's default."""
     record = session.lookups.bucket(view, bucket)
     return has_cluster_default(view) if record is None else requires_encryption(view, record)
