@@ -41,8 +41,8 @@ def pieces(data, lengths):
         at += length
 
 
-def encrypt(plain, lengths=(BLOCK,), cipher=CIPHER):
-    encryptor = Encryptor(cipher)
+def encrypt(plain, lengths=(BLOCK,), cipher=CIPHER, size=None):
+    encryptor = Encryptor(cipher, size)
     stored = [encryptor.update(piece) for piece in pieces(plain, lengths)]
     assert all(stored), "a slow client's upload would look idle to the other members"
     return b"".join([*stored, encryptor.finish()])
@@ -66,7 +66,7 @@ def as_documented(plain):
 def test_ciphertext_follows_the_manual_however_the_body_arrives(size, lengths):
     stored = encrypt(content(size), lengths)
 
-    assert stored == as_documented(content(size))
+    assert stored == encrypt(content(size), lengths, size=size) == as_documented(content(size))
     assert (len(stored), plain_size(len(stored))) == (stored_size(size), size)
     if size <= BLOCK:
         assert CIPHER.encrypt_small(content(size)) == stored

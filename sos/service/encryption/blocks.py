@@ -78,10 +78,12 @@ class BodyCipher:
 
 
 class Encryptor:
-    """Encrypts a body of unknown length. The result does not depend on how the input is cut."""
+    """Encrypts a body as it arrives. The result does not depend on how the input is cut."""
 
-    def __init__(self, cipher: BodyCipher) -> None:
+    def __init__(self, cipher: BodyCipher, size_bytes: int | None = None) -> None:
+        """Without the body's size, a full block waits until the next byte shows it is not last."""
         self._cipher = cipher
+        self._size_bytes = size_bytes or 0
         self._number = 0
         self._block = b""  # The plaintext of the current block, which may be the last.
         self._sent_bytes = 0  # How much of that block's ciphertext has been returned.
@@ -89,7 +91,9 @@ class Encryptor:
     def update(self, chunk: Buffer) -> Buffer:
         """Return more ciphertext. It is not empty unless ``chunk`` is."""
         rest = memoryview(chunk)
-        count = (len(self._block) + len(rest) - 1) // PLAIN_BLOCK_BYTES
+        ready_bytes = len(self._block) + len(rest)
+        has_more = self._number * PLAIN_BLOCK_BYTES + ready_bytes < self._size_bytes
+        count = (ready_bytes if has_more else ready_bytes - 1) // PLAIN_BLOCK_BYTES
         if count <= 0:
             # Members drop a silent upload, so a slow client's bytes must not wait for a whole
             # block. In GCM only the tag depends on later bytes and on the flag, and it is withheld.
@@ -110,6 +114,7 @@ class Encryptor:
 
     def finish(self) -> bytes:
         """Return the rest of the ciphertext. The encryptor must not be used afterwards."""
+        assert self._block or not self._number, "the body ended before its announced size"
         return self._encrypt_as_last()[self._sent_bytes :] if self._block else b""
 
     def _encrypt_as_last(self) -> bytes:

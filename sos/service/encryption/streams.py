@@ -73,7 +73,7 @@ class EncryptedBody:
         self._executor = executor
 
     async def __aiter__(self) -> AsyncGenerator[Buffer, None]:
-        encryptor, offset = Encryptor(self._cipher), 0
+        encryptor, offset = Encryptor(self._cipher, self._plain.expected_bytes), 0
         async with aclosing(aiter(self._plain)) as chunks:
             async for chunk in chunks:
                 stored = await _run(self._executor, encryptor.update, chunk)
