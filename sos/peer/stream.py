@@ -150,30 +150,34 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
 
     # --- calls from the protocol ------------------------------------------------------------------
     def write(self, data: Buffer) -> None:
-        if self.is_closing():
-            return
-        assert self._socket is not None
-        if self._tls is None:
-            self._socket.write(data)
-            return
-        view = memoryview(data)
-        while view and not self._socket.is_closing():
-            view = view[self._tls.write(view[:_PIECE_BYTES]) :]
-            self._socket.write(self._outgoing.read())
+        self.writelines((data,))
 
     def writelines(self, list_of_data: Iterable[Buffer]) -> None:
         """Write the buffers in order. Short ones share a TLS record and a system call."""
+        if self.is_closing():
+            return
         short: list[Buffer] = []
         for data in list_of_data:
             if len(data) <= _JOIN_BYTES:
                 short.append(data)
                 continue
-            if short:
-                self.write(b"".join(short))
-                short.clear()
-            self.write(data)
-        if short:
-            self.write(b"".join(short))
+            self._queue(b"".join(short))
+            short.clear()
+            self._queue(data)
+        self._queue(b"".join(short))
+        self._send_outgoing()
+
+    def _queue(self, data: Buffer) -> None:
+        """Encrypt ``data``, and send only full pieces, so a head leaves with its payload."""
+        assert self._socket is not None
+        view = memoryview(data)
+        while view and not self._socket.is_closing():
+            if self._tls is None:
+                self._socket.write(data)
+                return
+            view = view[self._tls.write(view[:_PIECE_BYTES]) :]
+            if self._outgoing.pending >= _PIECE_BYTES:
+                self._send_outgoing()
 
     def close(self) -> None:
         """Close after sending what was written. No ``close_notify`` is sent, because the frames
