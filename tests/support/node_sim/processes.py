@@ -21,6 +21,7 @@ from sos.base.errors import (
 from sos.base.metrics import Metrics
 from sos.catalog.store.catalog_store import check_sum, verify_snapshot
 from sos.cluster.local_member import LocalMember
+from sos.cluster.node_tls.local import LocalTls
 from sos.cluster.recovery.directory_checks import check_parts
 from sos.host.io_errors import is_disk_fault, start_refusal
 from sos.link import CoreLink
@@ -107,6 +108,7 @@ class SimCore(CoreProcess):
                 disk=self.disk,
                 open_catalog=machine.open_catalog,
             )
+            self._tls = LocalTls(config, disk=self.disk, clock=machine.clock, ids=machine.ids)
             await self._start_link(LinkSocket(machine, self.loop), TOKEN)
             self._make_transport()
             self._make_admin_backend()
