@@ -5,7 +5,7 @@ import pytest
 from tests.integration.test_root_rotation import run
 from tests.support.cluster import operator
 from tests.support.cluster.membership import Load, join
-from tests.support.cluster.node_tls import restart, tls_of, wait_required
+from tests.support.cluster.node_tls import exit_of, restart, tls_of, wait_required
 from tests.support.cluster.nodes import CLUSTER_KEY, Cluster
 from tests.support.cluster.objects import check_all, make_bucket
 
@@ -40,13 +40,12 @@ def test_rotation_under_load_fails_no_write_and_locks_out_the_old_key(tmp_path):
 
         restart(cluster, second)  # Its settings still have the first key.
         assert "node_tls.key.outdated" in second.log_path.read_text()
+        cluster.wait(lambda: len(tls_of(second)["outdated_key"]) == 3, "all members have reported")
         assert "former cluster key: n1, n2, n3" in operator.run(second, "doctor").stdout
 
         outsider = cluster.new_node("n9", join=[first])
-        cluster.start_node(outsider)
-        cluster.wait(lambda: "cluster key" in outsider.log_alarms(), "the old key is refused")
-        assert outsider.status()["cluster_id"] is None
-        outsider.kill()
+        assert exit_of(cluster, outsider) == 2
+        assert "the cluster key of this node differs" in outsider.log_path.read_text()
         cluster.nodes.remove(outsider)
 
         cluster.variables["SOS_CLUSTER_KEY"] = key

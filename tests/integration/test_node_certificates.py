@@ -5,7 +5,7 @@ import os
 import pytest
 
 from tests.support.cluster.membership import run_sos
-from tests.support.cluster.node_tls import restart, tls_of, wait_required
+from tests.support.cluster.node_tls import exit_of, restart, tls_of, wait_required
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import check_all, content, make_bucket, metric, put_ok
 from tests.support.s3.tls import make_certificate, make_signed_certificate
@@ -66,10 +66,8 @@ def test_cluster_runs_on_the_operators_certificates_and_reloads_them(tmp_path):
         assert metric(first, name) == expires_ms / 1000
 
         outsider = cluster.new_node("n9", join=[first])  # It has only the cluster key.
-        cluster.start_node(outsider)
-        cluster.wait(lambda: "certificate" in outsider.log_alarms(), "the outsider is refused")
-        assert outsider.status()["cluster_id"] is None
-        outsider.kill()
+        assert exit_of(cluster, outsider) == 2
+        assert "--node-tls-ca" in outsider.log_path.read_text()
         cluster.nodes.remove(outsider)
 
         def is_warned(words):

@@ -445,7 +445,8 @@ class FormationDriver:
             (
                 RefusalCode.OTHER_KEY,
                 "the cluster key of this node differs from that of the others: give every node "
-                "the same SOS_CLUSTER_KEY" + (_ONE_WITHOUT_KEY if self._founder.join else ""),
+                "the same SOS_CLUSTER_KEY, and --node-tls-ca to all or none"
+                + (_ONE_WITHOUT_KEY if self._founder.join else ""),
             ),
             (
                 RefusalCode.BAD_CERTIFICATE,

@@ -198,10 +198,10 @@ class TlsCoordinator:
         """Return the names of the members that have not completed the phase."""
 
         def is_complete(report: TlsReport | None) -> bool:
-            if record.phase is RotationPhase.DONE:  # A member that is down finishes on its return.
-                return report is None or not report.trusts_old_key
             if report is None:
                 return False
+            if record.phase is RotationPhase.DONE:
+                return not report.trusts_old_key
             is_trust = record.phase is RotationPhase.TRUST
             return record.rotation == (
                 report.trusted_rotation if is_trust else report.used_rotation
