@@ -282,6 +282,10 @@ class SettingHandlers:
     async def delete(self, exchange: Exchange, operation: DeleteBucketSetting) -> Response:
         """Remove the document. This also succeeds if there is none."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
+        if operation.setting is BucketSetting.ENCRYPTION:
+            bucket = await self._checker.find_bucket(exchange, operation.bucket)
+            if not bucket.configured >> operation.setting.value & 1:
+                return Response(status=204)  # A command would need feature level 8 for nothing.
         removed = _DOCUMENT_TYPES[operation.setting].removed
         await self._change(exchange, operation.bucket, operation.setting, removed)
         return Response(status=204)

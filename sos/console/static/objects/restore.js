@@ -17,7 +17,9 @@ export async function restoreVersion(version, signal, onProgress) {
   const { bucket, key, versionId } = version;
   const source = `${bucket}/${encodeURIComponent(key)}?versionId=${encodeURIComponent(versionId)}`;
   const { headers: stored } = await head(version);
-  if (version.size > COPY_BYTES_MAX) return copyInParts(version, source, stored, signal, onProgress);
+  if (version.size > COPY_BYTES_MAX) {
+    return copyInParts(version, source, stored, signal, onProgress);
+  }
   // A copy does not take its encryption from its source.
   const headers = { "x-amz-copy-source": source };
   if (stored[ENCRYPTION]) headers[ENCRYPTION] = stored[ENCRYPTION];

@@ -12,10 +12,10 @@ const CONFIGURATION = xml(
 );
 const EXPLANATIONS = {
   off: "New objects are encrypted only if their request asks for it.",
-  bucket: "Every new object is encrypted (SSE-S3). Objects that were written earlier are unchanged.",
+  bucket: "Every new object is encrypted (SSE-S3). Earlier objects are unchanged.",
   cluster: "The cluster-wide default encrypts every new object. See “sos encryption”.",
 };
-const BLOCKS_SSE_C = "Uploads with customer keys (SSE-C) are blocked. Turning this off allows them.";
+const BLOCKS_SSE_C = "The bucket's configuration also blocks customer keys (SSE-C).";
 
 /** `describe` returns the bucket's row, which says whether the cluster has a default. */
 export function encryptionCard(bucket, describe, signal) {
