@@ -1,5 +1,6 @@
 """`sos import` from another SOS cluster, which has ACLs, CORS and keys that MinIO refuses."""
 
+import json
 import os
 
 import pytest
@@ -86,6 +87,36 @@ def test_public_acls_are_kept_and_grants_to_accounts_are_reported(source, node):
     assert run_json(node, "bucket", "info", "acls")["account"] == "team"
     assert http_status(f"{node.endpoint}/acls/public") == 200
     assert http_status(f"{node.endpoint}/acls/shared") == 403
+
+
+def test_settings_that_the_source_has_removed_are_reported(source, node):
+    old, bucket = s3_client(source), {"Bucket": "removed"}
+    old.create_bucket(**bucket, ObjectOwnership="ObjectWriter")
+    old.delete_public_access_block(**bucket)
+    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
+    policy = {"Statement": [statement | {"Resource": "arn:aws:s3:::removed/*"}]}
+    old.put_bucket_policy(**bucket, Policy=json.dumps(policy))
+    old.put_bucket_acl(**bucket, ACL="public-read")
+    cors = {"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}
+    old.put_bucket_cors(**bucket, CORSConfiguration={"CORSRules": [cors]})
+    rule = {"ID": "old", "Status": "Enabled", "Filter": {}, "Expiration": {"Days": 9}}
+    old.put_bucket_lifecycle_configuration(**bucket, LifecycleConfiguration={"Rules": [rule]})
+    assert import_report(node, source.endpoint, KEYS, "removed")["problems"] == []
+
+    def remove_settings(s3):
+        s3.delete_bucket_policy(**bucket)
+        s3.put_bucket_acl(**bucket, ACL="private")
+        s3.delete_bucket_cors(**bucket)
+        s3.delete_bucket_lifecycle(**bucket)
+
+    remove_settings(old)
+    report = import_report(node, source.endpoint, KEYS, "removed")
+
+    assert problems(report) == [("conflict", "")] * 4
+    for name in ("policy", "cors", "lifecycle", "ACL"):
+        assert name in str(report["problems"])
+    remove_settings(s3_client(node))
+    assert import_report(node, source.endpoint, KEYS, "removed")["problems"] == []
 
 
 def test_import_of_a_cluster_into_itself_is_refused(node):

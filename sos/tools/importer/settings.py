@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sos.catalog.schema.model import BucketSetting, Versioning
+from sos.s3.access.acl import is_public
 from sos.service.ingest.messages import BucketInfo, Setting, Status
 from sos.tools.importer.acls import translate_acl
 from sos.tools.importer.listing import is_object_listing, is_unsupported
@@ -35,6 +36,15 @@ _SELECTORS: Final = {
 # The configurations that cannot expire objects or grant access to them.
 _HARMLESS: Final = frozenset(
     {BucketSetting.OBJECT_LOCK, BucketSetting.CORS, BucketSetting.TAGGING, BucketSetting.ENCRYPTION}
+)
+# The configurations that only protect a bucket, so SOS may have them where the source has none.
+_GUARDS: Final = frozenset(
+    {
+        BucketSetting.PUBLIC_ACCESS_BLOCK,
+        BucketSetting.OWNERSHIP,
+        BucketSetting.OBJECT_LOCK,
+        BucketSetting.ENCRYPTION,
+    }
 )
 # The configurations that SOS lacks, each with a pattern that shows that it is in use.
 _LACKING: Final = {
@@ -188,8 +198,14 @@ async def store_settings(
                 missing.add(selector)
         elif selector in source.unreadable:
             continue
-        elif setting in present:
+        elif setting in present and setting in _GUARDS:
             report.note(f"SOS keeps its {selector} configuration, although the source has none")
+        elif setting in present:
+            report.problem(
+                Kind.CONFLICT,
+                f"the source has no {selector} configuration, and the one in SOS was kept:"
+                " delete it in SOS if the source has removed it",
+            )
         elif _is_default_too_strict(setting, source) and (before is None or before.is_empty):
             await put(Setting(setting=setting, document=b"", is_stored=True), selector)
     may_be_public = missing.isdisjoint({"policy", "publicAccessBlock", "ownershipControls"})
@@ -201,7 +217,20 @@ async def store_settings(
         if acl.canned:
             stored = acl.canned.encode()
             await put(Setting(setting=BucketSetting.ACL, document=stored, is_stored=True), "acl")
+        elif may_be_public and _has_public_acl(before):
+            report.problem(
+                Kind.CONFLICT,
+                "the source's bucket has no public ACL, and the one in SOS was kept:"
+                " make it private in SOS if the source has removed it",
+            )
     return may_be_public
+
+
+def _has_public_acl(bucket: BucketInfo | None) -> bool:
+    return bucket is not None and any(
+        each.setting is BucketSetting.ACL and is_public(each.document.decode())
+        for each in bucket.settings
+    )
 
 
 def _is_default_too_strict(setting: BucketSetting, source: SourceSettings) -> bool:
