@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from sos.tools.restore.bucket_setup import renamed_policy
+from sos.tools.restore.access import renamed_policy
 from tests.support.cluster.nodes import Cluster
-from tests.support.cluster.operator import error_code, run_json, s3_client
+from tests.support.cluster.operator import error_code, http_status, run_json, s3_client
 from tests.support.cluster.restores import (
     LARGE,
     LONG_KEY,
@@ -137,6 +137,41 @@ def test_damaged_version_holds_back_newer_ones_unless_it_is_skipped(site, tmp_pa
 def test_nothing_to_restore_creates_no_bucket(site, more):
     assert sos(*command(site, *more)).returncode == 2
     assert error_code(site.s3.head_bucket, Bucket="new") == "404"
+
+
+def test_acls_grant_nothing_without_the_policy_that_restricted_them(site, tmp_path):
+    def create_open_bucket(s3, name):
+        s3.create_bucket(Bucket=name, ObjectOwnership="ObjectWriter")
+        s3.delete_public_access_block(Bucket=name)
+
+    with Cluster(tmp_path / "original", count=1) as cluster:
+        cluster.start()
+        (original,) = cluster.nodes
+        s3 = s3_client(original)
+        create_open_bucket(s3, "guarded")
+        s3.put_bucket_acl(Bucket="guarded", ACL="public-read")
+        s3.put_object(Bucket="guarded", Key="secret", Body=b"text", ACL="public-read")
+        # The other cluster lacks this account, and so refuses the policy.
+        friend = run_json(original, "account", "create", "friend")["canonical_id"]
+        denied = {"Action": ["s3:GetObject", "s3:ListBucket"], "Effect": "Deny", "Principal": "*"}
+        allowed = denied | {"Effect": "Allow", "Principal": {"CanonicalUser": friend}}
+        resources = {"Resource": ["arn:aws:s3:::guarded", "arn:aws:s3:::guarded/*"]}
+        statements = [denied | resources, allowed | resources]
+        s3.put_bucket_policy(Bucket="guarded", Policy=json.dumps({"Statement": statements}))
+        assert http_status(f"{original.endpoint}/guarded/secret") == 403
+        back_up(original, tmp_path / "backup")
+        same = ("restore", tmp_path / "backup", "--bucket", "guarded", "--into", "copy")
+        assert sos_json(*same, *admin_of(original))["omitted"] == []
+        assert len(s3.get_object_acl(Bucket="copy", Key="secret")["Grants"]) == 2
+    create_open_bucket(site.s3, "existing")
+
+    for into in ("created", "existing"):
+        result = sos_json(*command(site, "guarded", into, backup=tmp_path / "backup"), code=1)
+
+        assert http_status(f"{site.node.endpoint}/{into}/secret") == 403
+        assert http_status(f"{site.node.endpoint}/{into}") == 403
+        assert site.s3.get_object(Bucket=into, Key="secret")["Body"].read() == b"text"
+        assert "ACL" in str(result["omitted"])
 
 
 def test_renamed_policy_covers_the_same_keys():

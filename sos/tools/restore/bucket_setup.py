@@ -7,7 +7,6 @@ backup's time as the creation date, by which a repeated run recognizes the bucke
 from __future__ import annotations
 
 import asyncio
-import json
 from typing import Final
 
 from sos.admin.client import request_json
@@ -18,11 +17,11 @@ from sos.catalog.schema.encryption_default import BucketEncryption
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
 from sos.catalog.store.row_reader import RowReader
 from sos.net.address import Address
+from sos.s3.access.acl import OWNER_ONLY_ACLS
 from sos.s3.access.bucket_settings import BLOCKED, Ownership, pack_block
-from sos.s3.access.policy import ARN_PREFIX
-from sos.s3.access.policy_conditions import Pattern
 from sos.s3.protocol.dates import format_iso_ms
 from sos.service.ingest.messages import BucketInfo, NewBucket, Setting
+from sos.tools.restore.access import lacking_restriction, renamed_policy
 from sos.tools.restore.staging import Omission, OnOmission, decoding_rows
 from sos.tools.transfer.ingest_client import IngestClient
 
@@ -32,6 +31,10 @@ _GUARDS: Final = {
     BucketSetting.PUBLIC_ACCESS_BLOCK: pack_block(BLOCKED),
     BucketSetting.OWNERSHIP: Ownership.ENFORCED.value.encode(),
 }
+# The ACL comes last, because it is stored only if the settings that restrict it were.
+_ORDER: Final = sorted(
+    BucketSetting, key=lambda one: (one not in _GUARDS, one is BucketSetting.ACL)
+)
 
 
 class BucketSetup:
@@ -147,7 +150,7 @@ class BucketSetup:
 
     async def _put_settings(self, rows: RowReader, on_omission: OnOmission) -> None:
         source = self._source
-        for setting in (*_GUARDS, *(each for each in BucketSetting if each not in _GUARDS)):
+        for setting in _ORDER:
             with decoding_rows():
                 document = rows.setting(source.bucket_id, setting)
                 if document and setting is BucketSetting.POLICY and source.name != self._name:
@@ -160,6 +163,14 @@ class BucketSetup:
                 continue
             if setting is BucketSetting.ENCRYPTION:  # ``finish`` adds the block.
                 document = self._encryption._replace(blocks_customer_keys=False).pack()
+            if (
+                setting is BucketSetting.ACL
+                and document.decode() not in OWNER_ONLY_ACLS
+                and (lacking := await lacking_restriction(self._ingest, rows, source, self._name))
+            ):
+                reason = f"the bucket's ACL was left private, because {lacking}"
+                on_omission(Omission(bucket=source.name, reason=reason))
+                continue
             stored = Setting(setting=setting, document=document, is_stored=True)
             outcome = await self._ingest.put_setting(self._name, stored, replaces=True)
             if not outcome.is_ok:
@@ -178,28 +189,3 @@ class BucketSetup:
         return await asyncio.to_thread(
             request_json, self._admin, method, path, body=body, root_secret_key=self._root_secret
         )
-
-
-def renamed_policy(document: bytes, bucket: str) -> bytes:
-    """Make each resource name ``bucket``. In a valid policy, each matches the old bucket.
-
-    Raises: ValueError, LookupError or TypeError if ``document`` is not a policy.
-    """
-
-    def renamed(resource: str) -> list[str]:
-        name, slash, key = str(resource).removeprefix(ARN_PREFIX).partition("/")
-        arn = f"{ARN_PREFIX}{bucket}"
-        if name.startswith("*") and Pattern(name).matches(bucket):
-            return [resource]
-        if name.endswith("*") and not slash:  # This covers the bucket and its objects.
-            return [arn, f"{arn}/*"]
-        return [f"{arn}{slash}{key}"]
-
-    policy = json.loads(document)
-    statements = policy["Statement"]
-    for statement in statements if isinstance(statements, list) else [statements]:
-        for field in {"Resource", "NotResource"}.intersection(statement):
-            old = statement[field]
-            new = [arn for one in (old if isinstance(old, list) else [old]) for arn in renamed(one)]
-            statement[field] = new if isinstance(old, list) or len(new) > 1 else new[0]
-    return json.dumps(policy, ensure_ascii=False, separators=(",", ":")).encode()

@@ -20,6 +20,7 @@ from sos.base.limits import MIB
 from sos.catalog.schema.encryption import body_size
 from sos.catalog.schema.model import BlobId, BucketRecord, ObjectRecord, PartRecord
 from sos.catalog.store.row_reader import RowReader
+from sos.s3.access.acl import OWNER_ONLY_ACLS
 from sos.service.ingest.messages import (
     WHOLE_BYTES_MAX,
     Ciphertext,
@@ -34,9 +35,11 @@ from sos.service.ingest.messages import (
 from sos.tools.backup.body_index import BodyIndex
 from sos.tools.backup.body_reader import Unreadable, read_bodies
 from sos.tools.backup.repository import Repository
+from sos.tools.restore.access import lacking_restriction
 from sos.tools.restore.pieces import whole_body
 from sos.tools.restore.staging import (
     DAMAGED,
+    Omission,
     OnOmission,
     current_versions,
     decoding_rows,
@@ -75,7 +78,10 @@ class _Version(NamedTuple):
 
 
 class VersionCopier:
-    """Copies the versions of ``source`` from the staged ``rows`` to the bucket ``into``."""
+    """Copies the versions of ``source`` from the staged ``rows`` to the bucket ``into``.
+
+    If that bucket restricts ACLs less than the original did, every version becomes private.
+    """
 
     def __init__(
         self,
@@ -96,6 +102,8 @@ class VersionCopier:
         self._source = source
         self._into = into
         self._skips_damaged = skips_damaged
+        self._lacking_restriction = ""
+        self._has_dropped_acl = False
         self._meter = meter
         self._on_omission = on_omission
         with decoding_rows():
@@ -105,6 +113,9 @@ class VersionCopier:
 
     async def copy(self, prefix: str) -> None:
         """Copy the keys that start with ``prefix``. Raises: SosError, OSError."""
+        self._lacking_restriction = await lacking_restriction(
+            self._ingest, self._rows, self._source, self._into
+        )
         slots = asyncio.Semaphore(_WORKERS)
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -245,11 +256,20 @@ class VersionCopier:
             parts=tuple(Part(number=part.number, size_bytes=part.size_bytes) for part in parts),
             headers=record.headers,
             tags=record.tags,
-            acl=record.acl,
+            acl=self._acl_of(record),
             owner=record.owner,
             lock=record.lock,
             ciphertext=_ciphertext(record, parts),
         )
+
+    def _acl_of(self, record: ObjectRecord) -> str:
+        if not self._lacking_restriction or record.acl in OWNER_ONLY_ACLS:
+            return record.acl
+        if not self._has_dropped_acl:
+            self._has_dropped_acl = True
+            reason = f"objects got a private ACL, because {self._lacking_restriction}"
+            self._on_omission(Omission(bucket=self._source.name, reason=reason))
+        return ""
 
     def _omit(self, version: _Version, reason: str) -> None:
         key, record = version
