@@ -51,8 +51,9 @@ def prune(
 ) -> None:
     """Remove old backups from DEST, and free their space.
 
-    A backup stays if either rule keeps it, and the newest always stays. It is safe to interrupt the
-    command, and to run it beside others.
+    A backup stays if either rule keeps it, and the newest always stays. The rules apply separately
+    to a cluster and to each cluster restored from it. It is safe to interrupt the command, and to
+    run it beside others.
     """
     if not keep_last and not keep_daily:
         raise click.UsageError("give --keep-last or --keep-daily with a number above 0")

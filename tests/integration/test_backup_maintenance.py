@@ -14,6 +14,7 @@ from sos.cli.commands import sos
 from sos.tools.transfer.destination import DestinationDenied
 from sos.tools.transfer.directory_destination import DirectoryDestination
 from sos.tools.transfer.locations import open_destination
+from tests.support.cluster import backups
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import until
 from tests.support.cluster.operator import run_json, s3_client
@@ -241,6 +242,24 @@ def test_prune_frees_unused_and_mostly_unused_packs(s3, place):
     assert place.json("verify")["is_intact"]
     assert place.json("prune", "--keep-daily", "1")["freed_bytes"] == 0
     assert place.run("prune").exit_code == 2
+
+
+def test_backups_of_a_restored_cluster_never_displace_those_of_the_original(node, tmp_path):
+    destination = tmp_path / "backups"
+    for _ in range(2):
+        backups.succeed("backup", "create", destination, *backups.admin(node))
+    with backups.restored(destination, tmp_path / "rehearsal") as rehearsal:
+        first = backups.run("backup", "create", destination, *backups.admin(rehearsal))
+        backups.succeed("backup", "create", destination, *backups.admin(rehearsal))
+    ids = backups.backup_ids(destination)
+
+    result = backups.succeed("backup", "prune", destination, "--keep-last", "1")
+
+    assert result["kept"] == [ids[1], ids[3]]
+    assert "2 clusters" in result["warnings"][0]
+    assert first.returncode == 0
+    assert "another cluster" in first.stderr
+    backups.succeed("backup", "verify", destination)
 
 
 @on_both

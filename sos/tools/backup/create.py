@@ -164,7 +164,7 @@ class _Backup:
             if export.info.index < self._hold.index:
                 raise BackupError("the snapshot is older than its hold: check --admin")
             lineage, bucket_count = await _read_identity(export)
-            base = await self._choose_base(backup_ids, lineage)
+            base = await self._choose_base(backup_ids, lineage, export.info.cluster_id.hex())
             self._meter.begin("reading the destination's index")
             async with await BodyIndex.load(repository) as index:
                 await index.index_loose_packs()
@@ -202,7 +202,9 @@ class _Backup:
             master_key_ids=rows.master_key_ids,
         )
 
-    async def _choose_base(self, backup_ids: Sequence[str], lineage: str) -> tuple[Run, ...]:
+    async def _choose_base(
+        self, backup_ids: Sequence[str], lineage: str, cluster_id: str
+    ) -> tuple[Run, ...]:
         """Return the runs to extend. Raises: BackupRefused, for another cluster's backups."""
         for backup_id in reversed(backup_ids):
             try:
@@ -214,6 +216,12 @@ class _Backup:
                 raise BackupRefused(
                     f"{self._repository.destination.location} holds the backups of another "
                     f"cluster ({previous.cluster_id}): give each cluster its own destination"
+                )
+            if previous.cluster_id != cluster_id:
+                self._warn(
+                    f"backup {backup_id} is of another cluster with the same origin "
+                    f"({previous.cluster_id}), and a restore takes the newest backup of either: "
+                    "give a rehearsal cluster its own destination"
                 )
             # A prune that has lost its lock may still delete the files of older backups.
             return runs_to_extend(previous.runs) if backup_id == backup_ids[-1] else ()

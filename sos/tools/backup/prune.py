@@ -25,7 +25,7 @@ from sos.tools.backup.manifest import Manifest
 from sos.tools.backup.packs import PACK_BYTES, PackWriter
 from sos.tools.backup.repository import CONDEMNED, MANIFESTS, PACKS, ROWS, Repository
 from sos.tools.backup.retention import Retention
-from sos.tools.backup.selection import choose_backups
+from sos.tools.backup.selection import choose_backups, ids_by_cluster
 from sos.tools.backup.uploads import Uploads
 from sos.tools.transfer.destination import TEMPORARY_FOLDER, DestinationFull
 from sos.tools.transfer.locks import Lock
@@ -78,6 +78,12 @@ async def prune_backups(
             for backup_id in summary.kept
             if backup_id in damaged_ids
         ]
+        if (count := len(ids_by_cluster(manifests))) > 1:
+            summary.warnings.append(
+                f"the destination holds backups of {count} clusters, and the rules apply to each:"
+                " `sos backup list --json` shows their cluster_id; to give up the backups of a"
+                f" former cluster, delete their files {MANIFESTS}ID and prune again"
+            )
         pruner = _Pruner(repository, index, lock, meter, summary, is_dry_run=is_dry_run)
         await pruner.run(kept)
     return summary

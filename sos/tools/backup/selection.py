@@ -27,15 +27,18 @@ async def choose_backups(
 ) -> tuple[set[str], set[str]]:
     """Return the ids of the backups to keep, and of those that were found to be damaged.
 
-    This reads the rows of the backups to keep, but no bodies.
+    The rules apply to each cluster on its own, so that the backups of a restored copy cannot
+    displace those of the original. This reads the rows of the backups to keep, but no bodies.
     """
     checker = _Checker(repository, index, meter)
     counted = {id_: each for id_, each in manifests.items() if isinstance(each, Manifest)}
     checked: set[str] = set()
     while True:
-        kept = retention.select(
-            {id_: counted[id_].created_ms if id_ in counted else None for id_ in manifests}
-        )
+        kept: set[str] = set()
+        for ids in ids_by_cluster(manifests):
+            kept |= retention.select(
+                {id_: counted[id_].created_ms if id_ in counted else None for id_ in ids}
+            )
         unchecked = {id_: m for id_, m in counted.items() if id_ in kept and id_ not in checked}
         # Backups share most of their rows, so the common case checks them together.
         if await checker.are_intact(list(unchecked.values())):
@@ -44,6 +47,13 @@ async def choose_backups(
             if len(unchecked) == 1 or not await checker.are_intact([manifest]):
                 del counted[backup_id]
         checked.update(unchecked)
+
+
+def ids_by_cluster(manifests: Manifests) -> list[list[str]]:
+    """The backup ids of each cluster, in order. An unreadable manifest may belong to any."""
+    owners = {id_: m.cluster_id if isinstance(m, Manifest) else "" for id_, m in manifests.items()}
+    clusters = sorted(set(owners.values()) - {""}) or [""]
+    return [[id_ for id_, owner in owners.items() if owner in (one, "")] for one in clusters]
 
 
 class _Checker:
