@@ -7,7 +7,7 @@ import pytest
 from sos.blob.rpc.errors import PeerRefused
 from sos.config.cluster_key import KeyRing
 from tests.support.cluster import blob_nodes
-from tests.support.cluster.node_ports import close_all, connected, make_node, until
+from tests.support.cluster.node_ports import close_all, connected, credentials_of, make_node, until
 
 PLAIN = b"0123456789abcdef0123"
 MARKED = b"\xef\xbb\xbf" + PLAIN
@@ -32,11 +32,15 @@ def build(make, key, is_released):
         return make(key)
 
 
+@pytest.mark.parametrize("has_tls", [True, False])
 @pytest.mark.parametrize(("caller", "callee"), PAIRS)
-def test_node_port_connects_when_only_one_side_dials(caller, callee):
+def test_node_port_connects_when_only_one_side_dials(caller, callee, has_tls):
+    def node(name, key):
+        return make_node(name, credentials=credentials_of(key, is_enabled=has_tls))
+
     async def scenario():
-        one = build(lambda key: make_node("n1", key=key), *caller)
-        two = build(lambda key: make_node("n2", key=key), *callee)
+        one = build(lambda key: node("n1", key), *caller)
+        two = build(lambda key: node("n2", key), *callee)
         one.transport.set_peers({"n2": two.address})
         await two.transport.start()
         await one.transport.start()
