@@ -92,7 +92,7 @@ def test_node_with_uploads_can_be_downgraded_within_the_window(tmp_path):
             add_upload(s3)
 
             assert cluster.stop_node(node) == 0
-            node.program = old
+            node.program, node.environment = old, {}
             cluster.start()
 
             assert len(s3.list_multipart_uploads(Bucket=BUCKET)["Uploads"]) == 2
