@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 
@@ -14,30 +14,55 @@ from sos.config.loader import ConfigProblems, load
 from sos.config.rendering import describe
 
 
-class _Commands(click.Group):
-    """Imports a command's module on first use, so that `sos serve` does not load rich."""
+class _Lazy(NamedTuple):
+    """A command in a module of ``sos.cli``, with the first sentence of its help."""
 
-    _LAZY: Final = {
-        "demo": ("sos.cli.demo", "demo"),
-        "account": ("sos.cli.account", "account"),
-        "backup": ("sos.cli.backup", "backup"),
-        "bucket": ("sos.cli.bucket", "bucket"),
-        "cluster": ("sos.cli.cluster", "cluster"),
-        "status": ("sos.cli.status", "status"),
-        "doctor": ("sos.cli.doctor", "doctor"),
-        "encryption": ("sos.cli.encryption", "encryption"),
-        "import": ("sos.cli.importer", "import_buckets"),
-        "key": ("sos.cli.key", "key"),
-        "lifecycle": ("sos.cli.lifecycle", "lifecycle"),
-        "master-key": ("sos.cli.master_key", "master_key"),
-        "member": ("sos.cli.member", "member"),
-        "prove": ("sos.cli.prove", "prove"),
-        "recover": ("sos.cli.recover", "recover"),
-        "rejoin": ("sos.cli.rejoin", "rejoin"),
-        "restore": ("sos.cli.restore", "restore"),
-        "scrub": ("sos.cli.scrub", "scrub"),
-        "verify": ("sos.cli.verify", "verify"),
-    }
+    module: str
+    attribute: str
+    summary: str
+
+
+_LAZY: Final = {
+    "account": _Lazy("account", "account", "List and create accounts."),
+    "backup": _Lazy("backup", "backup", "Create, list, verify and prune backups."),
+    "bucket": _Lazy(
+        "bucket", "bucket", "Show, create, delete and configure the buckets of every account."
+    ),
+    "cluster": _Lazy("cluster", "cluster", "Manage what all nodes share."),
+    "demo": _Lazy("demo", "demo", "Run a whole cluster on this machine until Ctrl-C."),
+    "doctor": _Lazy("doctor", "doctor", "Say what is wrong, and what to do about it."),
+    "encryption": _Lazy(
+        "encryption", "encryption", "Encrypt new objects in every bucket by default."
+    ),
+    "import": _Lazy(
+        "importer",
+        "import_buckets",
+        "Copy buckets from another S3 store, with their versions and settings.",
+    ),
+    "key": _Lazy("key", "key", "List, create, limit, rotate and revoke access keys."),
+    "lifecycle": _Lazy("lifecycle", "lifecycle", "Pause and resume lifecycle rules."),
+    "master-key": _Lazy(
+        "master_key", "master_key", "Show and rotate the key for encryption at rest."
+    ),
+    "member": _Lazy("member", "member", "List, add, remove, replace or move members."),
+    "prove": _Lazy("prove", "prove", "Check the consistency guarantees of any S3 endpoint."),
+    "recover": _Lazy(
+        "recover", "recover", "Continue with the surviving members after a majority is lost."
+    ),
+    "rejoin": _Lazy(
+        "rejoin", "rejoin", "Rebuild a stopped node from its peers, or accept a moved directory."
+    ),
+    "restore": _Lazy(
+        "restore", "restore", "Restore a whole cluster, or one bucket, from a backup."
+    ),
+    "scrub": _Lazy("scrub", "scrub", "Show or start the verification of replicas."),
+    "status": _Lazy("status", "status", "Show the cluster as one node sees it."),
+    "verify": _Lazy("verify", "verify", "Check the directory of a stopped node."),
+}
+
+
+class _Commands(click.Group):
+    """Imports a command's module on first use, so that `sos serve` and `sos --help` start fast."""
 
     # These run a node, or open a node's data directory.
     _LINUX_ONLY: Final = frozenset({"demo", "recover", "rejoin", "serve", "verify"})
@@ -52,16 +77,22 @@ class _Commands(click.Group):
         return name, command, rest
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return sorted([*super().list_commands(ctx), *self._LAZY])
+        return sorted([*super().list_commands(ctx), *_LAZY])
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in self._LAZY:
+        if cmd_name not in _LAZY:
             return super().get_command(ctx, cmd_name)
         from importlib import import_module
 
-        module, name = self._LAZY[cmd_name]
-        command: click.Command = getattr(import_module(module), name)
+        lazy = _LAZY[cmd_name]
+        command: click.Command = getattr(import_module(f"sos.cli.{lazy.module}"), lazy.attribute)
         return command
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        summaries = {name: lazy.summary for name, lazy in _LAZY.items()}
+        summaries |= {name: each.get_short_help_str(200) for name, each in self.commands.items()}
+        with formatter.section("Commands"):
+            formatter.write_dl(sorted(summaries.items()))
 
 
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
