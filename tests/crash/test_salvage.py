@@ -25,7 +25,7 @@ from sos.catalog.integrity.probe import probe
 from sos.catalog.schema import keys
 from sos.catalog.schema.codec import encode_formation
 from sos.catalog.schema.commands import Command, ReportHolders
-from sos.catalog.schema.model import FormationRecord, NodeId
+from sos.catalog.schema.model import Encryption, EncryptionMode, FormationRecord, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cli.recover import describe_plan, next_steps
 from sos.cli.rejoin import rejoin
@@ -63,7 +63,8 @@ from tests.support.samples.catalog import (
 )
 
 APPLIED, LAST = 4, 6
-BODY = b"a small body"
+BODY = b"a small body, longer than a tag"
+SSE_C = Encryption(EncryptionMode.SSE_C, "", bytes(48), bytes(16))
 
 
 class _Killed(BaseException):
@@ -95,7 +96,12 @@ class _DyingDisk(SystemDisk):
 
 
 def _member(
-    path: Path, *, first: int = 1, last: int = LAST, is_listed: bool = True
+    path: Path,
+    *,
+    first: int = 1,
+    last: int = LAST,
+    is_listed: bool = True,
+    encryption: Encryption | None = None,
 ) -> FormationRecord:
     """Create a member whose log spans ``first`` to ``last``, by default beyond its catalog.
 
@@ -111,8 +117,9 @@ def _member(
     directory.write_formed(cluster_id=record.cluster_id, record=encode_formation(record))
     store = CatalogStore.create(path / "catalog", record)
     log = Log()
-    for command in (create_bucket(), put("the-key", inline_body(9, BODY)), copy("the-key", "copy")):
-        run(store, log, command)
+    run(store, log, create_bucket())
+    for command in (put("the-key", inline_body(9, BODY)), copy("the-key", "copy")):
+        run(store, log, replace(command, encryption=encryption))
     assert store.applied() == (APPLIED, 1)
     store.close()
     journal = open_journal(
@@ -671,14 +678,15 @@ def test_bad_bodies_from_file_is_not_blamed_on_the_local_catalog(tmp_path: Path)
         )
 
 
+@pytest.mark.parametrize("encryption", [None, SSE_C])
 @pytest.mark.parametrize("is_there", [True, False])
 def test_corrupt_body_is_restored_from_another_damaged_catalog(
-    tmp_path: Path, is_there: bool
+    tmp_path: Path, is_there: bool, encryption: Encryption | None
 ) -> None:
     """Each member may have lost a different body, so a body that another one has is restored."""
     for name in ("own", "same", "other"):
         (tmp_path / name).mkdir()
-        _member(tmp_path / name, first=3)
+        _member(tmp_path / name, first=3, encryption=encryption)
         _damage_body(tmp_path / name, b"the-key" if name == "other" and is_there else BODY)
     own = tmp_path / "own"
     files = [str(tmp_path / name / "catalog" / "1" / "data.mdb") for name in ("same", "other")]

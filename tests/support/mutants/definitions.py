@@ -510,13 +510,7 @@ MUTANTS: Final = (
         name="M32",
         bug="A write condition is checked only before the log, and not during apply.",
         promises=("P2",),
-        edits=[
-            Edit(
-                "decide_put_object",
-                "ANY_first or write_refusal(...) or ANY_last",
-                "ANY_first or ANY_last",
-            )
-        ],
+        edits=[Edit("decide_put_object", "write_refusal(...)", "None")],
         tests={
             "unit": ["test_second_conditional_create_is_rejected"],
             "sim": [_NODE_SIMULATION],
