@@ -358,11 +358,11 @@ MUTANTS: Final = (
     ),
     Mutant(
         name="M22",
-        bug="The order of frames on a connection is not checked.",
+        bug="The order of frames on a connection without TLS is not checked.",
         promises=("P9", "P10"),
-        edits=[Edit("FrameReader.take", "counter != self._counter", "counter < 0")],
+        edits=[Edit("SealedFrameReader.take", "counter != self._counter", "counter < 0")],
         tests={
-            "sim": ["test_replayed_frames_close_their_connection"],
+            "unit": ["test_an_out_of_sequence_frame_closes_the_connection"],
             "hostile": ["test_an_invalid_frame_from_a_peer_closes_its_connection"],
         },
     ),
@@ -741,11 +741,11 @@ MUTANTS: Final = (
     ),
     Mutant(
         name="M47",
-        bug="The length of a frame has no upper limit.",
+        bug="The length of a frame without TLS has no upper limit.",
         promises=("P18",),
         edits=[
             Edit(
-                "FrameReader.take",
+                "_check_length",
                 "not ANY_min <= ANY_length <= FRAME_BYTES_MAX",
                 "ANY_length < ANY_min",
             )
