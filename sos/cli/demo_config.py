@@ -7,12 +7,14 @@ import os
 import random
 import secrets
 import socket
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from typing import Final
 
 from sos.base.errors import StartRefused
 from sos.config.loader import load
 from sos.config.model import Config
+from sos.host.atomic_file import write_file
+from sos.host.disk import SystemDisk
 
 STATE_FILE: Final = "demo.json"
 _NODE_PORTS: Final = range(10000, 32760, 2)  # Below the ephemeral port range.
@@ -21,14 +23,14 @@ _PASSED_ENV: Final = ("SOS_ROOT_", "SOS_LOG_LEVEL", "SOS_REGION", "SOS_TEST_", "
 
 
 def demo_configs(count: int, directory: str, s3_port: int, admin_port: int) -> list[Config]:
-    """One configuration per node. The node ports and cluster key are stored in ``directory``."""
+    """One configuration per node. The node ports and the keys are stored in ``directory``."""
     state = _load_or_create_state(count, directory)
     names = [f"n{number}" for number in range(1, count + 1)]
     seeds = ",".join(
         f"{name}=127.0.0.1:{port}" for name, port in zip(names, state.ports, strict=True)
     )
     environment = {k: v for k, v in os.environ.items() if k.startswith(_PASSED_ENV)}
-    environment["SOS_CLUSTER_KEY"] = state.cluster_key
+    environment |= {"SOS_CLUSTER_KEY": state.cluster_key, "SOS_MASTER_KEY": state.master_key}
     configs = [
         load(
             {
@@ -51,6 +53,7 @@ class _SavedState:
     """The state that a demo with ``--data`` needs at its next start."""
 
     cluster_key: str
+    master_key: str
     ports: list[int]
 
 
@@ -61,11 +64,13 @@ def _load_or_create_state(count: int, directory: str) -> _SavedState:
             with open(path, encoding="utf-8") as stream:
                 document = json.load(stream)
             state = _SavedState(
-                cluster_key=str(document["cluster_key"]), ports=[int(p) for p in document["ports"]]
+                cluster_key=str(document["cluster_key"]),
+                master_key=str(document.get("master_key", "")),  # 0.3.0 stored none.
+                ports=[int(port) for port in document["ports"]],
             )
         except (OSError, ValueError, KeyError, TypeError) as error:
             raise StartRefused(
-                f"{path} cannot be read, and the demo's nodes need the cluster key and ports "
+                f"{path} cannot be read, and the demo's nodes need the keys and ports "
                 "in it: restore the file, or choose another --data"
             ) from error
         if len(state.ports) != count:
@@ -73,11 +78,13 @@ def _load_or_create_state(count: int, directory: str) -> _SavedState:
                 f"{directory} holds a demo of {len(state.ports)} nodes: start it with "
                 f"--nodes {len(state.ports)}, or choose another --data"
             )
-        return state
-    state = _SavedState(cluster_key=secrets.token_hex(32), ports=_free_ports(count))
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-    with os.fdopen(descriptor, "w", encoding="utf-8") as stream:
-        json.dump({"cluster_key": state.cluster_key, "ports": state.ports}, stream)
+    else:
+        state = _SavedState(
+            cluster_key=secrets.token_hex(32), master_key="", ports=_free_ports(count)
+        )
+    if not state.master_key:
+        state = replace(state, master_key=secrets.token_hex(32))
+        write_file(SystemDisk(), directory, STATE_FILE, json.dumps(asdict(state)).encode())
     return state
 
 

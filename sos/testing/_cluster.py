@@ -44,7 +44,7 @@ class Cluster:
     death of this process, kills them and removes their files. Nodes are numbered from 0.
 
     ``settings`` go to every node. A key is a flag of `sos serve` without the leading dashes, as in
-    ``{"s3-compat": "minio"}``.
+    ``{"s3-compat": "minio"}``. The nodes get a generated master key unless a setting gives one.
 
     Raises: ValueError for a bad argument; on entry, ClusterError with the log of a failed node.
     """
@@ -58,6 +58,8 @@ class Cluster:
         self._access_key = "SOS" + secrets.token_hex(8).upper()
         self._secret_key = secrets.token_hex(20)
         self._variables = {"SOS_GATEWAYS": "1", **_as_variables(settings or {})}
+        if "SOS_MASTER_KEY_FILE" not in self._variables:
+            self._variables.setdefault("SOS_MASTER_KEY", secrets.token_hex(32))
         self._nodes: list[Node] = []
         self._endpoint_ports: list[int] = []
         self._paused: set[int] = set()
