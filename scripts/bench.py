@@ -549,12 +549,13 @@ def print_table(figures: Figures) -> None:
 SCENARIOS = (
     *("put4k", "get4k", "list100k", "large", "memory", "big", "failover", "return", "scrub"),
     *("resync", "members", "stalled", "multipart", "versions", "many", "million", "startup"),
-    "backup",
+    *("backup", "encryption"),
 )
 
 
 async def run_all(arguments: argparse.Namespace, figures: Figures) -> None:
     import _bench_backup
+    import _bench_encryption
     import _bench_nodes
     import _bench_s3
     import _bench_startup
@@ -573,7 +574,17 @@ async def run_all(arguments: argparse.Namespace, figures: Figures) -> None:
             await asyncio.to_thread(
                 _bench_backup.measure_backup, figures, Path(directory), arguments.scale
             )
-    if set(chosen) <= {"startup", "backup"}:  # These scenarios start their own nodes.
+    if "encryption" in chosen:
+        say("TLS off, TLS, and TLS with SSE-S3 take turns")
+        with tempfile.TemporaryDirectory(prefix="sos-bench-", dir=arguments.dir) as directory:
+            await _bench_encryption.measure_encryption(
+                figures,
+                Path(directory),
+                runs=arguments.runs,
+                scale=arguments.scale,
+                cpu_s=lambda cluster: sum(_cpu_s(_node_pids(node)) for node in cluster.nodes),
+            )
+    if set(chosen) <= {"startup", "backup", "encryption"}:  # These scenarios start their own nodes.
         return
     with (
         tempfile.TemporaryDirectory(prefix="sos-bench-", dir=arguments.dir) as directory,
