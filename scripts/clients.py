@@ -3,6 +3,7 @@
     python3 scripts/clients.py                every client, without and with node restarts
     python3 scripts/clients.py rclone boto3   only the named clients
     python3 scripts/clients.py --tls          over HTTPS, with the CA set as each client documents
+    python3 scripts/clients.py --encrypt      with SSE-S3 as the cluster's default
     python3 scripts/clients.py --virtual      virtual-hosted style, for clients that support it
     python3 scripts/clients.py --install      only install the clients that tests/compat runs
     python3 scripts/clients.py --list         list the clients
@@ -479,6 +480,7 @@ def main() -> None:
     parser.add_argument("--install", action="store_true", help="only install the test clients")
     parser.add_argument("--plain", action="store_true", help="skip the run with node restarts")
     parser.add_argument("--tls", action="store_true", help="use HTTPS")
+    parser.add_argument("--encrypt", action="store_true", help="encrypt every object with SSE-S3")
     parser.add_argument("--virtual", action="store_true", help="use virtual-hosted style")
     parser.add_argument("--json", metavar="F", help="write the outcomes to F")
     parser.add_argument(
@@ -513,6 +515,7 @@ def main() -> None:
             plain_only=arguments.plain,
             has_tls=arguments.tls,
             is_virtual=arguments.virtual,
+            encrypts=arguments.encrypt,
         )
     if arguments.json:
         rows = [
@@ -533,11 +536,18 @@ def main() -> None:
 
 
 def run_all(
-    clients: list[Client], *, compat: str, plain_only: bool, has_tls: bool, is_virtual: bool
+    clients: list[Client],
+    *,
+    compat: str,
+    plain_only: bool,
+    has_tls: bool,
+    is_virtual: bool,
+    encrypts: bool,
 ) -> list[Outcome]:
     """Run each client against the cluster, then again while the nodes restart in turn."""
     from tests.compat.clients.load_balancer import LoadBalancer
-    from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+    from tests.support.cluster.encryption import encrypt_by_default
+    from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
     from tests.support.s3.tls import make_signed_certificate
 
     outcomes = []
@@ -548,11 +558,14 @@ def run_all(
             authority, certificate, key = make_signed_certificate(Path(directory), DOMAIN)
             style = replace(style, authority=authority)
             flags += ["--s3-tls-cert", str(certificate), "--s3-tls-key", str(key)]
+        master_key = {"SOS_MASTER_KEY": MASTER_KEY} if encrypts else {}
         with (
-            Cluster(Path(directory), flags=flags) as cluster,
+            Cluster(Path(directory), flags=flags, environment=master_key) as cluster,
             LoadBalancer([node.s3_port for node in cluster.nodes]) as turns,
         ):
             cluster.start()
+            if encrypts:
+                encrypt_by_default(cluster.nodes[0])
             for client in clients:
                 try:
                     command = client.prepare()

@@ -42,6 +42,7 @@ def _parser() -> argparse.ArgumentParser:
         "--control", action="store_true",
         help="cut the power of disks that ignore syncs; exit with 0 if lost writes are found",
     )  # fmt: skip
+    parser.add_argument("--encrypt", action="store_true", help="encrypt every object with SSE-S3")
     parser.add_argument("--swaps", action="store_true", help="all clients compare and swap one key")
     parser.add_argument(
         "--every", type=float, default=0.0, metavar="S",
@@ -67,6 +68,8 @@ def main() -> int:
     kinds = ["blackout"] if arguments.control else arguments.faults or list(NEMESES)
     if set(kinds) - set(NEMESES):
         parser.error(f"faults are: {', '.join(NEMESES)}")
+    if arguments.births and arguments.encrypt:
+        parser.error("--encrypt does not apply to --births")
     if _JAILED not in os.environ and missing("jail") is None:
         os.environ[_JAILED] = "1"
         os.execvp(JAIL[0], [*JAIL, sys.executable, "-m", "tests.chaos", *sys.argv[1:]])
@@ -106,12 +109,13 @@ def _run(directory: Path, arguments: argparse.Namespace, kinds: list[str]) -> Ch
     if arguments.soak:
         return Soak(
             directory, nodes=arguments.nodes, seconds=seconds, seed=arguments.seed,
-            clients=arguments.clients,
+            clients=arguments.clients, encrypts=arguments.encrypt,
         )  # fmt: skip
     return ChaosRun(
         directory, nodes=arguments.nodes, seconds=seconds, kinds=kinds, seed=arguments.seed,
         clients=arguments.clients, in_pairs=arguments.pairs, syncs_ignored=arguments.control,
         swaps=arguments.swaps, every_s=arguments.every, brief=arguments.brief or arguments.control,
+        encrypts=arguments.encrypt,
     )  # fmt: skip
 
 

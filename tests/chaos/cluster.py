@@ -18,7 +18,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster, TestNode
+from tests.support.cluster.encryption import encrypt_by_default
+from tests.support.cluster.nodes import MASTER_KEY, ROOT_SECRET_KEY, Cluster, TestNode
 from tests.support.faults.capabilities import CAPABILITIES, missing
 from tests.support.faults.plan import Fault, Streams
 from tests.support.faults.proxy import Proxies
@@ -104,13 +105,21 @@ class ChaosCluster:
     """
 
     def __init__(
-        self, directory: Path, *, count: int, seed: int, syncs_ignored: bool = False
+        self,
+        directory: Path,
+        *,
+        count: int,
+        seed: int,
+        syncs_ignored: bool = False,
+        encrypts: bool = False,
     ) -> None:
         self.directory = directory
         self.streams = Streams(seed)
         self.fallbacks: list[str] = []
         self.problems: list[str] = []
-        self.cluster = Cluster(directory, count=count, environment=_ENVIRONMENT)
+        master_key = {"SOS_MASTER_KEY": MASTER_KEY} if encrypts else {}
+        self.cluster = Cluster(directory, count=count, environment=_ENVIRONMENT | master_key)
+        self._encrypts = encrypts
         self.nodes: Sequence[TestNode] = self.cluster.nodes
         self.names = [node.name for node in self.nodes]
         self.volumes: dict[str, Volume] = {}
@@ -168,6 +177,8 @@ class ChaosCluster:
         for node in self.nodes:
             self.cluster.start_node(node)
         await self.wait_ready(self.nodes)
+        if self._encrypts:
+            await asyncio.to_thread(encrypt_by_default, self.nodes[0])
 
     async def settle(self) -> None:
         """If the disks ignore syncs, flush them once, so that a power loss takes only later writes

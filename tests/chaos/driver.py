@@ -157,6 +157,7 @@ class ChaosRun:
         swaps: bool = False,
         every_s: float = 0.0,
         brief: bool = False,
+        encrypts: bool = False,
     ) -> None:
         self._directory = directory
         self._seconds = seconds
@@ -169,7 +170,9 @@ class ChaosRun:
         self._is_control = syncs_ignored
         self._marked_s = time.monotonic()
         self._seed = seed
-        self._bed = ChaosCluster(directory, count=nodes, seed=seed, syncs_ignored=syncs_ignored)
+        self._bed = ChaosCluster(
+            directory, count=nodes, seed=seed, syncs_ignored=syncs_ignored, encrypts=encrypts
+        )
         self._report = ChaosReport(
             seed=seed, nodes=nodes, seconds=seconds, problems=self._bed.problems
         )

@@ -18,7 +18,7 @@ from sos.cluster.bootstrap.identity import read_identity
 from sos.raft.log.journal import open_journal
 from sos.tools.verify.directory import verify_directory
 from sos.tools.verify.readonly import ReadOnlyDisk
-from tests.support.cluster.nodes import CLUSTER_KEY, ROOT_SECRET_KEY, TestNode
+from tests.support.cluster.nodes import CLUSTER_KEY, MASTER_KEY, ROOT_SECRET_KEY, TestNode
 from tests.support.cluster.objects import (
     blobs_on_disk,
     catalog_view,
@@ -28,7 +28,7 @@ from tests.support.cluster.objects import (
 
 _CLEAN_S: Final = 40.0  # orphans are deleted only after a minimum age
 _EQUAL_S: Final = 20.0
-_SECRETS: Final = (ROOT_SECRET_KEY, CLUSTER_KEY)
+_SECRETS: Final = (ROOT_SECRET_KEY, CLUSTER_KEY, MASTER_KEY)
 _PAGE: Final = 1000
 
 

@@ -60,10 +60,24 @@ class Soak(ChaosRun):
     drifts: list[Drift]
 
     def __init__(
-        self, directory: Path, *, nodes: int, seconds: float, seed: int, clients: int
+        self,
+        directory: Path,
+        *,
+        nodes: int,
+        seconds: float,
+        seed: int,
+        clients: int,
+        encrypts: bool,
     ) -> None:
         super().__init__(
-            directory, nodes=nodes, seconds=seconds, kinds=(), seed=seed, clients=clients, tidy=True
+            directory,
+            nodes=nodes,
+            seconds=seconds,
+            kinds=(),
+            seed=seed,
+            clients=clients,
+            tidy=True,
+            encrypts=encrypts,
         )
         self.drifts = []
 

@@ -70,6 +70,18 @@ def test_three_nodes_under_faults(tmp_path: Path, capsys: pytest.CaptureFixture[
 
 
 @pytest.mark.timeout(SECONDS + 240)
+def test_encrypted_objects_survive_faults(tmp_path: Path) -> None:
+    """P1, P2, P7, P14: the promises also hold when every object is encrypted."""
+    flags = ("--encrypt", "--brief", "--faults", "kill-leader", "cut-leader", *_kinds()[-SOME:])
+
+    code, output, figures = _run(tmp_path, *flags, "--minutes", f"{SECONDS / 120:.2f}")
+
+    assert figures["found"] == []
+    assert code == 0, output[-4000:]
+    assert figures["operations"] > 250
+
+
+@pytest.mark.timeout(SECONDS + 240)
 def test_hot_key_stays_linearizable_under_leader_kills(tmp_path: Path) -> None:
     """P2, P17: 64 clients compare and swap one key while the leader is killed every 5 seconds."""
     flags = ("--swaps", "--clients", "64", "--faults", "kill-leader", "--every", "5", "--brief")

@@ -19,7 +19,8 @@ import boto3
 import pytest
 
 from sos.base.bucket_names import is_bucket_name
-from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.cluster.encryption import encrypt_by_default
+from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 
 ROOT = Path(__file__).parents[2]
 with pytest.MonkeyPatch.context() as patch:
@@ -37,13 +38,18 @@ def node_in_mode(tmp_path_factory):
     with contextlib.ExitStack() as stack:
 
         @functools.cache
-        def node(compat):
+        def node(compat, encrypts):
             flags = [] if compat == "aws" else ["--s3-compat", compat]
-            cluster = Cluster(tmp_path_factory.mktemp(compat), count=1, flags=flags)
+            key = {"SOS_MASTER_KEY": MASTER_KEY} if encrypts else {}
+            cluster = Cluster(
+                tmp_path_factory.mktemp(compat), count=1, flags=flags, environment=key
+            )
             stack.enter_context(cluster).start()
+            if encrypts:
+                encrypt_by_default(cluster.nodes[0])
             return cluster.nodes[0]
 
-        yield node
+        yield lambda compat, encrypts=False: node(compat, encrypts)
 
 
 def require(group, name):
@@ -60,14 +66,15 @@ def require(group, name):
         ("JavaScript v3 presigner", "javascript"),
     ],
 )
-def test_scenario(node_in_mode, name, group):
+@pytest.mark.parametrize("encrypts", [False, True], ids=["plain", "encrypted"])
+def test_scenario(node_in_mode, name, group, encrypts):
     require(group, name)
     (client,) = (client for client in clients.CLIENTS if client.name == name)
     try:
         command = client.prepare()
     except clients.NotInstalled as error:
         pytest.skip(f"{name}: {error}")
-    port = node_in_mode(client.compat).s3_port
+    port = node_in_mode(client.compat, encrypts).s3_port
     outcome = clients.run_client(client, command, clients.Style(), port, KEYS, "plain")
     assert outcome.result == "passed", outcome.result
 

@@ -23,6 +23,7 @@ from sos.catalog.schema.model import (
     WriteCondition,
 )
 from sos.catalog.schema.results import Rejection, Result, UploadCreated
+from sos.service.encryption.keys import SSE_S3, ServerKey
 from sos.service.requests import (
     CompleteRequest,
     CopyRequest,
@@ -287,6 +288,13 @@ class Clients:
         pause_s = load.choice([0.0, 0.0, 0.001, 0.05])
         return Body(body_of(*piece), pause_s, declares_length=load.random() < 0.8)
 
+    def _encryption(self) -> ServerKey | None:
+        """Choose for each write, so that copies also change the mode."""
+        if not self._cluster.has_master_key or self._world.load.random() < 0.25:
+            return None
+        self._world.count("encrypted_write")
+        return SSE_S3
+
     async def _put(self, cases: Services, op: Op, target: ObjectRef, body: Body) -> Op:
         condition = WriteCondition()
         if op.condition == NONE:
@@ -298,7 +306,9 @@ class Clients:
         )
         if refusal is not None:
             return written(op, refusal)
-        request = PutRequest(target=target, headers=HEADERS, condition=condition)
+        request = PutRequest(
+            target=target, headers=HEADERS, condition=condition, encryption=self._encryption()
+        )
         return self._written(
             op, target, await cases.objects.put(cases.sessions.internal(), request, body)
         )
@@ -321,6 +331,7 @@ class Clients:
                 f"P1: version {target.version} of {target.key} is gone: {found}"
             )
             return
+        found = cases.reader.unlock(found, None)
         async with aclosing(
             cases.reader.read(cases.sessions.internal(), found, 0, found.record.size_bytes)
         ) as chunks:
@@ -337,7 +348,12 @@ class Clients:
     async def _copy(self, cases: Services, op: Op, target: ObjectRef) -> Op:
         result = await cases.copies.copy(
             cases.sessions.internal(),
-            CopyRequest(target=target, source=target._replace(key=op.source), headers=None),
+            CopyRequest(
+                target=target,
+                source=target._replace(key=op.source),
+                headers=None,
+                encryption=self._encryption(),
+            ),
         )
         if result is Rejection.NO_SUCH_SOURCE_KEY:
             return replace(op, answer=None)
@@ -350,7 +366,9 @@ class Clients:
 
         A part may be sent twice, and one may be left out of the object.
         """
-        request = CreateUploadRequest(target, HEADERS, None, composite=False)
+        request = CreateUploadRequest(
+            target, HEADERS, None, composite=False, encryption=self._encryption()
+        )
         created = await cases.uploads.create(cases.sessions.internal(), request)
         if not isinstance(created, UploadCreated):
             raise Refused(str(created))
@@ -425,6 +443,7 @@ class Clients:
                 return replace(op, position=position)
             if found.holders and not any(op.node.startswith(one.node[:2]) for one in found.holders):
                 self._world.count("read_elsewhere")
+            found = cases.reader.unlock(found, None)
             start, stop = 0, record.size_bytes
             if not is_whole and stop:
                 start, stop = self._range_of(stop)

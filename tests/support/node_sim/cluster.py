@@ -40,7 +40,13 @@ _SMALL: Final = TestConfig(
 
 
 def node_config(
-    data: str, name: str, *, nodes: int = 3, gateways: int = 1, joins_at: str = ""
+    data: str,
+    name: str,
+    *,
+    nodes: int = 3,
+    gateways: int = 1,
+    joins_at: str = "",
+    has_master_key: bool = False,
 ) -> Config:
     """Return a node's configuration, with a journal so small that members need catalog snapshots.
 
@@ -65,6 +71,8 @@ def node_config(
         "SOS_ROOT_SECRET_KEY": "secret" * 4,
         "SOS_CLUSTER_KEY": "key" * 12,
     }
+    if has_master_key:
+        secrets["SOS_MASTER_KEY"] = "5e" * 32
     return replace(load(flags, environment=secrets), test=_SMALL)
 
 
@@ -75,8 +83,15 @@ class Cluster:
     watch_type: type[Watch] = Watch
 
     def __init__(
-        self, seed: int, *, nodes: int = 3, gateways: int = 1, home: Path | None = None
+        self,
+        seed: int,
+        *,
+        nodes: int = 3,
+        gateways: int = 1,
+        home: Path | None = None,
+        has_master_key: bool = False,
     ) -> None:
+        self.has_master_key = has_master_key
         self.world = World(seed)
         self.streams = Streams(self.world)
         self.home = home or Path(tempfile.mkdtemp(prefix="sos-sim-", dir=_memory_directory()))
@@ -86,7 +101,13 @@ class Cluster:
             name: self.machine_type(
                 world=self.world,
                 streams=self.streams,
-                config=node_config(str(self.home / name), name, nodes=nodes, gateways=gateways),
+                config=node_config(
+                    str(self.home / name),
+                    name,
+                    nodes=nodes,
+                    gateways=gateways,
+                    has_master_key=has_master_key,
+                ),
                 watcher=self.watch,
             )
             for name in (f"n{i}" for i in range(1, nodes + 1))
@@ -98,7 +119,13 @@ class Cluster:
         """Return the configuration of a node at ``host`` that uses `--join` and manual
         admission.
         """
-        return node_config(str(self.home / name), name, nodes=self._founders, joins_at=host)
+        return node_config(
+            str(self.home / name),
+            name,
+            nodes=self._founders,
+            joins_at=host,
+            has_master_key=self.has_master_key,
+        )
 
     def add(self, name: str, host: str) -> Machine:
         """Add a machine without starting it."""

@@ -128,7 +128,8 @@ def run_seed(
     """Run ``seed``, and return its violations in the report instead of raising them.
 
     Arguments that are None are drawn from the seed. With ``loses_disks``, no single replica is
-    corrupted. ``clients`` sets the number of clients, and also makes them busy.
+    corrupted. ``clients`` sets the number of clients, and also makes them busy. With an odd
+    seed, the cluster has a master key and most writes use SSE-S3.
     """
     draw = random.Random(f"{seed}/shape")
     # Draw even if ``nodes`` is given, so that the later draws stay the same.
@@ -138,7 +139,9 @@ def run_seed(
         faults = draw_faults(seed, count, seconds)
     gc.collect()
     gc.disable()  # Collect the garbage of dead processes between runs, never in the middle of one.
-    cluster = Cluster(seed, nodes=count, gateways=draw.choice([1, 1, 2]))
+    cluster = Cluster(
+        seed, nodes=count, gateways=draw.choice([1, 1, 2]), has_master_key=seed % 2 == 1
+    )
     watch = cluster.watch
     watch.is_static = draw.random() < 0.7 if loses_disks is None else not loses_disks
     load: Clients | None = None

@@ -20,6 +20,7 @@ _SOMETIMES: Final[tuple[str, ...]] = (
     "aborted",
     "complete_too_late",
     "range_read",
+    "encrypted_write",
     "refused_NoMajority",
     "core.resync.done",
 )
