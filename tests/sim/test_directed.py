@@ -277,6 +277,14 @@ def test_power_loss_right_after_a_snapshot_install(
         run.check()
 
 
+class _ClusterWithoutTls(Cluster):
+    def __init__(self, *args, **options) -> None:
+        super().__init__(*args, **options)
+        for machine in self.machines.values():
+            machine.config = replace(machine.config, node=replace(machine.config.node, tls="off"))
+
+
+@pytest.mark.parametrize("cluster_type", [Cluster, _ClusterWithoutTls], ids=["TLS", "plain"])
 def test_replayed_frames_close_their_connection(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """P10: anything on the network path can repeat frames without knowing the cluster key."""
     streams, core = run.cluster.streams, run.machine.core

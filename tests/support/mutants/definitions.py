@@ -362,7 +362,7 @@ MUTANTS: Final = (
         promises=("P9", "P10"),
         edits=[Edit("SealedFrameReader.take", "counter != self._counter", "counter < 0")],
         tests={
-            "unit": ["test_an_out_of_sequence_frame_closes_the_connection"],
+            "sim": ["test_replayed_frames_close_their_connection"],
             "hostile": ["test_an_invalid_frame_from_a_peer_closes_its_connection"],
         },
     ),
