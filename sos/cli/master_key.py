@@ -48,7 +48,7 @@ def status(admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
 def rotate(admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
     """Rewrap all data keys and secrets with a new master key, while the cluster serves.
 
-    First add the new key to the key file of every node, and keep the old one. No object is
+    First append the new key to the key file of every node, and keep the old one. No object is
     rewritten. The rotation continues if this command ends: run it again to see the progress.
     """
     is_changed = request_as_root(admin, data, "POST", "/master-key/rotate", {})["changed"]
@@ -56,7 +56,7 @@ def rotate(admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
     if not (is_changed or keys.is_rewrapping or _retired_in_use(keys)):
         fail(
             f"the node at {admin} has no new master key: add one to {MASTER_KEY_SETTING} on "
-            "every node, beside the current key (`openssl rand -hex 32` makes a key)"
+            "every node, after the current key (`openssl rand -hex 32` makes a key)"
         )
     _show(_wait_for_rotation(admin, keys), as_json=as_json)
 

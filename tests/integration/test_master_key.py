@@ -153,6 +153,19 @@ def test_existing_cluster_adopts_a_key_once_every_member_has_it(tmp_path):
         assert [row["name"] for row in n1.status()["members"] if row["voter"]] == ["n1", "n2"]
 
 
+def test_rotation_never_goes_back_to_an_older_key_in_the_file(tmp_path):
+    with Cluster(tmp_path, count=1) as cluster:
+        (node,) = cluster.nodes
+        give_keys(node, MASTER_KEY, NEW_KEY)  # The first is kept to restore an old backup.
+        cluster.start()
+        refusal = str(run(node, "master-key rotate", **ROOT).exception)
+        assert keys_of(node)["current"] == NEW_ID
+        assert f"key {OLD_ID} is listed before the current key" in refusal
+
+        give_keys(node, NEW_KEY, MASTER_KEY)
+        assert f"key {NEW_ID} can be removed" in run(node, "master-key rotate", **ROOT).stdout
+
+
 def test_rotation_survives_writes_and_a_killed_leader(tmp_path):
     with Cluster(tmp_path) as cluster:
         for node in cluster.nodes:

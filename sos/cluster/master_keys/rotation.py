@@ -70,11 +70,20 @@ class MasterKeyRotation:
                 f"this cluster has no master key yet: start every node with {MASTER_KEY_SETTING}"
             )
         used = (*state.key_ids, *state.retired)
-        unused = [key_id for key_id in self._keys.wrapper.key_ids() if key_id not in used]
+        configured = self._keys.wrapper.key_ids()
+        unused = [key_id for key_id in configured if key_id not in used]
         if self._keys.wrapper.problem:
             raise Conflict(self._keys.wrapper.problem)
         if not unused:
             return False
+        if state.current in configured[configured.index(unused[-1]) :]:
+            # Such a key may be there to restore an old backup, and may have leaked.
+            if state.position is not None:
+                return False  # The caller follows the rotation that is under way.
+            raise Conflict(
+                f"the master key was not changed: key {unused[-1]} is listed before the current "
+                f"key, so it counts as older. Put the new key last in {MASTER_KEY_SETTING}"
+            )
         await self._require_everywhere((*state.key_ids, unused[-1]))
         command = AdoptMasterKey(key_id=unused[-1], replaces=state.current)
         if await self._member.propose(command) != Done():
