@@ -20,6 +20,10 @@ from sos.config.assembly import read_cluster_key
 from sos.config.cluster_key import check_new_key
 
 _POLL_S: Final = 0.3
+_NO_CHANGE: Final = (
+    "the cluster already had this key, so this command changed nothing; to rotate the key again, "
+    "name a file that does not exist"
+)
 _PHASES: Final = {
     "trust": "1/3 members learn to trust the new key",
     "use": "2/3 members switch to the new key",
@@ -78,7 +82,9 @@ def _follow(
                 raise
             obstacle = str(error)
         else:
-            if progress["phase"] != phase:
+            if phase is None and progress["state"] == "done":
+                click.echo(_NO_CHANGE, err=True)
+            elif progress["phase"] != phase:
                 phase = progress["phase"]
                 click.echo(_PHASES[phase], err=True)
             if progress["state"] == "done":
@@ -112,3 +118,8 @@ def _create_key_file(path: str) -> None:
         file.write(f"{secrets.token_hex(32)}\n")
         file.flush()
         os.fsync(file.fileno())
+    directory = os.open(os.path.dirname(os.path.abspath(path)), os.O_RDONLY)
+    try:
+        os.fsync(directory)
+    finally:
+        os.close(directory)

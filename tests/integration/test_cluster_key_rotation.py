@@ -91,6 +91,19 @@ def test_rotation_needs_every_member_and_survives_the_command_and_the_leader(tmp
         check_all(cluster, load.stored)
 
 
+def test_key_file_of_the_last_rotation_is_reported_as_no_change(tmp_path):
+    with Cluster(tmp_path / "cluster", count=1) as cluster:
+        cluster.start()
+        (node,) = cluster.nodes
+        wait_required(cluster)
+
+        first, second = (operator.run(node, *rotation(tmp_path / "new")) for _ in range(2))
+
+    assert (first.exit_code, second.exit_code) == (0, 0)
+    assert "changed nothing" not in first.stderr
+    assert "changed nothing" in second.stderr
+
+
 @pytest.mark.parametrize("content", ["", "short", "two lines of a key\nthat is long enough"])
 def test_malformed_key_is_refused_before_any_request(tmp_path, content):
     (path := tmp_path / "new").write_text(content)
