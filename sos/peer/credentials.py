@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import field
 from functools import lru_cache
 
@@ -64,17 +63,21 @@ class NodeCredentials:
         """The context for accepting. It demands a client certificate. Raises: OSError."""
         return self._context(is_server=True)
 
-    def admits(self, peer_certificate: bytes | None) -> bool:
-        """Whether an established connection may stay open.
+    @property
+    def plain_keys(self) -> tuple[bytes, ...]:
+        """The trusted keys in their plain spelling, starting with the one in use."""
+        return tuple(map(_plain, self._state.keys))
 
-        ``peer_certificate`` is ``getpeercert(binary_form=True)``, or None without TLS. Ask when a
-        handshake ends, and again after each change.
+    def admits(self, peer_credential: bytes | None) -> bool:
+        """Whether a connection with this ``PeerStream.peer_credential`` may stay open.
+
+        Ask when a handshake ends, and again after each change.
         """
-        return self._is_among(peer_certificate, self._state.keys)
-
-    def is_current(self, peer_certificate: bytes | None) -> bool:
-        """Whether a connection will outlast a key rotation. Others should take no new requests."""
-        return self._is_among(peer_certificate, self._state.keys[:1])
+        if peer_credential is None:
+            return self.allows_plain
+        if self._state.certificates is not None:  # A renewal closes no connection.
+            return peer_credential in self.plain_keys
+        return any(peer_credential == _der(_derived(key).chain) for key in self._state.keys)
 
     def on_change(self, listener: Callable[[], None]) -> None:
         """Call ``listener`` after each change of the state."""
@@ -86,13 +89,6 @@ class NodeCredentials:
             self._state, self._contexts = state, {}
             for listener in self._listeners:
                 listener()
-
-    def _is_among(self, certificate: bytes | None, keys: tuple[bytes, ...]) -> bool:
-        if certificate is None:
-            return self.allows_plain
-        if self._state.certificates is not None:
-            return True  # The handshake has verified it, and a renewal closes no connection.
-        return any(certificate == _der(_derived(key).chain) for key in keys)
 
     def _context(self, *, is_server: bool) -> ssl.SSLContext:
         if is_server not in self._contexts:
@@ -119,9 +115,15 @@ def _derived(key: bytes) -> Certificates:
     """The certificates of a cluster key. All spellings of a key give the same ones."""
     from sos.base.certificates import derive_certificates  # Imported late, because it is large.
 
-    with suppress(UnicodeDecodeError):  # A node without a configured key uses random bytes.
-        key = plain_key(key.decode()).encode()
-    return Certificates(*derive_certificates(key))
+    return Certificates(*derive_certificates(_plain(key)))
+
+
+@lru_cache(maxsize=4)
+def _plain(key: bytes) -> bytes:
+    try:
+        return plain_key(key.decode()).encode()
+    except UnicodeDecodeError:  # A node without a configured key uses random bytes.
+        return key
 
 
 @lru_cache(maxsize=4)

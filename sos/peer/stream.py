@@ -8,6 +8,7 @@ simulator.
 from __future__ import annotations
 
 import asyncio
+import hmac
 import socket
 import ssl
 import threading
@@ -17,6 +18,7 @@ from typing import Any, Final, cast
 
 from sos.base.limits import KIB
 from sos.peer.credentials import NodeCredentials
+from sos.peer.key_proof import NO_PROOF, PROOF_BYTES, first_certificate, key_proof
 from sos.peer.refusals import HandshakeFailed, RefusalCode
 
 Buffer = bytes | bytearray | memoryview
@@ -78,7 +80,9 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
         asyncio.Transport.__init__(self)
         self.host = ""
         self.remote = "?"  # HOST:PORT
-        self.peer_certificate: bytes | None = None  # In DER form, once TLS is established.
+        # What a TLS peer has proved to hold: its derived certificate in DER form, or with the
+        # operator's certificates the cluster key.
+        self.peer_credential: bytes | None = None
         self._protocol = protocol
         self._credentials = credentials
         self._role = role
@@ -88,6 +92,8 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._handshake_bytes = 0
+        self._own_certificate: bytes | None = None  # The operator's certificate, in DER form.
+        self._has_sent_proof = False
         self._is_open = False
         self._is_closed = False
         self._error: Exception | None = None
@@ -235,7 +241,9 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
         credentials = self._credentials
         try:
             context = credentials.server_context() if is_server else credentials.client_context()
-        except OSError as error:
+            if (certificates := credentials.state.certificates) is not None:
+                self._own_certificate = first_certificate(certificates.chain)
+        except (OSError, ValueError) as error:
             self._fail(error)
             return
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=is_server)
@@ -252,14 +260,41 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
     def _continue_handshake(self, tls: ssl.SSLObject) -> None:
         try:
             tls.do_handshake()
+            credential = tls.getpeercert(binary_form=True)
+            assert credential is not None
+            if self._own_certificate is not None:
+                credential = self._exchange_proofs(tls, self._own_certificate, credential)
         except ssl.SSLWantReadError:
             self._send_outgoing()
         except ssl.SSLError as error:
             self._fail(self._explain(error))
+        except HandshakeFailed as error:
+            self._fail(error)
         else:
             self._send_outgoing()
-            self.peer_certificate = tls.getpeercert(binary_form=True)
+            self.peer_credential = credential
             self._open()
+
+    def _exchange_proofs(self, tls: ssl.SSLObject, own: bytes, peer: bytes) -> bytes:
+        """Return the cluster key that the peer proves. Each proof is one TLS record.
+
+        Raises: ssl.SSLWantReadError until the peer's proof has arrived, HandshakeFailed.
+        """
+        is_dialer, keys = self._role is Role.DIAL_TLS, self._credentials.plain_keys
+        own_proof = key_proof(keys[0], by_dialer=is_dialer, sender=own, receiver=peer)
+        if is_dialer and not self._has_sent_proof:
+            self._has_sent_proof = True
+            tls.write(own_proof)
+        received = tls.read(PROOF_BYTES)
+        for key in keys:
+            expected = key_proof(key, by_dialer=not is_dialer, sender=peer, receiver=own)
+            if hmac.compare_digest(received, expected):
+                if not is_dialer:
+                    tls.write(own_proof)
+                return key
+        if not is_dialer:
+            tls.write(NO_PROOF)
+        raise HandshakeFailed(RefusalCode.OTHER_KEY)
 
     def _open(self) -> None:
         self._is_open = True

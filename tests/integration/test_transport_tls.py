@@ -231,6 +231,7 @@ def _issue(authority_key, *, days_left=1):
     ("fault", "code", "words"),
     [
         ("key", RefusalCode.OTHER_KEY, "its cluster key is different"),
+        ("key beside a valid certificate", RefusalCode.OTHER_KEY, "its cluster key is different"),
         ("expired", RefusalCode.BAD_CERTIFICATE, "certificate has expired"),
         ("authority", RefusalCode.BAD_CERTIFICATE, "check --node-tls-ca"),
     ],
@@ -240,6 +241,7 @@ def test_a_rejected_certificate_gives_one_log_line_on_each_side(capfd, faulty, f
     good = credentials_of(certificates=None if fault == "key" else _issue(authority))
     bad = {
         "key": credentials_of(OTHER_KEY),
+        "key beside a valid certificate": credentials_of(OTHER_KEY, certificates=_issue(authority)),
         "expired": credentials_of(certificates=_issue(authority, days_left=-1)),
         "authority": credentials_of(certificates=_issue(Ed25519PrivateKey.generate())),
     }[fault]
@@ -260,3 +262,25 @@ def test_a_rejected_certificate_gives_one_log_line_on_each_side(capfd, faulty, f
     lines = [line for line in capfd.readouterr().err.splitlines() if words in line]
     assert len([line for line in lines if "transport.refused" in line]) == 1
     assert len([line for line in lines if "transport.dial.failed" in line]) == 1
+
+
+def test_key_rotation_locks_out_the_old_key_beside_a_valid_certificate():
+    authority = Ed25519PrivateKey.generate()
+    stale, rotated = (credentials_of(certificates=_issue(authority)) for _ in range(2))
+    rotated.update(replace(rotated.state, keys=(OTHER_KEY, KEY)))
+    stale.update(replace(stale.state, keys=(KEY, OTHER_KEY)))
+
+    async def scenario(node, _):
+        one, two = node("n1", stale), node("n2", rotated)
+        await two.transport.start()
+        await _dial(one, two.address)
+        await connected(one, two)
+
+        rotated.update(replace(rotated.state, keys=(OTHER_KEY,)))
+
+        await until(lambda: _status(one).refusal is RefusalCode.OTHER_KEY, "the old key is refused")
+        assert _link(two) is None
+        stale.update(replace(stale.state, keys=(OTHER_KEY,)))
+        await connected(one, two)
+
+    _run(scenario)

@@ -196,7 +196,7 @@ class BlobConnection(asyncio.BufferedProtocol):
     @property
     def is_admitted(self) -> bool:
         """False under a retired cluster key, and without TLS once the cluster requires it."""
-        return self._credentials.admits(self.stream.peer_certificate)
+        return self._credentials.admits(self.stream.peer_credential)
 
     @property
     def has_frame(self) -> bool:

@@ -341,7 +341,7 @@ class NodeTransport:
 
     def check_claim(self, connection: NodeConnection, claim: Claim) -> Refusal | None:
         assert self._loop is not None
-        if not self._credentials.admits(connection.transport.peer_certificate):
+        if not self._credentials.admits(connection.transport.peer_credential):
             return Refusal(code=self._why_not_admitted(connection, claim), node=self.identity.node)
         live = self.connections.live_links(self._loop.time())
         refusal = self._policy.check(claim, wanted=connection.wanted, live=live)
@@ -483,8 +483,8 @@ class NodeTransport:
             self._keys = KeyRing(self._credentials.cluster_key)
         # A connection without the peer's claim is checked when the claim arrives.
         for connection in (*self.connections.links.values(), *self.connections.pending):
-            certificate = connection.transport.peer_certificate
-            if connection.peer is not None and not self._credentials.admits(certificate):
+            credential = connection.transport.peer_credential
+            if connection.peer is not None and not self._credentials.admits(credential):
                 connection.close(Ended("this node's TLS settings changed", is_intended=True))
 
     def _dial_failed(self, name: str, ended: Ended) -> None:
