@@ -39,14 +39,15 @@ class HttpConnection:
     def request(
         self, method: str, path: str, payload: bytes, headers: dict[str, str]
     ) -> tuple[int, bytes]:
-        """Return the status and the body of the response. Raises: RequestFailed, HandshakeFailed."""
+        """Return the response's status and body. Raises: RequestFailed, HandshakeFailed."""
         try:
             return self._runner.run(self._request(method, path, payload, headers))
         except TimeoutError as error:
             raise RequestFailed(f"none within {self._timeout_s:.0f} s") from error
         except aiohttp.ClientSSLError as error:
-            assert isinstance(error.__cause__, ssl.SSLError)
-            raise HandshakeFailed(self._endpoint.describe_tls_error(error.__cause__)) from error
+            cause = error.__cause__
+            assert isinstance(cause, ssl.SSLError)
+            raise HandshakeFailed(self._endpoint.describe_tls_error(cause)) from error
         except (OSError, UnicodeError, aiohttp.ClientError) as error:
             raise RequestFailed(_cause(error)) from error
 
