@@ -921,7 +921,7 @@ def test_blob_file_lookup_tolerates_a_corrupt_inline_body(path: Path) -> None:
 
     with store.view() as view:
         assert view.is_counted(NODES[0], forgotten)
-        assert _unnamed(view, [forgotten]) == [forgotten]
+        assert _unnamed(view, [forgotten]) == (view.applied_index, [forgotten])
 
 
 def test_key_corrupted_into_the_inline_table_is_detected(path: Path) -> None:
