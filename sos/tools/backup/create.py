@@ -7,7 +7,6 @@ changed rows and the missing bodies, confirms the hold and the lock, and writes 
 from __future__ import annotations
 
 import sqlite3
-import time
 from collections.abc import Callable, Sequence
 from contextlib import aclosing, closing
 from dataclasses import dataclass, field
@@ -17,6 +16,7 @@ from typing import Final
 from sos import __version__
 from sos.admin.client import AdminRefused, AdminUnreachable
 from sos.base import failpoints
+from sos.base.clock import SystemClock
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.codec import decode_formation
 from sos.net.address import Address
@@ -158,7 +158,7 @@ class _Backup:
         repository = self._repository
         backup_ids = await repository.backup_ids()
         self._meter.begin("taking a snapshot")
-        created_ms = time.time_ns() // 10**6
+        created_ms = SystemClock().wall_ms()
         async with open_export(client) as export:
             failpoints.hit("backup.snapshot.taken")
             if export.info.index < self._hold.index:

@@ -10,7 +10,6 @@ import asyncio
 import hashlib
 import random
 import re
-import time
 from base64 import b64encode
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
@@ -22,6 +21,7 @@ import aiohttp
 from aiohttp.http import HttpProcessingError
 from yarl import URL
 
+from sos.base.clock import SystemClock
 from sos.base.log_text import printable
 from sos.s3.auth.signer import Query, Signer, encode_query
 from sos.s3.auth.sigv4 import EMPTY_SHA256, UNSIGNED_PAYLOAD
@@ -217,7 +217,7 @@ class S3Client:
             query=request.query,
             headers=headers,
             payload_hash=UNSIGNED_PAYLOAD if request.body else EMPTY_SHA256,
-            now_ms=time.time_ns() // 1_000_000,
+            now_ms=SystemClock().wall_ms(),
         )
         query = f"?{encode_query(request.query)}" if request.query else ""
         stall_s = self._retry.stall_s
