@@ -17,11 +17,11 @@ from sos.admin.endpoint import AdminEndpoint, client_context
 from sos.base.errors import StartRefused
 from sos.base.text_input import trim
 from sos.config import root_keys_file
-from sos.config.admin_token import parse_token, read_token
+from sos.config.admin_token import read_token
 from sos.config.cluster_key import plain_key
 from sos.config.data_path import ONE_DIRECTORY
 from sos.config.model import ADMIN_DEFAULT, SETTINGS
-from sos.config.parsers import parse_root_secret
+from sos.config.parsers import parse_root_secret, parse_token
 from sos.config.rendering import flag_help
 from sos.host.user_files import resolve_path
 from sos.net.address import parse_address, split_scheme

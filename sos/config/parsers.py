@@ -13,9 +13,8 @@ from typing import Final
 
 from sos.base.bucket_names import check_bucket_name
 from sos.base.limits import MIB
-from sos.base.text_input import BYTE_ORDER_MARK, split_list
+from sos.base.text_input import BYTE_ORDER_MARK, split_list, trim
 from sos.base.values import value
-from sos.config.admin_token import parse_token
 from sos.net.address import (
     Address,
     parse_address,
@@ -30,6 +29,7 @@ _DOMAIN: Final = re.compile(r"[A-Za-z0-9-]{1,63}(\.[A-Za-z0-9-]{1,63})*")
 _PUBLIC_URL: Final = re.compile(
     rf"https?://({_DOMAIN.pattern}|\[(?P<ipv6>[0-9a-f:.]+)\])(:(?P<port>[0-9]{{1,5}}))?"
 )
+_TOKEN: Final = re.compile(r"[!-~]{16,1024}")
 _SIZE: Final = re.compile(
     r"(?P<number>[0-9]{1,30}(\.[0-9]{1,30})?)\s*((?P<prefix>[kmgt])(?P<binary>i)?)?(?P<byte>b)?",
     re.IGNORECASE,
@@ -218,6 +218,16 @@ def _parse_seconds(text: str) -> float:
     if not 0 < seconds < 1e9:
         raise ValueError("expected a number of seconds")
     return seconds
+
+
+def parse_token(text: str) -> str:
+    """Return the token, or "" if ``text`` is blank. Raises: ValueError, without the text."""
+    token = trim(text)
+    if token and not _TOKEN.fullmatch(token):
+        raise ValueError(
+            "expected 16 to 1024 ASCII characters without spaces (try: openssl rand -hex 32)"
+        )
+    return token
 
 
 def parse_root_secret(text: str) -> str:
