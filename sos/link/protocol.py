@@ -17,8 +17,7 @@ from sos.base.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
 from sos.base.packing import PackingError, check_request_rows, pack, unpack
 from sos.base.values import value
 from sos.catalog.schema.model import BlobId, NodeId
-from sos.net.mutual_tls import Certificates
-from sos.peer.credentials import TlsState
+from sos.net.tls_state import Certificates, TlsState
 
 _LENGTH: Final = struct.Struct(">I")
 VERSION: Final = 1

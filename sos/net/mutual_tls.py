@@ -4,21 +4,10 @@ from __future__ import annotations
 
 import ssl
 from contextlib import suppress
-from typing import NamedTuple
 
 from sos.host.memory_file import new_memory_file
 from sos.host.user_files import clean_pem, read_file
-
-
-class Certificates(NamedTuple):
-    """The PEM texts that a node needs for mutual TLS."""
-
-    authorities: bytes
-    chain: bytes
-    key: bytes
-
-    def __repr__(self) -> str:
-        return "Certificates(...)"
+from sos.net.tls_state import Certificates
 
 
 def mutual_context(certificates: Certificates, *, is_server: bool) -> ssl.SSLContext:

@@ -4,25 +4,12 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable
-from dataclasses import field
 from functools import lru_cache
 
 from sos.base.errors import StartRefused
-from sos.base.values import value
 from sos.config.cluster_key import plain_key
-from sos.net.mutual_tls import Certificates, mutual_context
-
-
-@value()
-class TlsState:
-    """Everything that decides how a node connects. The core sends it to its gateways."""
-
-    # The cluster key in use, followed by another that is trusted during a rotation.
-    keys: tuple[bytes, ...] = field(repr=False)
-    is_enabled: bool = True  # False with `--node-tls off`.
-    is_required: bool = False  # The cluster refuses plain connections.
-    # The operator's certificates, which replace those derived from the keys.
-    certificates: Certificates | None = None
+from sos.net.mutual_tls import mutual_context
+from sos.net.tls_state import Certificates, TlsState
 
 
 class NodeCredentials:

@@ -48,8 +48,9 @@ from sos.blob.slow_peers import SLOW_S
 from sos.blob.store.layout import BEGUN, PINS, TEMPORARY
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.host.disk import SystemDisk
+from sos.net.tls_state import TlsState
 from sos.peer.compat.blob import Hello, Kind, encode_hello
-from sos.peer.credentials import NodeCredentials, TlsState
+from sos.peer.credentials import NodeCredentials
 from sos.peer.stream import Role
 from tests.support.cluster.blob_nodes import (
     CLUSTER,

@@ -22,7 +22,8 @@ from sos.cluster.bootstrap.identity import DataDirectory, Empty, Formed, Prepare
 from sos.config.parsers import Seed
 from sos.host.disk import SystemDisk
 from sos.net.address import parse_address
-from sos.peer.credentials import NodeCredentials, TlsState
+from sos.net.tls_state import TlsState
+from sos.peer.credentials import NodeCredentials
 from sos.raft.transport.boot_numbers import PeerBoots
 from sos.raft.transport.identity_rules import LocalIdentity
 from sos.raft.transport.node_transport import NodeTransport

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from sos.base.errors import StartRefused
-from sos.net.mutual_tls import Certificates
+from sos.net.tls_state import Certificates
 from sos.peer.refusals import RefusalCode
 from tests.support.cluster.node_ports import (
     KEY,

@@ -14,8 +14,9 @@ from sos.cluster.node_tls.key_state import ClusterKey, KeyState
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config, NodeConfig
 from sos.host.disk_interface import Disk
-from sos.net.mutual_tls import Certificates, check_certificates, read_certificates
-from sos.peer.credentials import NodeCredentials, TlsState, tls_off_refusal
+from sos.net.mutual_tls import check_certificates, read_certificates
+from sos.net.tls_state import Certificates, TlsState
+from sos.peer.credentials import NodeCredentials, tls_off_refusal
 
 UPDATE_KEY_ADVICE: Final = "put the new key into SOS_CLUSTER_KEY or the --cluster-key-file"
 _POLL_S: Final = 2.0

@@ -24,7 +24,8 @@ from sos.blob.store.layout import TEMPORARY
 from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.host.disk import SystemDisk
-from sos.peer.credentials import NodeCredentials, TlsState
+from sos.net.tls_state import TlsState
+from sos.peer.credentials import NodeCredentials
 
 CLUSTER = b"cluster-id-16byt"
 KEY = b"a cluster key of 32 bytes length"

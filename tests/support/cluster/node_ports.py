@@ -8,7 +8,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from sos.base.clock import Clock, SystemClock, SystemIds
-from sos.peer.credentials import NodeCredentials, TlsState
+from sos.net.tls_state import TlsState
+from sos.peer.credentials import NodeCredentials
 from sos.raft.transport.boot_numbers import PeerBoots
 from sos.raft.transport.identity_rules import LocalIdentity
 from sos.raft.transport.interface import TransportSettings

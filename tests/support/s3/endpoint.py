@@ -38,7 +38,8 @@ from sos.catalog.schema.results import Result
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.views import View
 from sos.link.protocol import Barrier, MemberState, NodeState
-from sos.peer.credentials import NodeCredentials, TlsState
+from sos.net.tls_state import TlsState
+from sos.peer.credentials import NodeCredentials
 from sos.raft.api import EntryKind, LogEntry
 from sos.s3.app import S3App
 from sos.s3.auth.authenticate import Authenticator
