@@ -2,19 +2,30 @@
 
 from __future__ import annotations
 
+import hmac
 from datetime import datetime
+from typing import Final
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 
 __all__ = [
     "AESGCM",
+    "NONCE_BYTES",
     "ChaCha20Poly1305",
     "InvalidTag",
     "certificate_hosts",
+    "derive",
     "is_self_signed",
     "validity",
 ]
+
+NONCE_BYTES: Final = 12
+
+
+def derive(key: bytes, info: bytes) -> bytes:
+    """Return 32 bytes of HKDF-Expand with SHA-256 (RFC 5869 section 2.3)."""
+    return hmac.digest(key, info + b"\x01", "sha256")
 
 
 def validity(pem: bytes) -> tuple[datetime, datetime] | None:

@@ -40,7 +40,7 @@ from sos.s3.protocol.xml import render_error
 from sos.s3.request_log import RequestRecord
 from sos.s3.routing.addressing import host_bucket, may_name_bucket
 from sos.s3.routing.target import parse_target
-from sos.service.encryption.keys import CustomerKeyError
+from sos.service.encryption.key_requests import CustomerKeyError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence

@@ -51,7 +51,7 @@ from sos.s3.errors import (
     ServiceUnavailable,
     SlowDown,
 )
-from sos.service.encryption.keys import NoMasterKey
+from sos.service.encryption.key_requests import NoMasterKey
 
 _NOT_APPLIED: Final = "Nothing was changed by this attempt."
 _RETRY_NOT_APPLIED: Final = (

@@ -19,7 +19,7 @@ from sos.catalog.schema.lifecycle import first_abort
 from sos.catalog.schema.model import Stored
 from sos.catalog.schema.results import PartFault, PartRefused, Rejection
 from sos.service import invocations
-from sos.service.encryption.keys import check_customer_key
+from sos.service.encryption.key_requests import check_customer_key
 from sos.service.object_reader import SOURCE_REJECTIONS, marker_rejection
 
 if TYPE_CHECKING:
@@ -38,7 +38,8 @@ if TYPE_CHECKING:
     from sos.catalog.schema.results import Result, UploadPage
     from sos.catalog.store.views import View
     from sos.service.bodies import BodyStore
-    from sos.service.encryption.keys import CustomerKey, DataKeys
+    from sos.service.encryption.key_requests import CustomerKey
+    from sos.service.encryption.keys import DataKeys
     from sos.service.encryption.streams import BodyEncryption
     from sos.service.object_reader import ObjectReader
     from sos.service.requests import (

@@ -16,7 +16,7 @@ from sos.catalog.schema.commands import (
 from sos.catalog.schema.model import EncryptionMode
 from sos.catalog.schema.results import Rejection
 from sos.service import invocations
-from sos.service.encryption.keys import SSE_S3, CustomerKeyError
+from sos.service.encryption.key_requests import SSE_S3, CustomerKeyError
 from sos.service.object_reader import SOURCE_REJECTIONS, find_record, marker_rejection
 from sos.service.requests import FoundObject, ObjectRef
 
@@ -26,7 +26,8 @@ if TYPE_CHECKING:
     from sos.catalog.schema.results import Result
     from sos.catalog.store.views import View
     from sos.service.bodies import BodyStore
-    from sos.service.encryption.keys import DataKeys, EncryptionRequest
+    from sos.service.encryption.key_requests import EncryptionRequest
+    from sos.service.encryption.keys import DataKeys
     from sos.service.encryption.streams import BodyEncryption
     from sos.service.object_reader import ObjectReader
     from sos.service.requests import (

@@ -41,7 +41,8 @@ if TYPE_CHECKING:
     )
     from sos.catalog.store.views import View
     from sos.service.encryption.blocks import BodyCipher
-    from sos.service.encryption.keys import CustomerKey, DataKey, DataKeys
+    from sos.service.encryption.key_requests import CustomerKey
+    from sos.service.encryption.keys import DataKey, DataKeys
     from sos.service.encryption.streams import BodyEncryption, DecryptedStream
     from sos.service.parts import Segment
     from sos.service.peer_fallback import PeerFallback

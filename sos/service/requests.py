@@ -30,7 +30,8 @@ if TYPE_CHECKING:
         UploadId,
         VersionNumber,
     )
-    from sos.service.encryption.keys import CustomerKey, DataKey, EncryptionRequest
+    from sos.service.encryption.key_requests import CustomerKey, EncryptionRequest
+    from sos.service.encryption.keys import DataKey
     from sos.service.parts import PartSpan
 
 

@@ -15,7 +15,8 @@ from sos.base.errors import Corruption
 from sos.catalog.schema.encryption import plain_size, stored_size
 from sos.catalog.schema.model import Encryption, EncryptionMode
 from sos.service.encryption.blocks import BodyCipher, Decryptor, Encryptor, stored_range
-from sos.service.encryption.keys import CustomerKey, check_customer_key
+from sos.service.encryption.key_requests import CustomerKey, check_customer_key
+from sos.service.encryption.keys import DataKey
 
 BLOCK, STORED = 65536, 65552
 KEY, SALT = bytes(range(32)), b"s" * 16
@@ -137,10 +138,9 @@ def test_ciphertext_is_pinned():
 def test_customer_key_wraps_and_hashes_as_documented():
     secret, md5 = b"c" * 32, b"m" * 16
     wrapped = AESGCM(expand(secret, b"sos data key" + SALT)).encrypt(bytes(12), KEY, None)
+    stored = Encryption(EncryptionMode.SSE_C, "", wrapped, SALT)
 
-    key = check_customer_key(
-        Encryption(EncryptionMode.SSE_C, "", wrapped, SALT), CustomerKey(secret)
-    )
+    key = DataKey(check_customer_key(stored, CustomerKey(secret)), stored, CustomerKey(secret))
 
     assert key.secret == KEY
     assert key.stored_md5(md5) == expand(secret, b"sos etag" + md5)[:16]

@@ -25,7 +25,7 @@ from sos.s3.protocol.conditional import Full, NotModified, evaluate_read
 from sos.s3.protocol.dates import format_http_date
 from sos.s3.protocol.encryption import encryption_headers
 from sos.s3.protocol.metadata import DEFAULT_CONTENT_TYPE, META_PREFIX, STORAGE_CLASS_HEADER
-from sos.service.encryption.keys import check_customer_key
+from sos.service.encryption.key_requests import check_customer_key
 from sos.service.requests import ObjectRef
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from sos.s3.errors import (
     InvalidRequest,
     S3Error,
 )
-from sos.service.encryption.keys import (
+from sos.service.encryption.key_requests import (
     KEY_BYTES,
     SSE_S3,
     CustomerKey,
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from sos.catalog.schema.model import Encryption
-    from sos.service.encryption.keys import EncryptionRequest
+    from sos.service.encryption.key_requests import EncryptionRequest
 
 AES256: Final = "AES256"
 SSE_HEADER: Final = "x-amz-server-side-encryption"

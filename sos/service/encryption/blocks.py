@@ -7,11 +7,10 @@ from the data key and a random salt, so no nonce is used twice with one key.
 
 from __future__ import annotations
 
-import hmac
 import struct
 from typing import Final
 
-from sos.base.cipher import AESGCM, InvalidTag
+from sos.base.cipher import AESGCM, NONCE_BYTES, InvalidTag, derive
 from sos.base.errors import Corruption
 from sos.blob.store.buffers import PAGE_BYTES, aligned_buffer, block_buffer
 from sos.catalog.schema.encryption import (
@@ -23,12 +22,6 @@ from sos.catalog.schema.encryption import (
 
 Buffer = bytes | memoryview
 _ASSOCIATED: Final = struct.Struct(">H?")
-NONCE_BYTES: Final = 12
-
-
-def derive(key: bytes, info: bytes) -> bytes:
-    """Return 32 bytes of HKDF-Expand with SHA-256 (RFC 5869 section 2.3)."""
-    return hmac.digest(key, info + b"\x01", "sha256")
 
 
 def stored_range(size_bytes: int, start: int, stop: int) -> tuple[int, int]:

@@ -7,11 +7,10 @@ key for SSE-C. A wrong customer key fails to unwrap it, so nothing else of that 
 from __future__ import annotations
 
 from dataclasses import field
-from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
-from sos.base.cipher import AESGCM, InvalidTag
-from sos.base.errors import FeatureNotEnabled, SosError, Unavailable
+from sos.base.cipher import derive
+from sos.base.errors import FeatureNotEnabled
 from sos.base.features import LEVEL_QUOTAS
 from sos.base.key_wrapping import MASTER_KEY_SETTING, WrappedKey
 from sos.base.values import value
@@ -19,54 +18,22 @@ from sos.catalog.schema.encryption import SALT_BYTES
 from sos.catalog.schema.model import Encryption, EncryptionMode
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.views import View
-from sos.service.encryption.blocks import NONCE_BYTES, BodyCipher, derive
+from sos.service.encryption.blocks import BodyCipher
+from sos.service.encryption.key_requests import (
+    KEY_BYTES,
+    CustomerKey,
+    EncryptionRequest,
+    NoMasterKey,
+    check_customer_key,
+)
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock, IdSource
     from sos.base.key_wrapping import KeyWrapper
     from sos.service.catalog_client import CatalogClient
 
-KEY_BYTES: Final = 32
 _MD5_BYTES: Final = 16
-_NONCE: Final = bytes(NONCE_BYTES)  # Each wrapping key is derived for one data key.
 _KEY_ID_CACHE_S: Final = 0.1
-
-
-@value(kw_only=False)
-class CustomerKey:
-    """The 256-bit key of an SSE-C request. Its ``repr`` does not show the key."""
-
-    secret: bytes = field(repr=False)
-
-
-class ServerKey(Enum):
-    """Requests SSE-S3."""
-
-    SSE_S3 = auto()
-
-
-SSE_S3: Final = ServerKey.SSE_S3
-EncryptionRequest = ServerKey | CustomerKey
-
-
-class NoMasterKey(Unavailable):
-    """A request needs SSE-S3, and the cluster has not adopted a master key."""
-
-
-class CustomerKeyError(SosError):
-    """The customer key of a request does not fit its object or upload. Nothing was changed."""
-
-
-class CustomerKeyMissing(CustomerKeyError):
-    """The object or upload uses SSE-C, and the request has no key."""
-
-
-class CustomerKeyWrong(CustomerKeyError):
-    """The object or upload was encrypted with another key."""
-
-
-class CustomerKeyNotApplicable(CustomerKeyError):
-    """The request has a key, and the object or upload does not use SSE-C."""
 
 
 @value(kw_only=False)
@@ -113,7 +80,7 @@ class DataKeys:
         secret, salt = random[:KEY_BYTES], random[KEY_BYTES:]
         if isinstance(request, CustomerKey):
             self._check_level()
-            wrapped = _customer_cipher(request, salt).encrypt(_NONCE, secret, None)
+            wrapped = request.wrap(secret, salt)
             return DataKey(secret, Encryption(EncryptionMode.SSE_C, "", wrapped, salt), request)
         return DataKey(secret, self._wrap(await self.master_key_id(), secret, salt))
 
@@ -124,10 +91,10 @@ class DataKeys:
 
         Raises: CustomerKeyError, MasterKeyUnavailable.
         """
-        key = check_customer_key(encryption, customer_key)
-        if key is not None or encryption is None:
-            return key
-        return DataKey(self._unwrap(encryption), encryption)
+        secret = check_customer_key(encryption, customer_key)
+        if encryption is None:
+            return None
+        return DataKey(secret or self._unwrap(encryption), encryption, customer_key)
 
     async def master_key_id(self) -> str:
         """Return the id of the master key for new data keys. Raises: NoMasterKey, Unavailable.
@@ -167,32 +134,6 @@ class DataKeys:
 
     def _unwrap(self, encryption: Encryption) -> bytes:
         return self._master_keys.unwrap(WrappedKey(encryption.key_id, encryption.wrapped_key))
-
-
-def check_customer_key(
-    encryption: Encryption | None, customer_key: CustomerKey | None
-) -> DataKey | None:
-    """Check a request's key against an object or upload. Return the data key if it uses SSE-C.
-
-    Raises: CustomerKeyError.
-    """
-    if encryption is None or encryption.mode is not EncryptionMode.SSE_C:
-        if customer_key is not None:
-            raise CustomerKeyNotApplicable("it is not encrypted with a customer key")
-        return None
-    if customer_key is None:
-        raise CustomerKeyMissing("it is encrypted with a customer key")
-    cipher = _customer_cipher(customer_key, encryption.salt)
-    try:
-        secret = cipher.decrypt(_NONCE, encryption.wrapped_key, None)
-    except InvalidTag as error:
-        raise CustomerKeyWrong("it is encrypted with another customer key") from error
-    return DataKey(secret, encryption, customer_key)
-
-
-def _customer_cipher(key: CustomerKey, salt: bytes) -> AESGCM:
-    assert len(key.secret) == KEY_BYTES
-    return AESGCM(derive(key.secret, b"sos data key" + salt))
 
 
 def _current_key_id(view: View) -> str | None:

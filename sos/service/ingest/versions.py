@@ -19,7 +19,7 @@ from sos.catalog.schema.commands import DeleteImported, ImportVersion, ReviseImp
 from sos.catalog.schema.encryption import stored_size
 from sos.catalog.schema.model import AccountId, ChecksumAlgorithm, EncryptionMode, Origin
 from sos.catalog.schema.results import Rejection
-from sos.service.encryption.keys import SSE_S3, NoMasterKey
+from sos.service.encryption.key_requests import SSE_S3, NoMasterKey
 from sos.service.ingest.bodies import CiphertextBody, Splitter, VerifiedBody
 from sos.service.ingest.messages import CHANGES_MAX, WHOLE_BYTES_MAX, ListedVersion, Outcome, Status
 from sos.service.ingest.outcomes import UNCHANGED, ChangeRefused, outcome_of

@@ -23,7 +23,7 @@ from sos.catalog.schema.model import (
     WriteCondition,
 )
 from sos.catalog.schema.results import Rejection, Result, UploadCreated
-from sos.service.encryption.keys import SSE_S3, ServerKey
+from sos.service.encryption.key_requests import SSE_S3, ServerKey
 from sos.service.requests import (
     CompleteRequest,
     CopyRequest,

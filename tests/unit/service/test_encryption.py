@@ -18,7 +18,7 @@ from sos.catalog.store.views import View
 from sos.config.master_key import MasterKeys
 from sos.service.catalog_client import CatalogClient
 from sos.service.encryption.blocks import Decryptor
-from sos.service.encryption.keys import SSE_S3, CustomerKey, NoMasterKey
+from sos.service.encryption.key_requests import SSE_S3, CustomerKey, NoMasterKey
 from sos.service.peers import MemberAddresses
 from sos.service.requests import FoundObject
 from sos.service.services import Services

@@ -49,7 +49,7 @@ from sos.s3.protocol.encryption import (
 from sos.s3.protocol.metadata import parse_stored_headers
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
 from sos.s3.routing.operations.common import ObjectOperation, parse_new_object_acl
-from sos.service.encryption.keys import CustomerKey, EncryptionRequest
+from sos.service.encryption.key_requests import CustomerKey, EncryptionRequest
 
 _COMPOSITE_ALGORITHMS: Final = frozenset(ChecksumAlgorithm) - {ChecksumAlgorithm.CRC64NVME}
 _FULL_ALGORITHMS: Final = frozenset(

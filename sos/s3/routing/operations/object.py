@@ -57,7 +57,7 @@ from sos.s3.routing.operations.common import (
     streaming_refused,
 )
 from sos.s3.routing.unsupported_headers import refuse_auto_extract
-from sos.service.encryption.keys import CustomerKey, EncryptionRequest
+from sos.service.encryption.key_requests import CustomerKey, EncryptionRequest
 
 # Reads and deletes ignore x-amz-tagging. Every other operation without tags refuses it.
 _COMMON_HEADERS: Final = READ_CONDITIONS | {TAGGING_HEADER}
