@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import cache
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol, TypeVar
 
 from sos.catalog.schema.model import NodeId
 from sos.cluster.membership.join_candidates import JoinCandidate
@@ -265,10 +265,20 @@ class Found:
     lists: frozenset[tuple[int, ...]]
 
 
+class Searchable(Protocol):
+    """A hashable state, such as ``World``."""
+
+    @property
+    def committed(self) -> tuple[Entry, ...]: ...
+
+
+S = TypeVar("S", bound=Searchable)
+
+
 def explore(
-    start: World,
-    steps: Callable[[World], Iterable[Move]],
-    makes_progress: Callable[[World], bool] | None,
+    start: S,
+    steps: Callable[[S], Iterable[tuple[str, S, str]]],
+    makes_progress: Callable[[S], bool] | None,
     seconds_max: float,
 ) -> Found:
     """Search breadth first, so that a counterexample is as short as possible.
@@ -276,10 +286,10 @@ def explore(
     ``makes_progress`` returns False for a state that can make no progress. None skips that check.
     """
     end = time.monotonic() + seconds_max
-    came: dict[World, tuple[World, str] | None] = {start: None}
+    came: dict[S, tuple[S, str] | None] = {start: None}
     front = [start]
 
-    def found(wrong: str, world: World = start, *, is_complete: bool = False) -> Found:
+    def found(wrong: str, world: S = start, *, is_complete: bool = False) -> Found:
         path: list[str] = []
         step = came[world]
         while step is not None:
@@ -296,7 +306,7 @@ def explore(
         )
 
     while front:
-        following: list[World] = []
+        following: list[S] = []
         for world in front:
             if time.monotonic() > end:
                 return found("")

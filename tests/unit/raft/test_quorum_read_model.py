@@ -1,0 +1,86 @@
+"""Model checking of the quorum read, with the model in ``tests/support/models/quorum_reads.py``.
+
+To search with one more entry and one more term than CI does, give the time for each instance:
+
+    python -m tests.unit.raft.test_quorum_read_model [SECONDS]
+"""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import replace
+from typing import Final
+
+import pytest
+
+from tests.support.models.quorum_reads import STALE, Guard, Rules, search
+
+# Only a rollback needs these two guards. The other instances drop them, and so prove more.
+_PLAIN: Final = Rules(without=frozenset({Guard.LEADER_ANSWERS, Guard.BARRIER_AFTER_START}))
+_LISTS: Final = replace(_PLAIN, writes=False)
+
+INSTANCES: Final = {
+    "truncation and snapshots": replace(_PLAIN, snapshots=True),
+    "three terms": replace(_PLAIN, terms=3, writes=False),
+    "restart": replace(_PLAIN, faults=("restart",)),
+    "unsynced leader": replace(_PLAIN, syncs_late=True, faults=("restart",), entries=2),
+    "one node grows": replace(
+        _PLAIN, places=(0,), changing=((0, 0), (1, 0), (2, 0)), terms=1, entries=4
+    ),
+    "the only member is replaced": replace(
+        _LISTS, places=(0,), nodes=2, changing=((0, 0), (1, 0)), entries=5, terms=3
+    ),
+    "three nodes shrink": replace(_LISTS, changing=((0, 0), (1, 0), (2, 0)), entries=4),
+    "replacement": replace(_LISTS, nodes=4, changing=((2, 0), (3, 0)), terms=1),
+    "competing lists": replace(_LISTS, nodes=4, changing=((0, 0), (3, 0))),
+    "wipe": replace(_PLAIN, faults=("wipe",), changing=((2, 0), (2, 1)), terms=1),
+    "wipe and election": replace(_PLAIN, faults=("wipe",), entries=2),
+    "disk rollback": Rules(
+        faults=("disk rollback",), terms=1, without=frozenset({Guard.LEADER_ANSWERS})
+    ),
+    "memory rollback": Rules(faults=("memory rollback",), terms=1),
+    "forced recovery": replace(_PLAIN, faults=("recovery",), terms=1),
+}
+
+# For each guard, an instance that needs it.
+_NEEDED_IN: Final = {
+    Guard.FOLLOWER_PUBLISHES_FIRST: "restart",
+    Guard.LEADER_PUBLISHES_FIRST: "one node grows",
+    Guard.SAME_MEMORY: "restart",
+    Guard.BARRIER_AFTER_START: "disk rollback",
+    Guard.FRESH_ANSWERS: "restart",
+    Guard.MAJORITY: "restart",
+    Guard.MEMBERS_ONLY: "replacement",
+    Guard.INCARNATIONS: "wipe",
+    Guard.SAME_EPOCH: "forced recovery",
+    Guard.WAIT_FOR_APPLY: "restart",
+    Guard.LIST_AFTER_WAIT: "three nodes shrink",
+    Guard.LEADER_ANSWERS: "memory rollback",
+}
+
+
+@pytest.mark.parametrize("name", INSTANCES)
+def test_a_quorum_read_sees_every_committed_entry(name):
+    """P8, P15: no reader misses an entry, whenever the answers are sampled."""
+    rules = INSTANCES[name]
+    found = search(rules)
+    assert (found.wrong, found.path) == ("", ())
+    assert found.is_complete, "the search was cut off: it proves nothing"
+    assert found.lists or not rules.changing, "the bounds end before any change does"
+
+
+@pytest.mark.parametrize("guard", Guard, ids=lambda guard: guard.name.lower())
+def test_search_finds_a_stale_read_without_each_guard(guard):
+    rules = INSTANCES[_NEEDED_IN[guard]]
+    assert guard not in rules.without
+    assert search(replace(rules, without=rules.without | {guard})).wrong == STALE
+
+
+if __name__ == "__main__":
+    for title, small in INSTANCES.items():
+        # An election after a rollback can break Raft itself.
+        terms = small.terms + (not any("rollback" in fault for fault in small.faults))
+        larger = replace(small, entries=small.entries + 1, terms=terms)
+        result = search(larger, seconds_max=float(sys.argv[1]) if sys.argv[1:] else 60.0)
+        outcome = result.wrong or ("complete" if result.is_complete else "cut off")
+        sys.stdout.write(f"{title}: {result.states} states, {outcome} {result.path}\n")
