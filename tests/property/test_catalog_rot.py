@@ -22,6 +22,7 @@ import pytest
 from sos.base.errors import EXIT_DAMAGE, Corruption, FatalStop
 from sos.catalog.integrity.check_markers import suspect
 from sos.catalog.integrity.free_pages import check_pages
+from sos.catalog.integrity.parallel_scan import scan_in_parallel
 from sos.catalog.integrity.probe import probe
 from sos.catalog.schema import keys
 from sos.catalog.schema.codec import encode_members
@@ -153,6 +154,28 @@ def test_startup_check_finds_a_corrupt_free_list(tmp_path: Path) -> None:
             file.write_bytes(corrupt)
             with pytest.raises(Corruption):
                 probe(tmp_path)
+
+
+def test_parallel_scan_covers_every_row(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sos.catalog.integrity.probe.PARALLEL_BYTES_MIN", 0)
+    count = 500
+    store, log = CatalogStore.create(tmp_path, formation()), Log()
+    run(store, log, create_bucket(), *(put(_name(number)) for number in range(count)))
+    with store.view() as view:
+        record_sum = view.digests().record_sum
+    store.close()
+    file = tmp_path / "1" / "data.mdb"
+    sound = file.read_bytes()
+
+    assert [scan_in_parallel(file, processes) for processes in (2, 3)] == [record_sum] * 2
+    probe(tmp_path)
+
+    for number in range(0, count, 100):
+        name = _name(number).encode()
+        file.write_bytes(sound.replace(name, name[:-1] + b"!"))
+        assert scan_in_parallel(file, 3) is None
+        with pytest.raises(Corruption, match="catalog table objects"):
+            probe(tmp_path)
 
 
 def test_a_file_may_end_before_its_last_page_where_that_is_free(tmp_path: Path) -> None:

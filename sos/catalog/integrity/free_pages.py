@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import os
 import struct
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
+from operator import itemgetter
 from pathlib import Path
 from typing import Final
 
@@ -32,6 +34,7 @@ _NUMBER: Final = struct.Struct("=Q")
 _NO_ROOT: Final = (1 << 64) - 1
 _BRANCH: Final = 0x01  # A page flag.
 _BIG: Final = 0x01  # A node flag: the value is in overflow pages.
+_BIG_FLAG_AT: Final = 4 if sys.byteorder == "little" else 5  # The byte of a node that has it.
 
 
 def check_pages(file: Path) -> None:
@@ -77,6 +80,13 @@ def _has_layout(descriptor: int) -> bool:
     return os.pread(descriptor, len(_LAYOUT), _LAYOUT_AT) == _LAYOUT
 
 
+def _has_only_small_values(leaf: bytes, nodes: tuple[int, ...]) -> bool:
+    """Return whether the nodes at these offsets all lie within the page and have no flag."""
+    if len(nodes) < 2 or max(nodes) + _NODE.size > len(leaf):
+        return False  # With fewer than two offsets, ``itemgetter`` would not return a tuple.
+    return not any(itemgetter(*nodes)(leaf[_BIG_FLAG_AT:]))
+
+
 class _Pages:
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -91,7 +101,7 @@ class _Pages:
         self._is_taken = bytearray(b"\x01" * _META_PAGES).ljust(last + 1, b"\x00")
 
     def check(self) -> None:
-        for _ in self._values(self._root):
+        for _ in self._values(self._root, skips_small=True):
             pass
         for _ in self._free():
             pass
@@ -113,14 +123,20 @@ class _Pages:
                 self._take(number)
                 yield number
 
-    def _values(self, root: int) -> Iterator[tuple[int, int]]:
-        """Claim the pages of a tree, and return the file offset and size of each value."""
+    def _values(self, root: int, *, skips_small: bool = False) -> Iterator[tuple[int, int]]:
+        """Claim the pages of a tree, and return the file offset and size of each value.
+
+        ``skips_small`` omits the leaves that have no overflow pages, which saves most of the time.
+        """
         waiting = [] if root == _NO_ROOT else [root]
         while waiting:
             number = waiting.pop()
             page = self._take_own(number)
             _, flags, lower = _HEAD.unpack_from(page)
-            for at in struct.unpack_from(f"={(lower - _HEAD.size) // 2}H", page, _HEAD.size):
+            nodes = struct.unpack_from(f"={(lower - _HEAD.size) // 2}H", page, _HEAD.size)
+            if skips_small and not flags & _BRANCH and _has_only_small_values(page, nodes):
+                continue
+            for at in nodes:
                 low, high, key_bytes = _NODE.unpack_from(page, at)
                 start = at + _NODE.size + key_bytes
                 if flags & _BRANCH:

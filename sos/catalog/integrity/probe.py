@@ -19,10 +19,13 @@ import os
 import sys
 from contextlib import closing
 from pathlib import Path
+from typing import Final
 
 from sos.base.errors import EXIT_DAMAGE, EXIT_SHORT, Corruption, CorruptRow, NewerFormat, Shortage
+from sos.base.limits import MIB
 from sos.catalog.integrity import check_markers
 from sos.catalog.integrity.free_pages import check_pages
+from sos.catalog.integrity.parallel_scan import scan_in_parallel
 from sos.catalog.schema import keys
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import (
@@ -44,6 +47,10 @@ from sos.catalog.store.environment import (
 from sos.catalog.store.reader import CatalogReader
 from sos.catalog.store.seek import is_inline_body
 from sos.catalog.store.views import View
+from sos.host.cpu_count import usable_cpus
+
+PARALLEL_BYTES_MIN: Final = 64 * MIB  # One process scans a smaller catalog within about a second.
+_PROCESSES_MAX: Final = 4  # Each process steps over all rows, so more would gain little.
 
 
 def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, ...]:
@@ -57,6 +64,12 @@ def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, .
     path = generation_directory(Path(directory), read_pointer(Path(directory)))
     if not (path / DATA_FILE).exists():
         raise Corruption(f"{path / DATA_FILE} is missing")
+    is_suspect = check_markers.is_suspect(Path(directory))
+    size_bytes = (path / DATA_FILE).stat().st_size
+    is_small = size_bytes <= SCANNED_BYTES_MAX
+    scanned_sum = None
+    if (is_small or is_suspect) and size_bytes >= PARALLEL_BYTES_MIN and usable_cpus() > 1:
+        scanned_sum = scan_in_parallel(path / DATA_FILE, min(usable_cpus(), _PROCESSES_MAX))
     try:
         environment = open_writer(path)
         try:
@@ -64,11 +77,11 @@ def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, .
             with View(begin(environment), 0) as view:
                 check_format(view)
                 listed = tuple(member.node for member in view.members())
-                is_suspect = check_markers.is_suspect(Path(directory))
-                if (path / DATA_FILE).stat().st_size <= SCANNED_BYTES_MAX:
-                    _check_all(view, path, spares=will_serve and len(listed) > 1 and not is_suspect)
+                if is_small:
+                    spares = will_serve and len(listed) > 1 and not is_suspect
+                    _check_all(view, path, scanned_sum, spares=spares)
                 elif is_suspect:
-                    _check_suspect(view, path)
+                    _check_suspect(view, path, scanned_sum)
                 else:
                     view.check_ends()
             transaction = begin(environment, write=True)
@@ -82,8 +95,11 @@ def probe(directory: str | Path, *, will_serve: bool = False) -> tuple[NodeId, .
     return listed
 
 
-def _check_all(view: View, path: Path, *, spares: bool = False) -> None:
-    """Check everything. ``spares`` tolerates corrupt inline bodies. Raises: Corruption, OSError."""
+def _check_all(view: View, path: Path, scanned_sum: int | None, *, spares: bool = False) -> None:
+    """Check everything. Raises: Corruption, OSError.
+
+    ``scanned_sum`` is the result of a parallel scan. ``spares`` tolerates corrupt inline bodies.
+    """
 
     # All members start at once after a power loss. If one corrupt body forced a rebuild, unnoticed
     # bit rot on two of three members would leave no majority.
@@ -93,14 +109,15 @@ def _check_all(view: View, path: Path, *, spares: bool = False) -> None:
         check_markers.note_corrupt_bodies(path.parent)
         return True
 
-    check_sum(view, path, spare)
+    if scanned_sum != view.digests().record_sum:
+        check_sum(view, path, spare)
     check_pages(path / DATA_FILE)
 
 
-def _check_suspect(view: View, path: Path) -> None:
+def _check_suspect(view: View, path: Path, scanned_sum: int | None) -> None:
     """Check a suspect catalog. Raises: Corruption, whose message gives the last-resort remedy."""
     try:
-        _check_all(view, path)
+        _check_all(view, path, scanned_sum)
     except Corruption as error:
         mark = path.with_name(check_markers.MARK_NAME)
         raise Corruption(

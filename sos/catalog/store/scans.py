@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Set
+import struct
+from collections.abc import Callable, Iterator, Sequence, Set
 from itertools import islice
+from operator import add, itemgetter
 from typing import Final
 
+from sos.base.checksum import crc64nvme
 from sos.base.errors import CorruptRow
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.model import (
@@ -14,12 +17,15 @@ from sos.catalog.schema.model import (
     UploadId,
     VersionNumber,
 )
-from sos.catalog.schema.records import SUM_MODULUS, record_hash, unseal
+from sos.catalog.schema.records import CHECKSUM_BYTES, SUM_MODULUS, record_hash, unseal
 from sos.catalog.store.list_objects import rows_from
 from sos.catalog.store.row_reader import RowReader
 from sos.catalog.store.seek import check_row, seek
 
 _ID_BYTES: Final = 16
+_BATCH_ROWS: Final = 128  # A batch is held in memory, and most large rows have 16 KiB.
+_CHECKSUM_OF: Final = itemgetter(slice(CHECKSUM_BYTES))
+_BODY_OF: Final = itemgetter(slice(CHECKSUM_BYTES, None))
 
 
 def check_ends(reader: RowReader) -> None:
@@ -126,18 +132,50 @@ def corrupt_bodies(
     return (page[-1][0] if page else None), corrupt
 
 
-def scan_digest(reader: RowReader, spare: Callable[[CorruptRow], bool] = lambda _: False) -> int:
+def scan_digest(
+    reader: RowReader,
+    spare: Callable[[CorruptRow], bool] = lambda _: False,
+    *,
+    share: tuple[int, int] = (0, 1),
+) -> int:
     """Verify every row and return the recomputed record sum. Raises: Corruption.
 
-    A corrupt row is tolerated if ``spare`` returns True for it.
+    A corrupt row is tolerated if ``spare`` returns True for it. A ``share`` of (i, n) covers only
+    every nth batch of rows, from batch i on. The sums of all n shares add up to the record sum.
     """
+    transaction = reader.transaction
+    cursor = transaction.cursor()
+    rows = cursor.iternext(keys=True, values=True) if seek(cursor, b"\x00") else iter(())
     total = 0
-    for row_key, value in reader.scan_rows(b"", b"\x00"):
+    number, count = share
+    batches = iter(lambda: list(islice(rows, _BATCH_ROWS)), [])
+    for batch in islice(batches, number, None, count):
+        row_keys, values = zip(*batch, strict=True)
+        total_of_batch = _sum_if_sealed(row_keys, values)
+        # This is ``check_row`` without a Python frame for each row, because a start waits for it.
+        if total_of_batch is None or not all(map(transaction.get, row_keys)):
+            _check_each(reader, batch, spare)
+            total_of_batch = sum(map(record_hash, values))
+        total += total_of_batch
+        if keys.STATE_KEY in row_keys:
+            total -= record_hash(values[row_keys.index(keys.STATE_KEY)])
+    return total % SUM_MODULUS
+
+
+def _sum_if_sealed(row_keys: Sequence[bytes], values: Sequence[bytes]) -> int | None:
+    """Return the sum of the rows' checksums, or None if any of them is wrong."""
+    checksums = list(map(crc64nvme, map(add, row_keys, map(_BODY_OF, values))))
+    stored = b"".join(map(_CHECKSUM_OF, values))
+    return sum(checksums) if struct.pack(f">{len(checksums)}Q", *checksums) == stored else None
+
+
+def _check_each(
+    reader: RowReader, rows: list[tuple[bytes, bytes]], spare: Callable[[CorruptRow], bool]
+) -> None:
+    """Raise Corruption for the first damaged row that ``spare`` does not tolerate."""
+    for row_key, value in rows:
         try:
             check_row(reader.transaction, row_key, value)
         except CorruptRow as bad:
             if reader.stored(row_key) is None or not spare(bad):
                 raise
-        if row_key != keys.STATE_KEY:
-            total += record_hash(value)
-    return total % SUM_MODULUS
