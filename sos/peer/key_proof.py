@@ -8,16 +8,18 @@ sender's private key.
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import hmac
 import re
-import ssl
 from typing import Final
 
 PROOF_BYTES: Final = 32
 # The acceptor's answer to a wrong proof. It reveals nothing against which to test guessed keys.
 NO_PROOF: Final = bytes(PROOF_BYTES)
-_CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.S)
+_CERTIFICATE: Final = re.compile(
+    rb"-----BEGIN CERTIFICATE-----(.*?)-----END CERTIFICATE-----", re.S
+)
 
 
 def key_proof(key: bytes, *, by_dialer: bool, sender: bytes, receiver: bytes) -> bytes:
@@ -31,4 +33,4 @@ def first_certificate(chain: bytes) -> bytes:
     """Return the first certificate of a PEM text in DER form. Raises: ValueError."""
     if (found := _CERTIFICATE.search(chain)) is None:
         raise ValueError("no PEM certificate")
-    return ssl.PEM_cert_to_DER_cert(found[0].decode("ascii"))
+    return base64.b64decode(found[1])
