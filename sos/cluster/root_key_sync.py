@@ -1,7 +1,7 @@
 """Keeps a node's ``root-keys`` file equal to the root key in its catalog.
 
 On a node with a master key, the file is the only unencrypted copy of the root secret. It is written
-at the first start, and stays deleted if the operator deletes it.
+once in a new data directory, and stays deleted if the operator deletes it.
 """
 
 from __future__ import annotations
@@ -41,19 +41,18 @@ class RootKeySync:
         self._member = member
         self._directory = str(member.data)
         self.path = os.path.join(self._directory, root_keys_file.FILE_NAME)
+        self._pending_path = os.path.join(self._directory, root_keys_file.PENDING_NAME)
         self._given_key = given.root_access_key  # This is cleared after the warning.
         self._written: RootPair | None = None
         self._is_file_ahead = False
         self._has_master_key = bool(given.master_key)
-        self._is_first_start = False
         self._seldom = RateLimitedLog(clock)
         self._task: asyncio.Task[None] | None = None
 
-    def start(self, *, is_first_start: bool) -> None:
+    def start(self) -> None:
         """Write the file, and keep it current until ``stop``. Raises: OSError, Corruption."""
         ahead = self._pair_ahead_of_catalog()
         self._is_file_ahead = ahead is not None
-        self._is_first_start = is_first_start
         with suppress(MasterKeyUnavailable):  # The catalog is behind, and ``refresh`` retries.
             if self._is_file_wanted():
                 self._write(ahead or _pair_of(self.current()))
@@ -73,7 +72,7 @@ class RootKeySync:
             return view.root_key()
 
     def _is_file_wanted(self) -> bool:
-        is_new = self._is_first_start and self._written is None
+        is_new = os.path.lexists(self._pending_path)
         return is_new or not self._has_master_key or os.path.lexists(self.path)
 
     def is_valid(self, access_key: str) -> bool:
@@ -144,7 +143,9 @@ class RootKeySync:
 
     def _write(self, pair: RootPair) -> None:
         """Replace the file atomically. Only its owner may read it. Raises: OSError."""
-        temporary = f"{self.path}.tmp"
+        # The marker serves as the first temporary file, so one rename also removes it.
+        is_first = os.path.lexists(self._pending_path)
+        temporary = self._pending_path if is_first else f"{self.path}.tmp"
         flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
         with raising_disk_full(self.path):
             descriptor = os.open(temporary, flags, 0o600)

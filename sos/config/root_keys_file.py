@@ -10,6 +10,8 @@ from typing import Final
 from sos.base.text_input import decode_text
 
 FILE_NAME: Final = "root-keys"
+# This marker exists until the file is first written, so that a deletion can be recognized.
+PENDING_NAME: Final = "root-keys.pending"
 ACCESS_VARIABLE: Final = "SOS_ROOT_ACCESS_KEY"
 SECRET_VARIABLE: Final = "SOS_ROOT_SECRET_KEY"  # noqa: S105 - the name of a variable
 _FILE_BYTES_MAX: Final = 1024 * 1024

@@ -36,7 +36,7 @@ from sos.cluster.access_keys import AccessKeys
 from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.formation import form
 from sos.cluster.bootstrap.formation_record import FormationConfig, member_nodes
-from sos.cluster.bootstrap.identity import DataDirectory, Formed, Prepared, damaged_message
+from sos.cluster.bootstrap.identity import DataDirectory, Formed, damaged_message
 from sos.cluster.health.disk_latency import MeasuredDisk
 from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.node_tls.local import LocalTls
@@ -195,7 +195,6 @@ class CoreProcess:
     async def _become_member(self) -> None:
         config, directory = self._config, self._directory
         was_formed = directory.is_formed
-        is_first_start = directory.is_new or isinstance(directory.identity.formation, Prepared)
         if not was_formed:
             await self._transport.start()
         record = await self._formation_record()
@@ -220,7 +219,7 @@ class CoreProcess:
             stop=self.stop_now,
         )
         replica.master_key.check_at_start()
-        replica.root_key.start(is_first_start=is_first_start)
+        replica.root_key.start()
         log.info("core.formed", cluster=record.cluster_id, root_keys=replica.root_key.path)
         self._state.replica = replica
         self._state.waiting_for = ()

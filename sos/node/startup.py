@@ -13,7 +13,7 @@ from pathlib import Path
 
 from sos.base.advice import REJOIN_ADVICE
 from sos.base.clock import Clock, IdSource
-from sos.base.errors import EXIT_DAMAGE, Corruption, StartRefused, is_shortage
+from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop, StartRefused, is_shortage
 from sos.base.limits import DEDUPE_ENTRIES
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.model import FormationRecord
@@ -27,15 +27,17 @@ from sos.cluster.bootstrap.identity import (
     DataDirectory,
     Empty,
     Formed,
+    Prepared,
     lock_directory,
 )
 from sos.cluster.recovery.directory_checks import OpenDirectory, has_catalog, is_journal_unused
 from sos.cluster.recovery.rebuild import load_or_rebuild
+from sos.config import root_keys_file
 from sos.config.disk_sizes import disk_sizes
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config, Secrets
 from sos.host.disk_interface import Disk
-from sos.host.io_errors import is_disk_fault
+from sos.host.io_errors import is_disk_fault, start_refusal
 from sos.link.address import SOCKET_NAME
 from sos.raft.log.journal import FileJournal, open_journal
 from sos.raft.transport.boot_numbers import BOOTS_NAME
@@ -65,8 +67,24 @@ def open_directory(config: Config, *, disk: Disk, ids: IdSource, clock: Clock) -
                 f"--region {config.s3.region}: this cluster was formed with region "
                 f"{record.region}; start every node with --region {record.region}"
             )
+    if directory.damage is None and (directory.is_new or isinstance(formation, Prepared)):
+        _mark_root_keys_pending(disk, path)
     directory.raise_boot()
     return OpenDirectory(lock=lock, directory=directory, is_new=is_new)
+
+
+def _mark_root_keys_pending(disk: Disk, path: str) -> None:
+    """Durably record that ``root-keys`` is still to be written. This must precede formation.
+
+    Raises: StartRefused, FatalStop.
+    """
+    try:
+        with suppress(FileExistsError):
+            disk.create(os.path.join(path, root_keys_file.PENDING_NAME)).close()
+        disk.fsync_directory(path)
+    except OSError as error:
+        stop = FatalStop(f"data directory {path}: {error}", exit_code=EXIT_DISK)
+        raise start_refusal(path, error) or stop from error
 
 
 def check_inodes(path: str) -> None:
@@ -105,7 +123,7 @@ def undo_first_start(opened: OpenDirectory, path: str) -> None:
         return
     for part in PARTS:
         shutil.rmtree(opened.directory.part(part), ignore_errors=True)
-    for name in (BOOTS_NAME, IDENTITY_NAME, SOCKET_NAME, LOCK_NAME):
+    for name in (root_keys_file.PENDING_NAME, BOOTS_NAME, IDENTITY_NAME, SOCKET_NAME, LOCK_NAME):
         if os.path.lexists(os.path.join(path, name)):
             os.unlink(os.path.join(path, name))
 

@@ -95,6 +95,26 @@ def test_new_cluster_stores_no_secret_and_starts_only_with_its_key(tmp_path):
         assert node.status()["warnings"] == []
 
 
+def test_interrupted_first_start_still_writes_the_root_keys_once(tmp_path):
+    with Cluster(tmp_path, count=1) as cluster:
+        (node,) = cluster.nodes
+        give_keys(node, MASTER_KEY)
+        node.environment["SOS_FAILPOINTS"] = "join.after_formed=kill"
+        cluster.start_node(node)
+        assert node.process.wait(timeout=60) != 0
+        node.process = None
+        assert not (node.data / "root-keys").exists()
+
+        del node.environment["SOS_FAILPOINTS"]
+        cluster.start()
+        assert files_with(node, FIRST.secret_key) == ["root-keys"]
+
+        cluster.stop_node(node)
+        (node.data / "root-keys").unlink()
+        cluster.start()
+        assert files_with(node, FIRST.secret_key) == []
+
+
 def test_formation_rejoin_and_recovery_with_a_master_key(tmp_path):
     with Cluster(tmp_path, count=2) as cluster:
         n1, n2 = cluster.nodes
