@@ -139,6 +139,10 @@ class CoreLink:
         """The highest applied index that the core has reported to this gateway."""
         return self._applied_index
 
+    def note_applied(self, index: int) -> None:
+        """Record an applied index that the core has published in its position page."""
+        self._applied_index = max(self._applied_index, index)
+
     # --- requests to the core ---------------------------------------------------------------------
     async def propose(self, command: Command, *, deadline_s: float = COMMIT_S_MAX) -> Result:
         """Propose ``command`` and return its stored result. Every resend uses the same request id.

@@ -212,6 +212,7 @@ class CoreProcess:
             transport=self._transport,
             tls=self._tls,
             link=self._link,
+            position_page=self._inheritance.position_page,
             clock=self._clock,
             ids=self._ids,
             disk=self._disk,

@@ -51,6 +51,8 @@ from sos.s3.settings import S3Settings
 from sos.service.catalog_client import CatalogClient
 from sos.service.peer_fallback import PeerFallback
 from sos.service.peers import MemberAddresses
+from sos.service.quorum_read.connections import OpenStreams, serve_positions
+from sos.service.quorum_read.rounds import QuorumReads
 from sos.service.server_side_copy import Copier
 from sos.service.services import Services
 from sos.workers.replica_reports import ReplicaReporter
@@ -138,7 +140,20 @@ async def open_gateway(
     peers = PeerClient(identity, ids=platform.ids, belongs=lambda node: members.has_any((node,)))
     stack.push_async_callback(peers.close)
     elsewhere = PeerFallback(members=members, peers=peers, self_id=state.node)
-    access = CatalogClient(link, reader, find_original=elsewhere.find_original)
+    position_streams = OpenStreams(credentials)
+    quorum_reads = QuorumReads(
+        link,
+        inheritance.position_page,
+        members=members,
+        client=peers,
+        streams=position_streams,
+        clock=platform.clock,
+        metrics=metrics,
+    )
+    stack.callback(quorum_reads.close)
+    access = CatalogClient(
+        link, reader, barrier=quorum_reads.barrier, find_original=elsewhere.find_original
+    )
     link.on_state(access.follow_generation)
     notices = ReplicaReporter(
         link,
@@ -165,6 +180,7 @@ async def open_gateway(
         clock=platform.clock,
     )
     notices.serve(peer_server)
+    serve_positions(peer_server, position_streams, quorum_reads.position)
     elsewhere.serve_rows(peer_server, lambda key: access.peek(lambda view: view.stored(key)))
     snapshots = SnapshotServer(
         data / "catalog",

@@ -6,6 +6,7 @@ Both travel as descriptors, so no secret appears on a command line or in an envi
 from __future__ import annotations
 
 import json
+import mmap
 import os
 import socket
 import sys
@@ -19,6 +20,7 @@ from sos.base.telemetry import log
 from sos.config.model import Config
 from sos.host.memory_file import new_memory_file
 from sos.host.process.child import die_with_parent
+from sos.link.position import PAGE_BYTES, Page, new_page
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,6 +34,7 @@ class Inheritance:
     - ``link_token`` authenticates a gateway to its core. The core thus rejects the gateways of a
       second supervisor that was started on the same directory.
     - ``siblings`` is the descriptor for ``sos.host.gateway_locks`` if there are several gateways.
+    - ``position_page`` is the memory that the core shares with its gateways.
     """
 
     config: Config
@@ -40,6 +43,7 @@ class Inheritance:
     sockets: dict[str, socket.socket]
     siblings: int | None = None
     addresses: dict[str, int] = field(default_factory=dict)
+    position_page: Page = field(default_factory=new_page)
 
 
 def to_plain(config: Config) -> dict[str, Any]:
@@ -61,6 +65,7 @@ def prepare(
     link_token: str,
     siblings: int | None = None,
     addresses: Mapping[str, int] | None = None,
+    position_file: int | None = None,
 ) -> tuple[int, list[int]]:
     """Return the descriptor to put on the child's command line, and all descriptors to pass.
 
@@ -76,12 +81,13 @@ def prepare(
         "sockets": descriptors,
         "siblings": siblings,
         "addresses": addresses,
+        "position_file": position_file,
         "parent": os.getpid(),
     }
     memory = new_memory_file("sos-inheritance")
     os.write(memory, json.dumps(document).encode())
     passed = [memory, *descriptors.values(), *addresses.values()]
-    return memory, passed if siblings is None else [*passed, siblings]
+    return memory, passed + [file for file in (siblings, position_file) if file is not None]
 
 
 def receive(arguments: list[str]) -> Inheritance:
@@ -103,7 +109,17 @@ def receive(arguments: list[str]) -> Inheritance:
         sockets={role: _adopt(descriptor) for role, descriptor in document["sockets"].items()},
         siblings=document.get("siblings"),
         addresses=document["addresses"],
+        position_page=_map_page(document["position_file"]),
     )
+
+
+def _map_page(descriptor: int | None) -> Page:
+    if descriptor is None:
+        return new_page()
+    try:
+        return mmap.mmap(descriptor, PAGE_BYTES)
+    finally:
+        os.close(descriptor)
 
 
 def _adopt(descriptor: int) -> socket.socket:

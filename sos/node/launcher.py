@@ -23,6 +23,7 @@ from sos.host.io_errors import start_refusal
 from sos.host.memory_file import new_memory_file
 from sos.host.process.child import child_command
 from sos.host.process.fork import Process, can_fork, fork_main, preload
+from sos.link.position import PAGE_BYTES
 from sos.net.binding import open_listener, reachable_wildcard, wait_for_own_name
 from sos.net.private_socket import open_private_socket
 from sos.node.inheritance import prepare
@@ -87,6 +88,7 @@ class SystemLauncher:
         self._addresses: dict[str, int] = {}  # The addresses of the private sockets.
         self._link_token = ""
         self._siblings: int | None = None
+        self._position_file: int | None = None
         self._is_new = False  # Whether ``open`` created the data directory.
 
     def open(self) -> None:
@@ -122,6 +124,9 @@ class SystemLauncher:
 
     def start_core(self) -> Process:
         self._link_token = secrets.token_hex(16)
+        if self._position_file is None:
+            self._position_file = new_memory_file("sos-position")
+        os.ftruncate(self._position_file, PAGE_BYTES)
         return self._start(_CORE_MODULE, 0, ("node", "private-admin"))
 
     def start_gateway(self, number: int) -> Process:
@@ -145,6 +150,9 @@ class SystemLauncher:
         if self._siblings is not None:
             os.close(self._siblings)
             self._siblings = None
+        if self._position_file is not None:
+            os.close(self._position_file)
+            self._position_file = None
 
     def remove_new_directory(self) -> None:
         if self._is_new:
@@ -167,6 +175,7 @@ class SystemLauncher:
             link_token=self._link_token,
             siblings=siblings,
             addresses=addresses,
+            position_file=None if module == _ADMIN_MODULE else self._position_file,
         )
         with ExitStack() as stack:
             stack.callback(os.close, memory)

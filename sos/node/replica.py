@@ -20,6 +20,7 @@ from sos.node.gateway_state import GatewayState
 from sos.node.leader_tasks import LeaderTasks
 from sos.node.member_list_watcher import MemberListWatcher
 from sos.node.periodic import PeriodicTask, Reporter
+from sos.node.position_publisher import PositionPublisher
 
 
 class Replica:
@@ -36,6 +37,7 @@ class Replica:
         epoch_fence: EpochFence,
         member_list: MemberListWatcher,
         gateway_state: GatewayState,
+        position: PositionPublisher,
         leader_tasks: LeaderTasks,
         reporter: Reporter,
         tasks: Sequence[PeriodicTask],
@@ -48,6 +50,7 @@ class Replica:
         self.member_list = member_list
         self._clock = clock
         self._gateway_state = gateway_state
+        self._position = position
         self._leader_tasks = leader_tasks
         self._reporter = reporter
         self._tasks = tasks
@@ -107,6 +110,8 @@ class Replica:
             member.stop(error)
             return
         member.link.applied_index = raft.applied_index
+        self._position.catch_up()
+        self._position.publish()
         member.barriers.release()
         member.reconciler.on_raft_tick()
         if self._backlog.has_just_cleared(

@@ -54,12 +54,14 @@ from sos.cluster.ticker import Ticker
 from sos.config.disk_sizes import disk_sizes
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config, compared_settings
+from sos.link.position import Page
 from sos.link.server import LinkServer
 from sos.node.first_readiness import FirstReadiness
 from sos.node.gateway_state import GatewayState
 from sos.node.leader_tasks import LeaderTasks
 from sos.node.member_list_watcher import MemberListWatcher
 from sos.node.periodic import Reporter, periodic_tasks
+from sos.node.position_publisher import PositionPublisher
 from sos.node.replica import Replica
 from sos.raft.api import RaftListener, RaftSettings
 from sos.raft.log.journal import FileJournal
@@ -86,6 +88,7 @@ def build_replica(
     transport: NodeTransport,
     tls: LocalTls,
     link: LinkServer,
+    position_page: Page,
     clock: Clock,
     ids: IdSource,
     disk: MeasuredDisk,
@@ -120,7 +123,7 @@ def build_replica(
             vote_free_bytes_min=min(disk_space.floor_bytes // 8, MIB),
         ),
         installed_at=installed_at(store.boundary),
-        listener=_RaftEvents(ticker, lambda: member),
+        listener=_RaftEvents(ticker, lambda: member, lambda: position),
     )
     peers = PeerState(clock=clock)
     cluster_clock = ClusterClock(members=lambda: raft.members, clocks_ms=peers.clocks_ms)
@@ -326,6 +329,9 @@ def build_replica(
         clock=clock,
         opens_new_buckets=config.s3.new_bucket_acl == "open",
     )
+    position: PositionPublisher = PositionPublisher(
+        member, position_page, clock=clock, is_fenced=lambda: replica.epoch_fence.is_checking
+    )
     replica: Replica = Replica(
         member,
         clock=clock,
@@ -342,6 +348,7 @@ def build_replica(
         ),
         member_list=member_list,
         gateway_state=gateway_state,
+        position=position,
         leader_tasks=leader_tasks,
         reporter=reporter,
         tasks=periodic_tasks(member, reporter, leader_tasks, gateway_state, config=config),
@@ -352,9 +359,15 @@ def build_replica(
 class _RaftEvents(RaftListener):
     """Routes each of Raft's callbacks to the component that handles it."""
 
-    def __init__(self, ticker: Ticker, member: Callable[[], LocalMember]) -> None:
+    def __init__(
+        self,
+        ticker: Ticker,
+        member: Callable[[], LocalMember],
+        position: Callable[[], PositionPublisher],
+    ) -> None:
         self._ticker = ticker
         self._member = member
+        self._position = position
 
     def schedule_tick(self) -> None:
         self._ticker.tick_soon()
@@ -367,6 +380,9 @@ class _RaftEvents(RaftListener):
 
     def on_need_snapshot(self, leader: str, first_index: int) -> None:
         self._member().snapshots.need(NodeId(leader), first_index)
+
+    def publish_position(self) -> None:
+        self._position().publish()
 
     def flush_results(self) -> None:
         member = self._member()

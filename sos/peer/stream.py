@@ -31,6 +31,7 @@ _HANDSHAKE_READ_BYTES: Final = 4 * KIB
 # Bytes are encrypted and decrypted in pieces of this size, which stay in the processor's cache.
 _PIECE_BYTES: Final = 256 * KIB
 _JOIN_BYTES: Final = 64 * KIB  # Up to this size, a copy costs less than a separate system call.
+_RECORD_BYTES: Final = 16 * KIB  # The most plaintext in one TLS record (RFC 8446 5.1).
 _EXPIRED: Final = 10  # X509_V_ERR_CERT_HAS_EXPIRED
 
 
@@ -155,8 +156,18 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
         self._protocol.resume_writing()
 
     # --- calls from the protocol ------------------------------------------------------------------
+    def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
+        """Pass all further events to ``protocol``. Do not call this from ``buffer_updated``."""
+        assert isinstance(protocol, asyncio.BufferedProtocol)
+        self._protocol = protocol
+
     def write(self, data: Buffer) -> None:
-        self.writelines((data,))
+        tls, transport = self._tls, self._socket
+        if tls is None or transport is None or not 0 < len(data) <= _RECORD_BYTES:
+            self.writelines((data,))
+        elif not self._is_closed and not transport.is_closing():
+            tls.write(data)
+            transport.write(self._outgoing.read())
 
     def writelines(self, list_of_data: Iterable[Buffer]) -> None:
         """Write the buffers in order. Short ones share a TLS record and a system call."""

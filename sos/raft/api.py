@@ -148,6 +148,11 @@ class RaftListener:
     def on_need_snapshot(self, leader: NodeId, first_index: int, /) -> None:
         """Fetch a snapshot: this node needs entries that the leader's log no longer has."""
 
+    def publish_position(self) -> None:
+        """Publish ``RaftNode.settled_last_index``: entries are about to be acknowledged or
+        counted toward a commit.
+        """
+
     def flush_results(self) -> None:
         """Send the buffered proposal results now, before the state machine's commit blocks."""
 

@@ -228,6 +228,21 @@ class RaftNode:
         return index, self._log.term_at(index)
 
     @property
+    def settled_last_index(self) -> int | None:
+        """The last index of the log, durable or not, if a quorum read may count this node.
+
+        It is None until the log ends in the current term and its member list is applied, and while
+        no leader is known.
+        """
+        engine, last_index = self._engine, self._log.last_index
+        is_settled = (
+            self._log.term_at(last_index) == engine.term()
+            and self._membership.is_applied
+            and engine.leader() is not None
+        )
+        return last_index if is_settled else None
+
+    @property
     def members(self) -> MemberList:
         """The effective member list, which may not be committed yet."""
         return self._membership.effective
@@ -461,6 +476,7 @@ class RaftNode:
         if self._proposals.are_queued and self._proposals.take():
             self.send_appends()  # PySyncObj would wait for its next heartbeat.
             self._links.flush()  # Send before the local sync blocks this thread.
+        self.listener.publish_position()  # No command enters the log in the rest of the tick.
         if self._follower.flush_replies():
             self._links.flush()  # An acknowledgement must not wait for apply.
         self._follower.advance_commit()

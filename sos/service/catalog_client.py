@@ -105,11 +105,16 @@ class CatalogClient:
         link: CatalogLink,
         reader: Views,
         *,
+        barrier: Callable[[], Awaitable[Barrier]] | None = None,
         find_original: Callable[[CorruptRow], Awaitable[bytes]] | None = None,
         drain_s: float = DRAIN_S,
     ) -> None:
-        """``find_original`` and ``drain_s`` configure the ``ReadRepair``."""
+        """``barrier`` replaces the link's read barrier in ``read``.
+
+        ``find_original`` and ``drain_s`` configure the ``ReadRepair``.
+        """
         self.link = link
+        self._barrier = barrier or (lambda: link.barrier())
         self.lookups = Lookups()
         self.repair = ReadRepair(link, find_original, drain_s)
         self._reader = reader
@@ -137,7 +142,7 @@ class CatalogClient:
 
         Raises: Unavailable if the barrier fails or the local catalog is corrupt.
         """
-        pending = self.link.barrier()
+        pending = self._barrier()
         barrier = await (self.repair.track(pending) if is_for_client else pending)
         return await self._retry(partial(self._query_after, barrier, query), fallback)
 

@@ -39,7 +39,7 @@ from sos.net.resolver import Resolver
 from sos.peer.dialer import connect, dial
 from sos.peer.frames import FrameError
 from sos.peer.refusals import HandshakeFailed
-from sos.peer.stream import Role
+from sos.peer.stream import PeerStream, Role
 
 SCAN_S_MAX: Final = 120.0  # An inventory makes the peer list all of its blob files.
 # The pool size per peer. Calls beyond it open a new connection each time.
@@ -291,6 +291,25 @@ class PeerClient:
                 if not answer.is_complete:
                     connection.abort()  # The caller abandoned the body.
 
+    async def upgrade(self, peer: PeerAddress, target: str) -> PeerStream:
+        """Open a TLS connection that switches to the protocol of the route ``target``.
+
+        The caller owns the stream. A failure does not mark the peer as down.
+        Raises: PeerUnreachable, PeerRefused.
+        """
+        if not self._identity.credentials.is_tls_enabled:
+            raise PeerRefused(f"{target} requires TLS")
+        head = RequestHead(method="GET", target=target, has_body=False)
+        try:
+            connection = await self._dial(peer)
+            answer = await _ask(connection, head, PEER_DEAD_S)
+        except FrameError as error:
+            raise PeerUnreachable(f"{peer.node}: {error}") from error
+        if answer.status is not Status.OK or not connection.stream.is_tls:
+            connection.abort()
+            raise PeerRefused(f"{peer.node} does not serve {target}: {answer.text}")
+        return connection.stream
+
     # --- connections ------------------------------------------------------------------------------
     @asynccontextmanager
     async def _lease(
@@ -346,6 +365,13 @@ class PeerClient:
 
     async def _connect(self, peer: PeerAddress) -> BlobConnection:
         try:
+            return await self._dial(peer)
+        except PeerUnreachable:
+            self.suspect(peer, down=True)
+            raise
+
+    async def _dial(self, peer: PeerAddress) -> BlobConnection:
+        try:
             return await dial(
                 partial(self._new_socket, peer.address),
                 self._identity.credentials,
@@ -354,7 +380,6 @@ class PeerClient:
         except HandshakeFailed as error:
             raise PeerRefused(f"{peer.node}: {error}") from error
         except (OSError, PeerUnreachable) as error:
-            self.suspect(peer, down=True)
             raise PeerUnreachable(f"{peer.node} at {peer.address}: {error}") from error
 
     async def _new_socket(self, address: str) -> socket.socket:

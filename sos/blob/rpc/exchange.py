@@ -12,6 +12,7 @@ from sos.blob.rpc.body import IncomingBody
 from sos.blob.rpc.connection import BlobConnection, Buffer
 from sos.blob.rpc.messages import AnswerHead, Frame, RequestHead, Status, encode_answer, encode_end
 from sos.catalog.schema.model import NodeId
+from sos.peer.stream import PeerStream
 
 
 class PeerExchange:
@@ -77,6 +78,16 @@ class PeerExchange:
             raise
         self._connection.write_control(Frame.END, encode_end(sent_bytes, sent_crc))
         await self._connection.drain_while_moving()
+
+    def upgrade(self) -> PeerStream:
+        """Respond with OK, and hand over the stream for another protocol.
+
+        The handler must end by raising PeerUnreachable. Raises: Unavailable without TLS.
+        """
+        if not self._connection.stream.is_tls:
+            raise Unavailable("this route requires TLS")
+        self._write_answer(AnswerHead(status=Status.OK))
+        return self._connection.stream
 
     def _write_answer(self, head: AnswerHead) -> None:
         assert not self.is_answered

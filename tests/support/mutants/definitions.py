@@ -179,7 +179,7 @@ MUTANTS: Final = (
             Edit(
                 "CatalogClient.read",
                 """
-                ANY_name = self.link.barrier()
+                ANY_name = self._barrier()
                 barrier = ...
                 """,
                 'barrier = __import__("types").SimpleNamespace(generation=0, index=0)',

@@ -15,6 +15,7 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.bootstrap.identity import DataDirectory
 from sos.cluster.local_member import LocalMember
 from sos.config.model import Config
+from sos.link.position import new_page
 from sos.node import startup
 from sos.node.inheritance import Inheritance
 from sos.raft.api import NodeId
@@ -75,6 +76,7 @@ class Machine:
         self.crash_takes_power: bool | None = None  # None means that it is chosen at random.
         self.life = 0  # Incremented whenever the node starts or stops.
         self.link_listener: Listener | None = None
+        self.position_page = new_page()
         self.core: SimCore | None = None
         self.gateways: dict[int, SimGateway] = {}
         self.node_id = NodeId("")
@@ -310,6 +312,7 @@ class Machine:
             config=self.config,
             gateway=gateway,
             link_token=TOKEN,
+            position_page=self.position_page,
             sockets={"node": cast(socket.socket, node), "blob": cast(socket.socket, blob)},
         )
 

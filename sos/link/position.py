@@ -1,0 +1,80 @@
+"""The position page: shared memory in which a core publishes its log position to its gateways.
+
+The core is the only writer, and there is no lock. A checksum covers the whole record, so a reader
+rejects a torn one in whatever order the processor makes the stores visible. A reader cannot miss a
+record that matters: the core writes it before the system call that sends an acknowledgement, and
+the gateway reads it after the system call that received the request.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import struct
+from collections.abc import Iterable
+from mmap import mmap
+from typing import Final, NamedTuple, TypeAlias
+
+from sos.base.checksum import crc64nvme
+
+Page: TypeAlias = mmap | bytearray
+
+_RECORD: Final = struct.Struct(">QQ?16sQQQd")
+_CHECKSUM_BYTES: Final = 8
+PAGE_BYTES: Final = _RECORD.size + _CHECKSUM_BYTES
+_EMPTY: Final = bytes(PAGE_BYTES)
+
+
+class Position(NamedTuple):
+    """A core's log and catalog. The core has acknowledged no entry above ``last_index``."""
+
+    epoch: int
+    term: int
+    is_leader: bool
+    members: bytes  # The ``members_digest`` of the effective member list.
+    last_index: int
+    applied_index: int  # Views of the catalog's ``generation`` show this index.
+    generation: int
+    # The monotonic time at which the core counts as stalled. Safety does not depend on it.
+    expires_s: float
+
+
+def members_digest(nodes: Iterable[str]) -> bytes:
+    """Return 16 bytes that identify a set of node ids."""
+    return hashlib.sha256(",".join(sorted(nodes)).encode()).digest()[:16]
+
+
+def new_page() -> bytearray:
+    """Return an empty page that no other process shares."""
+    return bytearray(_EMPTY)
+
+
+def write_position(page: Page, position: Position | None) -> None:
+    """Publish ``position``. None withdraws the node from quorum reads."""
+    if position is None:
+        page[:] = _EMPTY
+    else:
+        record = _RECORD.pack(*position)
+        page[:] = record + _checksum(record)
+
+
+class PositionReader:
+    """Reads a position page, and decodes it only when its bytes have changed."""
+
+    def __init__(self, page: Page) -> None:
+        self._page = page
+        self._content: bytes | bytearray = _EMPTY
+        self._position: Position | None = None
+
+    def read(self) -> Position | None:
+        """Return the current position, or None if the page is empty or is being written."""
+        content = self._page[:]
+        if content != self._content:
+            record, checksum = content[: _RECORD.size], content[_RECORD.size :]
+            is_valid = content != _EMPTY and _checksum(record) == checksum
+            self._content = content
+            self._position = Position(*_RECORD.unpack(record)) if is_valid else None
+        return self._position
+
+
+def _checksum(record: bytes | bytearray) -> bytes:
+    return crc64nvme(record).to_bytes(_CHECKSUM_BYTES, "big")

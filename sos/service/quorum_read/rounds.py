@@ -1,0 +1,250 @@
+"""Decides in batched rounds whether the local catalog shows every acknowledged write.
+
+A committed entry is in the published logs of a majority. If no log of some majority goes beyond the
+local catalog, the catalog is therefore current. In every other case the read takes the core's read
+index, which also makes the core apply and commit what the read needs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from enum import Enum
+from typing import Final
+
+from sos.base.clock import Clock
+from sos.base.metrics import Metrics
+from sos.blob.rpc.client import PeerClient
+from sos.link import Barrier, CoreLink, NodeState
+from sos.link.position import Page, Position, PositionReader, members_digest
+from sos.service.peers import MemberAddresses
+from sos.service.quorum_read.connections import OpenStreams, PositionPeer, Reply
+
+# One timer serves all rounds. A round that is in flight at two checks in a row is late.
+_CHECK_S: Final = 0.02
+_SKIP_S: Final = 1.0  # How long a peer is left out after a late or unusable reply.
+# While writes arrive, a round would mostly fail and only delay the read index.
+_WRITES_PAUSE_S: Final = 0.01
+# One round in this many asks every peer, so that the other rounds can ask the fastest.
+_ASK_ALL_ROUNDS: Final = 64
+
+
+class Fallback(Enum):
+    """The reason why a read takes the read index. The values are metric labels."""
+
+    WRITES = "writes"  # A log has entries that the local catalog does not show yet.
+    CORE = "core"  # The local core publishes no position, or is stalled or disconnected.
+    DISAGREEMENT = "disagreement"  # The positions differ in term or members, or lack a leader.
+    NO_PEERS = "no_peers"  # Too few peers can be asked, or the leader cannot.
+    LATE = "late"  # A peer did not reply in time.
+
+
+def judge(own: Position, replies: list[Reply]) -> Fallback | None:
+    """Return None if the positions of a majority prove that the local catalog is current.
+
+    The majority must include the leader. Raft does not need that, but it keeps a follower harmless
+    that was rolled back together with its memory, as by the snapshot of a virtual machine.
+    """
+    highest, has_leader = own.last_index, own.is_leader
+    for reply in replies:
+        if not agrees(own, reply):
+            return Fallback.DISAGREEMENT
+        highest = max(highest, reply.last_index)
+        has_leader |= reply.is_leader
+    if not has_leader:
+        return Fallback.DISAGREEMENT
+    return Fallback.WRITES if highest > own.applied_index else None
+
+
+def agrees(own: Position, reply: Reply) -> bool:
+    """Whether both nodes are in the same epoch and term, and have the same member list."""
+    return reply.term == own.term and reply.members == own.members and reply.epoch == own.epoch
+
+
+class QuorumReads:
+    """A gateway's read barriers. One round is in flight, and later reads share the next."""
+
+    def __init__(
+        self,
+        link: CoreLink,
+        page: Page,
+        *,
+        members: MemberAddresses,
+        client: PeerClient,
+        streams: OpenStreams,
+        clock: Clock,
+        metrics: Metrics,
+    ) -> None:
+        self._link = link
+        self._page = PositionReader(page)
+        self._members = members
+        self._client = client
+        self._streams = streams
+        self._clock = clock
+        self._loop = asyncio.get_running_loop()
+        self._served = metrics.counter(
+            "sos_quorum_reads", "Read barriers that passed without the core."
+        )
+        self._fallbacks = metrics.counter(
+            "sos_quorum_read_fallbacks", "Read barriers that took the core's read index.", "reason"
+        )
+        # The member list that the next four fields describe.
+        self._state: NodeState | None = None
+        self._digest = b""
+        self._peers: list[PositionPeer] = []  # The fastest come first.
+        self._leader: PositionPeer | None = None  # None if this node leads, or no member does.
+        self._replies_needed = 0
+        self._next: list[asyncio.Future[Barrier | None]] = []
+        self._in_flight: list[asyncio.Future[Barrier | None]] = []
+        self._round_number = 0
+        self._replies: list[Reply] = []
+        self._timer: asyncio.TimerHandle | None = None
+        self._paused_until_s = 0.0
+        self._is_closed = False
+
+    async def barrier(self) -> Barrier:
+        """Return a catalog position that covers all writes acknowledged so far.
+
+        Raises: Unavailable.
+        """
+        if not self._next and not self._in_flight:
+            if (reason := self._obstacle(self._loop.time())) is not None:
+                self._fallbacks.add(1, reason.value)
+                return await self._link.barrier()
+            self._loop.call_soon(self._begin)  # The reads of this loop iteration share the round.
+        result: asyncio.Future[Barrier | None] = self._loop.create_future()
+        self._next.append(result)
+        return await result or await self._link.barrier()
+
+    def position(self) -> Position | None:
+        """Return the position of the local core, unless the core is gone or stalled."""
+        own = self._page.read()
+        if own is None or not self._link.is_connected or own.expires_s < self._clock.monotonic():
+            return None
+        return own
+
+    def close(self) -> None:
+        """Close the connections. Waiting and later reads take the read index."""
+        self._is_closed = True
+        for peer in self._peers:
+            peer.close()
+        if self._in_flight:
+            self._finish(Fallback.CORE)
+
+    def _obstacle(self, now_s: float) -> Fallback | None:
+        """Return the reason why a round would be in vain, as far as this node can tell."""
+        own = self.position()
+        if own is None or self._is_closed:
+            return Fallback.CORE
+        if self._link.state is not self._state:
+            self._follow_members()
+        if own.members != self._digest:
+            return Fallback.CORE
+        if own.last_index > own.applied_index:
+            self._paused_until_s = now_s + _WRITES_PAUSE_S
+            return Fallback.WRITES
+        return Fallback.WRITES if self._peers and now_s < self._paused_until_s else None
+
+    def _follow_members(self) -> None:
+        """Adopt the core's member list. No round may be in flight."""
+        state = self._state = self._link.state
+        addresses = self._members.all()
+        self._digest = members_digest(address.node for address in addresses)
+        self._replies_needed = len(addresses) // 2
+        for peer in self._peers:
+            if peer.address not in addresses:
+                peer.close()
+        self._peers = [peer for peer in self._peers if peer.address in addresses]
+        known = {state.node, *(peer.address.node for peer in self._peers)}
+        self._peers += [
+            PositionPeer(address, client=self._client, streams=self._streams, on_reply=self._count)
+            for address in addresses
+            if address.node not in known
+        ]
+        self._leader = next((p for p in self._peers if p.address.node == state.leader), None)
+
+    def _begin(self) -> None:
+        """Start a round for the reads that have arrived. Later reads must not join it."""
+        now_s = self._loop.time()
+        reason = self._obstacle(now_s)
+        self._in_flight, self._next = self._next, []
+        self._round_number += 1
+        self._replies = []
+        if reason is not None:
+            self._finish(reason)
+        elif not self._replies_needed:
+            self._decide()
+        else:
+            self._ask_peers(now_s)
+
+    def _ask_peers(self, now_s: float) -> None:
+        ready = [peer for peer in self._peers if peer.prepare(now_s)]
+        leader, needed = self._leader, self._replies_needed
+        if len(ready) < needed or (leader is not None and leader not in ready):
+            self._finish(Fallback.NO_PEERS)
+            return
+        if leader is not None:
+            ready.remove(leader)
+            ready.insert(0, leader)
+        if self._round_number % _ASK_ALL_ROUNDS:
+            del ready[needed:]
+        for peer in ready:
+            peer.ask(self._round_number, now_s)
+        if self._timer is None:
+            self._timer = self._loop.call_later(_CHECK_S, self._check, 0)
+
+    def _count(self, peer: PositionPeer, reply: Reply) -> None:
+        """Count a reply toward the round in flight, if it answers that round."""
+        if reply.round_number != self._round_number or not self._in_flight:
+            return
+        if self._peers[len(self._replies)] is not peer:
+            self._peers.remove(peer)
+            self._peers.insert(len(self._replies), peer)
+        self._replies.append(reply)
+        awaits_leader = self._leader is not None and self._leader.outstanding
+        if len(self._replies) >= self._replies_needed and not awaits_leader:
+            self._decide()
+
+    def _decide(self) -> None:
+        own = self.position()
+        if own is None or own.members != self._digest:
+            self._finish(Fallback.CORE)
+            return
+        reason = judge(own, self._replies)
+        if reason is None:
+            self._link.note_applied(own.applied_index)
+            self._finish(Barrier(generation=own.generation, index=own.applied_index))
+            return
+        if reason is Fallback.WRITES:
+            self._paused_until_s = self._loop.time() + _WRITES_PAUSE_S
+        # ``_count`` has put the peers in the order of their replies.
+        for peer, reply in zip(self._peers, self._replies, strict=False):
+            if not agrees(own, reply):
+                peer.skip(_SKIP_S)
+        self._finish(reason)
+
+    def _check(self, checked_round: int) -> None:
+        """End a late round. The timer stops while no round is in flight."""
+        self._timer = None
+        if not self._in_flight:
+            return
+        if checked_round != self._round_number:
+            self._timer = self._loop.call_later(_CHECK_S, self._check, self._round_number)
+            return
+        for peer in self._peers:
+            if peer.outstanding:
+                peer.skip(_SKIP_S)
+        self._finish(Fallback.LATE)
+
+    def _finish(self, outcome: Barrier | Fallback) -> None:
+        waiters, self._in_flight = self._in_flight, []
+        barrier = None
+        if isinstance(outcome, Fallback):
+            self._fallbacks.add(len(waiters), outcome.value)
+        else:
+            barrier = outcome
+            self._served.add(len(waiters))
+        for waiter in waiters:
+            if not waiter.done():
+                waiter.set_result(barrier)
+        if self._next:
+            self._begin()
