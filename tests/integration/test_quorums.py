@@ -92,6 +92,10 @@ def test_leader_confirms_its_quorum_for_every_read(cluster: Cluster) -> None:
     put_ok(leader, "lease", b"old")
     with ExitStack() as stack:
         _stop(stack, followers, "core")
+        # A gateway could still prove that its stopped core has acknowledged nothing newer.
+        for process in followers[0].children():
+            if process.startswith("gateway-"):
+                _stop(stack, followers, process)
 
         assert get(leader, "lease").status == 503
 

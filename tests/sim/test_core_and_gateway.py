@@ -10,6 +10,7 @@ import pytest
 
 from sos.base.errors import Unavailable
 from sos.catalog.schema.model import WriteCondition
+from sos.raft.node import RaftNode
 from tests.support.crash.calls import Run, _read
 from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.streams import End
@@ -82,6 +83,7 @@ def test_conditional_put_applies_once_wherever_the_link_breaks(
         streams.cut_off(end)
 
     monkeypatch.setattr(streams, "send", breaking)
+    monkeypatch.setattr(RaftNode, "settled_last_index", None)  # Every read then uses the link.
     for message in count(1):
         left = message
         run.put("before", _INLINE_BYTES, WriteCondition(if_match=run.stored["before"]))
