@@ -8,7 +8,7 @@ help:
 	@echo "make check         lint, types and a sample of every test layer"
 	@echo "make full          everything that continuous integration runs"
 	@echo "make demo          three nodes on this machine"
-	@echo "make bench         figures beside baselines of the same run"
+	@echo "make bench         SOS beside the other stores that are installed"
 	@echo "make lock          newest versions of all packages into the lock files (after make lint)"
 	@echo "make PART          one part: $(PARTS)"
 

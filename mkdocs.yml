@@ -50,6 +50,7 @@ nav:
       - Usage and quotas: guides/quotas.md
       - Testing your application: guides/testing.md
       - Checking a store with sos prove: guides/prove.md
+      - Measuring a store with sos bench: guides/bench.md
   - Operating:
       - Deploying: operating/deploying.md
       - Sizing: operating/sizing.md

@@ -25,6 +25,9 @@ class _Lazy(NamedTuple):
 _LAZY: Final = {
     "account": _Lazy("account", "account", "List and create accounts."),
     "backup": _Lazy("backup", "backup", "Create, list, verify and prune backups."),
+    "bench": _Lazy(
+        "bench", "bench", "Measure the speed of any S3 endpoint, or compare several stores."
+    ),
     "bucket": _Lazy(
         "bucket", "bucket", "Show, create, delete and configure the buckets of every account."
     ),

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import os
 import signal
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from sos.base import failpoints
@@ -16,7 +16,12 @@ from sos.host.allocator import reuse_large_buffers
 Result = TypeVar("Result")
 
 
-def run_tool(work: Coroutine[Any, Any, Result], *, interrupted: str = "interrupted") -> Result:
+def run_tool(
+    work: Coroutine[Any, Any, Result],
+    *,
+    interrupted: str = "interrupted",
+    loop_factory: Callable[[], asyncio.AbstractEventLoop] | None = None,
+) -> Result:
     """Run ``work``. SIGINT and SIGTERM cancel it, so that it can clean up.
 
     The command then ends with the message ``interrupted``, and with 128 plus the signal's number. A
@@ -42,7 +47,8 @@ def run_tool(work: Coroutine[Any, Any, Result], *, interrupted: str = "interrupt
         failpoints.arm(os.environ.get("SOS_FAILPOINTS"), test_mode=is_test)
         reuse_large_buffers()
         try:
-            return asyncio.run(run())
+            with asyncio.Runner(loop_factory=loop_factory) as runner:
+                return runner.run(run())
         except asyncio.CancelledError:
             if not received:
                 raise

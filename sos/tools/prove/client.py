@@ -11,7 +11,7 @@ import hashlib
 import hmac
 import ssl
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import lru_cache
 from math import inf
@@ -169,6 +169,7 @@ class Connection(asyncio.Protocol):
         self._chunks: _Chunks | None = None
         self._received = 0
         self._keep_body = True
+        self._sink: Callable[[bytes], None] | None = None
         self._keeps = True  # whether keep-alive is the default for the response's HTTP version
         self._bodiless = False
         self._writable: asyncio.Event = asyncio.Event()
@@ -216,6 +217,8 @@ class Connection(asyncio.Protocol):
             self._received += len(data)
         else:
             self._received += len(data)
+            if self._sink is not None:
+                self._sink(data)
         assert self._head is not None
         length = self._head[2]
         if self._chunks is not None and self._chunks.is_done:
@@ -270,6 +273,9 @@ class Connection(asyncio.Protocol):
                 length = None
         self._head = (status, headers, length)
         self._received = len(self._buffer)
+        if self._sink is not None and status == 200 and length:
+            self._keep_body = False
+            self._sink(bytes(self._buffer))
         if not self._keep_body:
             self._buffer.clear()
         return True
@@ -304,12 +310,16 @@ class Connection(asyncio.Protocol):
         headers: tuple[tuple[str, str], ...] = (),
         payload: str | None = None,
         keep_body: bool = True,
+        sink: Callable[[bytes], None] | None = None,
         timeout_s: float = 30.0,
     ) -> HttpResponse:
         """Send one signed request and read its response. Raises: ConnectionLost, TimeoutError.
 
         For a body that is too large for memory, pass ``repeat`` as (piece, count) instead of
         ``body``. Such a body is sent unsigned.
+
+        ``sink`` receives the body of a 200 response with a Content-Length as it arrives, and the
+        response's ``body`` is then empty. The body of any other response is kept.
         """
         loop = asyncio.get_running_loop()
         if self._transport is None:
@@ -336,7 +346,8 @@ class Connection(asyncio.Protocol):
             payload=payload,
             content_length=length if has_body else None,
         )
-        self._keep_body = keep_body
+        self._keep_body = keep_body or sink is not None
+        self._sink = sink
         self._bodiless = method == "HEAD"
         self._waiter = loop.create_future()
         try:

@@ -9,15 +9,16 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from _bench_s3 import Samples
+import uvloop
 from _environment import say
 
+from benchmarks.figures import Figures, Options
+from benchmarks.usage import cpu_s, process_tree
 from sos.base.limits import KIB, MIB
 from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.s3.load_client import UNSIGNED, Connection, Credentials
@@ -82,10 +83,12 @@ def _loads(scale: float) -> list[_Load]:
     ]
 
 
-async def measure_encryption(
-    figures: Samples, directory: Path, *, runs: int, scale: float, cpu_s: Callable[[Cluster], float]
-) -> None:
-    """Measure every load in every mode ``runs`` times. ``cpu_s`` reads a cluster's CPU time."""
+def measure(figures: Figures, options: Options) -> None:
+    """Measure every load in every mode, once in each run."""
+    uvloop.run(_measure(figures, options.directory, options.runs, options.scale))
+
+
+async def _measure(figures: Figures, directory: Path, runs: int, scale: float) -> None:
     data = os.urandom(_LARGE_BYTES)
     with ExitStack() as stack:
         clusters = []
@@ -102,18 +105,12 @@ async def measure_encryption(
                 costs = {}
                 for turn in range(len(_MODES)):
                     at = (run + turn) % len(_MODES)
-                    costs[at] = await _run(clusters[at], _MODES[at], load, run, data, cpu_s)
+                    costs[at] = await _run(clusters[at], _MODES[at], load, run, data)
                 _report(figures, load, [costs[at] for at in range(len(_MODES))])
 
 
-async def _run(
-    cluster: Cluster,
-    mode: _Mode,
-    load: _Load,
-    run: int,
-    data: bytes,
-    cpu_s: Callable[[Cluster], float],
-) -> _Cost:
+async def _run(cluster: Cluster, mode: _Mode, load: _Load, run: int, data: bytes) -> _Cost:
+    pids = [pid for node in cluster.nodes for pid in process_tree(node.process.pid)]
     ports = [node.s3_port for node in cluster.nodes]
     clients = [
         Connection("127.0.0.1", ports[n % len(ports)], _KEYS) for n in range(load.connections)
@@ -145,9 +142,9 @@ async def _run(
     for client in clients:  # Connect first, to measure only requests.
         await client.request("HEAD", "/bench")
     await asyncio.to_thread(os.sync)  # The previous mode's dirty pages must not slow this one.
-    cpu_before_s, start_s = cpu_s(cluster), time.perf_counter()
+    cpu_before_s, start_s = cpu_s(pids), time.perf_counter()
     await asyncio.gather(*map(loop, clients))
-    seconds, used_s = time.perf_counter() - start_s, cpu_s(cluster) - cpu_before_s
+    seconds, used_s = time.perf_counter() - start_s, cpu_s(pids) - cpu_before_s
     for client in clients:
         client.close()
     if load.method == "PUT":  # Otherwise the third replicas would be written in the next turn.
@@ -155,7 +152,7 @@ async def _run(
     return _Cost(seconds / load.count, used_s / load.count)
 
 
-def _report(figures: Samples, load: _Load, costs: list[_Cost]) -> None:
+def _report(figures: Figures, load: _Load, costs: list[_Cost]) -> None:
     for at, (mode, cost) in enumerate(zip(_MODES, costs, strict=True)):
         name = f"{load.name}, {mode.name}"
         if load.object_bytes == _LARGE_BYTES and not load.range_bytes:

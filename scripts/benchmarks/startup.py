@@ -10,16 +10,13 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from _environment import fail, say
 
+from benchmarks.figures import Figures, Options
 from sos.testing import Cluster
 from sos.testing._clients import new_client
 from sos.tools.prove.processes import reserve_ports
-
-if TYPE_CHECKING:
-    from _bench_nodes import Samples
 
 MOTO = "first S3 response: moto_server"
 ONE_NODE = "first S3 response: Cluster(nodes=1)"
@@ -27,14 +24,14 @@ THREE_NODES = "first S3 response: Cluster(nodes=3)"
 _READY_S = 60.0
 
 
-def measure_startup(figures: Samples, directory: Path, runs: int) -> None:
+def measure(figures: Figures, options: Options) -> None:
     """Alternate the three servers. Each sample ends with the response to a boto3 ListBuckets."""
     servers: dict[str, Callable[[], contextlib.AbstractContextManager[object]]] = {
-        MOTO: partial(_moto, _install_moto(directory / "moto")),
+        MOTO: partial(_moto, _install_moto(options.directory / "moto")),
         ONE_NODE: partial(_sos, 1),
         THREE_NODES: partial(_sos, 3),
     }
-    for run in range(runs + 1):
+    for run in range(options.runs + 1):
         for name, server in servers.items():
             start = time.perf_counter()
             with server():

@@ -16,15 +16,16 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from _bench_s3 import Samples
 from _environment import ROOT, say
 
+from benchmarks.figures import Figures, Options
+from benchmarks.usage import anonymous_mib
 from sos.base.limits import KIB, MIB
 from sos.net.address import Address
 from sos.service.ingest.messages import CHANGES_MAX, NewBucket, NewVersion, origin_of
@@ -49,21 +50,12 @@ class _Cost:
     added_mib: float  # The most that one node's anonymous memory grew.
 
 
-def _anonymous_mib(pids: Sequence[int]) -> float:
-    total_kib = 0
-    for pid in pids:
-        with suppress(OSError, IndexError):  # The process has exited.
-            status = Path(f"/proc/{pid}/status").read_text()
-            total_kib += int(status.partition("RssAnon:")[2].split()[0])
-    return total_kib / KIB
-
-
 def _measure(
     cluster: Cluster, *command: object, variables: Mapping[str, str] | None = None
 ) -> _Cost:
     """Run a command that must succeed, and sample its memory and that of the nodes."""
     nodes = [list(node.children().values()) for node in cluster.nodes]
-    before = [_anonymous_mib(pids) for pids in nodes]
+    before = [anonymous_mib(pids) for pids in nodes]
     peak_mib = added_mib = 0.0
     os.sync()  # The previous command's dirty pages must not slow this one.
     start = time.perf_counter()
@@ -78,16 +70,16 @@ def _measure(
         ) as process,
     ):
         while process.poll() is None:
-            peak_mib = max(peak_mib, _anonymous_mib([process.pid]))
+            peak_mib = max(peak_mib, anonymous_mib([process.pid]))
             for pids, was in zip(nodes, before, strict=True):
-                added_mib = max(added_mib, _anonymous_mib(pids) - was)
+                added_mib = max(added_mib, anonymous_mib(pids) - was)
             time.sleep(_SAMPLE_S)
         log.seek(0)
         assert process.returncode == 0, (command, log.read()[-2000:])
     return _Cost(seconds=time.perf_counter() - start, peak_mib=peak_mib, added_mib=added_mib)
 
 
-def _add_memory(figures: Samples, name: str, cost: _Cost) -> None:
+def _add_memory(figures: Figures, name: str, cost: _Cost) -> None:
     figures.add(f"{name}: peak memory of the command", cost.peak_mib, "MiB")
     figures.add(f"{name}: memory added, worst node", cost.added_mib, "MiB")
 
@@ -115,7 +107,7 @@ def _remotes(cluster: Cluster, minio: Minio) -> dict[str, str]:
     return variables
 
 
-def _back_up_and_restore(figures: Samples, cluster: Cluster, label: str) -> Path:
+def _back_up_and_restore(figures: Figures, cluster: Cluster, label: str) -> Path:
     """Measure memory, and return the destination.
 
     The backup is not encrypted, because the memory of the key derivation would hide any growth.
@@ -136,7 +128,7 @@ def _back_up_unencrypted(cluster: Cluster, destination: Path) -> _Cost:
     return _measure(cluster, *create, "--no-encryption", variables={"SOS_BACKUP_PASSPHRASE": ""})
 
 
-def _compare_with_rclone(figures: Samples, parent: Path, count: int, size_bytes: int) -> None:
+def _compare_with_rclone(figures: Figures, parent: Path, count: int, size_bytes: int) -> None:
     """Import objects from MinIO and back them up, then make the same copies with rclone."""
     is_small = size_bytes < MIB
     size = f"{size_bytes // KIB} KiB" if is_small else f"{size_bytes // MIB} MiB"
@@ -220,7 +212,7 @@ def _file_sizes(directory: Path) -> dict[Path, int]:
     return {path: path.stat().st_size for path in directory.rglob("*") if path.is_file()}
 
 
-def _measure_incremental(figures: Samples, parent: Path, count: int) -> None:
+def _measure_incremental(figures: Figures, parent: Path, count: int) -> None:
     """Back up many objects, overwrite a random 1% of them, and back them up again."""
     label, imported_count = f"{count:,} x 1 KiB", count // 8
     say(f"  {label}")
@@ -246,8 +238,9 @@ def _measure_incremental(figures: Samples, parent: Path, count: int) -> None:
         _add_memory(figures, f"import of {imported_count:,} x 1 KiB", cost)
 
 
-def measure_backup(figures: Samples, directory: Path, scale: float) -> None:
+def measure(figures: Figures, options: Options) -> None:
     """Measure speed against rclone, the size of an incremental backup, and memory."""
+    directory, scale = options.directory, options.scale
     if not PROGRAM.exists():
         say("backup: left out, it needs MinIO and rclone: run python3 scripts/clients.py --install")
         return

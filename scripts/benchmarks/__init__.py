@@ -1,0 +1,1 @@
+"""The scenarios of ``scripts/bench.py``. ``__main__`` lists them."""

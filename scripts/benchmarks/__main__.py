@@ -1,0 +1,148 @@
+"""Measure SOS on this machine, beside other stores or baselines from the same run.
+
+    python3 scripts/bench.py                              this checkout and the installed peers
+    python3 scripts/bench.py --install-peers              first install MinIO, Garage, SeaweedFS
+    python3 scripts/bench.py --stores sos commit:2832716  this checkout against a commit
+    python3 scripts/bench.py --only failover encryption   other scenarios
+
+All nodes and the client share this machine's cores and one disk.
+"""
+
+# Only the standard library is imported here, because the environment may not exist yet.
+from __future__ import annotations
+
+import argparse
+import json
+import math
+import os
+import signal
+import sys
+import tempfile
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+from _environment import ROOT, say
+
+from benchmarks.figures import Figures, Options
+
+# Each of these names is a module with ``measure(figures, options)``.
+SCENARIOS = {
+    "startup": "time to the first S3 response, beside moto_server",
+    "backup": "backup and import, beside rclone",
+    "encryption": "the cost of node TLS and of SSE-S3",
+    "failover": "the pause in writes after the leader is killed",
+    "resync": "how fast a restarted node pulls the blobs that it missed",
+    "growth": "speed, start-up and memory as objects and connections grow",
+}
+_STORES_HELP = "the loads of `sos bench` on three nodes of each store (the default)"
+_PEERS = ("minio", "garage", "seaweedfs")
+
+
+def parse_arguments() -> argparse.Namespace:
+    scenarios = {"stores": _STORES_HELP, **SCENARIOS}
+    parser = argparse.ArgumentParser(
+        prog="scripts/bench.py",
+        description=__doc__,
+        epilog="scenarios:\n" + "\n".join(f"  {n:12}{text}" for n, text in scenarios.items()),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    add = parser.add_argument
+    add("--only", nargs="+", choices=scenarios, default=["stores"], metavar="SCENARIO")
+    add("--rounds", "--runs", type=_count, default=3, help="rounds of each scenario (default 3)")
+    add("--scale", type=_positive, default=1.0, help="share of the full counts (not for stores)")
+    add("--dir", type=Path, help="where the nodes keep their data (default: a temporary directory)")
+    add("--filled-dir", type=Path, help="keep the filled nodes of growth there, and reuse them")
+    add("--json", type=Path, metavar="FILE", help="write all results there")
+    add = parser.add_argument_group("the stores scenario").add_argument
+    add(
+        "--stores",
+        nargs="+",
+        type=_store,
+        default=["sos", *_PEERS],
+        metavar="STORE",
+        help="sos, commit:REVISION, minio, garage or seaweedfs (default: all but a commit)",
+    )
+    add("--seconds", type=_positive, default=2.0, help="duration of one turn (default 2)")
+    add("--operation", nargs="+", choices=("head", "get", "mixed", "put"), default=[])
+    add("--size", nargs="+", default=[], help="object sizes, such as 4KiB")
+    add("--connections", nargs="+", type=_count, default=[], metavar="N")
+    add("--chart", type=Path, metavar="FILE", help="draw the results there as SVG")
+    add("--redraw", type=Path, metavar="FILE", help="take the results from this JSON file")
+    add("--install-peers", action="store_true", help="install the peers from conda-forge")
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+    add(
+        "--peers-dir",
+        type=Path,
+        default=cache / "sos" / "bench-peers",
+        help="the conda environment of the peers (default: ~/.cache/sos/bench-peers)",
+    )
+    arguments = parser.parse_args()
+    if "stores" not in arguments.only and (arguments.chart or arguments.redraw):
+        parser.error("--chart and --redraw need the stores scenario")
+    outputs = [path.parent for path in (arguments.json, arguments.chart) if path]
+    for directory in (*outputs, arguments.dir):
+        if directory is not None and not directory.is_dir():
+            parser.error(f"{directory} is not a directory")
+    if arguments.redraw and not arguments.redraw.is_file():
+        parser.error(f"{arguments.redraw} is not a file")
+    return arguments
+
+
+def _count(text: str) -> int:
+    if not text.isdecimal() or not 1 <= int(text) <= 1000:
+        raise argparse.ArgumentTypeError("expected a whole number from 1 to 1000")
+    return int(text)
+
+
+def _positive(text: str) -> float:
+    if not 0 < float(text) < math.inf:
+        raise argparse.ArgumentTypeError("expected a positive number")
+    return float(text)
+
+
+def _store(text: str) -> str:
+    if text not in ("sos", *_PEERS) and not text.startswith("commit:"):
+        raise argparse.ArgumentTypeError(f"expected sos, commit:REVISION, {', '.join(_PEERS)}")
+    return text
+
+
+def run(arguments: argparse.Namespace) -> int:
+    """Run the chosen scenarios, print and write their results, and return the exit code."""
+    sys.path.insert(0, str(ROOT))
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # Keep the partial results.
+    from benchmarks import chart, stores, tables
+
+    figures, exit_code = Figures(), 0
+    comparison: dict[str, Any] = {}
+    try:
+        for name in (name for name in SCENARIOS if name in arguments.only):
+            say(f"{name}: {SCENARIOS[name]}")
+            with tempfile.TemporaryDirectory(prefix="sos-bench-", dir=arguments.dir) as directory:
+                options = Options(
+                    Path(directory), arguments.rounds, arguments.scale, arguments.filled_dir
+                )
+                import_module(f"benchmarks.{name}").measure(figures, options)
+        if arguments.redraw:
+            comparison = json.loads(arguments.redraw.read_text())["comparison"]
+        elif "stores" in arguments.only:  # Last, because it leaves this process without a network.
+            comparison = stores.compare(arguments)
+            exit_code = 130 if not comparison["is_complete"] else int(bool(comparison["problems"]))
+    except KeyboardInterrupt:
+        exit_code = 130
+    if exit_code == 130:
+        say("interrupted; the tables have the figures measured so far")
+    if arguments.json:
+        document = {"comparison": comparison, "figures": figures.samples}
+        arguments.json.write_text(json.dumps(document, indent=1) + "\n")
+    if figures.samples:
+        say(tables.of_figures(figures))
+    if comparison:
+        say(tables.of_comparison(comparison))
+        if arguments.chart:
+            arguments.chart.write_text(chart.draw(comparison))
+    return exit_code
+
+
+if __name__ == "__main__":
+    sys.exit(run(parse_arguments()))

@@ -1,0 +1,170 @@
+"""Starts three nodes of SOS, MinIO, Garage or SeaweedFS. Each launcher raises StartFailed."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import secrets
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import Final
+
+from _environment import ROOT, fail, say
+
+from benchmarks.local_store import NODES, POLL_S, LocalStore, StartFailed
+
+_PACKAGES: Final = ("minio-server", "garage", "seaweedfs")
+
+
+def install_peers(prefix: Path) -> None:
+    """Install the peers' conda-forge builds into the environment at ``prefix``."""
+    installer = next(filter(None, map(shutil.which, ("micromamba", "mamba", "conda"))), None)
+    if installer is None:
+        fail("--install-peers needs micromamba, mamba or conda on the PATH")
+    say(f"installing {', '.join(_PACKAGES)} into {prefix}")
+    action = "install" if (prefix / "conda-meta").is_dir() else "create"
+    options = ("-y", "-q", "-p", prefix, "--override-channels", "-c", "conda-forge")
+    if subprocess.run([installer, action, *options, *_PACKAGES]).returncode:
+        fail("cannot install the peers; is conda-forge reachable?")
+
+
+async def start_sos(store: LocalStore, revision: str | None) -> None:
+    """Start this checkout, or a commit, with the default settings and compiled to bytecode."""
+    git = ("git", "-c", f"safe.directory={ROOT}", "-C", ROOT)
+    if revision is None:
+        tree = ROOT
+        store.version = "this checkout"
+        if (ROOT / ".git").exists():
+            store.version = await store.run(*git, "describe", "--always", "--dirty")
+    else:
+        tree, archive = store.directory / "source", store.directory / "source.tar"
+        commit = ("--short", "--verify", "--end-of-options", f"{revision}^{{commit}}")
+        store.version = await store.run(*git, "rev-parse", *commit)
+        await store.run(*git, "archive", "--prefix=source/", "-o", archive, store.version, "sos")
+        await store.run("tar", "-xf", archive)
+    await store.run(sys.executable, "-m", "compileall", "-q", tree / "sos")
+    store.durability = "3 copies, synced"
+    seeds = ",".join(f"n{n}=127.0.0.1:{port}" for n, port in enumerate(store.take_ports()))
+    variables = {
+        "PYTHONPATH": str(tree),
+        "SOS_CLUSTER_KEY": secrets.token_hex(32),
+        "SOS_ROOT_ACCESS_KEY": store.keys.access_key,
+        "SOS_ROOT_SECRET_KEY": store.keys.secret_key,
+    }
+    for n, (s3, admin) in enumerate(zip(store.s3_ports, store.take_ports(), strict=True)):
+        store.start_node(
+            *(sys.executable, "-m", "sos", "serve", "--data", store.directory / f"n{n}"),
+            *("--name", f"n{n}", "--seeds", seeds),
+            *("--s3", f"127.0.0.1:{s3}", "--admin", f"127.0.0.1:{admin}"),
+            variables=variables,
+        )
+
+
+async def start_minio(store: LocalStore, prefix: Path, host: str) -> None:
+    program = _program(store, prefix, "minio", package="minio-server")
+    store.durability = "erasure code 4+2 (1.5 copies), synced"
+    store.host = host
+    drives = [
+        f"http://{host}:{port}{store.directory}/n{n}/drive{drive}"
+        for n, port in enumerate(store.s3_ports)
+        for drive in range(2)
+    ]
+    variables = {
+        "MINIO_ROOT_USER": store.keys.access_key,
+        "MINIO_ROOT_PASSWORD": store.keys.secret_key,
+        "MINIO_CI_CD": "on",  # Allows drives on the root disk.
+        "MINIO_UPDATE": "off",
+        "MINIO_CALLHOME_ENABLE": "off",
+        "MINIO_BROWSER": "off",
+        "MINIO_STORAGE_CLASS_STANDARD": "EC:2",
+    }
+    for port in store.s3_ports:
+        address = f"{host}:{port}"
+        store.start_node(program, "server", "--address", address, *drives, variables=variables)
+
+
+async def start_garage(store: LocalStore, prefix: Path) -> None:
+    program = _program(store, prefix, "garage", package="garage")
+    store.durability = "3 copies, synced"
+    secret, nodes = secrets.token_hex(32), []
+    for n, (s3, rpc) in enumerate(zip(store.s3_ports, store.take_ports(), strict=True)):
+        config = store.directory / f"n{n}.toml"
+        config.write_text(f"""\
+metadata_dir = "n{n}/meta"
+data_dir = "n{n}/data"
+db_engine = "lmdb"
+replication_factor = {NODES}
+metadata_fsync = true
+data_fsync = true
+rpc_bind_addr = "127.0.0.1:{rpc}"
+rpc_public_addr = "127.0.0.1:{rpc}"
+rpc_secret = "{secret}"
+
+[s3_api]
+s3_region = "us-east-1"
+api_bind_addr = "127.0.0.1:{s3}"
+""")
+        nodes.append((program, "-c", config))
+        store.start_node(*nodes[-1], "server", variables={"RUST_LOG": "warn"})
+
+    async def until_done(*command: object) -> str:
+        while True:
+            store.check_running()
+            try:
+                return await store.run(*command)
+            except StartFailed as error:
+                store.last_error = str(error)
+                await asyncio.sleep(POLL_S)
+
+    first = nodes[0]
+    addresses = [await until_done(*node, "node", "id", "--quiet") for node in nodes]
+    for address in addresses[1:]:
+        await until_done(*first, "node", "connect", address)
+    ids = [address.partition("@")[0] for address in addresses]
+    await until_done(*first, "layout", "assign", "--zone", "one", "--capacity", "100G", *ids)
+    await until_done(*first, "layout", "apply", "--version", "1")
+    await until_done(*first, "key", "import", "--yes", store.keys.access_key, store.keys.secret_key)
+    await until_done(*first, "key", "allow", "--create-bucket", store.keys.access_key)
+
+
+async def start_seaweedfs(store: LocalStore, prefix: Path) -> None:
+    program = _program(store, prefix, "weed", package="seaweedfs")
+    store.durability = "3 copies, not synced"
+    masters, volumes, filers = store.take_ports(), store.take_ports(), store.take_ports()
+    servers = {"master": masters, "volume": volumes, "filer": filers, "s3": store.s3_ports}
+    store.outside_files = [
+        Path(f"/tmp/seaweedfs-{server}-grpc-{port + 10_000}.sock")
+        for server, ports in servers.items()
+        for port in ports
+    ]
+    peers = ",".join(f"127.0.0.1:{port}" for port in masters)
+    variables = {
+        "AWS_ACCESS_KEY_ID": store.keys.access_key,
+        "AWS_SECRET_ACCESS_KEY": store.keys.secret_key,
+    }
+    for n in range(NODES):
+        data = store.directory / f"n{n}"
+        data.mkdir()
+        store.start_node(
+            *(program, "-logtostderr", "server", f"-dir={data}"),
+            *("-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false"),
+            *(f"-master.port={masters[n]}", f"-master.peers={peers}"),
+            *("-master.defaultReplication=002", "-master.volumeSizeLimitMB=1024"),
+            *(f"-volume.port={volumes[n]}", "-volume.max=100"),
+            *("-filer", f"-filer.port={filers[n]}", f"-filer.localSocket=filer{n}.sock"),
+            *("-s3", f"-s3.port={store.s3_ports[n]}", f"-s3.localSocket=s3{n}.sock"),
+            "-s3.port.iceberg=0",
+            variables=variables,
+        )
+
+
+def _program(store: LocalStore, prefix: Path, name: str, *, package: str) -> Path:
+    """Return the path of a peer's program, and record its version in ``store``."""
+    program = prefix.resolve() / "bin" / name
+    if not program.exists():
+        raise StartFailed(f"{program} is not installed; pass --install-peers")
+    for record in prefix.glob(f"conda-meta/{package}-[0-9]*.json"):
+        store.version = re.sub("-.*", "", record.name.removeprefix(f"{package}-"))
+    return program

@@ -1,0 +1,134 @@
+"""The processes of a three-node store on this machine."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import secrets
+import signal
+import subprocess
+from collections.abc import Iterator, Mapping
+from contextlib import closing, suppress
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from benchmarks.usage import process_tree
+from sos.host.process.child import die_with_parent
+from sos.tools.bench.client import Client, RequestFailed, make_bodies
+from sos.tools.bench.plan import Store
+from sos.tools.prove.client import Credentials
+from sos.tools.prove.s3 import Endpoint
+
+NODES: Final = 3
+POLL_S: Final = 0.25
+
+
+class StartFailed(Exception):
+    """A store cannot be started."""
+
+
+class LocalStore:
+    """Holds a store's files, keys and processes. ``ports`` yields the first of two free ports."""
+
+    def __init__(self, name: str, directory: Path, ports: Iterator[int]) -> None:
+        directory.mkdir()
+        self.name = name
+        self.directory = directory
+        self.version = ""
+        self.durability = ""  # How many copies the store writes, and whether it syncs them.
+        self.last_error = ""
+        self.outside_files: list[Path] = []  # Files that the nodes create outside ``directory``.
+        self.host = "127.0.0.1"
+        self.keys = Credentials(  # Garage requires this form.
+            access_key=f"GK{secrets.token_hex(12)}", secret_key=secrets.token_hex(32)
+        )
+        self._ports = ports
+        self.s3_ports = self.take_ports()
+        self._processes: list[subprocess.Popen[bytes]] = []
+
+    def take_ports(self) -> list[int]:
+        """Return one unused port for each node."""
+        return [next(self._ports) for _ in range(NODES)]
+
+    def as_store(self) -> Store:
+        endpoints = tuple(
+            Endpoint(name=f"http://{self.host}:{port}", host=self.host, port=port)
+            for port in self.s3_ports
+        )
+        return Store(name=self.name, endpoints=endpoints, credentials=self.keys)
+
+    def pids(self) -> list[int]:
+        return [pid for process in self._processes for pid in process_tree(process.pid)]
+
+    def start_node(self, *command: object, variables: Mapping[str, str]) -> None:
+        """Start the next node. It does not receive Ctrl-C, and it dies with this process."""
+        with self._log_path(len(self._processes)).open("wb") as log:
+            process = subprocess.Popen(
+                list(map(str, command)),
+                cwd=self.directory,
+                env=self._environment(variables),
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                process_group=0,
+                preexec_fn=partial(die_with_parent, os.getpid()),
+            )
+        self._processes.append(process)
+
+    async def run(self, *command: object, cwd: Path | None = None) -> str:
+        """Run a command to its end, and return its output. Raises: StartFailed."""
+        done = await asyncio.to_thread(
+            subprocess.run,
+            list(map(str, command)),
+            cwd=cwd or self.directory,
+            env=self._environment({}),
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=60,
+        )
+        if done.returncode:
+            cause = (done.stderr or done.stdout).strip()[-300:]
+            raise StartFailed(f"{Path(str(command[0])).name} failed: {cause}")
+        return done.stdout.strip()
+
+    async def wait_ready(self) -> None:
+        """Wait until each node has stored and returned an object. Raises: StartFailed."""
+        body = make_bodies(4096)[0]
+        for endpoint in self.as_store().endpoints:
+            with closing(Client(endpoint, self.keys, "ready")) as client:
+                while True:
+                    self.check_running()
+                    try:
+                        with suppress(RequestFailed):  # The bucket may exist already.
+                            await client.request("PUT")
+                        await client.put(str(endpoint.port), body)
+                        await client.get(str(endpoint.port), body)
+                        break
+                    except RequestFailed as error:
+                        self.last_error = str(error)
+                        await asyncio.sleep(POLL_S)
+
+    def check_running(self) -> None:
+        """Raises: StartFailed, with the end of the log, if a node has exited."""
+        for number, process in enumerate(self._processes):
+            if process.poll() is not None:
+                log = self._log_path(number).read_text(errors="replace").strip()[-400:]
+                raise StartFailed(f"node {number + 1} exited with code {process.returncode}: {log}")
+
+    def stop(self) -> None:
+        while self._processes:
+            process = self._processes.pop()
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+        for path in self.outside_files:
+            path.unlink(missing_ok=True)
+
+    def _log_path(self, number: int) -> Path:
+        return self.directory / f"node{number}.log"
+
+    def _environment(self, variables: Mapping[str, str]) -> dict[str, str]:
+        """Return an environment without the user's keys, proxies and settings."""
+        return {"PATH": os.environ["PATH"], "HOME": str(self.directory), **variables}

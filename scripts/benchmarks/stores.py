@@ -1,0 +1,165 @@
+"""The ``stores`` scenario of ``bench.py``: starts the stores, and runs `sos bench` on them.
+
+All stores stay up for the whole run, because a paused cluster holds elections when it resumes.
+Each turn waits until all stores are quiet, and records the CPU time that the idle stores used.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import os
+import subprocess
+import tempfile
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any, Final
+
+import uvloop
+from _environment import fail, say
+
+from benchmarks import launchers, usage
+from benchmarks.local_store import LocalStore, StartFailed
+from benchmarks.network import enter_private_network
+from sos.config.parsers import SIZE
+from sos.host.allocator import reuse_large_buffers
+from sos.tools.bench.client import WrongResponse
+from sos.tools.bench.plan import SIZE_BYTES_MAX, Load, Operation, Plan, choose_loads
+from sos.tools.bench.run import Run
+from sos.tools.prove.processes import free_ports
+
+_NAMES: Final = {"sos": "SOS", "minio": "MinIO", "garage": "Garage", "seaweedfs": "SeaweedFS"}
+_PORTS_PER_STORE: Final = 12
+# SeaweedFS also listens 10,000 above each of its ports, which must stay below the ephemeral ports.
+_PORT_FIRST, _PORT_LAST = 12_000, 22_000
+_START_S: Final = 75.0
+_IDLE_S: Final = 2.0  # The time between the last store's start and the memory measurement.
+_QUIET_CORES: Final = 0.2
+_QUIET_WINDOW_S: Final = 0.08
+_SETTLE_S_MAX: Final = 2.0
+
+
+class _Monitor:
+    """Reads the CPU time of the stores' processes."""
+
+    def __init__(self, stores: Sequence[LocalStore]) -> None:
+        self._pids = {store.name: store.pids() for store in stores}
+        self._sync: asyncio.Task[None] | None = None
+
+    def cpu_s(self) -> dict[str, float]:
+        return {name: usage.cpu_s(pids) for name, pids in self._pids.items()}
+
+    async def settle(self) -> None:
+        deadline = time.monotonic() + _SETTLE_S_MAX
+        # A store that does not sync would leave its dirty pages to the next store's fsync.
+        if self._sync is None or self._sync.done():
+            self._sync = asyncio.create_task(asyncio.to_thread(os.sync))
+        await asyncio.wait([self._sync], timeout=_SETTLE_S_MAX)
+        while time.monotonic() < deadline:
+            before_s = sum(self.cpu_s().values())
+            await asyncio.sleep(_QUIET_WINDOW_S)
+            if sum(self.cpu_s().values()) - before_s < _QUIET_CORES * _QUIET_WINDOW_S:
+                return
+
+
+def compare(arguments: argparse.Namespace) -> dict[str, Any]:
+    """Return the JSON report of `sos bench`, with each store's version and idle memory added."""
+    loads = _loads(arguments)
+    if arguments.install_peers:
+        launchers.install_peers(arguments.peers_dir)
+    second_address = enter_private_network()
+    if second_address is None:
+        say("cannot create a network namespace, so the stores run on this machine's loopback")
+    reuse_large_buffers()
+    chosen = list(dict.fromkeys(arguments.stores))
+    count = _PORTS_PER_STORE * len(chosen)
+    ports = iter(free_ports(count, in_a_row=2, first=_PORT_FIRST, last=_PORT_LAST))
+    with ExitStack() as stack:
+        home = stack.enter_context(tempfile.TemporaryDirectory("", "sos-bench-", arguments.dir))
+        stores = {}
+        for number, kind in enumerate(chosen):
+            name = _NAMES.get(kind) or f"SOS at {kind.removeprefix('commit:')}"
+            stores[kind] = LocalStore(name, Path(home).resolve() / str(number), ports)
+            stack.callback(stores[kind].stop)
+        runner = stack.enter_context(asyncio.Runner(loop_factory=uvloop.new_event_loop))
+        say(f"starting {', '.join(store.name for store in stores.values())}")
+        left_out = runner.run(_start_all(stores, arguments.peers_dir, second_address))
+        running = [store for store in stores.values() if store.name not in left_out]
+        if not running:
+            fail("no store started")
+        time.sleep(_IDLE_S)
+        facts = {store.name: _facts(store) for store in running}
+        plan = Plan(
+            stores=tuple(store.as_store() for store in running),
+            loads=loads,
+            rounds=arguments.rounds,
+            duration_s=arguments.seconds,
+            removes_buckets=False,
+        )
+        start_s = time.monotonic()
+        run = Run(
+            plan, lambda text: say(f"{time.monotonic() - start_s:5.0f} s {text}"), _Monitor(running)
+        )
+        with suppress(KeyboardInterrupt):
+            runner.run(run.run())
+        say("stopping the stores")
+    return {**run.report.to_document(), "stores": facts, "left_out": left_out}
+
+
+def _loads(arguments: argparse.Namespace) -> tuple[Load, ...]:
+    try:
+        sizes_bytes = [SIZE.parse(text) for text in arguments.size]
+    except ValueError as error:
+        fail(f"--size: {error}")
+    if any(size_bytes > SIZE_BYTES_MAX for size_bytes in sizes_bytes):
+        fail("--size takes at most 1GiB")
+    operations = [Operation(name) for name in arguments.operation]
+    return choose_loads(operations, sizes_bytes, arguments.connections)
+
+
+async def _start_all(
+    stores: dict[str, LocalStore], peers: Path, second_address: str | None
+) -> dict[str, str]:
+    """Start the stores concurrently, and return the reason for each that did not start."""
+    left_out, start_s = {}, time.monotonic()
+
+    async def start(kind: str, store: LocalStore) -> None:
+        try:
+            async with asyncio.timeout(_START_S):
+                await _launch(kind, store, peers, second_address or "127.0.0.1")
+                await store.wait_ready()
+        except TimeoutError:
+            left_out[store.name] = f"not ready in {_START_S:.0f} s: {store.last_error}"
+        except (StartFailed, WrongResponse, OSError, subprocess.TimeoutExpired) as error:
+            left_out[store.name] = str(error)
+        if store.name in left_out:
+            store.stop()
+            say(f"  {store.name} is left out: {left_out[store.name]}")
+        else:
+            say(f"  {store.name} is ready after {time.monotonic() - start_s:.0f} s")
+
+    await asyncio.gather(*(start(kind, store) for kind, store in stores.items()))
+    return left_out
+
+
+async def _launch(kind: str, store: LocalStore, peers: Path, minio_host: str) -> None:
+    if kind == "minio":
+        await launchers.start_minio(store, peers, minio_host)
+    elif kind == "garage":
+        await launchers.start_garage(store, peers)
+    elif kind == "seaweedfs":
+        await launchers.start_seaweedfs(store, peers)
+    else:
+        await launchers.start_sos(store, None if kind == "sos" else kind.removeprefix("commit:"))
+
+
+def _facts(store: LocalStore) -> dict[str, Any]:
+    pids = store.pids()
+    return {
+        "version": store.version,
+        "durability": store.durability,
+        "idle_memory_mib": usage.memory_mib(pids),
+        "idle_anonymous_mib": usage.proportional_anonymous_mib(pids),
+    }

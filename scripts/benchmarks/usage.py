@@ -1,0 +1,60 @@
+"""Reads the CPU time and memory of processes. A process that has exited counts as zero."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from sos.tools.prove.processes import child_pids
+
+
+def process_tree(pid: int) -> list[int]:
+    """Return a process and all its descendants."""
+    return [pid, *(each for child in child_pids(pid) for each in process_tree(child))]
+
+
+def cpu_s(pids: Iterable[int]) -> float:
+    """Return the CPU seconds of all threads, including those that have ended."""
+    total_s = 0.0
+    for pid in pids:
+        with suppress(OSError):
+            total_s += time.clock_gettime(~pid << 3 | 2)  # The id of clock_getcpuclockid(3).
+    return total_s
+
+
+def memory_mib(pids: Iterable[int]) -> float:
+    """Return the proportional set size, without mappings of ``data.mdb``, which are page cache."""
+    total_kib = 0
+    for pid in pids:
+        is_counted = True
+        for line in _proc_lines(pid, "smaps"):
+            first = line.split(None, 1)[0]
+            if not first.endswith(":"):
+                is_counted = not line.endswith("data.mdb")
+            elif is_counted and first == "Pss:":
+                total_kib += int(line.split()[1])
+    return total_kib / 1024
+
+
+def anonymous_mib(pids: Iterable[int]) -> float:
+    """Return the resident memory that no file backs. A shared page counts for each process."""
+    return _sum_mib(pids, "status", "RssAnon:")
+
+
+def proportional_anonymous_mib(pids: Iterable[int]) -> float:
+    """Return the resident memory that no file backs. A shared page counts once."""
+    return _sum_mib(pids, "smaps_rollup", "Pss_Anon:")
+
+
+def _sum_mib(pids: Iterable[int], file: str, label: str) -> float:
+    lines = (line for pid in pids for line in _proc_lines(pid, file))
+    return sum(int(line.split()[1]) for line in lines if line.startswith(label)) / 1024
+
+
+def _proc_lines(pid: int, file: str) -> list[str]:
+    try:
+        return Path(f"/proc/{pid}/{file}").read_text().splitlines()
+    except OSError:
+        return []
