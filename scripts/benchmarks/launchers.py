@@ -111,7 +111,7 @@ api_bind_addr = "127.0.0.1:{s3}"
 
     async def until_done(*command: object) -> str:
         while True:
-            store.check_running()
+            store.restart_exited_nodes()
             try:
                 return await store.run(*command)
             except StartFailed as error:

@@ -22,6 +22,7 @@ from sos.tools.prove.s3 import Endpoint
 
 NODES: Final = 3
 POLL_S: Final = 0.25
+_RESTARTS_MAX: Final = 6
 
 
 class StartFailed(Exception):
@@ -46,6 +47,8 @@ class LocalStore:
         self._ports = ports
         self.s3_ports = self.take_ports()
         self._processes: list[subprocess.Popen[bytes]] = []
+        self._commands: list[tuple[list[str], dict[str, str]]] = []
+        self._restarts = 0
 
     def take_ports(self) -> list[int]:
         """Return one unused port for each node."""
@@ -63,18 +66,8 @@ class LocalStore:
 
     def start_node(self, *command: object, variables: Mapping[str, str]) -> None:
         """Start the next node. It does not receive Ctrl-C, and it dies with this process."""
-        with self._log_path(len(self._processes)).open("wb") as log:
-            process = subprocess.Popen(
-                list(map(str, command)),
-                cwd=self.directory,
-                env=self._environment(variables),
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                process_group=0,
-                preexec_fn=partial(die_with_parent, os.getpid()),
-            )
-        self._processes.append(process)
+        self._commands.append((list(map(str, command)), self._environment(variables)))
+        self._processes.append(self._spawn(len(self._processes)))
 
     async def run(self, *command: object, cwd: Path | None = None) -> str:
         """Run a command to its end, and return its output. Raises: StartFailed."""
@@ -99,7 +92,7 @@ class LocalStore:
         for endpoint in self.as_store().endpoints:
             with closing(Client(endpoint, self.keys, "ready")) as client:
                 while True:
-                    self.check_running()
+                    self.restart_exited_nodes()
                     try:
                         with suppress(RequestFailed):  # The bucket may exist already.
                             await client.request("PUT")
@@ -110,12 +103,19 @@ class LocalStore:
                         self.last_error = str(error)
                         await asyncio.sleep(POLL_S)
 
-    def check_running(self) -> None:
-        """Raises: StartFailed, with the end of the log, if a node has exited."""
+    def restart_exited_nodes(self) -> None:
+        """Restart nodes during start-up. Raises: StartFailed, if nodes keep exiting.
+
+        A SeaweedFS node exits if it tries to copy metadata from a peer that does not listen yet.
+        """
         for number, process in enumerate(self._processes):
-            if process.poll() is not None:
+            if process.poll() is None:
+                continue
+            self._restarts += 1
+            if self._restarts > _RESTARTS_MAX:
                 log = self._log_path(number).read_text(errors="replace").strip()[-400:]
                 raise StartFailed(f"node {number + 1} exited with code {process.returncode}: {log}")
+            self._processes[number] = self._spawn(number)
 
     def stop(self) -> None:
         while self._processes:
@@ -125,6 +125,20 @@ class LocalStore:
             process.wait()
         for path in self.outside_files:
             path.unlink(missing_ok=True)
+
+    def _spawn(self, number: int) -> subprocess.Popen[bytes]:
+        command, environment = self._commands[number]
+        with self._log_path(number).open("ab") as log:
+            return subprocess.Popen(
+                command,
+                cwd=self.directory,
+                env=environment,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+                preexec_fn=partial(die_with_parent, os.getpid()),
+            )
 
     def _log_path(self, number: int) -> Path:
         return self.directory / f"node{number}.log"

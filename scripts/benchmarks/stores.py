@@ -35,18 +35,21 @@ _PORTS_PER_STORE: Final = 12
 # SeaweedFS also listens 10,000 above each of its ports, which must stay below the ephemeral ports.
 _PORT_FIRST, _PORT_LAST = 12_000, 22_000
 _START_S: Final = 75.0
-_IDLE_S: Final = 2.0  # The time between the last store's start and the memory measurement.
-_QUIET_CORES: Final = 0.2
-_QUIET_WINDOW_S: Final = 0.08
+_IDLE_S: Final = 1.5  # Both the pause after start-up and the window for idle CPU use.
+_QUIET_CORES: Final = 0.15  # Quiet stores use at most this much more than when they were idle.
+_QUIET_WINDOW_S: Final = 0.1
 _SETTLE_S_MAX: Final = 2.0
 
 
 class _Monitor:
-    """Reads the CPU time of the stores' processes."""
+    """Reads the CPU time of the stores' processes. Create it while the stores are idle."""
 
     def __init__(self, stores: Sequence[LocalStore]) -> None:
         self._pids = {store.name: store.pids() for store in stores}
         self._sync: asyncio.Task[None] | None = None
+        before = self.cpu_s()
+        time.sleep(_IDLE_S)
+        self.idle_cores = {name: (s - before[name]) / _IDLE_S for name, s in self.cpu_s().items()}
 
     def cpu_s(self) -> dict[str, float]:
         return {name: usage.cpu_s(pids) for name, pids in self._pids.items()}
@@ -57,10 +60,11 @@ class _Monitor:
         if self._sync is None or self._sync.done():
             self._sync = asyncio.create_task(asyncio.to_thread(os.sync))
         await asyncio.wait([self._sync], timeout=_SETTLE_S_MAX)
+        quiet_cores = sum(self.idle_cores.values()) + _QUIET_CORES
         while time.monotonic() < deadline:
             before_s = sum(self.cpu_s().values())
             await asyncio.sleep(_QUIET_WINDOW_S)
-            if sum(self.cpu_s().values()) - before_s < _QUIET_CORES * _QUIET_WINDOW_S:
+            if sum(self.cpu_s().values()) - before_s < quiet_cores * _QUIET_WINDOW_S:
                 return
 
 
@@ -90,7 +94,8 @@ def compare(arguments: argparse.Namespace) -> dict[str, Any]:
         if not running:
             fail("no store started")
         time.sleep(_IDLE_S)
-        facts = {store.name: _facts(store) for store in running}
+        monitor = _Monitor(running)
+        facts = {store.name: _facts(store, monitor) for store in running}
         plan = Plan(
             stores=tuple(store.as_store() for store in running),
             loads=loads,
@@ -99,9 +104,7 @@ def compare(arguments: argparse.Namespace) -> dict[str, Any]:
             removes_buckets=False,
         )
         start_s = time.monotonic()
-        run = Run(
-            plan, lambda text: say(f"{time.monotonic() - start_s:5.0f} s {text}"), _Monitor(running)
-        )
+        run = Run(plan, lambda text: say(f"{time.monotonic() - start_s:5.0f} s {text}"), monitor)
         with suppress(KeyboardInterrupt):
             runner.run(run.run())
         say("stopping the stores")
@@ -155,11 +158,12 @@ async def _launch(kind: str, store: LocalStore, peers: Path, minio_host: str) ->
         await launchers.start_sos(store, None if kind == "sos" else kind.removeprefix("commit:"))
 
 
-def _facts(store: LocalStore) -> dict[str, Any]:
+def _facts(store: LocalStore, monitor: _Monitor) -> dict[str, Any]:
     pids = store.pids()
     return {
         "version": store.version,
         "durability": store.durability,
+        "idle_cores": monitor.idle_cores[store.name],
         "idle_memory_mib": usage.memory_mib(pids),
         "idle_anonymous_mib": usage.proportional_anonymous_mib(pids),
     }
