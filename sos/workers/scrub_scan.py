@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from sos.base.errors import Corruption, DiskFull, first_error
 from sos.base.limits import (
+    KIB,
     SCRUB_FILE_BYTES_MIN,
     SCRUB_PARALLEL,
 )
@@ -38,6 +39,9 @@ if TYPE_CHECKING:
 from sos.workers.scrub_repair import PAGE_ROWS, ScrubRepairer
 
 T = TypeVar("T")
+# Small rows cost CPU time rather than disk time. Counted by their size alone, the rows of empty
+# objects would take a quarter of the gateway's time at the default rate.
+_PAGE_BYTES_MIN: Final = PAGE_ROWS * KIB
 
 
 class ScrubScanner:
@@ -122,7 +126,7 @@ class ScrubScanner:
             position, lambda view: view.check_rows(position.after, PAGE_ROWS)
         )
         if bucket is not None:
-            await bucket.take(size_bytes)
+            await bucket.take(size_bytes if last is None else max(size_bytes, _PAGE_BYTES_MIN))
         else:
             await asyncio.sleep(0)  # Yield to client requests.
         position.after = b"" if last is None else await self._within_table(position, last)

@@ -21,11 +21,19 @@ from sos.base.errors import (
     Unavailable,
     is_shortage,
 )
+from sos.base.limits import MIB
 from sos.base.values import value
 from sos.catalog.integrity import check_markers
 from sos.catalog.integrity.probe import probe
 from sos.catalog.schema.model import NodeId
-from sos.catalog.store.environment import LmdbError, has_pointer
+from sos.catalog.store.catalog_store import SCANNED_BYTES_MAX
+from sos.catalog.store.environment import (
+    DATA_FILE,
+    LmdbError,
+    generation_directory,
+    has_pointer,
+    read_pointer,
+)
 from sos.cluster.bootstrap.identity import (
     DataDirectory,
 )
@@ -35,6 +43,7 @@ from sos.host.process.child import die_with_parent
 from sos.raft.log.journal import FileJournal
 
 _PROBE_S_MAX: Final = 60.0
+_SCAN_S_PER_MIB: Final = 0.5  # An idle core scans the smallest rows over 20 times as fast.
 _SUSPECT_S_MAX: Final = 3600.0  # A suspect catalog is read in full, however large it is.
 _PROBE_BYTES: Final = 4096  # The child's answer is limited to what a pipe transfers atomically.
 
@@ -89,7 +98,7 @@ def probe_catalog(directory: DataDirectory, *, will_serve: bool = False) -> froz
     os.close(writing)
     poller = select.poll()
     poller.register(reading, select.POLLIN)
-    limit_s = _SUSPECT_S_MAX if check_markers.is_suspect(Path(path)) else _PROBE_S_MAX
+    limit_s = probe_limit_s(Path(path))
     is_answered = bool(poller.poll(limit_s * 1000))  # An answer and the end of the pipe both count.
     text = os.read(reading, _PROBE_BYTES).decode(errors="replace") if is_answered else ""
     os.close(reading)
@@ -113,6 +122,19 @@ def probe_catalog(directory: DataDirectory, *, will_serve: bool = False) -> froz
         reason = text or f"reading it ended with {code}"
         raise StartRefused(f"{path} is damaged: {reason}", exit_code=EXIT_DAMAGE)
     return frozenset(map(NodeId, text.split()))
+
+
+def probe_limit_s(catalog: Path) -> float:
+    """Return how long the startup check may take before the disk counts as hung."""
+    if check_markers.is_suspect(catalog):
+        return _SUSPECT_S_MAX
+    try:
+        file = generation_directory(catalog, read_pointer(catalog)) / DATA_FILE
+        size_bytes = file.stat().st_size
+    except (OSError, Corruption):
+        return _PROBE_S_MAX  # The check reports this error.
+    scanned_bytes = size_bytes if size_bytes <= SCANNED_BYTES_MAX else 0
+    return _PROBE_S_MAX + _SCAN_S_PER_MIB * (scanned_bytes // MIB)
 
 
 def _probe_and_exit(path: str, writing: int, parent: int, *, will_serve: bool) -> NoReturn:

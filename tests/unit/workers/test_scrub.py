@@ -17,6 +17,7 @@ from sos.base.checksum import crc64nvme
 from sos.base.clock import ManualClock, SystemClock
 from sos.base.errors import FatalStop, Unavailable
 from sos.base.limits import KIB, MIB
+from sos.blob.rate_limit import TokenBucket
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import blob_path
@@ -661,6 +662,24 @@ def test_every_record_of_the_catalog_is_read_too(bed: Bed) -> None:
 
     with pytest.raises(Unavailable):
         bed.run(bed.make().run_now(bed.reports.append))
+
+
+def test_small_records_count_for_more_than_their_size(
+    bed: Bed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise a pass over empty objects would take much of the gateway's CPU time."""
+    taken = []
+    monkeypatch.setattr(TokenBucket, "reserve", lambda _, size_bytes: taken.append(size_bytes) or 0)
+
+    async def work() -> None:
+        task = asyncio.create_task(bed.make().run_rate_limited(bed.reports.append))
+        while len(taken) < 3:  # noqa: ASYNC110 - the pass has no event to wait for
+            await asyncio.sleep(0)
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+
+    bed.run(work())
+    assert taken == [500 * KIB, 500 * KIB, 50]
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"after": "zz"}', '{"after": ""}'])
