@@ -1,0 +1,79 @@
+"""Fills a bucket of a stopped node with empty objects, at a few microseconds for each."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import replace
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+from sos.catalog.rules.view import PutBucket
+from sos.catalog.schema import keys, records
+from sos.catalog.schema.records import CatalogState
+from sos.catalog.store.environment import (
+    Environment,
+    begin,
+    generation_directory,
+    open_writer,
+    read_pointer,
+)
+from sos.catalog.store.views import View
+from sos.catalog.store.writer import RowWriter
+
+KEYS_PER_PREFIX: Final = 1000
+_ROWS_PER_COMMIT: Final = 500_000  # A transaction keeps its pages in memory.
+_ROW_BYTES_MAX: Final = 256
+
+
+def key_of(number: int) -> str:
+    """Return the key of an object. Keys sort in the order of their numbers."""
+    return f"p{number // KEYS_PER_PREFIX:05d}/{number % KEYS_PER_PREFIX:03d}"
+
+
+def fill(catalog: Path, bucket: str, count: int) -> None:
+    """Copy the empty object ``key_of(0)`` until the bucket has ``count`` objects.
+
+    That object must be the only one in the catalog. Checksums, counters and the record sum stay
+    correct, but the log does not have the objects, so the node must be the only member.
+    """
+    path = generation_directory(catalog, read_pointer(catalog))
+    with closing(open_writer(path, expected_bytes=count * _ROW_BYTES_MAX)) as environment:
+        with View(begin(environment), 0) as view:
+            state, record = view.state(), view.bucket(bucket)
+            assert record is not None
+            template = view.object(record.bucket_id, key_of(0))
+        assert template is not None
+        assert (state.object_count, template.blob) == (1, None)
+        body, prefix = records.encode_object(template), keys.root_node(record.bucket_id)
+        row_keys = (prefix + key_of(number).encode() for number in range(1, count))
+        while batch := list(islice(row_keys, _ROWS_PER_COMMIT)):
+            _append(environment, state, bucket, batch, body)
+        environment.sync(True)
+
+
+def _append(
+    environment: Environment, state: CatalogState, bucket: str, row_keys: list[bytes], body: bytes
+) -> None:
+    """Add objects in one transaction. Their keys must sort after those of all other objects."""
+    with environment.begin(write=True) as transaction:
+        # LMDB appends without a search, but only after the last row of the last table.
+        cursor = transaction.cursor()
+        later_rows = list(cursor.iternext()) if cursor.set_range(row_keys[0]) else []
+        for row_key, _ in later_rows:
+            transaction.delete(row_key)
+        checksums = [records.checksum(row_key, body) for row_key in row_keys]
+        values: Iterator[bytes] = (
+            checksum.to_bytes(records.CHECKSUM_BYTES, "big") + body for checksum in checksums
+        )
+        _, added = cursor.putmulti(zip(row_keys, values, strict=True), append=True)
+        assert added == len(row_keys)
+        cursor.putmulti(later_rows)
+        state.record_sum += sum(checksums)
+        writer = RowWriter(transaction, state)
+        record = writer.bucket(bucket)
+        assert record is not None
+        counted = replace(record, object_count=record.object_count + added)
+        writer.handlers()[PutBucket](PutBucket(counted))
+        writer.finish()
