@@ -21,6 +21,7 @@ from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import BlobBody, BlobId
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.apply import Entry
+from sos.link.position import PositionReader
 from sos.raft import messages as m
 from sos.raft.api import EntryKind, LogEntry, NodeId
 from tests.support.faults.simdisk import Inode
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
 
 _SKEW_MS: Final = 15 * 60 * 1000  # A new node whose clock is further off is refused.
 EXIT_GATEWAY: Final = 1  # The exit code of a gateway whose error does not stop the node.
+_APPEND_REPLY: Final = 2
 _REQUEST_VOTE: Final = 4
 _VOTE: Final = 5
 
@@ -47,6 +49,7 @@ class Watch:
         self.machines: dict[str, Machine] = {}
         # Majorities are checked only while no disk is lost and no member leaves.
         self.is_static = True
+        self.changed_index = 0  # The last committed entry that is not a no-op.
         self._world = world
         self._committed: dict[int, tuple[int, int]] = {}  # index -> (term, checksum)
         self._chains: dict[int, bytes] = {}
@@ -95,8 +98,17 @@ class Watch:
             self.fail("P10", f"entry {index} differs on {machine.name}")
         if self._chains.setdefault(index, chain) != chain:
             self.fail("P11", f"the state of {machine.name} differs at {index}")
+        if not isinstance(entry, LogEntry) or entry.kind is not EntryKind.NOOP:
+            self.changed_index = max(self.changed_index, index)
+            self._check_published(machine, index)
         if known is mark:
             self._first(entry, results)
+
+    def _check_published(self, machine: Machine, index: int) -> None:
+        """P8: a node that counts toward the commit of ``index`` publishes no lower position."""
+        position = PositionReader(machine.position_page).read()
+        if position is not None and position.last_index < index:
+            self.fail("P8", f"{machine.name} counts for {index}, publishes {position.last_index}")
 
     def _first(self, entry: Entry, results: list[bytes] | None) -> None:
         """Check an entry when the first node applies it, by which time it must be committed."""
@@ -198,13 +210,18 @@ class Watch:
             self.fail("P13", f"{name} is swept above the GC watermark {self._sweep_floor}")
 
     def sent(self, machine: Machine, peer: str, frame: bytes) -> None:
-        """P9: an incarnation sends at most one vote per term, across all restarts."""
+        """P9: an incarnation sends at most one vote per term, across all restarts.
+
+        P8: a node publishes an index before it acknowledges it.
+        """
         kind = frame[1] if frame[:1] != m.APP_BYTE else 0
-        if kind not in (_REQUEST_VOTE, _VOTE):
+        if kind not in (_APPEND_REPLY, _REQUEST_VOTE, _VOTE):
             return
         message = m.decode(frame)
         own = machine.node_id
-        if isinstance(message, m.Vote):
+        if isinstance(message, m.AppendReply) and message.success:
+            self._check_published(machine, message.next_index - 1)
+        elif isinstance(message, m.Vote):
             self._voted(own, message.term, peer)
         elif isinstance(message, m.RequestVote):
             self._voted(own, message.term, own)

@@ -25,6 +25,7 @@ from sos.catalog.schema.model import AccessKeyId, Versioning
 from sos.catalog.schema.results import Done
 from sos.service.services import Services
 from tests.support.checkers.judging import check_history
+from tests.support.node_sim.barriers import checking_barriers, read_often
 from tests.support.node_sim.clients import BUCKET, Clients
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.faults import Fault, Injector
@@ -124,12 +125,14 @@ def run_seed(
     faults: Sequence[Fault] | None = None,
     loses_disks: bool | None = None,
     clients: int | None = None,
+    reads_every_s: float | None = None,
 ) -> Report:
     """Run ``seed``, and return its violations in the report instead of raising them.
 
     Arguments that are None are drawn from the seed. With ``loses_disks``, no single replica is
     corrupted. ``clients`` sets the number of clients, and also makes them busy. With an odd
-    seed, the cluster has a master key and most writes use SSE-S3.
+    seed, the cluster has a master key and most writes use SSE-S3. ``reads_every_s`` adds reads at
+    that mean interval during the faults.
     """
     draw = random.Random(f"{seed}/shape")
     # Draw even if ``nodes`` is given, so that the later draws stay the same.
@@ -146,8 +149,14 @@ def run_seed(
     watch.is_static = draw.random() < 0.7 if loses_disks is None else not loses_disks
     load: Clients | None = None
     try:
-        with capturing_logs(cluster), mock.patch.object(multipart, "PART_BYTES_MIN", 0):
+        with (
+            capturing_logs(cluster),
+            checking_barriers(cluster),
+            mock.patch.object(multipart, "PART_BYTES_MIN", 0),
+        ):
             load = _begin(cluster, clients)
+            if reads_every_s is not None:
+                read_often(cluster, seed, every_s=reads_every_s, for_s=seconds)
             _phases(cluster, load, faults, seconds)
     except Violation:
         assert watch.violations

@@ -1,0 +1,165 @@
+"""Quorum reads between simulated gateways, under directed and random faults.
+
+A slow clock keeps a node's timeouts from ending a dangerous state, because no clock may affect
+safety.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import closing
+from functools import partial
+from typing import Any, Final
+
+import pytest
+
+from sos.base.errors import Unavailable
+from tests.support.crash.calls import PATHS, Run, _read
+from tests.support.crash.calls import Path as Workload
+from tests.support.node_sim.barriers import checking_barriers, pass_barrier
+from tests.support.node_sim.machine import Machine
+from tests.support.node_sim.schedule import capturing_logs, run_seed
+
+_INLINE_BYTES: Final = 300
+_SLOW_RATE: Final = 0.001
+
+
+def _running(workload: Workload) -> Iterator[Run]:
+    run = Run(workload)
+    with capturing_logs(run.cluster), checking_barriers(run.cluster), closing(run.cluster):
+        run.begin()
+        yield run
+
+
+@pytest.fixture
+def run() -> Iterator[Run]:
+    yield from _running(PATHS["put"])
+
+
+@pytest.fixture
+def alone() -> Iterator[Run]:
+    yield from _running(PATHS["first_start"])
+
+
+def _await_quorum_reads(run: Run, machine: Machine) -> None:
+    """Read through ``machine`` until a read passes without its core."""
+    counts = run.cluster.world.counts
+    run.asked, served = machine, counts["quorum_read"]
+    for _ in range(200):
+        run.ask(pass_barrier)
+        if counts["quorum_read"] > served:
+            return
+    raise AssertionError(f"{machine.name} serves no quorum read: {counts}")
+
+
+def _overwrite(run: Run, machine: Machine) -> None:
+    run.asked = machine
+    run.put("before", _INLINE_BYTES)
+    assert "before" in run.stored
+
+
+def _start_read(run: Run, machine: Machine) -> list[Any]:
+    answers = run.cluster.call(partial(_read, "before"), machine.gateways[0])
+    run.cluster.world.run_for(0.1)
+    return answers
+
+
+def _check_after_healing(run: Run, answers: list[Any]) -> None:
+    """End the faults, and check that the read returned the last write or was refused."""
+    run.cluster.heal()
+    assert run.cluster.world.wait_for(partial(bool, answers), 1 / _SLOW_RATE * 30, step_s=0.5)
+    is_fresh = answers[0] == run.stored["before"] or isinstance(answers[0], Unavailable)
+    assert is_fresh, f"P8: the read returned {answers[0]!r}"
+    run.cluster.watch.check()
+
+
+def _freeze_core(machine: Machine) -> None:
+    """Pause the core, and keep its published position from expiring."""
+    machine.clock.set_rate(_SLOW_RATE)
+    machine.loops()[0].pause()
+
+
+def _depose(run: Run, old: Machine) -> None:
+    """Overwrite the key under a new leader, while ``old`` still publishes that it leads."""
+    cluster = run.cluster
+    others = [machine for machine in cluster.machines.values() if machine is not old]
+    _freeze_core(old)
+    run.until(lambda: cluster.leader() in others)
+    _overwrite(run, others[0])
+
+
+@pytest.mark.parametrize("role", [0, 1], ids=["leader", "follower"])
+def test_reads_pass_without_any_core(run, role):
+    machines = run.roles()
+    _await_quorum_reads(run, machines[role])
+    for machine in machines:
+        _freeze_core(machine)
+
+    assert _start_read(run, machines[role]) == [run.stored["before"]]
+
+
+def test_follower_that_missed_a_write_does_not_serve_its_old_catalog(run):
+    """P8: the follower's own position looks current, and only the leader's shows the write."""
+    leader, behind, _ = run.roles()
+    _await_quorum_reads(run, behind)
+    _freeze_core(behind)
+    _overwrite(run, leader)
+
+    _check_after_healing(run, _start_read(run, behind))
+
+
+def test_deposed_leader_does_not_serve_its_old_catalog(run):
+    """P8, P15: its gateway reaches the others, which are in a later term."""
+    leader, _, _ = run.roles()
+    _await_quorum_reads(run, leader)
+    _depose(run, leader)
+
+    _check_after_healing(run, _start_read(run, leader))
+
+
+def test_read_does_not_share_a_round_that_began_before_it(run):
+    """P8: the leader's reply to the first read is older than the write, and arrives after it."""
+    leader, behind, _ = run.roles()
+    streams, replies = run.cluster.streams, {(leader.name, behind.name)}
+    _await_quorum_reads(run, behind)
+    _freeze_core(behind)
+    streams.cut |= replies
+    _start_read(run, behind)
+    _overwrite(run, leader)
+    answers = _start_read(run, behind)
+
+    streams.heal_pairs(replies)
+    run.cluster.world.run_for(0.1)
+
+    _check_after_healing(run, answers)
+
+
+def test_single_node_that_has_grown_needs_the_new_majority(alone):
+    """P8, P15: the gateway has served reads while its own position was a majority."""
+    cluster, first = alone.cluster, alone.machine
+    _overwrite(alone, first)
+    _await_quorum_reads(alone, first)
+    for number in (2, 3):
+        machine = cluster.add(f"n{number}", f"10.0.0.{number}")
+        machine.start()
+        request = {"action": "add", "name": machine.name, "address": f"10.0.0.{number}:9300"}
+        assert cluster.change(request)["state"] == "done"
+    alone.until(cluster.is_whole)
+    assert cluster.leader() is first
+    _await_quorum_reads(alone, first)
+    _depose(alone, first)
+
+    _check_after_healing(alone, _start_read(alone, first))
+
+
+@pytest.mark.timeout(240)
+def test_frequent_reads_are_never_stale_under_random_faults():
+    """P8: every barrier is checked, and many of them pass as quorum reads during a fault."""
+    counts = Counter()
+    for seed in range(4):
+        report = run_seed(seed, seconds=8.0, loses_disks=seed % 2 == 0, reads_every_s=0.01)
+        assert not report.violations, f"seed {seed}: {report.violations[0]}"
+        counts += report.counts
+    expected = ("quorum_read", "quorum_read_during_fault", "fallback_writes", "fallback_core")
+    assert [name for name in expected if not counts[name]] == []

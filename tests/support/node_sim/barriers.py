@@ -1,0 +1,87 @@
+"""Checks every read barrier against the entries that were committed before it, and counts them.
+
+This finds a stale barrier even if the key that the client reads has not changed.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final
+from unittest.mock import patch
+
+from sos.base.metrics import Counter, Metrics
+from sos.link import Barrier
+from sos.service.quorum_read.rounds import QuorumReads
+from sos.service.services import Services
+from tests.support.raft_sim.world import World
+
+if TYPE_CHECKING:
+    from tests.support.node_sim.cluster import Cluster
+
+_COUNTED: Final = {"sos_quorum_reads": "quorum_read", "sos_quorum_read_fallbacks": "fallback"}
+
+
+class _WorldCounter(Counter):
+    """A counter that adds to the world's counts, which outlive the process."""
+
+    def __init__(self, name: str, world: World) -> None:
+        super().__init__(name, "", ())
+        self._world = world
+
+    def add(self, amount: float = 1.0, *label_values: str) -> None:
+        self._world.count("_".join((self.name, *label_values)), int(amount))
+
+
+@contextmanager
+def checking_barriers(cluster: Cluster) -> Iterator[None]:
+    """P8: a barrier covers every entry that any node had applied when the read began.
+
+    Gateways that start within this context count ``quorum_read`` and ``fallback_REASON``.
+    """
+    new_counter = Metrics.counter
+    barrier, watch, counts = QuorumReads.barrier, cluster.watch, cluster.world.counts
+
+    async def checked(self: QuorumReads) -> Barrier:
+        needed, served = watch.changed_index, counts["quorum_read"]
+        passed = await barrier(self)
+        if passed.index < needed:
+            watch.fail("P8", f"a barrier passed at {passed.index}, after {needed} was committed")
+        if counts["quorum_read"] > served and _has_fault(cluster):
+            counts["quorum_read_during_fault"] += 1
+        return passed
+
+    def counter(self: Metrics, name: str, help_text: str, *labels: str) -> Counter:
+        if name in _COUNTED:
+            return _WorldCounter(_COUNTED[name], cluster.world)
+        return new_counter(self, name, help_text, *labels)
+
+    with patch.object(QuorumReads, "barrier", checked), patch.object(Metrics, "counter", counter):
+        yield
+
+
+def _has_fault(cluster: Cluster) -> bool:
+    """Return whether a connection is cut, a core is down or a process is paused."""
+    is_down = any(not machine.is_up for machine in cluster.machines.values())
+    is_paused = any(not loop.runs for _, loop in cluster.loops())
+    return is_down or is_paused or bool(cluster.streams.cut)
+
+
+async def pass_barrier(cases: Services) -> None:
+    """Run a linearizable read that looks at nothing."""
+    await cases.sessions.internal().read(lambda view: None)
+
+
+def read_often(cluster: Cluster, seed: int, *, every_s: float, for_s: float) -> None:
+    """Start a read on a random gateway at random times, whether or not earlier reads have ended."""
+    draw, world = random.Random(f"{seed}/readers"), cluster.world
+    end = world.now + for_s
+
+    def read() -> None:
+        if gateways := cluster.serving():
+            cluster.call(pass_barrier, draw.choice(gateways))
+        if world.now < end:
+            world.at(draw.expovariate(1 / every_s), read)
+
+    read()
