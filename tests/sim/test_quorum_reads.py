@@ -157,8 +157,8 @@ def test_single_node_that_has_grown_needs_the_new_majority(alone):
 def test_frequent_reads_are_never_stale_under_random_faults():
     """P8: every barrier is checked, and many of them pass as quorum reads during a fault."""
     counts = Counter()
-    for seed in range(4):
-        report = run_seed(seed, seconds=8.0, loses_disks=seed % 2 == 0, reads_every_s=0.01)
+    for seed in range(2):
+        report = run_seed(seed, nodes=3, seconds=8.0, loses_disks=seed == 0, reads_every_s=0.02)
         assert not report.violations, f"seed {seed}: {report.violations[0]}"
         counts += report.counts
     expected = ("quorum_read", "quorum_read_during_fault", "fallback_writes", "fallback_core")

@@ -57,8 +57,8 @@ class Guard(Enum):
     MEMBERS_ONLY = "Only members count."
     INCARNATIONS = "A member is identified by its incarnation."
     SAME_EPOCH = "Only answers from the reader's epoch count."
-    WAIT_FOR_APPLY = "The reader waits until it has applied the highest index."
-    LIST_AFTER_WAIT = "The member list is the one that the reader has applied after the wait."
+    WAIT_FOR_APPLY = "The reader has applied the highest index among the answers."
+    LIST_AFTER_WAIT = "The member list is the one at the index that the reader then uses."
     LEADER_ANSWERS = "One of the answers comes from a leader."
 
 

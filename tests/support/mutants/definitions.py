@@ -39,6 +39,8 @@ _RAFT_SIMULATION: Final = "test_no_promise_is_broken_under_faults[map]"
 _NODE_SIMULATION: Final = "test_no_promise_is_broken_by_whole_nodes"
 _PARTITIONED_CLUSTER: Final = "test_partitioned_nodes_stay_consistent"
 _ELECTION: Final = "test_voter_rejects_a_candidate_without_acknowledged_entries"
+_FOLLOWER_BEHIND: Final = "test_follower_that_missed_a_write_does_not_serve_its_old_catalog"
+_DEPOSED_LEADER: Final = "test_deposed_leader_does_not_serve_its_old_catalog"
 
 MUTANTS: Final = (
     # Quorums and durability
@@ -919,5 +921,67 @@ MUTANTS: Final = (
             "unit": ["test_copy_shares_a_body_only_with_its_data_key"],
             "integration": ["test_copy_between_any_two_modes_returns_the_same_bytes"],
         },
+    ),
+    # Quorum reads
+    Mutant(
+        name="M59",
+        bug="A core publishes its log position only after it has acknowledged the entries.",
+        promises=("P8",),
+        edits=[delete("RaftNode._tick", "self.listener.publish_position()")],
+        tests={"sim": [_FOLLOWER_BEHIND]},
+    ),
+    Mutant(
+        name="M60",
+        bug="A leader's gateway passes a quorum read without a majority.",
+        promises=("P8", "P15"),
+        edits=[Edit("QuorumReads._follow_members", "len(...) // 2", "int(not state.is_leader)")],
+        tests={"sim": [_DEPOSED_LEADER]},
+    ),
+    Mutant(
+        name="M61",
+        bug="A gateway keeps the majority of its first member list.",
+        promises=("P8", "P15"),
+        edits=[
+            Edit(
+                "QuorumReads._follow_members",
+                "len(...) // 2",
+                'vars(self).setdefault("first_majority", ORIGINAL)',
+            )
+        ],
+        tests={"sim": ["test_single_node_that_has_grown_needs_the_new_majority"]},
+    ),
+    Mutant(
+        name="M62",
+        bug="A quorum read counts a reply from another term, but ignores its log position.",
+        promises=("P8", "P15"),
+        edits=[
+            Edit(
+                "judge",
+                "if not agrees(...): ...",
+                "if not agrees(own, reply): continue",
+                uses="agrees",
+            )
+        ],
+        tests={"sim": [_DEPOSED_LEADER]},
+    ),
+    Mutant(
+        name="M63",
+        bug="A quorum read passes before the catalog has applied the highest log position.",
+        promises=("P8",),
+        edits=[Edit("judge", "highest > own.applied_index", "False", uses="agrees")],
+        tests={"sim": [_FOLLOWER_BEHIND]},
+    ),
+    Mutant(
+        name="M64",
+        bug="A read joins a quorum read that began before it.",
+        promises=("P8",),
+        edits=[
+            Edit(
+                "QuorumReads.barrier",
+                "self._next.append(ANY_result)",
+                "(self._in_flight or self._next).append(ANY_result)",
+            )
+        ],
+        tests={"sim": ["test_read_does_not_share_a_round_that_began_before_it"]},
     ),
 )

@@ -9,11 +9,15 @@ from __future__ import annotations
 
 import sys
 from dataclasses import replace
+from itertools import product
 from typing import Final
 
 import pytest
 
-from tests.support.models.quorum_reads import STALE, Guard, Rules, search
+from sos.link.position import Position
+from sos.service.quorum_read.connections import Reply
+from sos.service.quorum_read.rounds import judge
+from tests.support.models.quorum_reads import STALE, Guard, Record, Rules, is_enough, search
 
 # Only a rollback needs these two guards. The other instances drop them, and so prove more.
 _PLAIN: Final = Rules(without=frozenset({Guard.LEADER_ANSWERS, Guard.BARRIER_AFTER_START}))
@@ -74,6 +78,23 @@ def test_search_finds_a_stale_read_without_each_guard(guard):
     rules = INSTANCES[_NEEDED_IN[guard]]
     assert guard not in rules.without
     assert search(replace(rules, without=rules.without | {guard})).wrong == STALE
+
+
+def test_the_product_accepts_only_answers_that_the_model_accepts():
+    """P8: ``judge`` gets the positions of two members of three, and has applied index 1."""
+    listed, accepted = frozenset({(0, 0), (1, 0), (2, 0)}), 0
+    flags, indexes = (False, True), (0, 1, 2)
+    for case in product(flags, flags, indexes, indexes, (0, 1), (0, 1), (1, 2)):
+        leads, peer_leads, index, peer_index, epoch, incarnation, term = case
+        own = Position(0, 1, leads, b"0", index, 1, 0, 0.0)
+        # A node publishes only a member list that names its own incarnation.
+        reply = Reply(1, epoch, term, peer_leads, b"%d" % incarnation, peer_index)
+        if judge(own, [reply]) is None:
+            accepted += 1
+            peer = Record((1, incarnation), peer_index, peer_leads, epoch)
+            assert is_enough(Rules(), frozenset({Record((0, 0), index, leads), peer}), listed, 0)
+            assert max(index, peer_index) <= own.applied_index
+    assert accepted
 
 
 if __name__ == "__main__":
