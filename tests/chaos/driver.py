@@ -26,6 +26,7 @@ from tests.chaos.nemeses import NEMESES, Nemesis
 from tests.chaos.proof import BackgroundProve
 from tests.support.checkers.history import Kind, Op, groups, write_history
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, TestNode
+from tests.support.cluster.objects import metric
 from tests.support.faults.capabilities import missing
 from tests.support.faults.plan import Fault, pairs, singles
 from tests.support.progress import Progress
@@ -57,6 +58,7 @@ class ChaosReport:
     positions: int = 0
     keys_read_back: int = 0
     walks: int = 0  # completed paginated listings
+    quorum_reads: int = 0  # a lower bound, because a restart resets a gateway's count
     proved: int = 0  # operations of `sos prove`, which also checks multipart uploads
     gaps_s: dict[str, list[float]] = field(default_factory=dict)
     recoveries_s: dict[str, list[float]] = field(default_factory=dict)
@@ -100,6 +102,7 @@ class ChaosReport:
             f"{self.positions} with a log position; "
             f"{self.keys_read_back} keys read through every node, twice; "
             f"{self.walks} paginated listings; "
+            f"at least {self.quorum_reads} quorum reads; "
             f"{self.proved} more checked by `sos prove`"
         ]
         for what, measured in (
@@ -233,6 +236,9 @@ class ChaosRun:
                 await self._inject_faults()
                 await bed.wait_ready(bed.nodes)
                 await asyncio.sleep(_FAULT_FREE_S)
+                for node in bed.nodes:
+                    count = await asyncio.to_thread(metric, node, "sos_quorum_reads_total")
+                    self._report.quorum_reads += round(count)
                 is_whole = True
             except AssertionError as error:
                 self._report.problems.append(f"alive: after all faults: {error}")

@@ -928,7 +928,7 @@ MUTANTS: Final = (
         bug="A core publishes its log position only after it has acknowledged the entries.",
         promises=("P8",),
         edits=[delete("RaftNode._tick", "self.listener.publish_position()")],
-        tests={"sim": [_FOLLOWER_BEHIND]},
+        tests={"sim": ["test_frequent_reads_are_never_stale_under_random_faults"]},
     ),
     Mutant(
         name="M60",

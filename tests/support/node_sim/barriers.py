@@ -15,7 +15,6 @@ from sos.base.metrics import Counter, Metrics
 from sos.link import Barrier
 from sos.service.quorum_read.rounds import QuorumReads
 from sos.service.services import Services
-from tests.support.raft_sim.world import World
 
 if TYPE_CHECKING:
     from tests.support.node_sim.cluster import Cluster
@@ -26,12 +25,15 @@ _COUNTED: Final = {"sos_quorum_reads": "quorum_read", "sos_quorum_read_fallbacks
 class _WorldCounter(Counter):
     """A counter that adds to the world's counts, which outlive the process."""
 
-    def __init__(self, name: str, world: World) -> None:
+    def __init__(self, name: str, cluster: Cluster) -> None:
         super().__init__(name, "", ())
-        self._world = world
+        self._cluster = cluster
 
     def add(self, amount: float = 1.0, *label_values: str) -> None:
-        self._world.count("_".join((self.name, *label_values)), int(amount))
+        name, world = "_".join((self.name, *label_values)), self._cluster.world
+        world.count(name, int(amount))
+        if _has_fault(self._cluster):
+            world.count(f"{name}_during_fault", int(amount))
 
 
 @contextmanager
@@ -41,20 +43,18 @@ def checking_barriers(cluster: Cluster) -> Iterator[None]:
     Gateways that start within this context count ``quorum_read`` and ``fallback_REASON``.
     """
     new_counter = Metrics.counter
-    barrier, watch, counts = QuorumReads.barrier, cluster.watch, cluster.world.counts
+    barrier, watch = QuorumReads.barrier, cluster.watch
 
     async def checked(self: QuorumReads) -> Barrier:
-        needed, served = watch.changed_index, counts["quorum_read"]
+        needed = watch.changed_index
         passed = await barrier(self)
         if passed.index < needed:
             watch.fail("P8", f"a barrier passed at {passed.index}, after {needed} was committed")
-        if counts["quorum_read"] > served and _has_fault(cluster):
-            counts["quorum_read_during_fault"] += 1
         return passed
 
     def counter(self: Metrics, name: str, help_text: str, *labels: str) -> Counter:
         if name in _COUNTED:
-            return _WorldCounter(_COUNTED[name], cluster.world)
+            return _WorldCounter(_COUNTED[name], cluster)
         return new_counter(self, name, help_text, *labels)
 
     with patch.object(QuorumReads, "barrier", checked), patch.object(Metrics, "counter", counter):
