@@ -11,7 +11,7 @@ import resource
 import sys
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from math import inf
 from typing import Final
 
@@ -29,6 +29,7 @@ from sos.base.telemetry import log, make_lossy
 from sos.catalog.store.address_space import limit_malloc_arenas
 from sos.config.model import Config
 from sos.host.disk import DirectoryMark
+from sos.host.process.fork import preload
 from sos.net.binding import open_listener
 from sos.node.disk_errors import check_disk_errors, has_space_again, record_disk_error
 from sos.node.launcher import SystemLauncher
@@ -156,6 +157,19 @@ class RestartPolicy:
             self._supervision.finish(EXIT_SHORT)
 
 
+def _preload_node_tls() -> None:
+    """Make one TLS handshake in memory, with certificates that no node uses.
+
+    The libraries load modules and build their tables of algorithms on first use. The core and the
+    gateways then share those, instead of each building its own.
+    """
+    preload(["sos.base.certificates", "sos.net.mutual_tls"])
+    from sos.base.certificates import derive_certificates
+    from sos.net.mutual_tls import Certificates, check_certificates
+
+    check_certificates(Certificates(*derive_certificates(os.urandom(32))))
+
+
 def serve(config: Config) -> int:
     """Run one node until it stops, and return its exit code. Raises: StartRefused."""
     make_lossy()
@@ -166,6 +180,9 @@ def serve(config: Config) -> int:
     limit_malloc_arenas()
     node = NodeProcesses(config, SystemLauncher(config), clock)
     node.launcher.open()
+    if config.node.tls == "on" and (config.node.join or len(config.node.seeds) > 1):
+        with suppress(ValueError):  # The core reports a problem with the real certificates.
+            _preload_node_tls()
     directory = DirectoryMark(config.node.data)
     supervision = SupervisorLoop([node])
     supervision.on_dead = RestartPolicy(supervision).on_dead

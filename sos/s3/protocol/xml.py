@@ -14,8 +14,6 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from lxml import etree
-
 from sos.base.limits import DELETE_KEYS_MAX, KEY_BYTES_MAX, PARTS_MAX
 from sos.base.text_input import decode_text
 from sos.catalog.schema.commands import DeleteEntry
@@ -35,6 +33,8 @@ from sos.s3.protocol.dates import format_iso
 from sos.s3.protocol.xml_schema import SCHEMAS, Element
 
 if TYPE_CHECKING:
+    from lxml import etree
+
     from sos.s3.routing.operations import ListBuckets
 
 XmlNode: TypeAlias = "etree._Element"  # noqa: SLF001 - the stubs have no public name
@@ -99,6 +99,8 @@ def parse_document(data: bytes, root: str, *, tags_max: int = _TAGS_MAX) -> XmlN
 
     Raises: MalformedXML, NotImplemented.
     """
+    from lxml import etree  # Imported late: it costs 2 MiB, and few requests have a document.
+
     data = _to_utf8(data)
     if b"<!DOCTYPE" in data:  # checked before parsing, so that no entity is ever expanded
         raise _malformed_document("a DOCTYPE is not allowed")
