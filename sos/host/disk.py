@@ -102,6 +102,16 @@ class SystemFile:
             done += count
         return done
 
+    def pread_cached(self, buffer: memoryview, offset: int) -> bool:
+        """Fill ``buffer`` from the page cache without waiting for the disk, and return success.
+
+        The result is also False after any error, and on file systems without ``RWF_NOWAIT``.
+        """
+        try:
+            return os.preadv(self._fd, [buffer], offset, os.RWF_NOWAIT) == len(buffer)
+        except (OSError, NotImplementedError):
+            return False
+
     def pread_direct(self, buffer: memoryview, offset: int) -> int:
         """Like ``pread_into``, but bypass the page cache if everything is aligned to 4 KiB.
 

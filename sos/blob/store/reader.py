@@ -28,6 +28,7 @@ from sos.host.io_errors import is_disk_fault
 # A file of at most one block is read completely by the job that opens it.
 WHOLE_FILE_BYTES_MAX: Final = file_bytes(BLOCK_BYTES)
 _TAIL_BYTES: Final = 8 * KIB  # The first read covers the table and footer of a blob of up to 1 GiB.
+_DISK_BUSY_S: Final = 0.25
 
 
 class Unreadable(Unavailable):
@@ -51,7 +52,7 @@ def read_pooled(file: File, count: int, offset: int, *, is_direct: bool) -> memo
 
 
 class OpenedFile:
-    """An open blob file with a verified footer and table. Its methods block and run in threads."""
+    """An open blob file with a verified footer and table. Its reads block and run in threads."""
 
     __slots__ = ("_blob_id", "_file", "_is_direct", "_table", "layout", "only_block")
 
@@ -130,6 +131,19 @@ class OpenedFile:
         check_block(data, self._table, index, self._blob_id)
         return data
 
+    def read_cached_block(self, index: int) -> memoryview | None:
+        """Like ``read_block``, but return None instead of waiting for the disk.
+
+        The event loop may call this method.
+        """
+        if self._is_direct or not isinstance(self._file, SystemFile):
+            return None
+        data = block_buffer(block_size(self.layout.size_bytes, index))
+        if not self._file.pread_cached(data, index * BLOCK_BYTES):
+            return None
+        check_block(data, self._table, index, self._blob_id)
+        return data.toreadonly()
+
     def verify_all(self) -> None:
         """Verify every block and the checksum of the whole body. Raises: Corruption."""
         whole = 0
@@ -184,13 +198,22 @@ class BlobFile:
     async def read_blocks(self, first: int, stop: int) -> AsyncGenerator[memoryview, None]:
         """Yield the verified blocks ``[first, stop)``. Raises: Corruption.
 
-        Read-ahead starts with the second block, because many callers use only the first.
+        Blocks in the page cache are read on the event loop, which costs less than the handoff to a
+        thread. Threads take over at the first block that needs the disk. Their read-ahead starts
+        with their second block, because many callers use only the first.
         """
         if first >= stop:
             return
         if self._opened.only_block is not None:
             yield self._opened.only_block
             return
+        while (block := self._read_cached(first)) is not None:
+            yield block
+            del block  # The next read can reuse the buffer while it is in the processor's cache.
+            first += 1
+            if first == stop:
+                return
+            await asyncio.sleep(0)  # A fast client must not keep other requests waiting.
         yield await self.start_read(first)
         if first + 1 == stop:
             return
@@ -205,6 +228,12 @@ class BlobFile:
             ahead.cancel()
             # The future's traceback references this frame, a cycle that would keep blocks alive.
             del ahead
+
+    def _read_cached(self, index: int) -> memoryview | None:
+        # A cache miss starts the kernel's read-ahead, which can block on the queue of a busy disk.
+        if self._threads.is_behind(_DISK_BUSY_S):
+            return None
+        return self._opened.read_cached_block(index)
 
     async def read(self, start: int, stop: int) -> AsyncGenerator[memoryview, None]:
         """Yield the verified bytes ``[start, stop)``, reading only their blocks. Raises:

@@ -220,6 +220,16 @@ def test_a_range_reads_only_its_blocks(bed: Bed) -> None:
         bed.run(bed.get(blob(1), BLOCK_BYTES, 3 * BLOCK_BYTES))
 
 
+def test_read_continues_when_its_blocks_leave_the_page_cache(bed: Bed) -> None:
+    data = body(4 * BLOCK_BYTES + 5)
+    bed.run(bed.put(blob(1), data))
+    assert bed.file(blob(1)).read_bytes().startswith(data)  # This fills the page cache.
+    with bed.file(blob(1)).open("rb") as file:
+        os.posix_fadvise(file.fileno(), 2 * BLOCK_BYTES + 8 * KIB, 0, os.POSIX_FADV_DONTNEED)
+
+    assert bed.run(bed.get(blob(1), 0, len(data))) == data
+
+
 def _flip(path: Path, offset: int) -> None:
     data = bytearray(path.read_bytes())
     data[offset] ^= 0x10
