@@ -252,7 +252,8 @@ async def to_pieces(chunks: AsyncIterator[Buffer], clock: Clock) -> AsyncGenerat
             sent = clock.monotonic()
             parts, room = [], PIECE_BYTES
         if len(rest):
-            parts.append(rest)
+            # A short rest may wait for a slow client, and must not keep a whole block in memory.
+            parts.append(rest if len(rest) >= _SHORT_PIECE_BYTES else bytes(rest))
             room -= len(rest)
         if parts and (len(rest) >= _SHORT_PIECE_BYTES or clock.monotonic() - sent > _PIECE_S_MAX):
             yield _join(parts)

@@ -161,6 +161,7 @@ class BodyStore:
             async for chunk in chunks:
                 head.append(chunk)
                 size += len(chunk)
+                del chunk  # ``_chain`` releases it.
                 if size > INLINE_BYTES_MAX:
                     return await self._stage_blob(blob, upload, _chain(head, chunks))
             return StagedInline(blob, b"".join(head), upload.digests())
@@ -213,7 +214,9 @@ async def _as_bytes(stream: BlobStream) -> AsyncIterator[bytes]:
 
 
 async def _chain(head: list[Buffer], rest: AsyncIterator[Buffer]) -> AsyncIterator[Buffer]:
-    for chunk in head:
-        yield chunk
+    """Empty ``head``, then read ``rest``. A chunk that was kept would count as upload memory."""
+    while head:
+        yield head.pop(0)
     async for chunk in rest:
         yield chunk
+        del chunk

@@ -13,6 +13,7 @@ from contextlib import aclosing
 from typing import TYPE_CHECKING, Final
 
 from sos.base.limits import BLOCK_BYTES, KIB
+from sos.blob.store.buffers import aligned_buffer
 from sos.s3.errors import (
     EntityTooLarge,
     IncompleteBody,
@@ -161,7 +162,7 @@ class Upload:
                     pieces, is_ended = await self._take(BLOCK_BYTES - len(rest))
                     if rest:
                         pieces.insert(0, rest)
-                    block, rest = _cut(b"".join(pieces), is_ended=is_ended)
+                    block, rest = _cut(pieces, is_ended=is_ended)
                     del pieces
                     if block:
                         yield block
@@ -183,16 +184,25 @@ class Upload:
         return pieces, False
 
 
-def _cut(data: bytes, *, is_ended: bool) -> tuple[Buffer, bytes]:
-    """Split ``data`` into an aligned block and a copy of the remainder.
+def _cut(pieces: list[Buffer], *, is_ended: bool) -> tuple[Buffer, bytes]:
+    """Join ``pieces`` into an aligned block and a remainder.
 
-    The last block, and a slow client's block that is smaller than any unit, are not split.
+    The last block, and a slow client's block that is smaller than any unit, leave no remainder. A
+    large block is a pooled buffer, which is hashed, sent and written without another copy.
     """
-    unit = next((unit for unit in _UNITS if len(data) >= unit), 1)
-    rest = 0 if is_ended else len(data) % unit
-    if not rest:
-        return data, b""
-    return memoryview(data)[:-rest], data[-rest:]
+    size = sum(map(len, pieces))
+    unit = next((unit for unit in _UNITS if size >= unit), None)
+    if unit is None:
+        return b"".join(pieces), b""
+    block = space = aligned_buffer(size if is_ended else size - size % unit)
+    rest: list[Buffer] = []
+    for piece in pieces:
+        view = memoryview(piece)
+        count = min(len(view), len(space))
+        space[:count] = view[:count]
+        space = space[count:]
+        rest.append(view[count:])
+    return block, b"".join(rest)
 
 
 async def read_document(exchange: Exchange, plan: BodyPlan) -> bytes:
