@@ -41,7 +41,8 @@ class _Probe:
         return Refusal(code=RefusalCode.OTHER_NAME)
 
     def take_refusal(self, refusal: Refusal) -> Ended:
-        self.node = refusal.node or UNKNOWN_NODE
+        if refusal.code is not RefusalCode.NOT_A_NODE:  # A blob port refuses with this code.
+            self.node = refusal.node or UNKNOWN_NODE
         return Ended(refusal.text, is_intended=True)
 
     def opened(self, connection: NodeConnection) -> None:
@@ -62,8 +63,8 @@ async def probe_identity(
 ) -> str | None:
     """Return the id of the node at the first of ``addresses`` that accepts a connection.
 
-    Returns ``UNKNOWN_NODE`` if the node does not send its id, "" if it fails to
-    authenticate, and None if no address accepts a connection.
+    Returns ``UNKNOWN_NODE`` if the node does not send its id, "" if it fails to authenticate or
+    the port is no node port, and None if no address accepts a connection.
     """
 
     async def new_socket() -> socket.socket:
