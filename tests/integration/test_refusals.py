@@ -232,7 +232,8 @@ def test_low_memory_refuses_new_uploads_and_finishes_running_ones(cluster: Clust
         assert refused() <= 90
         for key, client in clients.items():
             client.sendall(LARGE[MIB:])
-            assert client.recv(4096).startswith(b"HTTP/1.1 200 ")
+            response = client.recv(4096)
+            assert response.startswith(b"HTTP/1.1 200 "), response.decode()
             kept[key] = LARGE
     put_ok(node, "after", SMALL)
     assert node.children()["gateway-0"] == gateway

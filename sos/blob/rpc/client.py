@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections import Counter, defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
@@ -44,6 +45,9 @@ from sos.peer.stream import PeerStream, Role
 SCAN_S_MAX: Final = 120.0  # An inventory makes the peer list all of its blob files.
 # The pool size per peer. Calls beyond it open a new connection each time.
 IDLE_CONNECTIONS_MAX: Final = 32
+# Concurrent dials per peer. TLS handshakes take CPU time, so in an unlimited burst they would all
+# miss their deadline, and a healthy peer would count as down.
+_DIALS_MAX: Final = 8
 
 IDLE_S_MAX: Final = 60.0  # Connections opened for a burst are closed after this idle time.
 
@@ -132,6 +136,10 @@ class PeerClient:
         self._down: set[NodeId] = set()
         self._probed: dict[NodeId, PeerAddress] = {}
         self._resolvers: dict[str, Resolver] = {}  # Keyed by address.
+        self._dial_slots: defaultdict[NodeId, asyncio.Semaphore] = defaultdict(
+            partial(asyncio.Semaphore, _DIALS_MAX)
+        )
+        self._failed_dials: Counter[NodeId] = Counter()
         identity.credentials.on_change(self._forget_unusable)
 
     # --- health -----------------------------------------------------------------------------------
@@ -364,11 +372,17 @@ class PeerClient:
             raise
 
     async def _connect(self, peer: PeerAddress) -> BlobConnection:
-        try:
-            return await self._dial(peer)
-        except PeerUnreachable:
-            self.suspect(peer, down=True)
-            raise
+        """Wait for a slot and dial. Waiting calls fail as soon as an earlier dial has failed."""
+        failed_before = self._failed_dials[peer.node]
+        async with self._dial_slots[peer.node]:
+            if self._failed_dials[peer.node] != failed_before:
+                raise PeerUnreachable(f"{peer.node} at {peer.address}: an earlier dial failed")
+            try:
+                return await self._dial(peer)
+            except PeerUnreachable:
+                self._failed_dials[peer.node] += 1
+                self.suspect(peer, down=True)
+                raise
 
     async def _dial(self, peer: PeerAddress) -> BlobConnection:
         try:
