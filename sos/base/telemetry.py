@@ -20,21 +20,27 @@ import os
 import sys
 import time
 import traceback
-from contextvars import ContextVar, Token
-from json.encoder import encode_basestring_ascii as encode_string
-from math import isfinite
+from collections.abc import Callable, Mapping
+from contextvars import ContextVar
 from typing import Any, Final, TextIO
+
+import msgspec
 
 from sos.base.clock import Clock
 from sos.base.log_text import plain_value, text_line
 
 _LEVELS: Final = {"debug": 10, "info": 20, "warning": 30, "error": 40}
-_REQUEST_ID: ContextVar[str] = ContextVar("sos_request_id", default="")
+# While this is set, each line of the task carries it as ``request_id``.
+REQUEST_ID: ContextVar[str] = ContextVar("sos_request_id", default="")
 _SOON_S: Final = 0.05  # How long ``info_soon`` may buffer a line.
 _SOON_LINES_MAX: Final = 200
+_DEL: Final = 0x7F
 _REPEAT_INTERVAL_S: Final = 60.0
 _KINDS_MAX: Final = 256  # Per minute, so that remote clients can fill neither the log nor memory.
 _EVENTS_MAX: Final = 1000  # Bounds the prefix cache, because libraries log arbitrary messages.
+
+# The time, the event and the fields of a buffered line.
+_Pending = tuple[float, str, dict[str, str | int | float]]
 
 
 class Log:
@@ -46,7 +52,7 @@ class Log:
         self._common: dict[str, object] = {}
         self._encode = json.JSONEncoder(default=plain_value).encode
         self._prefixes: dict[tuple[str, str], str] = {}
-        self._soon: list[str] = []
+        self._soon: list[_Pending] = []
         self._second = -1
         self._second_text = ""
         self._is_text = False
@@ -82,25 +88,28 @@ class Log:
     def error(self, event: str, /, **fields: object) -> None:
         self._write("error", event, fields)
 
-    def info_soon(self, event: str, /, **fields: object) -> None:
-        """Like ``info``, for frequent events. Lines are buffered briefly and keep their order."""
+    def info_soon(self, event: str, fields: dict[str, str | int | float]) -> None:
+        """Like ``info``, for frequent events. Lines are buffered briefly and keep their order.
+
+        The lines are encoded together later, so the caller must not change ``fields``. The
+        request id is not added.
+        """
         if _LEVELS["info"] < self._threshold:
             return
-        if not self._soon:
+        soon = self._soon
+        soon.append((time.time(), event, fields))
+        if len(soon) >= _SOON_LINES_MAX:
+            self.flush()
+        elif len(soon) == 1:
             try:
                 asyncio.get_running_loop().call_later(_SOON_S, self.flush)
             except RuntimeError:
-                self._write("info", event, fields)
-                return
-        self._soon.append(self._line("info", event, fields))
-        if len(self._soon) >= _SOON_LINES_MAX:
-            self.flush()
+                self.flush()
 
     def flush(self) -> None:
         """Write the buffered lines."""
-        lines, self._soon = self._soon, []
-        if lines:
-            self._emit("".join(lines))
+        if self._soon:
+            self._emit(self._take_buffered())
 
     def is_enabled(self, level: str) -> bool:
         """Whether a line of ``level`` would be written. Use it to skip building costly fields."""
@@ -109,40 +118,48 @@ class Log:
     def _write(self, level: str, event: str, fields: dict[str, object]) -> None:
         if _LEVELS[level] < self._threshold:
             return
-        lines, self._soon = self._soon, []
-        lines.append(self._line(level, event, fields))
-        self._emit("".join(lines))
-
-    def _line(self, level: str, event: str, fields: dict[str, object]) -> str:
-        now = time.time()
-        second = int(now)
-        if second != self._second:
-            self._second_text = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(second))
-            self._second = second
         if fields.pop("exc_info", False):
             fields = {"traceback": traceback.format_exc(), **fields}
-        if request_id := _REQUEST_ID.get():
+        if request_id := REQUEST_ID.get():
             fields = {"request_id": request_id, **fields}
+        earlier = self._take_buffered() if self._soon else ""
+        self._emit(earlier + self._line(time.time(), level, event, fields, self._encode))
+
+    def _take_buffered(self) -> str:
+        pending, self._soon = self._soon, []
+        encode = self._encode_scalars
+        return "".join(
+            [self._line(now, "info", event, fields, encode) for now, event, fields in pending]
+        )
+
+    def _line(
+        self,
+        now: float,
+        level: str,
+        event: str,
+        fields: Mapping[str, object],
+        encode: Callable[[object], str],
+    ) -> str:
+        second = int(now)
         if self._is_text:
             # The common fields are left out, because a person reads the log of one node.
             clock = time.strftime("%H:%M:%S", time.localtime(second))
-            return text_line(clock, level, event, fields, has_color=self._has_color)
+            return text_line(clock, level, event, dict(fields), has_color=self._has_color)
+        if second != self._second:
+            self._second_text = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(second))
+            self._second = second
         prefix = self._prefixes.get((level, event)) or self._make_prefix(level, event)
-        stamp = f"{self._second_text}.{int(now * 1000) % 1000:03d}Z"
-        rest = "".join(
-            [
-                f", {encode_string(name)}: "
-                f"{encode_string(value) if type(value) is str else self._text(value)}"
-                for name, value in fields.items()
-            ]
-        )
-        return f'{{"time": "{stamp}", {prefix}{rest}}}\n'
+        rest = f", {encode(fields)[1:]}" if fields else "}"
+        return f'{{"time": "{self._second_text}.{int(now * 1000) % 1000:03d}Z", {prefix}{rest}\n'
 
-    def _text(self, value: object) -> str:
-        """Encode a value as JSON. Numbers bypass the encoder, whose setup would dominate."""
-        if type(value) is int or (type(value) is float and isfinite(value)):
-            return repr(value)
-        return self._encode(value)
+    def _encode_scalars(self, fields: object) -> str:
+        """Like ``_encode``, but several times faster, for a dictionary of strings and numbers."""
+        try:
+            data = msgspec.json.format(msgspec.json.encode(fields), indent=0)
+        except UnicodeEncodeError:  # a lone surrogate
+            return self._encode(fields)
+        # msgspec does not escape DEL and the characters above it, which can control a terminal.
+        return data.decode() if data.isascii() and _DEL not in data else self._encode(fields)
 
     def _make_prefix(self, level: str, event: str) -> str:
         """Encode and cache the fields that all lines of an event share."""
@@ -205,24 +222,6 @@ class RateLimitedLog:
             del self._written[oldest]
         self._written[event, kind] = now
         log.warning(event, **fields)
-
-
-class request_context:
-    """Adds ``request_id`` to the lines logged inside the block.
-
-    This is a class because a generator-based context manager would cost 2 us per request.
-    """
-
-    __slots__ = ("_request_id", "_token")
-
-    def __init__(self, request_id: str) -> None:
-        self._request_id = request_id
-
-    def __enter__(self) -> None:
-        self._token: Token[str] = _REQUEST_ID.set(self._request_id)
-
-    def __exit__(self, *_: object) -> None:
-        _REQUEST_ID.reset(self._token)
 
 
 class _LossyFile(io.FileIO):

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.base.errors import Corruption, NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.limits import GIB, MIB, STREAMED_BYTES_MAX
-from sos.base.telemetry import log, request_context
+from sos.base.telemetry import REQUEST_ID, log
 from sos.catalog.schema.model import ANONYMOUS, AccessKeyId
 from sos.s3.auth.payload_hash import add_payload_hash, lacks_payload_hash
 from sos.s3.error_map import unavailable_error
@@ -134,45 +134,56 @@ class S3App:
     async def handle(self, wire: WireHead, body: RequestBody, connection: Connection) -> None:
         """Answer one request. Never raises."""
         request_id = self._ids.next()
-        with request_context(request_id):
-            started = time.perf_counter()
-            record = RequestRecord(connection)
-            body_start: int | None = None  # offset in the bytes written to the connection
+        context = REQUEST_ID.set(request_id)
+        started = time.perf_counter()
+        record = RequestRecord(connection, request_id)
+        body_start: int | None = None  # offset in the bytes written to the connection
+        try:
             try:
-                response = await self._respond(wire, body, connection, request_id, record)
-                if record.cors and wire.method != "OPTIONS":
-                    response = response._replace(headers=[*response.headers, *record.cors])
-                if self._shows_index and record.session and (index := record.session.served_index):
-                    headers = [*response.headers, ("x-sos-index", str(index))]
-                    response = response._replace(headers=headers)
-                head = self._render(response, request_id, closes=connection.response_closes())
-                body_start = connection.written_bytes + len(head)
-                await self._send(head, response, wire.method, connection)
-                status = response.status
+                response = await self._serve(wire, body, record)
             except ClientGone:
-                status = 499  # only logged, because the client has disconnected
-            except (Corruption, Unavailable) as error:
-                log.warning("s3.stream.cut", resource=record.resource, reason=str(error))
-                status, record.error_code = 500, InternalError.code
-                connection.abort()  # the head was sent, so only an abort can signal the failure
-            except Exception as error:  # noqa: BLE001 - a bug; abort the connection
-                log.error("s3.request.failed", error=repr(error), operation=record.operation)
-                status, record.error_code = 500, InternalError.code
-                connection.abort()
-            record.session = None  # the session refers to the record, which would be a cycle
-            if record.is_probe:  # a 503 from a probe must not count as a failed S3 request
-                return
-            seconds = time.perf_counter() - started
-            self._requests.add(1, record.operation, str(status))
-            self._seconds.observe(seconds, record.operation)
-            if log.is_enabled("info"):
-                record.write_log(
-                    wire,
-                    status=status,
-                    seconds=seconds,
-                    received_bytes=body.received_bytes,
-                    sent_bytes=0 if body_start is None else connection.written_bytes - body_start,
-                )
+                raise
+            except Exception as error:  # noqa: BLE001 - even a bug gets an error document
+                response = self._failure_response(error, wire, connection, record)
+            if record.cors or self._shows_index:
+                response = self._with_extra_headers(response, wire, record)
+            status = response.status
+            head = self._render(response, request_id, closes=connection.response_closes())
+            body_start = connection.written_bytes + len(head)
+            has_body = wire.method != "HEAD" and status not in _BODYLESS
+            if response.stream is not None:
+                await self._send_stream(head, response, connection, has_body=has_body)
+            elif has_body:
+                connection.write(head + response.body)
+                await connection.drain()
+            else:
+                connection.write(head)
+        except ClientGone:
+            status = 499  # only logged, because the client has disconnected
+        except (Corruption, Unavailable) as error:
+            log.warning("s3.stream.cut", resource=record.resource, reason=str(error))
+            status, record.error_code = 500, InternalError.code
+            connection.abort()  # the head was sent, so only an abort can signal the failure
+        except Exception as error:  # noqa: BLE001 - a bug; abort the connection
+            log.error("s3.request.failed", error=repr(error), operation=record.operation)
+            status, record.error_code = 500, InternalError.code
+            connection.abort()
+        finally:
+            REQUEST_ID.reset(context)
+        record.session = None  # the session refers to the record, which would be a cycle
+        if record.is_probe:  # a 503 from a probe must not count as a failed S3 request
+            return
+        seconds = time.perf_counter() - started
+        self._requests.add(1, record.operation, str(status))
+        self._seconds.observe(seconds, record.operation)
+        if log.is_enabled("info"):
+            record.write_log(
+                wire,
+                status=status,
+                seconds=seconds,
+                received_bytes=body.received_bytes,
+                sent_bytes=0 if body_start is None else connection.written_bytes - body_start,
+            )
 
     def refuse(self, error: WireError | ClientTimeout, connection: Connection) -> None:
         """Answer input that is malformed or has timed out. Never raises."""
@@ -196,54 +207,30 @@ class S3App:
         self._requests.add(1, "None", "503")
 
     # --- one request ----------------------------------------------------------------------------
-    async def _respond(
-        self,
-        wire: WireHead,
-        body: RequestBody,
-        connection: Connection,
-        request_id: str,
-        record: RequestRecord,
+    def _failure_response(
+        self, error: Exception, wire: WireHead, connection: Connection, record: RequestRecord
     ) -> Response:
-        """Serve the request, and turn any error into a response. Raises: ClientGone."""
-        try:
-            return await self._serve(wire, body, record)
-        except S3Error as error:
-            failure = error
-        except Unavailable as error:
-            log.debug("s3.request.unavailable", reason=str(error))
-            failure = unavailable_error(error, is_retry=attempt_number(wire.headers) > 1)
-        except NotAllowed as error:
-            failure = error.answer if isinstance(error.answer, S3Error) else AccessDenied()
-        except CustomerKeyError as error:
-            failure = customer_key_error(error)
-        except OutcomeUnknown as error:
-            log.warning("s3.request.unknown", operation=record.operation, reason=str(error))
-            failure = InternalError()
-        except Corruption as error:
-            log.error("s3.object.damaged", resource=record.resource, reason=str(error))
-            failure = InternalError()
-        except ClientGone:
-            raise
-        except MemoryError:
-            log.error("s3.request.memory", operation=record.operation)
-            # A read has certainly changed nothing, so it is safe to retry.
-            is_read = wire.method in ("GET", "HEAD")
-            failure = SlowDown(message=_OUT_OF_MEMORY) if is_read else InternalError()
-        except Exception as error:  # noqa: BLE001 - a bug; answer 500 with the request id
-            log.error(
-                "s3.request.bug", error=repr(error), operation=record.operation, exc_info=True
-            )
-            failure = InternalError()
+        """Turn the error that is being handled into a response."""
+        failure = _as_s3_error(error, wire, record)
         record.error_code = failure.code
         if failure.close:
             connection.close_after_response()
-        response = self._error_response(failure, record.resource, request_id)
+        response = self._error_response(failure, record.resource, record.request_id)
         if wire.method == "HEAD" and failure.status in _STATUSES_WITH_REGION:
             region = ("x-amz-bucket-region", self._settings.region)
             response = response._replace(headers=[*response.headers, region])
-        # The traceback refers to this frame. That cycle would keep the request's bytes alive.
-        del failure
         return response
+
+    def _with_extra_headers(
+        self, response: Response, wire: WireHead, record: RequestRecord
+    ) -> Response:
+        """Add the CORS headers and the served index, which error responses carry too."""
+        headers = [*response.headers]
+        if wire.method != "OPTIONS":
+            headers += record.cors
+        if self._shows_index and record.session and (index := record.session.served_index):
+            headers.append(("x-sos-index", str(index)))
+        return response._replace(headers=headers)
 
     async def _serve(self, wire: WireHead, body: RequestBody, record: RequestRecord) -> Response:
         head = record.head = parse_head(wire)
@@ -295,16 +282,10 @@ class S3App:
             verified, key = await self._authenticator.authenticate(head, target)
             if verified.access_key != ANONYMOUS:
                 record.note_access_key(verified.access_key, is_verified=True)
+            access_key = AccessKeyId(verified.access_key)
             return await self._dispatch(
                 Exchange(
-                    head=head,
-                    target=target,
-                    verified=verified,
-                    access_key=AccessKeyId(verified.access_key),
-                    key=key,
-                    raw_body=raw_body,
-                    client=record,
-                    is_memory_short=self._is_memory_short,
+                    head, target, verified, access_key, key, raw_body, record, self._is_memory_short
                 )
             )
         finally:
@@ -350,36 +331,25 @@ class S3App:
             f"x-amz-request-id: {request_id}\r\nx-amz-id-2: {self._ids.host_id(request_id)}\r\n"
             f"Date: {self._date()}\r\nServer: SOS\r\n"
         )
-        headers = [*response.headers]
-        if response.status not in _BODYLESS:
-            length = response.content_length
-            headers.append(
-                ("Content-Length", str(len(response.body) if length is None else length))
-            )
+        status, headers, body, _, length = response
+        if status not in _BODYLESS:
+            own_lines += f"Content-Length: {len(body) if length is None else length}\r\n"
         if closes:
-            headers.append(("Connection", "close"))
-        return render_head(response.status, headers, own_lines)
+            own_lines += "Connection: close\r\n"
+        return render_head(status, headers, own_lines)
 
-    async def _send(
-        self, head: bytes, response: Response, method: str, connection: Connection
+    async def _send_stream(
+        self, head: bytes, response: Response, connection: Connection, *, has_body: bool
     ) -> None:
-        """Write head and body. Raises: ClientGone; whatever the stream raises."""
-        stream = response.stream
-        if method == "HEAD" or response.status in _BODYLESS:
-            connection.write(head)
-        elif stream is None:
-            connection.write(head + response.body if response.body else head)
-            await connection.drain()
-            return
-        else:
-            connection.write(head)
-            try:
-                assert response.content_length is not None, "a streamed response must have a length"
-                await self._sender.send(stream, response.content_length, connection)
-            finally:
-                await stream.aclose()
-            return
-        if stream is not None:
+        """Write the head and the streamed body. Raises: ClientGone; whatever the stream raises."""
+        stream, length = response.stream, response.content_length
+        assert stream is not None
+        connection.write(head)
+        try:
+            if has_body:
+                assert length is not None, "a streamed response must have a length"
+                await self._sender.send(stream, length, connection)
+        finally:
             await stream.aclose()
 
     def _date(self) -> str:
@@ -388,6 +358,33 @@ class S3App:
             self._date_s = now_s
             self._date_text = format_http_date(now_s)
         return self._date_text
+
+
+def _as_s3_error(error: Exception, wire: WireHead, record: RequestRecord) -> S3Error:
+    """Return the client's answer to the error that is being handled, and log an internal cause."""
+    match error:
+        case S3Error():
+            return error
+        case Unavailable():
+            log.debug("s3.request.unavailable", reason=str(error))
+            return unavailable_error(error, is_retry=attempt_number(wire.headers) > 1)
+        case NotAllowed():
+            return error.answer if isinstance(error.answer, S3Error) else AccessDenied()
+        case CustomerKeyError():
+            return customer_key_error(error)
+        case OutcomeUnknown():
+            log.warning("s3.request.unknown", operation=record.operation, reason=str(error))
+        case Corruption():
+            log.error("s3.object.damaged", resource=record.resource, reason=str(error))
+        case MemoryError():
+            log.error("s3.request.memory", operation=record.operation)
+            if wire.method in ("GET", "HEAD"):  # a read has changed nothing, so a retry is safe
+                return SlowDown(message=_OUT_OF_MEMORY)
+        case _:
+            log.error(
+                "s3.request.bug", error=repr(error), operation=record.operation, exc_info=True
+            )
+    return InternalError()
 
 
 def _tls_ahead_bytes(body: RequestBody) -> int:

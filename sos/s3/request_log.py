@@ -49,13 +49,15 @@ class RequestRecord:
         "is_probe",
         "key",
         "operation",
+        "request_id",
         "resource",
         "scheme",
         "session",
         "tls_version",
     )
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, request_id: str) -> None:
+        self.request_id = request_id
         self._connection = connection
         self._access_key = self._claimed_access_key = ""
         self.address = connection.address
@@ -82,28 +84,27 @@ class RequestRecord:
         self, wire: WireHead, *, status: int, seconds: float, received_bytes: int, sent_bytes: int
     ) -> None:
         """Write the log line. Only a key whose signature was verified appears as ``access_key``."""
-        optional = {}
+        fields: dict[str, str | int | float] = {
+            "request_id": self.request_id,
+            "operation": self.operation,
+            "method": wire.method[:_PATH_CHARS_MAX],
+            "resource": self.resource[:_PATH_CHARS_MAX],
+            "status": status,
+            "ms": int(seconds * 1e6) / 1000,
+            "access_key": self._access_key,
+            "client": self.address,
+            "bucket": self.bucket[:_TEXT_CHARS_MAX],
+            "key": self.key,
+            "bytes_received": received_bytes,
+            "bytes_sent": sent_bytes,
+            "error_code": self.error_code,
+            "user_agent": wire.headers.get("user-agent", "")[:_TEXT_CHARS_MAX],
+        }
         if not self._access_key and (claim := self._claim()):
-            optional["claimed_access_key"] = claim
+            fields["claimed_access_key"] = claim
         if self.address != self._connection.address:
-            optional["proxy"] = self._connection.address or "console"
-        log.info_soon(
-            "s3.request.done",
-            operation=self.operation,
-            method=wire.method[:_PATH_CHARS_MAX],
-            resource=self.resource[:_PATH_CHARS_MAX],
-            status=status,
-            ms=round(seconds * 1000, 3),
-            access_key=self._access_key,
-            client=self.address,
-            bucket=self.bucket[:_TEXT_CHARS_MAX],
-            key=self.key,
-            bytes_received=received_bytes,
-            bytes_sent=sent_bytes,
-            error_code=self.error_code,
-            user_agent=wire.headers.get("user-agent", "")[:_TEXT_CHARS_MAX],
-            **optional,
-        )
+            fields["proxy"] = self._connection.address or "console"
+        log.info_soon("s3.request.done", fields)
 
     def _claim(self) -> str:
         """The unverified access key, shortened if it may be a secret key in the wrong place."""

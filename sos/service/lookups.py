@@ -31,24 +31,24 @@ class Lookups:
 
     def enabled_key(self, view: View, access_key: AccessKeyId) -> AccessKeyRecord | None:
         """Return the key with this id in ``view``, unless it is revoked."""
-        self._move_to(view)
-        if access_key not in self._keys:
-            record = view.access_key(access_key)
-            self._keys[access_key] = record if record is not None and record.enabled else None
-        return self._keys[access_key]
+        if view.position == self._position and access_key in self._keys:
+            return self._keys[access_key]
+        self._make_room(view)
+        record = view.access_key(access_key)
+        key = self._keys[access_key] = record if record is not None and record.enabled else None
+        return key
 
     def bucket(self, view: View, name: str) -> BucketRecord | None:
         """Return the bucket with this name in ``view``."""
-        self._move_to(view)
-        if name in self._buckets:
+        if view.position == self._position and name in self._buckets:
             return self._buckets[name]
-        record = view.bucket(name)
-        self._buckets[name] = record
+        self._make_room(view)
+        record = self._buckets[name] = view.bucket(name)
         return record
 
-    def _move_to(self, view: View) -> None:
-        position = (view.generation, view.applied_index)
-        if position != self._position or len(self._keys) + len(self._buckets) > _ROWS_MAX:
-            self._position = position
+    def _make_room(self, view: View) -> None:
+        """Empty the cache if it is full, or if its rows are from another state than ``view``."""
+        if view.position != self._position or len(self._keys) + len(self._buckets) > _ROWS_MAX:
+            self._position = view.position
             self._keys.clear()
             self._buckets.clear()

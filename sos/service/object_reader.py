@@ -49,6 +49,8 @@ if TYPE_CHECKING:
     from sos.service.peers import MemberAddresses
     from sos.service.session import CatalogSession
 
+_NEVER_VERSIONED: Final = Versioning.NEVER  # looking up an enum member is slow
+
 
 class ObjectReader:
     """Finds objects and opens their bytes."""
@@ -69,14 +71,14 @@ class ObjectReader:
         self._encryption = encryption
         self._fallback = fallback
 
-    async def find(
+    def find(
         self,
         session: CatalogSession,
         target: ObjectRef,
         *,
         with_body: bool,
         part_number: int | None = None,
-    ) -> FoundObject | Rejection:
+    ) -> Awaitable[FoundObject | Rejection]:
         """Return the target's version from a linearizable read.
 
         Another member answers if the local rows are corrupt. With ``part_number``, the result
@@ -85,8 +87,8 @@ class ObjectReader:
         peers = self._fallback
         query = self._query(session, target, with_body=with_body, part_number=part_number)
         if peers is None:
-            return await session.read(query)
-        return await session.read(
+            return session.read(query)
+        return session.read(
             query,
             fallback=lambda: peers.find(
                 session, target, with_body=with_body, part_number=part_number
@@ -140,9 +142,9 @@ class ObjectReader:
             if isinstance(record, Rejection):
                 return record
             found = self._locate(view, record) if with_body else _without_location(record)
-            if bucket.versioning is not Versioning.NEVER:
+            if bucket.versioning is not _NEVER_VERSIONED:
                 found = found._replace(is_versioned=True)
-            if has_lock(bucket):
+            if bucket.configured and has_lock(bucket):
                 found = found._replace(has_lock=True)
             if bucket.configured and target.version is None:
                 rules = lifecycle(view, bucket)
@@ -162,7 +164,7 @@ class ObjectReader:
             data = view.inline_body(record.blob)
             if data is None:
                 raise Corruption(f"the small body {record.blob.hex()} has no row")
-            return FoundObject(record=record, data=data, crc64=b"", holders=())
+            return FoundObject(record, data, b"", ())
         blob = view.blob_file(record.blob)
         if blob is None:
             raise Corruption(f"the blob {record.blob.hex()} has no row")
@@ -353,7 +355,7 @@ def find_record(view: View, bucket: BucketRecord, target: ObjectRef) -> ObjectRe
 
 
 def _without_location(record: ObjectRecord) -> FoundObject:
-    return FoundObject(record=record, data=None, crc64=b"", holders=())
+    return FoundObject(record, None, b"", ())
 
 
 # A copy reports a failed lookup of its source with these rejections.

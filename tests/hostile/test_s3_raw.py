@@ -348,7 +348,7 @@ def _trickled(
     async def trickle() -> int:
         source = _Source()
         head = WireHead(
-            method="PUT", target=b"/b/k", headers={}, raw_headers=[], head_bytes=0,
+            method="PUT", target=b"/b/k", headers={}, header_lines=[], head_bytes=0,
             content_length=10**9, chunked=False, keep_alive=True, expects_continue=False,
         )  # fmt: skip
         body = RequestBody(head, source, 0.0)  # type: ignore[arg-type]

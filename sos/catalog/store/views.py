@@ -57,6 +57,8 @@ class View(RowReader):
         super().__init__(transaction)
         self.generation = generation
         self._state: CatalogState = self.require_row(keys.STATE_KEY, _read_state)
+        self.applied_index = self._state.index  # of the last log entry that this view includes
+        self.position = (generation, self.applied_index)  # identifies one state of the catalog
 
     def __enter__(self) -> View:
         return self
@@ -75,11 +77,6 @@ class View(RowReader):
     def close(self) -> None:
         """End the transaction. Repeated calls are harmless."""
         self.transaction.abort()
-
-    @property
-    def applied_index(self) -> int:
-        """The index of the last log entry that this view includes."""
-        return self._state.index
 
     @property
     def applied_term(self) -> int:

@@ -85,14 +85,16 @@ class Authenticator:
         if (now_s := self._clock.monotonic()) > self._cache_expiry_s:
             self._records.clear()
             self._cache_expiry_s = now_s + _CACHE_LIFETIME_S
-        record = self._records.get(claim.access_key) or self._peek(claim.access_key)
+        cached = self._records.get(claim.access_key)
+        record = cached or self._peek(claim.access_key)
         if record is not None:
             try:
                 verified = self._verify(claim, record.secret_key, head)
             except S3Error:
                 self._records.pop(claim.access_key, None)
             else:
-                self._cache(record)
+                if cached is None:
+                    self._cache(record)
                 return verified, self._unless_expired(record)
         return await self._authenticate_after_barrier(claim, head)
 

@@ -13,27 +13,42 @@ from typing import Final
 from urllib.parse import quote, unquote_to_bytes
 
 from sos.s3.http.head import RequestHead
+from sos.s3.http.parser import raw_headers
 
 _ODD_IN_PATH: Final = re.compile(r"[^A-Za-z0-9\-._~/]")
 _BLANKS: Final = re.compile(r"[ \t]{2,}|\t")
 
 
-def canonical_requests(
-    head: RequestHead, signed_headers: tuple[str, ...], payload: str
-) -> Iterator[bytes]:
-    """Yield each canonical request that the client may have signed, the most likely first.
+def canonical_request(head: RequestHead, signed_headers: tuple[str, ...], payload: str) -> bytes:
+    """Return the canonical request of ``head`` as it was received.
 
     ``signed_headers`` are sorted and in lower case. ``payload`` is the value of
     ``x-amz-content-sha256``.
     """
-    query = _canonical_query(head).encode()
-    signed = ";".join(signed_headers).encode()
-    method = head.method.encode()
-    tail = payload.encode()
-    paths = canonical_paths(head)
-    for headers in _canonical_headers(head, signed_headers):
+    return _join(head, head.path, _canonical_headers(head, signed_headers), signed_headers, payload)
+
+
+def canonical_requests(
+    head: RequestHead, signed_headers: tuple[str, ...], payload: str
+) -> Iterator[bytes]:
+    """Yield each canonical request that the client may have signed, ``canonical_request`` first."""
+    paths = [_as_text(path) for path in canonical_paths(head)]
+    for lines in _header_candidates(head, signed_headers):
         for path in paths:
-            yield b"\n".join((method, path, query, headers, signed, tail))
+            yield _join(head, path, lines, signed_headers, payload)
+
+
+def _join(
+    head: RequestHead, path: str, lines: str, signed_headers: tuple[str, ...], payload: str
+) -> bytes:
+    query = _canonical_query(head) if head.query else ""
+    text = f"{head.method}\n{path}\n{query}\n{lines}\n{';'.join(signed_headers)}\n{payload}"
+    return text.encode("utf-8", "surrogateescape")
+
+
+def _as_text(raw: bytes) -> str:
+    """Decode any bytes so that ``_join`` restores them."""
+    return raw.decode("utf-8", "surrogateescape")
 
 
 def canonical_paths(head: RequestHead) -> list[bytes]:
@@ -63,14 +78,12 @@ def with_removed_headers(
     if "expect" in removed:
         choices += [base | {"expect": value} for value in ("100-continue", "100-Continue")]
     for restored in choices:
-        raw = [(name, value.encode()) for name, value in restored.items()]
-        yield head._replace(headers=head.headers | restored, raw_headers=head.raw_headers + raw)
+        lines = head.header_lines + [f"{name}:{value}" for name, value in restored.items()]
+        yield head._replace(headers=head.headers | restored, header_lines=lines)
 
 
 def _canonical_query(head: RequestHead) -> str:
     """Return all parameters except the signature, re-encoded and sorted by name and then value."""
-    if not head.query:
-        return ""
     pairs = sorted(
         (_encode(name), _encode(value)) for name, value in head.query if name != "X-Amz-Signature"
     )
@@ -83,24 +96,25 @@ def _encode(text: str) -> str:
     return quote(text, safe="-._~")
 
 
-def _canonical_headers(head: RequestHead, signed_headers: tuple[str, ...]) -> Iterator[bytes]:
-    """Yield the candidates for the ``name:value`` lines. Only non-ASCII values give several."""
+def _canonical_headers(head: RequestHead, signed_headers: tuple[str, ...]) -> str:
+    """Return the ``name:value`` lines, with each run of blanks reduced to one space."""
     headers = head.headers
-    lines = []
+    text = ""
     for name in signed_headers:
-        value = headers.get(name, "")
-        if "  " in value or "\t" in value:
-            value = _BLANKS.sub(" ", value)
-        lines.append(f"{name}:{value}\n")
-    text = "".join(lines)
-    yield text.encode("utf-8", "replace")
+        text += f"{name}:{headers.get(name, '')}\n"
+    return _BLANKS.sub(" ", text) if "  " in text or "\t" in text else text
+
+
+def _header_candidates(head: RequestHead, signed_headers: tuple[str, ...]) -> Iterator[str]:
+    """Yield the candidates for the ``name:value`` lines. Only non-ASCII values give several."""
+    text = _canonical_headers(head, signed_headers)
+    yield text
     if text.isascii():
         return
     # The client may have sent Latin-1 and signed that, or sent Latin-1 and signed UTF-8.
     raw: dict[str, list[bytes]] = {}
-    for name, raw_value in head.raw_headers:
+    for name, raw_value in raw_headers(head.header_lines):
         raw.setdefault(name, []).append(b" ".join(raw_value.split()))
     as_sent = [(name, b",".join(raw.get(name, []))) for name in signed_headers]
-    yield b"".join([b"%s:%s\n" % (name.encode(), value) for name, value in as_sent])
-    as_utf8 = [(name, value.decode("latin-1").encode()) for name, value in as_sent]
-    yield b"".join([b"%s:%s\n" % (name.encode(), value) for name, value in as_utf8])
+    yield "".join([f"{name}:{_as_text(value)}\n" for name, value in as_sent])
+    yield "".join([f"{name}:{value.decode('latin-1')}\n" for name, value in as_sent])

@@ -19,8 +19,9 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from sos.base.limits import CLOCK_SKEW_S_MAX
+from sos.base.values import value
 from sos.catalog.schema.model import ANONYMOUS
-from sos.s3.auth.canonical import canonical_requests, with_removed_headers
+from sos.s3.auth.canonical import canonical_request, canonical_requests, with_removed_headers
 from sos.s3.auth.redaction import HIDDEN, without_customer_keys
 from sos.s3.errors import (
     AccessDenied,
@@ -36,6 +37,7 @@ from sos.s3.errors import (
     SignatureDoesNotMatch,
 )
 from sos.s3.http.head import RequestHead, has_sigv2_query, printable
+from sos.s3.http.parser import raw_headers
 from sos.s3.protocol.dates import format_amz_date, format_iso, parse_amz_date, parse_request_date
 
 ALGORITHM: Final = "AWS4-HMAC-SHA256"
@@ -43,6 +45,7 @@ UNSIGNED_PAYLOAD: Final = "UNSIGNED-PAYLOAD"
 EMPTY_SHA256: Final = hashlib.sha256(b"").hexdigest()
 EXPIRES_S_MAX: Final = 604_800  # one week, which is AWS's limit for a presigned URL
 _CACHED_CHARS_MAX: Final = 512
+_SHA256_BLOCK_BYTES: Final = 64
 _NO_REGIONS: Final[frozenset[str]] = frozenset()
 SIGNING_KEYS_MAX: Final = 1024  # cache size; there is one per access key, day and region
 
@@ -74,6 +77,9 @@ class PayloadMode(Enum):
     CHUNKED_UNSIGNED_TRAILER = "STREAMING-UNSIGNED-PAYLOAD-TRAILER"
 
 
+_UNCHUNKED_MODES: Final = (PayloadMode.SIGNED, PayloadMode.UNSIGNED)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Payload:
     """The parsed ``x-amz-content-sha256``.
@@ -89,7 +95,7 @@ class Payload:
     @property
     def is_chunked(self) -> bool:
         """Whether the body is aws-chunked."""
-        return self.mode is not PayloadMode.SIGNED and self.mode is not PayloadMode.UNSIGNED
+        return self.mode not in _UNCHUNKED_MODES
 
     @property
     def has_signed_chunks(self) -> bool:
@@ -114,7 +120,8 @@ class Anonymous:
     """Marks a request that carries no credentials."""
 
 
-class Claim(NamedTuple):
+@value(kw_only=False)
+class Claim:
     """A parsed but unverified signature. ``signed_headers`` are sorted and in lower case."""
 
     access_key: str
@@ -123,9 +130,9 @@ class Claim(NamedTuple):
     timestamp: str
     signed_headers: tuple[str, ...]
     signature: str
-    presigned: bool
     payload: Payload
     scope: str
+    presigned: bool = False
 
 
 class Verified(NamedTuple):
@@ -162,18 +169,26 @@ def without_chunk_signatures(access_key: str, payload: Payload, *, presigned: bo
 
 
 class SigningKey:
-    """The key for one access key, day and region. Each signature copies a prepared HMAC state."""
+    """The key for one access key, day and region.
 
-    __slots__ = ("_keyed",)
+    It holds the two hash states of HMAC after the padded key (RFC 2104, section 4). Copying them
+    costs half as much as copying an ``hmac.HMAC``.
+    """
+
+    __slots__ = ("_inner", "_outer")
 
     def __init__(self, key: bytes) -> None:
-        self._keyed = hmac.new(key, digestmod="sha256")
+        assert len(key) <= _SHA256_BLOCK_BYTES, "a signing key is a SHA-256 digest"
+        block = key.ljust(_SHA256_BLOCK_BYTES, b"\0")
+        self._inner = hashlib.sha256(bytes(byte ^ 0x36 for byte in block))
+        self._outer = hashlib.sha256(bytes(byte ^ 0x5C for byte in block))
 
     def sign(self, text: str) -> str:
         """The signature of ``text``, in lower-case hex."""
-        running = self._keyed.copy()
-        running.update(text.encode())
-        return running.hexdigest()
+        inner, outer = self._inner.copy(), self._outer.copy()
+        inner.update(text.encode())
+        outer.update(inner.digest())
+        return outer.hexdigest()
 
 
 _NO_KEY: Final = SigningKey(b"")
@@ -237,7 +252,8 @@ def parse_authorization(
     return Anonymous()
 
 
-class _Credential(NamedTuple):
+@value(kw_only=False)
+class _Credential:
     """An ``Authorization`` header without its signature. It rarely changes within a client's
     day.
     """
@@ -262,7 +278,8 @@ def _parse_header(
         credential, signature = _parse_credential(header)
     if credential.region != region and credential.region not in other_regions:
         raise AuthorizationHeaderMalformed(region, message=wrong_region(credential.region, region))
-    _refuse_session_token(head)
+    if head.params or "x-amz-security-token" in head.headers:
+        _refuse_session_token(head)
     timestamp = header_timestamp(head)
     date = credential.date
     if timestamp[:8] != date:
@@ -274,15 +291,14 @@ def _parse_header(
         )
     check_skew(timestamp, now_ms)
     return Claim(
-        access_key=credential.access_key,
-        date=date,
-        region=credential.region,
-        timestamp=timestamp,
-        signed_headers=credential.signed_headers,
-        signature=signature,
-        presigned=False,
-        payload=_header_payload(head),
-        scope=credential.scope,
+        credential.access_key,
+        date,
+        credential.region,
+        timestamp,
+        credential.signed_headers,
+        signature,
+        _header_payload(head),
+        credential.scope,
     )
 
 
@@ -322,14 +338,14 @@ def _parse_credential(header: str) -> tuple[_Credential, str]:
         )
     parts: dict[str, str] = {}
     for piece in rest.split(","):
-        name, _, value = piece.strip().partition("=")
+        name, _, text = piece.strip().partition("=")
         # This also rejects a second Authorization header, because repeated headers are joined.
         if name in parts or name not in _HEADER_PARTS:
             raise AuthorizationHeaderMalformed(
                 message="The authorization header is malformed; it has an unknown or a repeated"
                 " part."
             )
-        parts[name] = value
+        parts[name] = text
     for needed in _HEADER_PARTS:
         if not parts.get(needed):
             raise AuthorizationHeaderMalformed(
@@ -527,9 +543,9 @@ def _presigned_payload(head: RequestHead, signed_headers: tuple[str, ...]) -> Pa
     """
     if "x-amz-content-sha256" in signed_headers:
         return parse_payload(head.headers.get("x-amz-content-sha256", ""))
-    for name, value in head.query:
+    for name, text in head.query:
         if name.lower() == "x-amz-content-sha256":
-            return parse_payload(value)
+            return parse_payload(text)
     return UNSIGNED
 
 
@@ -550,20 +566,27 @@ def verify(
         raise InvalidAccessKeyId(claim.access_key)
     _check_all_signed(claim, head)
     signing_key = keys.derive(secret_key, claim.date, claim.region)
-    provided = claim.signature.encode("utf-8", "replace")
-    for canonical in _candidates(claim, head, minio_compat=minio_compat):
-        to_sign = string_to_sign(claim, canonical)
-        if hmac.compare_digest(signing_key.sign(to_sign).encode(), provided):
-            return Verified(
-                access_key=claim.access_key,
-                presigned=claim.presigned,
-                payload=claim.payload,
-                seed_signature=claim.signature,
-                timestamp=claim.timestamp,
-                scope=claim.scope,
-                signing_key=signing_key,
-            )
-    raise _mismatch(claim, head, minio_compat=minio_compat)
+    as_received = canonical_request(head, claim.signed_headers, claim.payload.text)
+    if not _is_signed(claim, as_received, signing_key) and not any(
+        _is_signed(claim, canonical, signing_key)
+        for canonical in _candidates(claim, head, minio_compat=minio_compat)
+        if canonical != as_received
+    ):
+        raise _mismatch(claim, head, minio_compat=minio_compat)
+    return Verified(
+        claim.access_key,
+        claim.presigned,
+        claim.payload,
+        claim.signature,
+        claim.timestamp,
+        claim.scope,
+        signing_key,
+    )
+
+
+def _is_signed(claim: Claim, canonical: bytes, signing_key: SigningKey) -> bool:
+    expected = signing_key.sign(string_to_sign(claim, canonical))
+    return claim.signature.isascii() and hmac.compare_digest(expected, claim.signature)
 
 
 def _candidates(claim: Claim, head: RequestHead, *, minio_compat: bool) -> Iterator[bytes]:
@@ -581,16 +604,16 @@ def string_to_sign(claim: Claim, canonical: bytes) -> str:
 
 
 def _mismatch(claim: Claim, head: RequestHead, *, minio_compat: bool) -> SignatureDoesNotMatch:
-    canonical = next(canonical_requests(head, claim.signed_headers, claim.payload.text))
+    canonical = canonical_request(head, claim.signed_headers, claim.payload.text)
     to_sign = string_to_sign(claim, canonical)
     if "cookie" in head.headers:
         # Browsers send the console's HttpOnly cookie to every port of the host, and a stored page
         # could read it from this error.
         masked = head._replace(headers=head.headers | {"cookie": HIDDEN})
-        canonical = next(canonical_requests(masked, claim.signed_headers, claim.payload.text))
+        canonical = canonical_request(masked, claim.signed_headers, claim.payload.text)
     canonical = without_customer_keys(canonical)
     message = SignatureDoesNotMatch.default_message
-    sent = {name for name, _ in head.raw_headers}
+    sent = {name for name, _ in raw_headers(head.header_lines)}
     if not minio_compat and "transfer-encoding" in set(claim.signed_headers) - sent:
         message += (
             " The signed header Transfer-Encoding is missing; a proxy may have removed it."
@@ -616,11 +639,12 @@ def _check_all_signed(claim: Claim, head: RequestHead) -> None:
     """Require ``host`` and all ``x-amz-*`` headers to be signed, so that nobody else can add
     them.
     """
-    unsigned = head.headers.keys() - claim.signed_headers
-    loose = [name for name in unsigned if name.startswith("x-amz-")]
-    if "host" in claim.signed_headers and (not loose or loose == ["x-amz-content-sha256"]):
-        return
-    names = [name for name in head.headers if name in loose and name != "x-amz-content-sha256"]
-    if "host" not in claim.signed_headers:
-        names.insert(0, "host")
-    raise HeadersNotSigned(", ".join(names))
+    loose = set()
+    for name in head.headers.keys() - claim.signed_headers:
+        if name.startswith("x-amz-") and name != "x-amz-content-sha256":
+            loose.add(name)
+    if loose or "host" not in claim.signed_headers:
+        names = [name for name in head.headers if name in loose]
+        if "host" not in claim.signed_headers:
+            names.insert(0, "host")
+        raise HeadersNotSigned(", ".join(names))

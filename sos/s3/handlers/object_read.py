@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption
+from sos.base.values import value
+from sos.catalog.schema.fields import NO_HEADERS
 from sos.catalog.schema.model import STANDARD_CLASS, ObjectLock, StoredHeaders
 from sos.catalog.schema.results import Rejection
 from sos.s3.documents.attributes import render_attributes
@@ -47,7 +49,6 @@ if TYPE_CHECKING:
     from sos.service.object_reader import ObjectReader
     from sos.service.requests import FoundObject
 
-PLAIN: Final = StoredHeaders()
 # A key can be overwritten, and its blob deleted, between the read barrier and the first byte.
 _READ_ATTEMPTS_MAX: Final = 3
 
@@ -73,7 +74,7 @@ class ObjectReadHandlers:
                 data = found.data or b""
                 whole = plan.stop - plan.start == len(data)
                 body = data if whole else data[plan.start : plan.stop]
-                return Response(status=plan.status, headers=plan.headers, body=body)
+                return Response(plan.status, plan.headers, body)
             try:
                 stream = await self._reader.open(exchange.session, found, plan.start, plan.stop)
             except Corruption:
@@ -94,9 +95,7 @@ class ObjectReadHandlers:
         """HeadObject (S3 API). The response is that of GetObject without the body."""
         found = await self._find(exchange, operation, with_body=False)
         plan = self._plan(exchange, operation, found)
-        return Response(
-            status=plan.status, headers=plan.headers, content_length=plan.stop - plan.start
-        )
+        return Response(plan.status, plan.headers, b"", None, plan.stop - plan.start)
 
     async def _find(
         self, exchange: Exchange, operation: ReadOperation, *, with_body: bool
@@ -251,7 +250,8 @@ def _restricted_headers(
     return headers
 
 
-class _ReadPlan(NamedTuple):
+@value(kw_only=False)
+class _ReadPlan:
     """The status and headers of a read, and the bytes ``[start, stop)`` to send."""
 
     status: int
@@ -264,19 +264,21 @@ def _stored_headers(
     stored: StoredHeaders, overrides: tuple[tuple[str, str], ...]
 ) -> list[tuple[str, str]]:
     headers = [("Content-Type", stored.content_type or DEFAULT_CONTENT_TYPE)]
-    if stored is not PLAIN and stored != PLAIN:
-        for name, value in (
-            ("Cache-Control", stored.cache_control),
-            ("Content-Disposition", stored.content_disposition),
-            ("Content-Encoding", stored.content_encoding),
-            ("Content-Language", stored.content_language),
-            ("Expires", stored.expires),
-        ):
-            if value is not None:
-                headers.append((name, value))
+    if stored is not NO_HEADERS:
+        if stored.cache_control is not None:
+            headers.append(("Cache-Control", stored.cache_control))
+        if stored.content_disposition is not None:
+            headers.append(("Content-Disposition", stored.content_disposition))
+        if stored.content_encoding is not None:
+            headers.append(("Content-Encoding", stored.content_encoding))
+        if stored.content_language is not None:
+            headers.append(("Content-Language", stored.content_language))
+        if stored.expires is not None:
+            headers.append(("Expires", stored.expires))
         if stored.storage_class != STANDARD_CLASS:
             headers.append((STORAGE_CLASS_HEADER, stored.storage_class))
-        headers += [(META_PREFIX + name, value) for name, value in stored.user]
+        if stored.user:
+            headers += [(META_PREFIX + name, text) for name, text in stored.user]
     if overrides:
         replaced = {name for name, _ in overrides}
         headers = [header for header in headers if header[0] not in replaced]

@@ -354,7 +354,8 @@ class Connection(asyncio.Protocol):
                 elif self._eof:
                     body.fail(BodyTruncated("the client ended the stream"))
                 await self.handler.handle(head, body, self)
-                await self._finish_body(body)
+                if not body.complete:
+                    await self._finish_body(body)
                 if not self._must_close:  # otherwise ``_end`` needs to know if the body is complete
                     self._body = None
                     del body  # free its unread bytes now, not at the next request
@@ -381,7 +382,7 @@ class Connection(asyncio.Protocol):
         self._head_started = bool(self._pending)
         end = self._head_end() if self._head_started else -1
         may_end = not self._eof and len(self._pending) <= HEAD_BYTES_MAX
-        if end < 0 and may_end and not cannot_be_head(self._pending):
+        if end < 0 and may_end and not (self._head_started and cannot_be_head(self._pending)):
             wait_s = HEADERS_S_MAX if self._head_started else KEEP_ALIVE_S_MAX
             self.deadline = self.loop.time() + wait_s
             if self._paused_reading:
@@ -414,13 +415,12 @@ class Connection(asyncio.Protocol):
         if not self._scanned and (blank := _BLANK_LINES.match(pending)):
             del pending[: blank.end()]
         end = pending.find(b"\r\n\r\n", self._scanned)
-        if end < 0:
-            self._scanned = max(len(pending) - 3, 0)
+        self._scanned = end if end >= 0 else max(len(pending) - 3, 0)
         return end
 
     async def _finish_body(self, body: RequestBody) -> None:
         """Discard the unread body to reach the next request, or mark the connection for closing."""
-        if body.complete or self._must_close or self._lost:
+        if self._must_close or self._lost:
             return
         try:
             async with asyncio.timeout(LINGER_S_MAX):

@@ -7,12 +7,13 @@ signatures cover the bytes as they were sent.
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from typing import Final, NamedTuple
 from urllib.parse import unquote_to_bytes
 
 from sos.base.limits import HEADER_BYTES_MAX
 from sos.s3.errors import InvalidArgument, InvalidURI, RequestHeaderSectionTooLarge
-from sos.s3.http.parser import WireHead
+from sos.s3.http.parser import WireHead, raw_headers
 
 _BAD_PERCENT: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
 _ABSOLUTE_FORM: Final = (
@@ -62,36 +63,27 @@ class RequestHead(NamedTuple):
     query: tuple[tuple[str, str], ...]
     params: dict[str, str]
     headers: dict[str, str]
-    raw_headers: list[tuple[str, bytes]]
+    header_lines: list[str]  # as in ``WireHead``
 
 
 def parse_head(wire: WireHead) -> RequestHead:
     """Decode a head from the HTTP parser. Raises: RequestHeaderSectionTooLarge, InvalidURI."""
-    _check_size(wire)
+    # The total size settles nearly every case.
+    if wire.head_bytes + _LINE_OVERHEAD_BYTES * len(wire.header_lines) > HEADER_BYTES_MAX:
+        _check_size(wire)
     target = wire.target.decode("utf-8", "surrogateescape")
-    if not target.startswith("/"):
+    if target[0] != "/":
         target, wire = _origin_form(target, wire)
     path, _, raw_query = target.partition("?")
     query = parse_query(raw_query) if raw_query else ()
     params: dict[str, str] = {}
     for name, value in query:
         params.setdefault(name, value)
-    return RequestHead(
-        method=wire.method,
-        path=path,
-        raw_query=raw_query,
-        query=query,
-        params=params,
-        headers=wire.headers,
-        raw_headers=wire.raw_headers,
-    )
+    return RequestHead(wire.method, path, raw_query, query, params, wire.headers, wire.header_lines)
 
 
 def _check_size(wire: WireHead) -> None:
-    """Raise RequestHeaderSectionTooLarge if needed. The total size settles nearly every case."""
-    pairs = wire.raw_headers
-    if wire.head_bytes + _LINE_OVERHEAD_BYTES * len(pairs) <= HEADER_BYTES_MAX:
-        return
+    pairs = raw_headers(wire.header_lines)
     if sum([len(n) + len(v) + _LINE_OVERHEAD_BYTES for n, v in pairs]) > HEADER_BYTES_MAX:
         raise RequestHeaderSectionTooLarge(str(HEADER_BYTES_MAX))
 
@@ -108,10 +100,11 @@ def _origin_form(target: str, wire: WireHead) -> tuple[str, WireHead]:
     host = wire.headers.get("host", "")
     # If both name the same host, keep the spelling in the header, which the client has signed.
     if authority.lower().removesuffix(default_port) != host.lower().removesuffix(default_port):
-        others = [pair for pair in wire.raw_headers if pair[0] != "host"]
-        wire = wire._replace(
+        others = [line for line in wire.header_lines if not line.lower().startswith("host:")]
+        wire = replace(
+            wire,
             headers=wire.headers | {"host": authority},
-            raw_headers=[("host", authority.encode()), *others],
+            header_lines=[f"host:{authority}", *others],
         )
     rest = target[found.end() :]
     return rest if rest.startswith("/") else f"/{rest}", wire

@@ -11,9 +11,11 @@ differently.
 from __future__ import annotations
 
 import re
-from typing import Final, NamedTuple
+from collections.abc import Iterable
+from typing import Final
 
 from sos.base.limits import HEADER_BYTES_MAX, KIB, REQUEST_LINE_BYTES_MAX
+from sos.base.values import value
 
 # A head over HEADER_BYTES_MAX is still read to its end, so that the connection stays usable after
 # the error response. A head over this limit closes the connection.
@@ -30,10 +32,15 @@ _TOKEN = re.compile(rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]+")
 # All control characters except HTAB.
 _CONTROLS: Final = bytes(code for code in (*range(32), 127) if code != 9)
 _CONTROL_TEXT = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
-_TARGET_FORBIDDEN: Final = bytes((*range(33), 127))
+_USUAL_METHODS: Final = frozenset({"GET", "HEAD", "PUT", "POST", "DELETE"})
+_BLANKS: Final = " \t"
+_REPEAT_ERRORS: Final = {
+    "host": "a request needs exactly one Host header",
+    "content-length": "Content-Length is repeated",
+}
 _CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,15}")
 _NAMES_MAX: Final = 512  # bounds the cache below, because clients choose the names
-_names: dict[bytes, str] = {}  # caches the lower-case form of valid header names
+_names: dict[str, str] = {}  # caches the lower-case form of valid header names
 
 REASONS: Final = {
     100: "Continue",
@@ -54,6 +61,7 @@ REASONS: Final = {
     501: "Not Implemented",
     503: "Service Unavailable",
 }
+_STATUS_LINES: Final = {code: f"HTTP/1.1 {code} {text}\r\n" for code, text in REASONS.items()}
 CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 
 
@@ -68,14 +76,15 @@ class WireError(Exception):
         self.too_large = too_large
 
 
-class WireHead(NamedTuple):
+@value(kw_only=False)
+class WireHead:
     """A parsed request line and headers. The raw bytes are kept, because signatures cover them."""
 
     method: str
     target: bytes  # as sent, undecoded
     # Names are in lower case. Values are decoded as UTF-8, or else Latin-1. Repeats are joined.
     headers: dict[str, str]
-    raw_headers: list[tuple[str, bytes]]  # values trimmed, otherwise as sent, in order
+    header_lines: list[str]  # as sent, decoded as Latin-1; see ``raw_headers``
     head_bytes: int
     content_length: int | None
     chunked: bool
@@ -94,61 +103,56 @@ def parse_head(head: bytes) -> WireHead:
     folding, a bare CR or LF, whitespace before the colon, both length headers, or a repeated
     length.
     """
-    lines = head.split(b"\r\n")
-    if len(head.translate(None, _CONTROLS)) != len(head) - 2 * (len(lines) - 1):
+    request_line, *lines = head.decode("latin-1").split("\r\n")
+    if len(head.translate(None, _CONTROLS)) != len(head) - 2 * len(lines):
         raise WireError("the head holds a control character")
-    method, target, is_1_1 = _parse_request_line(lines[0])
-    headers: dict[str, str] = {}
-    raw_headers: list[tuple[str, bytes]] = []
-    length: int | None = None
-    host_count = 0
-    chunked = expects_continue = False
-    keep_alive = is_1_1
-    for line in lines[1:]:
-        name, colon, value = line.partition(b":")
+    method, target, is_1_1 = _parse_request_line(request_line)
+    # Framing is decided on these Latin-1 values, so that Unicode spaces and letters cannot pass as
+    # ASCII.
+    sent: dict[str, str] = {}
+    for line in lines:
+        name, colon, text = line.partition(":")
         lower = _names.get(name) or _learn_name(name)
         if not colon:
             raise WireError("a header line has no colon")
-        value = value.strip(b" \t")
-        raw_headers.append((lower, value))
-        try:
-            text = value.decode().strip()
-        except UnicodeDecodeError:
-            text = value.decode("latin-1").strip()
-        headers[lower] = f"{headers[lower]},{text}" if lower in headers else text
-        if lower not in _FRAMING:
-            continue
-        # Check the framing headers as bytes, so that Unicode digits and letters cannot pass as
-        # ASCII.
-        if lower == "host":
-            host_count += 1
-        elif lower == "content-length":
-            if length is not None:
-                raise WireError("Content-Length is repeated")
-            length = _parse_length(value)
-        elif lower == "transfer-encoding":
-            if chunked or not is_1_1 or value.lower() != b"chunked":
-                raise WireError("Transfer-Encoding is not a single chunked")
-            chunked = True
-        elif lower == "connection":
-            keep_alive = keep_alive and not _asks_to_close(value)
+        if lower not in sent:
+            sent[lower] = text.strip(_BLANKS)
+        elif lower in _REPEAT_ERRORS:
+            raise WireError(_REPEAT_ERRORS[lower])
         else:
-            expects_continue = expects_continue or value.lower() == b"100-continue"
-    if host_count != 1 and (is_1_1 or host_count):
-        raise WireError("a request needs exactly one Host header")
+            sent[lower] += "," + text.strip(_BLANKS)
+    if is_1_1 and "host" not in sent:
+        raise WireError(_REPEAT_ERRORS["host"])
+    length = _parse_length(sent["content-length"]) if "content-length" in sent else None
+    chunked = "transfer-encoding" in sent
+    if chunked and (not is_1_1 or sent["transfer-encoding"].lower() != "chunked"):
+        raise WireError("Transfer-Encoding is not a single chunked")
     if chunked and length is not None:
         raise WireError("Content-Length and Transfer-Encoding together")
+    keep_alive = is_1_1 and not ("connection" in sent and _lists(sent["connection"], "close"))
+    expects_continue = is_1_1 and "expect" in sent and _lists(sent["expect"], "100-continue")
+    headers = sent if head.isascii() else _decode_headers(lines)
     return WireHead(
-        method=method,
-        target=target,
-        headers=headers,
-        raw_headers=raw_headers,
-        head_bytes=len(head),
-        content_length=length,
-        chunked=chunked,
-        keep_alive=keep_alive,
-        expects_continue=expects_continue and is_1_1,
+        method, target, headers, lines, len(head), length, chunked, keep_alive, expects_continue
     )
+
+
+def raw_headers(header_lines: list[str]) -> list[tuple[str, bytes]]:
+    """Return each header's name in lower case, and its value trimmed but otherwise as sent."""
+    parts = (line.partition(":") for line in header_lines)
+    return [(name.lower(), text.strip(_BLANKS).encode("latin-1")) for name, _, text in parts]
+
+
+def _decode_headers(header_lines: list[str]) -> dict[str, str]:
+    """Decode each value as UTF-8, or else as Latin-1, and join repeated headers."""
+    headers: dict[str, str] = {}
+    for name, raw in raw_headers(header_lines):
+        try:
+            text = raw.decode().strip()
+        except UnicodeDecodeError:
+            text = raw.decode("latin-1").strip()
+        headers[name] = f"{headers[name]},{text}" if name in headers else text
+    return headers
 
 
 def cannot_be_head(start: bytes | bytearray) -> bool:
@@ -162,30 +166,30 @@ def cannot_be_head(start: bytes | bytearray) -> bool:
     return _TOKEN.match(start) is None or newline == 0 or (newline > 0 and start[newline - 1] != 13)
 
 
-_FRAMING: Final = frozenset({"host", "content-length", "transfer-encoding", "connection", "expect"})
+def _parse_request_line(line: str) -> tuple[str, bytes, bool]:
+    """Return the method, the target, and whether the version is 1.1 (RFC 9112, 3).
 
-
-def _parse_request_line(line: bytes) -> tuple[str, bytes, bool]:
-    """Return the method, the target, and whether the version is 1.1 (RFC 9112, 3)."""
+    The caller has rejected all control characters except HTAB.
+    """
     if len(line) > REQUEST_LINE_BYTES_MAX:
         raise WireError("the request line is too long", too_large=True)
-    parts = line.split(b" ")
+    parts = line.split(" ")
     if len(parts) != 3:
         raise WireError("the request line is not: method, target, version")
     method, target, version = parts
-    if version not in (b"HTTP/1.1", b"HTTP/1.0"):
+    if version not in ("HTTP/1.1", "HTTP/1.0"):
         raise WireError("not HTTP/1.x")
-    if _TOKEN.fullmatch(method) is None:
+    if method not in _USUAL_METHODS and _TOKEN.fullmatch(method.encode("latin-1")) is None:
         raise WireError("the method is not a token")
-    if not target or len(target.translate(None, _TARGET_FORBIDDEN)) != len(target):
+    if not target or "\t" in target:
         raise WireError("the request target holds a control character")
-    return method.decode("ascii"), target, version == b"HTTP/1.1"
+    return method, target.encode("latin-1"), version == "HTTP/1.1"
 
 
-def _learn_name(name: bytes) -> str:
-    if _TOKEN.fullmatch(name) is None:
+def _learn_name(name: str) -> str:
+    if _TOKEN.fullmatch(name.encode("latin-1")) is None:
         raise WireError("a header name is not a token")
-    lower = name.decode("ascii").lower()
+    lower = name.lower()
     if len(name) <= 64:
         if len(_names) >= _NAMES_MAX:
             _names.clear()
@@ -193,14 +197,16 @@ def _learn_name(name: bytes) -> str:
     return lower
 
 
-def _parse_length(value: bytes) -> int:
-    if not (value.isdigit() and len(value) <= _LENGTH_DIGITS_MAX):
+def _parse_length(text: str) -> int:
+    if not (text.isascii() and text.isdigit() and len(text) <= _LENGTH_DIGITS_MAX):
         raise WireError("Content-Length is not a number")
-    return int(value)
+    return int(text)
 
 
-def _asks_to_close(value: bytes) -> bool:
-    return b"close" in {token.strip(b" \t").lower() for token in value.split(b",")}
+def _lists(text: str, token: str) -> bool:
+    """Whether a comma-separated header value has ``token``, in any case."""
+    text = text.lower()
+    return token in text and token in [each.strip(_BLANKS) for each in text.split(",")]
 
 
 class TransferDecoder:
@@ -271,17 +277,17 @@ class TransferDecoder:
             self.finished = not line
 
 
-def render_head(status: int, headers: list[tuple[str, str]], own_lines: str = "") -> bytes:
+def render_head(status: int, headers: Iterable[tuple[str, str]], own_lines: str = "") -> bytes:
     """Render a response head. Control characters are rejected to prevent response splitting.
 
     ``own_lines`` are preformatted headers, each with its CRLF. They are not checked, and so must
     contain no client input.
     """
-    lines = [f"{name}: {value}" for name, value in headers]
+    lines = [*map(": ".join, headers), ""]
     flat = "".join(lines)
     # isprintable() is fast and true for nearly every head. The regular expression checks the rest.
     if not flat.isprintable() and _CONTROL_TEXT.search(flat) is not None:
         raise ValueError("a response header holds a control character")
-    status_line = f"HTTP/1.1 {status} {REASONS.get(status, 'Unknown')}\r\n"
-    text = "\r\n".join([*lines, "\r\n"])
-    return f"{status_line}{own_lines}{text}".encode("utf-8", "replace")
+    status_line = _STATUS_LINES.get(status) or f"HTTP/1.1 {status} Unknown\r\n"
+    text = "\r\n".join(lines)
+    return f"{status_line}{own_lines}{text}\r\n".encode("utf-8", "replace")

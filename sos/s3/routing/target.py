@@ -76,7 +76,8 @@ SELECTORS: Final = (
     | {each.selector for each in DECLARATIONS if each.selector}
 )
 
-_OBJECT_ROUTES: Final = ROUTES[Resource.OBJECT]
+_OBJECT: Final = Resource.OBJECT  # looking up an enum member is slow
+_OBJECT_ROUTES: Final = ROUTES[_OBJECT]
 # Any other selector on an object's path addresses the bucket, as it does on AWS. ``uploads``
 # addresses the object only with POST. The set includes "", which stands for no selector.
 _OBJECT_SELECTORS: Final = (REFUSED_ON_OBJECTS | {name for _, name in _OBJECT_ROUTES}) - {"uploads"}
@@ -107,7 +108,7 @@ def parse_target(head: RequestHead, settings: S3Settings) -> Target:
         size_bytes = len(key.encode())
         if size_bytes > KEY_BYTES_MAX:
             raise KeyTooLongError(str(size_bytes), str(KEY_BYTES_MAX))
-    resource = Resource.OBJECT if key else Resource.BUCKET if bucket else Resource.SERVICE
+    resource = _OBJECT if key else Resource.BUCKET if bucket else Resource.SERVICE
     if head.method == "OPTIONS":
         if "origin" not in head.headers:
             raise BadRequest(message="Insufficient information. Origin request header needed.")

@@ -10,7 +10,7 @@ import pytest
 
 from sos.base.clock import ManualClock
 from sos.base.metrics import Metrics, render
-from sos.base.telemetry import Log, RateLimitedLog, request_context
+from sos.base.telemetry import REQUEST_ID, Log, RateLimitedLog
 
 
 def test_log_lines_are_json_with_common_fields() -> None:
@@ -20,8 +20,9 @@ def test_log_lines_are_json_with_common_fields() -> None:
     log.configure(level="info", node="n1@0", process="core")
 
     log.debug("hidden.event")
-    with request_context("req-1"):
-        log.info("blob.write.done", blob=b"\x01\xff", count=3)
+    token = REQUEST_ID.set("req-1")
+    log.info("blob.write.done", blob=b"\x01\xff", count=3)
+    REQUEST_ID.reset(token)
 
     (line,) = stream.getvalue().splitlines()
     document = json.loads(line)
@@ -39,19 +40,31 @@ def test_buffered_lines_are_written_together_and_in_order() -> None:
     log = Log(stream=stream)
 
     async def run() -> None:
-        log.info_soon("request.done", number=1)
-        log.info_soon("request.done", number=2)
+        log.info_soon("request.done", {"number": 1})
+        log.info_soon("request.done", {"number": 2})
         assert stream.getvalue() == ""
         log.warning("disk.low", number=3)
-        log.info_soon("request.done", number=4)
+        log.info_soon("request.done", {"number": 4})
         log.flush()
 
     asyncio.run(run())
-    log.info_soon("request.done", number=5)  # Without an event loop, the line is written at once.
+    log.info_soon("request.done", {"number": 5})  # Without a loop, this writes at once.
 
     lines = [json.loads(line) for line in stream.getvalue().splitlines()]
     assert [line["number"] for line in lines] == [1, 2, 3, 4, 5]
     assert lines[2]["event"] == "disk.low"
+
+
+@pytest.mark.parametrize("text", ["plain", 'a": "b,\\', "\n\x1b", "\x7f", "\x9b\u2028é", "\udcff"])
+def test_buffered_line_is_escaped_like_any_other(text: str) -> None:
+    stream = io.StringIO()
+    log = Log(stream=stream)
+
+    log.info("request.done", key=text, status=200, ms=0.001)
+    log.info_soon("request.done", {"key": text, "status": 200, "ms": 0.001})
+
+    direct, buffered = (line.partition('"level"')[2] for line in stream.getvalue().splitlines())
+    assert buffered == direct
 
 
 def test_repeated_warning_is_logged_once_a_minute(capsys: pytest.CaptureFixture[str]) -> None:

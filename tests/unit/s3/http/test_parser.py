@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sos.s3.http.parser import TransferDecoder, WireError, parse_head, render_head
+from sos.s3.http.parser import TransferDecoder, WireError, parse_head, raw_headers, render_head
 
 
 def head(*lines: bytes, start: bytes = b"GET /b/k HTTP/1.1") -> bytes:
@@ -28,7 +28,7 @@ def test_a_head_is_read_as_sent() -> None:
 
     assert wire.method == "PUT"
     assert wire.target == b"/b/%2f?a"
-    assert wire.raw_headers == [
+    assert raw_headers(wire.header_lines) == [
         ("host", b"h:9000"),
         ("x-amz-meta-a", b"\xe9\xff"),
         ("x-amz-meta-a", b"b"),
