@@ -154,10 +154,10 @@ class S3App:
             if response.stream is not None:
                 await self._send_stream(head, response, connection, has_body=has_body)
             elif has_body:
-                connection.write(head + response.body)
+                connection.write_soon(head + response.body)
                 await connection.drain()
             else:
-                connection.write(head)
+                connection.write_soon(head)
         except ClientGone:
             status = 499  # only logged, because the client has disconnected
         except (Corruption, Unavailable) as error:

@@ -34,6 +34,7 @@ LINGER_S_MAX: Final = 1.0  # time for the client to read the last response befor
 _IDLE_AFTER_S: Final = 2.0  # a connection in active use sends its next request sooner
 WRITE_QUEUE_BYTES_MAX: Final = 512 * KIB  # half a block; sending it leaves time to read the next
 _PENDING_BYTES_MAX: Final = 128 * KIB  # larger than any request head
+_HELD_BYTES_MAX: Final = 20 * KIB  # a response with an inline body
 _TLS_RECORD_BYTES: Final = 16 * KIB  # RFC 8446, 5.1
 _TLS_AHEAD_BYTES: Final = 4 * KIB  # TLS reads ahead this much, plus one read, while paused
 _BLANK_LINES: Final = re.compile(rb"(?:\r\n)++")  # ignored before a request (RFC 9112, 2.2)
@@ -60,6 +61,7 @@ class Connection(asyncio.Protocol):
         "_draining",
         "_eof",
         "_head_started",
+        "_held",
         "_is_body_wanted",
         "_lingering",
         "_lost",
@@ -102,6 +104,7 @@ class Connection(asyncio.Protocol):
         self._pending = bytearray()  # the next head, and any bytes pipelined after it
         self._scanned = 0  # this many bytes of _pending contain no end of a head
         self._head_started = False
+        self._held = b""  # the bytes of ``write_soon`` that the transport does not have yet
         self._body: RequestBody | None = None
         self._is_body_wanted = False  # the handler has started to read the body
         self._waiter: asyncio.Future[None] | None = None  # set while waiting for a head
@@ -162,6 +165,7 @@ class Connection(asyncio.Protocol):
 
     def eof_received(self) -> bool:
         self._eof = True
+        self._write_held()
         if self._body is not None:
             self._body.fail(BodyTruncated("the client ended the stream"))
         self._wake()
@@ -218,8 +222,27 @@ class Connection(asyncio.Protocol):
 
     def write(self, data: bytes | memoryview) -> None:
         """Queue bytes for the client. They are dropped if the connection is lost."""
+        self._write_held()
         self.written_bytes += len(data)
         if self._transport is not None and not self._lost:
+            self._transport.write(data)
+
+    def write_soon(self, data: bytes) -> None:
+        """Like ``write``, but hold a small response until the next iteration of the event loop.
+
+        A write wakes a local client, which may preempt this process and evict its CPU caches. The
+        requests that one barrier or commit releases are cheaper if all are answered before that.
+        """
+        if self._held or len(data) > _HELD_BYTES_MAX:
+            self.write(data)
+            return
+        self.written_bytes += len(data)
+        self._held = data
+        self.loop.call_soon(self._write_held)
+
+    def _write_held(self) -> None:
+        data, self._held = self._held, b""
+        if data and self._transport is not None and not self._transport.is_closing():
             self._transport.write(data)
 
     async def drain(self) -> None:
@@ -267,6 +290,7 @@ class Connection(asyncio.Protocol):
         one.
         """
         self._must_close = True
+        self._write_held()
         if self._transport is not None:
             self._transport.abort()
 
@@ -435,6 +459,7 @@ class Connection(asyncio.Protocol):
         transport = self._transport
         if transport is None or self._lost:
             return
+        self._write_held()
         busy = (self._body is not None and not self._body.complete) or bool(self._pending)
         if busy and not self._eof and self._can_half_close and not transport.is_closing():
             self._lingering = True
@@ -446,6 +471,7 @@ class Connection(asyncio.Protocol):
             self._close_when_sent(transport)
 
     def _close(self) -> None:
+        self._write_held()
         self._must_close = True
         self._wake()
         if self._transport is not None and (self._lingering or self._waiter is None):

@@ -96,6 +96,30 @@ def test_oversized_pipelined_head_is_rejected_at_once() -> None:
     assert "too large" in str(error)
 
 
+@pytest.mark.parametrize("then", ["nothing", "write", "write_soon", "drain", "eof"])
+def test_held_response_is_sent_before_whatever_follows(then: str) -> None:
+    async def calls() -> list[Any]:
+        handler = Handler()
+        connection = handler.connection
+        await asyncio.sleep(0)
+        handler.transport.reset_mock()
+
+        connection.write_soon(b"first")
+        {
+            "nothing": lambda: None,
+            "write": lambda: connection.write(b"second"),
+            "write_soon": lambda: connection.write_soon(b"second"),
+            "drain": connection.start_draining,
+            "eof": connection.eof_received,
+        }[then]()
+        await asyncio.sleep(0)
+        made = handler.transport.method_calls
+        return [args or name for name, args, _ in made if name in ("write", "close")]
+
+    following = {"nothing": [], "drain": ["close"], "eof": ["close"]}.get(then, [(b"second",)])
+    assert asyncio.run(calls()) == [(b"first",), *following]
+
+
 def test_body_is_not_read_ahead_of_its_handler() -> None:
     """P18: otherwise hundreds of connections each buffer megabytes before their handlers run."""
     head = b"PUT /b/k HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n" % (MIB // 2)
