@@ -16,6 +16,7 @@ from collections.abc import Container, Iterator
 from dataclasses import dataclass
 from enum import Enum
 from functools import lru_cache
+from itertools import islice
 from typing import Final, NamedTuple
 
 from sos.base.limits import CLOCK_SKEW_S_MAX
@@ -566,33 +567,27 @@ def verify(
         raise InvalidAccessKeyId(claim.access_key)
     _check_all_signed(claim, head)
     signing_key = keys.derive(secret_key, claim.date, claim.region)
-    as_received = canonical_request(head, claim.signed_headers, claim.payload.text)
-    if not _is_signed(claim, as_received, signing_key) and not any(
-        _is_signed(claim, canonical, signing_key)
-        for canonical in _candidates(claim, head, minio_compat=minio_compat)
-        if canonical != as_received
-    ):
-        raise _mismatch(claim, head, minio_compat=minio_compat)
-    return Verified(
-        claim.access_key,
-        claim.presigned,
-        claim.payload,
-        claim.signature,
-        claim.timestamp,
-        claim.scope,
-        signing_key,
-    )
-
-
-def _is_signed(claim: Claim, canonical: bytes, signing_key: SigningKey) -> bool:
-    expected = signing_key.sign(string_to_sign(claim, canonical))
-    return claim.signature.isascii() and hmac.compare_digest(expected, claim.signature)
+    provided = claim.signature.encode("utf-8", "replace")
+    for canonical in _candidates(claim, head, minio_compat=minio_compat):
+        to_sign = string_to_sign(claim, canonical)
+        if hmac.compare_digest(signing_key.sign(to_sign).encode(), provided):
+            return Verified(
+                claim.access_key,
+                claim.presigned,
+                claim.payload,
+                claim.signature,
+                claim.timestamp,
+                claim.scope,
+                signing_key,
+            )
+    raise _mismatch(claim, head, minio_compat=minio_compat)
 
 
 def _candidates(claim: Claim, head: RequestHead, *, minio_compat: bool) -> Iterator[bytes]:
     """The canonical requests that the client may have signed, the request as received first."""
     signed, payload = claim.signed_headers, claim.payload.text
-    yield from canonical_requests(head, signed, payload)
+    yield canonical_request(head, signed, payload)  # nearly always the signed one, and cheap
+    yield from islice(canonical_requests(head, signed, payload), 1, None)
     for restored in with_removed_headers(head, signed, minio_compat=minio_compat):
         yield from canonical_requests(restored, signed, payload)
 
