@@ -634,12 +634,11 @@ def _check_all_signed(claim: Claim, head: RequestHead) -> None:
     """Require ``host`` and all ``x-amz-*`` headers to be signed, so that nobody else can add
     them.
     """
-    loose = set()
-    for name in head.headers.keys() - claim.signed_headers:
-        if name.startswith("x-amz-") and name != "x-amz-content-sha256":
-            loose.add(name)
-    if loose or "host" not in claim.signed_headers:
-        names = [name for name in head.headers if name in loose]
-        if "host" not in claim.signed_headers:
-            names.insert(0, "host")
-        raise HeadersNotSigned(", ".join(names))
+    unsigned = head.headers.keys() - claim.signed_headers
+    loose = [name for name in unsigned if name.startswith("x-amz-")]
+    if "host" in claim.signed_headers and (not loose or loose == ["x-amz-content-sha256"]):
+        return
+    names = [name for name in head.headers if name in loose and name != "x-amz-content-sha256"]
+    if "host" not in claim.signed_headers:
+        names.insert(0, "host")
+    raise HeadersNotSigned(", ".join(names))
