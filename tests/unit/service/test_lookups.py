@@ -14,8 +14,7 @@ class FakeView:
     """A view at one index that counts its lookups."""
 
     def __init__(self, index: int, *, enabled: bool, has_bucket: bool, generation: int = 1) -> None:
-        self.generation = generation
-        self.applied_index = index
+        self.position = (generation, index)
         self.count = 0
         self._enabled = enabled
         self._has_bucket = has_bucket
