@@ -34,9 +34,12 @@ from sos.link.pending import Operations
 from sos.link.protocol import DISKS_FULL, Answer, answer_of, answers_by_frame
 from sos.raft.api import Applied, ProposeOutcome, Refused, RefusedReason
 
-# The limit on entries in flight. A single entry at a time about halves the throughput, while many
-# small entries cost more CPU than batches.
+# An entry costs every member a message, a tick and a sync, whatever its size. A few entries are
+# proposed at once, so that the leader and its followers work in parallel. A further entry first
+# gathers operations for a short time, so that a slow network or disk still gets a deep pipeline.
+_ENTRIES_AT_ONCE: Final = 2
 _ENTRIES_IN_FLIGHT_MAX: Final = 8
+_GATHER_S: Final = 0.005
 _RETRY_S: Final = 0.025
 _RAISE_FOR_RECOVERY: Final = encode_command(RaiseLevel(level=LEVEL_RECOVERY_EPOCH))
 
@@ -94,6 +97,7 @@ class Proposer:
         self._progress_at_s = 0.0
         self._failed_at_s = -inf  # When an entry last failed, if that was later.
         self._is_pump_due = False
+        self._gather_timer: asyncio.TimerHandle | None = None
         # By request id: (leader, origin, deadline).
         self._forwarded: dict[bytes, tuple[str, Origin, float]] = {}
         self._loop = asyncio.get_running_loop()
@@ -172,8 +176,18 @@ class Proposer:
         return True
 
     def pump(self) -> None:
-        """Propose queued operations in batches, up to the limit on entries in flight."""
+        """Propose the queued operations, or let them gather while the pipeline is busy."""
         self._is_pump_due = False
+        if self._in_flight < _ENTRIES_AT_ONCE:
+            self._propose_queued()
+        elif self._queue and self._gather_timer is None:
+            self._gather_timer = self._loop.call_later(_GATHER_S, self._propose_queued)
+
+    def _propose_queued(self) -> None:
+        """Propose queued operations in batches, up to the limit on entries in flight."""
+        if self._gather_timer is not None:
+            self._gather_timer.cancel()
+            self._gather_timer = None
         while self._queue and self._in_flight < _ENTRIES_IN_FLIGHT_MAX:
             batch: list[tuple[Row, Origin]] = []
             operations: list[Operation] = []

@@ -128,6 +128,25 @@ def test_waiting_operations_share_an_entry_and_are_answered_in_order() -> None:
     _with_loop(test)
 
 
+def test_operations_gather_behind_entries_in_flight_without_waiting_for_them() -> None:
+    async def test() -> None:
+        raft, origin = FakeConsensus(), FakeOrigin()
+        proposer = Proposer(raft, clock=ManualClock())
+        for row in _rows(2):
+            proposer.submit([row], origin)
+            proposer.pump()
+        for row in _rows(5)[2:]:
+            proposer.submit([row], origin)
+            proposer.pump()
+        assert len(raft.entries) == 2
+
+        await _until(lambda: proposer.waiting == 0)
+
+        assert [len(decode_entry(payload)) for payload, _ in raft.entries] == [1, 1, 3]
+
+    _with_loop(test)
+
+
 @pytest.mark.parametrize(
     ("outcome", "answer"),
     [
