@@ -294,7 +294,7 @@ def decode_entry_rows(payload: bytes) -> list[tuple[bytes, int, bytes]]:
 def has_long_report(payload: bytes) -> bool:
     """Return whether a log entry reports many replicas, as in a resync. Accepts any bytes."""
     try:
-        return any(_is_long_report(operation.command) for operation in decode_entry(payload))
+        return any(_is_long_report(command) for _, _, command in decode_entry_rows(payload))
     except PackingError:
         return False
 

@@ -35,6 +35,7 @@ from sos.catalog.schema.records import (
     seal,
 )
 from sos.catalog.schema.results import MemberReplicas
+from sos.catalog.schema.tables import Key, Record, Table
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.row_reader import RowReader
 from sos.catalog.store.seek import check_absent
@@ -64,8 +65,19 @@ class RowWriter(RowReader):
         self._copies: dict[NodeId, MemberReplicas | None] = {}
         self._changed_copies: dict[NodeId, None] = {}
         self._voters: tuple[Member, ...] | None = None
+        self._proved_absent: set[bytes] = set()
 
     # --- what rules see, cached where most operations look ----------------------------------------
+    def get(self, table: Table[Key, Record], key: Key) -> Record | None:
+        """Return a row of a declared table. An absence is proved only once in a transaction."""
+        row_key = table.row_key(key)
+        if row_key in self._proved_absent:
+            return self._unchecked_row(row_key, table.decode)
+        record = self.read_row(row_key, table.decode)
+        if record is None:
+            self._proved_absent.add(row_key)
+        return record
+
     def bucket(self, name: str) -> BucketRecord | None:
         cached = self._buckets.get(name)
         if cached is None and name not in self._buckets:
@@ -183,7 +195,9 @@ class RowWriter(RowReader):
     # --- writes of rules --------------------------------------------------------------------------
     def _put_row(self, write: writes.PutRow[Any, Any]) -> None:
         store = self.add if write.is_new else self.replace
-        store(write.table.row_key(write.key), write.table.encode(write.record))
+        row_key = write.table.row_key(write.key)
+        self._proved_absent.discard(row_key)
+        store(row_key, write.table.encode(write.record))
 
     def _delete_row(self, write: writes.DeleteRow[Any]) -> None:
         self.take(write.table.row_key(write.key))

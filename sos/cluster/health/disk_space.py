@@ -5,8 +5,6 @@ continue.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Final
 
 from sos.base.errors import is_shortage
@@ -31,9 +29,11 @@ class DiskSpaceMonitor:
 
     def look(self) -> bool:
         """Measure the free space, and return whether ``is_low`` changed."""
-        with _ignore_shortage():
+        try:
             space = os.statvfs(self._path)
             self.total_bytes = space.f_blocks * space.f_frsize
+        except OSError as error:
+            _raise_unless_shortage(error)
         factor = _RELEASE_FACTOR if self.is_low else 1.0
         was_low, self.is_low = self.is_low, self.room_bytes() < self.reserve_bytes * factor
         return was_low != self.is_low
@@ -78,16 +78,14 @@ class DiskSpaceMonitor:
         """Return the free bytes. This is never cached: another process can fill a disk in
         milliseconds.
         """
-        with _ignore_shortage():
+        try:
             self.free_bytes = free_bytes(self._path)
+        except OSError as error:
+            _raise_unless_shortage(error)
         return self.free_bytes
 
 
-@contextmanager
-def _ignore_shortage() -> Iterator[None]:
+def _raise_unless_shortage(error: OSError) -> None:
     """Keep the last measurement if the kernel lacks the memory for a new one."""
-    try:
-        yield
-    except OSError as error:
-        if not is_shortage(error):
-            raise
+    if not is_shortage(error):
+        raise error
