@@ -33,6 +33,9 @@ _RUN_ENTRIES: Final = 4
 # instead, so that it still catches up.
 _LEARNER_WORK_S: Final = 0.005
 _LEARNER_WORK_FACTOR: Final = 2
+# How long the news of a commit waits for the next append to carry it. A heartbeat for each commit
+# would double the messages of a write. A reader gets the commit index with its read index.
+_COMMIT_NOTICE_S: Final = 0.02
 
 
 class Applier:
@@ -74,6 +77,7 @@ class Applier:
             inf  # The deadline for the open transaction, even if a backlog remains.
         )
         self._commit_s = 0.0  # The duration of the last commit.
+        self._is_notice_urgent = False  # Whether this tick applied a member list or a no-op.
         # Indexes that readers are waiting for, in ascending order.
         self._wanted: deque[int] = deque()
 
@@ -88,7 +92,8 @@ class Applier:
     def tick(self) -> bool:
         """Apply a bounded number of entries, answer their proposers, and commit if that is due.
 
-        Returns whether the followers should be sent the commit index now.
+        Returns whether the followers should be sent the commit index now. Otherwise they get it
+        with the next append or an early heartbeat.
         """
         engine = self._engine
         commit_index, applied = engine.commit_index(), engine.applied_index()
@@ -105,6 +110,7 @@ class Applier:
             if held > applied:  # The open transaction passed the space check earlier.
                 self._commit(held)
             return False
+        self._is_notice_urgent = False
         if has_new:
             if held == applied:
                 self._transaction_ends_s = self._clock.monotonic() + self._work_s()
@@ -126,8 +132,9 @@ class Applier:
                 # applying it, so release the pages that were just used.
                 self._log.forget_cached(held)
                 self._commit_at_s = -inf  # The remaining entries have already waited.
-        # With no append in flight, followers would learn of the commit only at the next heartbeat.
-        return has_new and leads and self._log.last_index == commit_index
+        if has_new and leads:
+            engine.heartbeat_within(_COMMIT_NOTICE_S)
+        return leads and self._is_notice_urgent
 
     def _work_s(self) -> float:
         """How long the entries of a backlog may share one transaction."""
@@ -176,6 +183,8 @@ class Applier:
             # promptly.
             if entry.kind is EntryKind.MEMBERS:
                 self.want(entry.index)
+            if entry.kind in (EntryKind.MEMBERS, EntryKind.NOOP):
+                self._is_notice_urgent = True
         if len(results) != len(entries):
             raise FatalStop(
                 "the state machine did not return one result per entry", exit_code=EXIT_BUG

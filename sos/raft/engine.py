@@ -192,6 +192,7 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
     """
 
     _SyncObj__raftElectionDeadline: float
+    _SyncObj__newAppendEntriesTime: float
 
     def __init__(
         self,
@@ -380,6 +381,11 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
 
     def next_heartbeat_in(self, seconds: float) -> None:
         self._SyncObj__newAppendEntriesTime = self._clock.monotonic() + seconds
+
+    def heartbeat_within(self, seconds: float) -> None:
+        """Move the next heartbeat to at most ``seconds`` from now."""
+        deadline = self._clock.monotonic() + seconds
+        self._SyncObj__newAppendEntriesTime = min(deadline, self._SyncObj__newAppendEntriesTime)
 
     def campaign_within(self, seconds: float) -> None:
         """Move the election deadline to at most ``seconds`` from now."""

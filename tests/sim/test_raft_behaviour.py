@@ -168,6 +168,22 @@ def test_reads_wait_for_the_catalog_commit_but_write_replies_do_not() -> None:
     bed.check()
 
 
+def test_next_append_or_an_early_heartbeat_carries_the_commit_index() -> None:
+    """A write costs one append and one reply for each follower."""
+    bed, leader, others = _ready()
+    acked: list[ProposeOutcome] = []
+    frames_before = bed.network.frames
+    for count in range(1, 51):
+        bed.write(leader, then=acked.append)
+        assert bed.world.wait_for(lambda count=count: len(acked) == count, 1.0, 1e-4)
+    assert bed.network.frames - frames_before <= 50 * 2 * len(others)
+
+    bed.world.run_for(bed.settings.raft.heartbeat_s * 0.6)
+
+    assert {_raft(host).commit_index for host in others} == {_raft(leader).commit_index}
+    bed.check()
+
+
 def test_lagging_follower_batches_its_commits(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each commit of the state machine costs a sync, which would slow down catching up."""
     settings = BedSettings()
