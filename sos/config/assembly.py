@@ -38,7 +38,7 @@ from sos.config.region_file import recorded_region
 from sos.config.rendering import toml_value
 from sos.host.memory_budget import gateways_for, memory_bytes
 from sos.host.user_files import read_file
-from sos.net.address import ANY_HOSTS, Address
+from sos.net.address import ANY_HOSTS, Address, is_loopback
 
 NODE_PORT_DEFAULT: Final = 9300
 ACCESS_KEY_PATTERN: Final = re.compile(r"[A-Za-z0-9_.+=@-]{3,128}\Z")
@@ -123,6 +123,8 @@ def _assemble_node(draft: Draft, *, cores: int) -> NodeConfig | None:
         address = next((seed.address for seed in seeds if seed.name == name), address)
     listen = listen or address
     memory = given.get("memory_bytes") or memory_bytes()
+    # Seeds on loopback share this machine. More gateways than CPUs only split the batches.
+    local_nodes = max(1, sum(is_loopback(str(seed.address)) for seed in seeds))
     computed = {
         "data": os.path.abspath(given.get("data", "")),
         "name": name,
@@ -130,7 +132,7 @@ def _assemble_node(draft: Draft, *, cores: int) -> NodeConfig | None:
         "address": address,
         "listen": listen,
         "blob_listen": given.get("blob_listen") or Address(host=listen.host, port=listen.port + 1),
-        "gateways": given.get("gateways") or gateways_for(memory, cores),
+        "gateways": given.get("gateways") or gateways_for(memory, cores // local_nodes),
         "memory_bytes": memory,
     }
     return NodeConfig(**(given | computed))

@@ -31,6 +31,15 @@ def _problems(environment: dict[str, str] | None = None, **flags: str) -> tuple[
     return caught.value.problems
 
 
+@pytest.mark.parametrize(
+    ("seeds", "gateways"), [("", 2), (SEEDS.replace("127.0.0.1", "10.0.0.1"), 2), (SEEDS, 1)]
+)
+def test_nodes_on_one_machine_share_its_cpus(seeds: str, gateways: int) -> None:
+    config = _load({"SOS_CLUSTER_KEY": KEY}, seeds=seeds, memory_bytes="1GiB")
+
+    assert config.node.gateways == gateways
+
+
 def test_flags_override_variables_and_the_file(tmp_path: Path) -> None:
     """Flags override variables, which override the TOML file, which overrides the defaults."""
     file = tmp_path / "sos.toml"
