@@ -88,8 +88,8 @@ class NodeConfig:
         Option(
             "--gateways",
             parsers.GATEWAY_COUNT,
-            "The number of S3 gateway processes, 1 to 64. CPU affinity, a cgroup quota and "
-            "little memory lower the default.",
+            "The number of S3 gateway processes, 1 to 64. CPU affinity, a cgroup quota, "
+            "little memory and other seeds on loopback lower the default.",
             default_text="one per usable CPU, at most 4",
         ),
     ]
