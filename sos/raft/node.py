@@ -582,6 +582,8 @@ class RaftNode:
                 self._follower.on_append(peer, message)
             case m.AppendReply():
                 self._on_append_reply(peer, message)
+                if self._is_redundant(peer, message):
+                    return
             case m.ConfirmTerm():
                 is_current = message.term == engine.term()
                 self._send(peer, m.ConfirmTermReply(message.seq, engine.term(), is_current))
@@ -647,6 +649,20 @@ class RaftNode:
             and self._membership.is_replication_target(peer)
         ):
             self._replication_due |= self._replicator.replied(peer, reply)
+
+    def _is_redundant(self, peer: NodeId, reply: m.AppendReply) -> bool:
+        """Whether a handled reply leaves no work for a tick: a voter has only committed entries.
+
+        This is the reply to a heartbeat, or the reply that arrives after those of a quorum.
+        """
+        return (
+            reply.success
+            and reply.next_index <= self._engine.commit_index() + 1
+            and self._engine.is_leader()
+            and peer in self._membership.voters
+            and not self._replication_due
+            and not self._proposals.are_held
+        )
 
     def _adopt(self, peer: NodeId, term: int) -> None:
         """Step down into ``term`` if it is higher than the current term."""
