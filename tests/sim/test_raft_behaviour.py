@@ -734,15 +734,16 @@ def test_fetched_snapshot_overtaken_by_the_log_is_not_installed(decision: Instal
 
 def test_torn_tail_is_truncated_without_losing_acknowledged_entries() -> None:
     """P1: the power fails between a write of several sectors and its sync."""
-    bed, leader, (near, _) = _ready()
-    for turn in range(2000):  # the surviving sectors are random, and few choices tear
-        if turn >= 30 and bed.world.counts["torn_tail"]:
+    for seed in range(1, 41):  # The surviving sectors are random, and few choices tear.
+        bed, leader, (near, _) = _ready(seed=seed)
+        for _ in range(60):
+            near.power_fails_at_write = True
+            bed.write(leader, padding=600)
+            assert bed.world.wait_for(lambda near=near: not near.is_up, 1.0)
+            bed.heal()
+            bed.settle()
+        if bed.world.counts["torn_tail"]:
             break
-        near.power_fails_at_write = True
-        bed.write(leader, padding=600)
-        assert bed.world.wait_for(lambda: not near.is_up, 1.0)
-        bed.heal()
-        bed.settle()
 
     assert bed.world.counts["torn_tail"]
     bed.power_cut_everywhere()
