@@ -114,7 +114,7 @@ class CatalogClient:
         ``find_original`` and ``drain_s`` configure the ``ReadRepair``.
         """
         self.link = link
-        self._barrier = barrier or (lambda: link.barrier())
+        self._barrier = barrier or (lambda: self.link.barrier())
         self.lookups = Lookups()
         self.repair = ReadRepair(link, find_original, drain_s)
         self._reader = reader
