@@ -107,6 +107,8 @@ class SystemFile:
 
         The result is also False after any error, and on file systems without ``RWF_NOWAIT``.
         """
+        if not hasattr(os, "RWF_NOWAIT"):  # Python builds for old Linux versions lack the flag.
+            return False
         try:
             return os.preadv(self._fd, [buffer], offset, os.RWF_NOWAIT) == len(buffer)
         except (OSError, NotImplementedError):

@@ -2,13 +2,14 @@
 
 import errno
 import os
+from contextlib import closing
 
 import click
 import pytest
 
 from sos.base.errors import StartRefused
 from sos.cli.prove import client_tls_context
-from sos.host.disk import preallocate
+from sos.host.disk import SystemDisk, preallocate
 from sos.host.disk_interface import FileIdentity
 from sos.node.launcher import prepare_directory
 from tests.support.faults.calls import failing
@@ -25,6 +26,15 @@ def test_preallocation_without_fallocate_appends_zeros_and_keeps_the_content(tmp
         preallocate(file.fileno(), 2, 100)
 
     assert path.read_bytes() == b"content".ljust(3_000_000, b"\0")
+
+
+def test_python_without_rwf_nowait_reports_a_cache_miss(tmp_path, monkeypatch):
+    monkeypatch.delattr(os, "RWF_NOWAIT", raising=False)
+    path = tmp_path / "file"
+    path.write_bytes(b"content")
+
+    with closing(SystemDisk().open(str(path))) as file:
+        assert not file.pread_cached(memoryview(bytearray(7)), 0)
 
 
 @pytest.mark.parametrize(
