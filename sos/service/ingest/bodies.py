@@ -51,6 +51,7 @@ class VerifiedBody:
         async with aclosing(aiter(self._body)) as chunks:
             async for chunk in chunks:
                 yield chunk
+                del chunk  # Its block counts as upload memory while the client is awaited.
         check_digests(self._version, self.digests())
 
     async def read_whole(self) -> bytes:
