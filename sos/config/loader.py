@@ -34,7 +34,8 @@ class ConfigProblems(StartRefused):
 _BY_KEY: Final = {setting.key: setting for setting in SETTINGS}
 _BY_ENV: Final = {setting.variable: setting for setting in SETTINGS}
 _BY_FLAG: Final = {one.option.flag: one for one in SETTINGS if not one.option.is_secret}
-_OTHER_ENV: Final = ("SOS_CONFIG", "SOS_ADMIN_CA")  # Only the admin commands read the second.
+# The file's name, and the variables of other commands that may run in the same shell.
+_OTHER_ENV: Final = ("SOS_CONFIG", "SOS_ADMIN_CA", "SOS_BACKUP_PASSPHRASE")
 # Variables of the test harness, and those that Kubernetes sets for a Service named "sos".
 _FOREIGN_ENV: Final = ("SOS_SIM_", "SOS_TEST_", "SOS_SERVICE_", "SOS_PORT")
 # Kubernetes sets these for every Service in the namespace, here for one named sos-s3:

@@ -165,7 +165,8 @@ def _preload_node_tls() -> None:
     """
     preload(["sos.base.certificates", "sos.net.mutual_tls"])
     from sos.base.certificates import derive_certificates
-    from sos.net.mutual_tls import Certificates, check_certificates
+    from sos.net.mutual_tls import check_certificates
+    from sos.net.tls_state import Certificates
 
     check_certificates(Certificates(*derive_certificates(os.urandom(32))))
 
