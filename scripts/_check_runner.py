@@ -22,7 +22,7 @@ LANE_PORTS = ("10000-14500", "14500-19000", "19000-23500", "23500-28000", "28000
 WAITING_LANES = (2, 3, 4)
 PROGRESS_INTERVAL_S = 30.0
 # Far above what a slow machine needs for one command; each test also has its own timeout.
-COMMAND_TIMEOUT_S = 900
+COMMAND_TIMEOUT_S = 1800
 
 
 @dataclass(slots=True)

@@ -362,14 +362,14 @@ def test_unknown_account_and_missing_bucket_are_reported(node):
 def test_no_s3_request_sets_last_modified_or_an_etag(node):
     bucket = Bucket(node)
     date = "Mon, 01 Jun 2015 00:00:00 GMT"
-    wishes = {
+    requested = {
         "Last-Modified": date,
         "ETag": '"wished"',
         "x-amz-meta-last-modified": date,
     }
 
     def add_headers(request, **_):
-        for name, value in wishes.items():
+        for name, value in requested.items():
             request.headers[name] = value
 
     bucket.s3.meta.events.register("before-sign.s3.PutObject", add_headers)
