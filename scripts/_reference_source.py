@@ -40,8 +40,8 @@ def _metric(node: ast.AST) -> Metric | None:
             kind = function if function in ("counter", "histogram") else "gauge"
             labels = tuple(_strings(rest))
         case ast.Tuple(elts=[ast.Constant(str(name)), ast.Constant(str(text)), _]):
-            # A row of the per-member table in sos.cluster.health.metrics.
-            kind, labels = "gauge", ("member",)
+            # A row of the per-bucket or the per-member table in sos.cluster.health.
+            kind, labels = "gauge", ("bucket" if name.startswith("sos_bucket_") else "member",)
         case _:
             return None
     if not _METRIC_NAME.fullmatch(name):
