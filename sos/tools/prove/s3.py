@@ -105,7 +105,7 @@ def parse_endpoint(text: str, tls: ssl.SSLContext) -> Endpoint:
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise ValueError(f"{text!r} is not an endpoint: use http://HOST:PORT or https://HOST:PORT")
     if parts.path.strip("/") or parts.query or parts.username:
-        raise ValueError(f"{text!r}: an endpoint must not have a bucket, a path or a user")
+        raise ValueError(f"{text!r}: an endpoint must not have a path or a user")
     try:
         parts.hostname.encode("idna")
     except UnicodeError as error:
