@@ -20,6 +20,7 @@ from sos.cli.options import TRIMMED, UserPath
 from sos.cli.progress import LiveLine
 from sos.cli.prove import client_tls_context
 from sos.cli.quantities import SIZE_LIMIT
+from sos.cli.signing_options import signing_options
 from sos.cli.tool_runner import run_tool
 from sos.tools.bench.plan import CONNECTIONS_MAX, SIZE_BYTES_MAX, Operation, Plan, choose_loads
 from sos.tools.bench.report import Report
@@ -32,36 +33,7 @@ _KEY_OPTIONS: Final = ("access_key", "secret_key", "session_token", "region")
 
 @click.command()
 @click.argument("endpoints", metavar="[ENDPOINT...]", nargs=-1, type=TRIMMED)
-@click.option(
-    "--access-key",
-    type=TRIMMED,
-    metavar="KEY",
-    envvar="AWS_ACCESS_KEY_ID",
-    help="The access key. [default: AWS_ACCESS_KEY_ID]",
-)
-@click.option(
-    "--secret-key",
-    metavar="KEY",
-    envvar="AWS_SECRET_ACCESS_KEY",
-    help="The secret key. [default: AWS_SECRET_ACCESS_KEY]",
-)
-@click.option(
-    "--session-token",
-    type=TRIMMED,
-    metavar="TOKEN",
-    envvar="AWS_SESSION_TOKEN",
-    default="",
-    help="The session token of temporary keys. AWS_SESSION_TOKEN is used only together with "
-    "AWS_ACCESS_KEY_ID.",
-)
-@click.option(
-    "--region",
-    type=TRIMMED,
-    metavar="NAME",
-    envvar=["AWS_REGION", "AWS_DEFAULT_REGION"],
-    default="us-east-1",
-    help="The region to sign for. [default: AWS_REGION, else us-east-1]",
-)
+@signing_options
 @click.option(
     "--stores",
     "stores_file",

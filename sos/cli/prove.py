@@ -18,6 +18,7 @@ from rich.console import Console
 
 from sos.cli.options import TRIMMED, UserPath, require_linux
 from sos.cli.prove_output import PipeSafeOutput, print_report, show_progress
+from sos.cli.signing_options import signing_options
 from sos.host.user_files import clean_pem, read_file
 from sos.tools.prove.client import Credentials
 from sos.tools.prove.html_report import render
@@ -36,36 +37,7 @@ _PIPE_WIDTH: Final = 140  # The line width if the output is not a terminal.
 
 @click.command()
 @click.argument("endpoints", metavar="[ENDPOINT...]", nargs=-1, type=TRIMMED)
-@click.option(
-    "--access-key",
-    type=TRIMMED,
-    metavar="KEY",
-    envvar="AWS_ACCESS_KEY_ID",
-    help="The access key. [default: AWS_ACCESS_KEY_ID]",
-)
-@click.option(
-    "--secret-key",
-    metavar="KEY",
-    envvar="AWS_SECRET_ACCESS_KEY",
-    help="The secret key. [default: AWS_SECRET_ACCESS_KEY]",
-)
-@click.option(
-    "--session-token",
-    type=TRIMMED,
-    metavar="TOKEN",
-    envvar="AWS_SESSION_TOKEN",
-    default="",
-    help="The session token of temporary keys. AWS_SESSION_TOKEN is used only together with "
-    "AWS_ACCESS_KEY_ID.",
-)
-@click.option(
-    "--region",
-    type=TRIMMED,
-    metavar="NAME",
-    envvar=["AWS_REGION", "AWS_DEFAULT_REGION"],
-    default="us-east-1",
-    help="The region to sign for. [default: AWS_REGION, else us-east-1]",
-)
+@signing_options
 @click.option(
     "--bucket",
     type=TRIMMED,
