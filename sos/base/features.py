@@ -28,7 +28,9 @@ LEVEL_DEFERRED_CLEANUP: Final = 6  # The uploads of a deleted bucket are removed
 LEVEL_IDEMPOTENT_WRITES: Final = 7
 # Bucket usage counters, quotas, access keys that expire, backups and lifecycle pauses.
 LEVEL_QUOTAS: Final = 8
-LEVEL: Final = LEVEL_QUOTAS  # The highest level that this build can apply.
+# Transactions, renames, the change feed and event notifications.
+LEVEL_TRANSACTIONS: Final = 9
+LEVEL: Final = LEVEL_TRANSACTIONS  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
 
