@@ -89,10 +89,16 @@ def freshness(ops: Iterable[Op]) -> list[str]:
             highest = max(highest, finished[at].position or (0, 0))
             at += 1
         position = op.position or (0, 0)
-        took_effect = op.kind in WRITES and op.answer not in ("412", "404")
-        if position < highest or (position == highest and took_effect and highest != (0, 0)):
+        is_write = op.kind in WRITES and not _was_rejected(op)
+        if position < highest or (position == highest and is_write and highest != (0, 0)):
             problems.append(
                 f"{op.kind.value} {op.id} of {op.key} is at position {position}, "
                 f"but {highest} was acknowledged before"
             )
     return problems
+
+
+def _was_rejected(op: Op) -> bool:
+    if op.kind is Kind.COPY:
+        return op.returned is not None and op.answer is None  # The source was missing.
+    return op.answer in ("412", "404")

@@ -73,3 +73,17 @@ def test_order_search_agrees_with_brute_force() -> None:
     for _ in range(1_500):
         ops = small_history(draw)
         assert finds_order(ops) == brute_force({}, ops), ops
+
+
+@pytest.mark.parametrize(
+    ("answer", "position", "is_fresh"),
+    [(None, (5, 0), True), (None, (4, 0), False), ("v1", (5, 0), False), ("v1", (6, 0), True)],
+)
+def test_copy_of_a_missing_source_counts_as_a_read(answer, position, is_fresh) -> None:
+    """P8: a gateway reads the source of an encrypted copy, and may answer 404 from that read."""
+    put = Op(
+        id=1, kind=Kind.PUT, key="a", called=0, returned=1, value="v1", answer="ok", position=(5, 0)
+    )
+    copy = Op(id=2, kind=Kind.COPY, key="b", called=2, returned=3, answer=answer, position=position)
+
+    assert (witness.freshness([put, copy]) == []) is is_fresh
