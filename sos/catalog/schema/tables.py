@@ -21,6 +21,7 @@ from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import AccountRecord, Manifest, PartRecord, UploadId
 from sos.catalog.schema.node_tls import NodeTlsRecord
 from sos.catalog.schema.records import unseal_fields
+from sos.catalog.schema.webhooks import WebhookNames, WebhookRecord
 
 Key = TypeVar("Key")
 Record = TypeVar("Record")
@@ -114,6 +115,14 @@ MASTER_KEYS: Final[Table[None, MasterKeyState]] = declare_table(
 # This table has one row once the cluster requires TLS between nodes.
 NODE_TLS: Final[Table[None, NodeTlsRecord]] = declare_table(
     0x4E, "node_tls", NodeTlsRecord, tag=94, key=lambda _: b"state"
+)
+
+# The key is the webhook's name. The one row of the second table lists the keys of the first.
+WEBHOOKS: Final[Table[str, WebhookRecord]] = declare_table(
+    0x78, "webhooks", WebhookRecord, tag=150, key=str.encode
+)
+WEBHOOK_NAMES: Final[Table[None, WebhookNames]] = declare_table(
+    0x79, "webhook_names", WebhookNames, tag=151, key=lambda _: b"names"
 )
 
 # These two tables have compact released encodings that cannot be derived from the record type.

@@ -1,0 +1,78 @@
+"""The webhooks that the operator has registered as targets of event notifications. Pure."""
+
+from __future__ import annotations
+
+import json
+import re
+from dataclasses import field
+from typing import Annotated, Final
+
+from sos.base.key_wrapping import KeyWrapper, WrappedKey
+from sos.base.values import value
+from sos.catalog.schema.fields import Codec, refuse, text
+
+WEBHOOKS_MAX: Final = 100
+WEBHOOK_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
+_ARN: Final = re.compile(f"arn:sos:sqs::({WEBHOOK_NAME.pattern}):webhook")
+
+
+def _webhook_name(item: object) -> str:
+    if not WEBHOOK_NAME.fullmatch(name := text(item)):
+        raise refuse("webhook name")
+    return name
+
+
+WebhookName = Annotated[str, Codec(_webhook_name)]
+
+
+def webhook_arn(name: str) -> str:
+    """Return the ARN by which a notification configuration names a webhook."""
+    return f"arn:sos:sqs::{name}:webhook"
+
+
+def webhook_of_arn(arn: str) -> str | None:
+    """Return the webhook's name, or None if ``arn`` is not the ARN of a webhook."""
+    found = _ARN.fullmatch(arn)
+    return None if found is None else found[1]
+
+
+@value()
+class WebhookTarget:
+    """The confidential part of a webhook. A URL can hold a token in its path or its query.
+
+    ``secret`` has the form of Standard Webhooks: "whsec_" and the base64 of the signing key.
+    """
+
+    url: str = field(repr=False)
+    secret: str = field(repr=False)
+
+    def encode(self) -> str:
+        """Return the plaintext of ``WebhookRecord.target``."""
+        return json.dumps([self.url, self.secret])
+
+
+@value()
+class WebhookRecord:
+    """A webhook. Only ``origin``, the scheme, host and port of its URL, may be shown or logged.
+
+    ``target`` is an encoded ``WebhookTarget``. Its key id is empty, and it is not encrypted, while
+    the cluster has no master key.
+    """
+
+    name: WebhookName
+    origin: str
+    created_ms: int
+    target: WrappedKey = field(repr=False)
+
+    def open(self, wrapper: KeyWrapper) -> WebhookTarget:
+        """Return the URL and the signing secret. Raises: MasterKeyUnavailable."""
+        target = self.target
+        url, secret = json.loads(wrapper.unwrap(target) if target.key_id else target.ciphertext)
+        return WebhookTarget(url=url, secret=secret)
+
+
+@value()
+class WebhookNames:
+    """The names of all webhooks, sorted."""
+
+    names: tuple[str, ...] = ()
