@@ -12,6 +12,7 @@ GIB: Final = 1024 * MIB
 # A body up to this size is stored in the log entry, so one journal fsync covers it.
 INLINE_BYTES_MAX: Final = 16 * KIB
 COMMAND_BYTES_MAX: Final = 2 * MIB  # A DeleteObjects of 1,000 long keys takes 1.07 MiB.
+TRANSACTION_OPERATIONS_MAX: Final = 1000  # Also the limit on its conditions.
 ENTRY_BYTES_TARGET: Final = 1 * MIB  # Batching of commands into one log entry stops at this size.
 ENTRY_BYTES_MAX: Final = ENTRY_BYTES_TARGET + COMMAND_BYTES_MAX + 64 * KIB
 RAFT_BATCH_BYTES: Final = 4 * MIB  # PySyncObj mishandles an entry larger than its batch size.

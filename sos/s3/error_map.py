@@ -252,6 +252,23 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
                 message="Access Denied: this bucket has blocked upload requests that specify Server"
                 " Side Encryption with Customer provided keys (SSE-C)."
             )
+        case Rejection.CONDITIONS_FAILED:
+            return PreconditionFailed()
+        case Rejection.KEY_WRITTEN_TWICE:
+            return InvalidRequest(
+                message="A key can be written only once in a request. A move writes its source too."
+            )
+        case Rejection.SOURCE_HAS_CUSTOMER_KEY:
+            return InvalidRequest(
+                message="The source is encrypted with a customer key (SSE-C). Use CopyObject."
+            )
+        case Rejection.SOURCE_IN_CLEAR:
+            return InvalidRequest(
+                message="The source is not encrypted, which a default now requires. Use CopyObject,"
+                " which encrypts the copy."
+            )
+        case Rejection.TOKEN_REUSED:
+            return InvalidRequest(message="The token was already used for a different request.")
         case Rejection.SOURCE_CHANGED:
             return _try_again("The source of the copy was replaced again and again")
         case Rejection.ACCESS_CHANGED:

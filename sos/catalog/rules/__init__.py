@@ -25,6 +25,7 @@ from sos.catalog.rules import (  # noqa: F401
     node_tls,
     object,  # noqa: A004
     quota,
+    transaction,
 )
 from sos.catalog.rules.registry import RULES, decide, rule_for
 from sos.catalog.rules.view import CatalogView, Decision

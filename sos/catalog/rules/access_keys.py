@@ -14,14 +14,10 @@ from sos.catalog.rules.view import (
     SetRootKey,
 )
 from sos.catalog.schema.commands import (
-    CompleteUpload,
-    CopyObject,
+    ConditionalWrite,
     CreateAccessKey,
     CreateAccount,
-    DeleteObject,
-    DeleteObjects,
     Position,
-    PutObject,
     RevokeAccessKey,
     RotateRootKey,
     SetKeyLimits,
@@ -80,7 +76,7 @@ def account_in(view: CatalogView, bucket: BucketRecord, access_key: AccessKeyId)
 def ownership_refusal(
     view: CatalogView,
     bucket: BucketRecord,
-    command: PutObject | CopyObject | DeleteObject | DeleteObjects | CompleteUpload,
+    command: ConditionalWrite,
     current: ObjectRecord | None,
     *,
     own_objects_only: bool,

@@ -13,7 +13,9 @@ from sos.catalog.rules.view import (
     AddMissingReplica,
     CatalogView,
     Decision,
+    DeleteRow,
     ForgetBlob,
+    PutRow,
     RemoveInline,
     RemoveMissingReplica,
     ReplaceBlob,
@@ -25,8 +27,18 @@ from sos.catalog.rules.view import (
 from sos.catalog.schema.commands import Position, RaiseSweepFloor, ReportHolders
 from sos.catalog.schema.encryption import plain_size
 from sos.catalog.schema.keys import first_index_of
-from sos.catalog.schema.model import BlobBody, BlobId, BlobRecord, Body, InlineBody, Member
+from sos.catalog.schema.model import (
+    BlobBody,
+    BlobId,
+    BlobRecord,
+    Body,
+    InlineBody,
+    Member,
+    ObjectRecord,
+    UploadId,
+)
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.tables import MANIFEST_REFERENCES, ManifestReferences
 
 
 def write_quorum(members: tuple[Member, ...]) -> int:
@@ -88,17 +100,18 @@ def size_of(body: Body | None, *, is_encrypted: bool = False) -> int:
 
 
 class References:
-    """Collects one command's changes to the reference counts of existing blobs.
+    """Collects one command's changes to the reference counts of existing blobs and manifests.
 
     A command can release a blob many times (DeleteObjects), or both take and release it (a copy
     onto a key that shares the blob). Each row is written once, with the net change.
     """
 
-    __slots__ = ("_deltas", "_view")
+    __slots__ = ("_deltas", "_manifests", "_view")
 
     def __init__(self, view: CatalogView) -> None:
         self._view = view
         self._deltas: dict[BlobId, int] = {}
+        self._manifests: dict[UploadId, tuple[int, int]] = {}  # The counts before and after.
 
     def take(self, blob: BlobId | None) -> None:
         """Add a reference. None stands for an empty object."""
@@ -110,12 +123,37 @@ class References:
         if blob is not None:
             self._deltas[blob] = self._deltas.get(blob, 0) - 1
 
+    def share(self, record: ObjectRecord) -> None:
+        """Add a reference to the blob or the manifest of a version that is not released yet."""
+        if record.manifest is None:
+            self.take(record.blob)
+        else:
+            self._count_manifest(record.manifest, 1)
+
+    def release_manifest(self, upload: UploadId) -> bool:
+        """Remove a reference, and return whether it was the last. The caller releases the parts."""
+        return self._count_manifest(upload, -1) == 0
+
+    def _count_manifest(self, upload: UploadId, delta: int) -> int:
+        if upload not in self._manifests:
+            row = self._view.get(MANIFEST_REFERENCES, upload)
+            self._manifests[upload] = (1, 1) if row is None else (row.count, row.count)
+        before, count = self._manifests[upload]
+        assert count > 0, "a manifest has fewer references than versions"
+        self._manifests[upload] = before, count + delta
+        return count + delta
+
     def writes(self) -> list[Write]:
         """Return the writes, in the order in which the blobs were first touched."""
         writes: list[Write] = []
         for blob, delta in self._deltas.items():
             if delta:
                 self._write(writes, blob, delta)
+        for upload, (before, after) in self._manifests.items():
+            if after > 1 and after != before:
+                writes.append(PutRow(MANIFEST_REFERENCES, upload, ManifestReferences(after)))
+            elif after <= 1 < before:
+                writes.append(DeleteRow(MANIFEST_REFERENCES, upload))
         return writes
 
     def _write(self, writes: list[Write], blob: BlobId, delta: int) -> None:

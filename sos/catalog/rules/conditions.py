@@ -50,5 +50,12 @@ def source_allows(condition: CopySourceCondition, source: ObjectRecord) -> bool:
     return condition.if_modified_since_s is None or modified_s > condition.if_modified_since_s
 
 
+def key_allows(condition: CopySourceCondition, current: ObjectRecord | None) -> bool:
+    """Like ``source_allows``, for a key that may be absent. See ``KeyCondition``."""
+    if current is None or current.is_marker:
+        return condition.if_match is None and condition.if_modified_since_s is None
+    return source_allows(condition, current)
+
+
 def _names(etags: tuple[str, ...], etag: str) -> bool:
     return etag in etags or "*" in etags

@@ -8,12 +8,13 @@ from sos.base.limits import INVOCATION_KEPT_MS
 from sos.catalog.rules.access_keys import account_of
 from sos.catalog.rules.registry import decide, rule_for
 from sos.catalog.rules.view import CatalogView, Decision, SaveInvocation
-from sos.catalog.schema.commands import Idempotent, Position
-from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.commands import ConditionalWrite, Idempotent, Position
+from sos.catalog.schema.results import Rejection, Result, Transacted, TransactionRefused
+from sos.catalog.schema.transaction import Transact
 
 # These rejections are not answers for the client. The gateway corrects the command and proposes it
 # again, so saving one would make the call fail for good.
-_TRANSIENT: Final = frozenset(
+TRANSIENT_REJECTIONS: Final = frozenset(
     {
         Rejection.ACCESS_CHANGED,
         Rejection.BLOB_ALREADY_NAMED,
@@ -28,6 +29,13 @@ _TRANSIENT: Final = frozenset(
 )
 
 
+def replayed_result(write: ConditionalWrite, saved: Result) -> Result:
+    """Return the answer to a retry. A client chooses a transaction's token, and may reuse it."""
+    if isinstance(write, Transact) and isinstance(saved, Transacted | TransactionRefused):
+        return saved if saved.request_digest == write.request_digest else Rejection.TOKEN_REUSED
+    return saved
+
+
 @rule_for(Idempotent)
 def decide_idempotent(view: CatalogView, command: Idempotent, position: Position) -> Decision:
     """Return the saved result of an earlier attempt, or decide the write and save its result.
@@ -39,9 +47,9 @@ def decide_idempotent(view: CatalogView, command: Idempotent, position: Position
         return Decision(Rejection.INVALID_ACCESS_KEY)
     saved = view.invocation(command.fingerprint)
     if saved is not None and command.now_ms < saved.expires_ms:
-        return Decision(saved.result)
+        return Decision(replayed_result(command.write, saved.result))
     decision = decide(view, command.write, position)
-    if isinstance(decision.result, Rejection) and decision.result in _TRANSIENT:
+    if isinstance(decision.result, Rejection) and decision.result in TRANSIENT_REJECTIONS:
         return decision
     save = SaveInvocation(
         fingerprint=command.fingerprint,

@@ -258,10 +258,16 @@ class BucketChange:
         self._rows.append(RemoveVersionRow(self._bucket.bucket_id, key, record.order))
         self._rows.append(AddVersionRow(self._bucket.bucket_id, key, record))
 
-    def quota_refusal(self, *, charged_bytes: int = 0) -> Rejection | None:
+    @property
+    def added_objects(self) -> int:
+        """The change so far in the number of all versions, including delete markers."""
+        return self._objects + self._versions
+
+    def quota_refusal(self, *, charged_bytes: int = 0, exempt_objects: int = 0) -> Rejection | None:
         """Return QUOTA_EXCEEDED if the changes so far do not fit the bucket's quota.
 
         ``charged_bytes`` of the new bytes are already charged, as the parts of an upload.
+        ``exempt_objects`` of the new versions do not count.
         """
         if self._bucket.quota is None:
             return None
@@ -269,7 +275,7 @@ class BucketChange:
             self._view,
             self._bucket,
             added_bytes=self._size_bytes - charged_bytes,
-            added_objects=self._objects + self._versions,
+            added_objects=self.added_objects - exempt_objects,
         )
 
     def writes(self, naming: Sequence[Write] = (), *, uploads: int = 0) -> list[Write]:
@@ -371,5 +377,5 @@ class BucketChange:
     def _release(self, record: ObjectRecord) -> None:
         if record.manifest is None:
             self.references.release(record.blob)
-        else:
+        elif self.references.release_manifest(record.manifest):
             self._rows.append(ReleaseParts(record.manifest))

@@ -20,6 +20,7 @@ from sos.catalog.schema.commands import (
     DELETE_OBJECTS_TAG,
     IDEMPOTENT_TAG,
     REPORT_HOLDERS_TAG,
+    TRANSACT_TAG,
     Command,
     Operation,
 )
@@ -38,7 +39,7 @@ from sos.catalog.schema.fields import (
     text,
     version_or_none,
 )
-from sos.catalog.schema.layout import decode_versioned
+from sos.catalog.schema.layout import Layout, decode_versioned
 from sos.catalog.schema.master_keys import wrapped_key_fields, wrapped_key_from
 from sos.catalog.schema.model import (
     Checksum,
@@ -59,6 +60,8 @@ from sos.catalog.schema.results import (
     PartRefused,
     Rejection,
     Result,
+    Transacted,
+    TransactionRefused,
     UploadCreated,
 )
 
@@ -73,7 +76,7 @@ _MEMBERS_PREFIX: Final = bytes([MEMBERS])
 _LEVEL_OF_START: Final = {bytes(start): level for start, level in COMMAND_REGISTRY.levels.items()}
 # A report of this size has about 32 blob ids, and takes as long to apply as a commit takes.
 _LONG_REPORT_BYTES: Final = 600
-_DELETES_TAGS: Final = (bytes([DELETE_OBJECTS_TAG]), bytes([BYPASS_TAG]))
+_MANY_KEYS_TAGS: Final = (bytes([DELETE_OBJECTS_TAG]), bytes([BYPASS_TAG]), bytes([TRANSACT_TAG]))
 _IDEMPOTENT_START: Final = bytes([IDEMPOTENT_TAG])
 _KEYS_WEIGHT: Final = 64  # Deleting 1,000 keys takes only 20 KB, but 20 ms.
 
@@ -100,7 +103,7 @@ def command_weight(data: bytes) -> int:
             match unpack(data):
                 case [_, _, _, _, bytes(write)]:
                     data = write
-    return len(data) * (_KEYS_WEIGHT if data[1:2] in _DELETES_TAGS else 1)
+    return len(data) * (_KEYS_WEIGHT if data[1:2] in _MANY_KEYS_TAGS else 1)
 
 
 def command_level(data: bytes) -> int:
@@ -156,11 +159,17 @@ def encode_result(result: Result) -> bytes:
         return pack((6, 1, result.upload))
     if type(result) is PartRefused:
         return pack((7, 1, result.fault.value, result.number, result.size_bytes))
+    if type(result) is Transacted:
+        return pack(_TRANSACTED.encoder(1, 110, 1)(result))
+    if type(result) is TransactionRefused:
+        return pack(_TRANSACTION_REFUSED.encoder(1, 111, 1)(result))
     assert type(result) is Rejection
     return pack((4, 1, result.value))
 
 
 _NOTHING_MORE_STORED: Final = (None, False, None)
+_TRANSACTED: Final = Layout(Transacted)
+_TRANSACTION_REFUSED: Final = Layout(TransactionRefused)
 
 
 def _outcome_field(outcome: Rejection | Deleted | None) -> object:
@@ -253,6 +262,8 @@ _RESULTS: Final[dict[tuple[int, int], Callable[[list[Any]], Result]]] = {
     (6, 1): _upload_created,
     (6, 2): _upload_created,
     (7, 1): _part_refused,
+    (110, 1): lambda fields: Transacted(**_TRANSACTED.decode(fields)),
+    (111, 1): lambda fields: TransactionRefused(**_TRANSACTION_REFUSED.decode(fields)),
 }
 
 

@@ -30,6 +30,7 @@ from sos.base.features import (
     LEVEL_PAGED_INLINE,
     LEVEL_QUOTAS,
     LEVEL_RECOVERY_EPOCH,
+    LEVEL_TRANSACTIONS,
 )
 from sos.base.key_wrapping import WrappedKey
 from sos.base.values import value
@@ -93,6 +94,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.node_tls import NodeTlsRecord
 from sos.catalog.schema.signers import operator_account, operator_id
+from sos.catalog.schema.transaction import Transact, check_limits
 
 COMMAND_REGISTRY: Final[Registry[Command]] = Registry("command")
 command = COMMAND_REGISTRY.declare
@@ -102,6 +104,7 @@ DELETE_OBJECTS_TAG: Final = 6
 REPORT_HOLDERS_TAG: Final = 7
 BYPASS_TAG: Final = 34
 IDEMPOTENT_TAG: Final = 37
+TRANSACT_TAG: Final = 110
 
 
 # --- buckets --------------------------------------------------------------------------------------
@@ -408,6 +411,9 @@ class DeleteObjects:
     modified_ms: int = 0  # The time of any delete markers.
     access_epoch: int = 0
     bypasses: bool = False
+
+
+command(TRANSACT_TAG, Version(1, LEVEL_TRANSACTIONS), finish=check_limits)(Transact)
 
 
 @command(31, Version(1, LEVEL_MULTIPART))
@@ -1060,7 +1066,7 @@ COMMAND_REGISTRY.declare_wrapper(
 )
 
 FINGERPRINT_BYTES: Final = 32
-ConditionalWrite = PutObject | CopyObject | DeleteObject | DeleteObjects | CompleteUpload
+ConditionalWrite = PutObject | CopyObject | DeleteObject | DeleteObjects | CompleteUpload | Transact
 
 
 def _conditional_write(data: bytes) -> ConditionalWrite:
@@ -1074,11 +1080,12 @@ def _has_encryption(once: Idempotent) -> bool:
     return isinstance(once.write, PutObject | CopyObject) and once.write.encryption is not None
 
 
-# Both versions have the same fields. Only the outermost tag and version give a command's level.
+# All versions have the same fields. Only the outermost tag and version give a command's level.
 @command(
     IDEMPOTENT_TAG,
     Version(1, LEVEL_IDEMPOTENT_WRITES),
     Version(2, LEVEL_QUOTAS, when=_has_encryption),
+    Version(3, LEVEL_TRANSACTIONS, when=lambda c: isinstance(c.write, Transact)),
 )
 @value()
 class Idempotent:
@@ -1096,6 +1103,7 @@ Command = (
     | CopyObject
     | DeleteObject
     | DeleteObjects
+    | Transact
     | ReportHolders
     | RaiseSweepFloor
     | RaiseLevel

@@ -85,6 +85,11 @@ class Rejection(Enum):
     ALREADY_IMPORTED = 100  # The current version has the same origin.
     IMPORT_OUT_OF_ORDER = 101  # The current version is not the one that the import follows.
     WRITTEN_BY_CLIENT = 102  # An import would replace, bury or delete what a client wrote.
+    CONDITIONS_FAILED = 110  # ``TransactionRefused.conditions`` lists them.
+    KEY_WRITTEN_TWICE = 111
+    SOURCE_HAS_CUSTOMER_KEY = 112  # A transaction cannot copy or move an SSE-C object.
+    SOURCE_IN_CLEAR = 113  # A default requires encryption, which sharing a body cannot add.
+    TOKEN_REUSED = 114  # The saved result belongs to another request.
 
 
 @value()
@@ -142,7 +147,45 @@ class PartRefused:
     size_bytes: int = 0
 
 
-Result = Stored | Done | Deleted | DeletedMany | UploadCreated | PartRefused | Rejection
+@value()
+class Transacted:
+    """The result of a transaction that took effect. ``transaction.etags_of`` lists all its ETags.
+
+    Every version and delete marker that it created has ``version``, which is None if the bucket was
+    never versioned. Results are kept for long, so this omits what the command already says.
+    """
+
+    commit_index: int
+    version: VersionNumber | None = None
+    copied_etags: tuple[str, ...] = ()  # One for each copy and move, in order.
+    request_digest: bytes = b""
+
+
+@value()
+class TransactionRefused:
+    """The result of a transaction that changed nothing.
+
+    ``operation`` is the index of the refused operation. It is None for QUOTA_EXCEEDED, and for
+    CONDITIONS_FAILED, where ``conditions`` has the indexes of all conditions that failed.
+    """
+
+    reason: Rejection
+    operation: int | None = None
+    conditions: tuple[int, ...] = ()
+    request_digest: bytes = b""
+
+
+Result = (
+    Stored
+    | Done
+    | Deleted
+    | DeletedMany
+    | UploadCreated
+    | PartRefused
+    | Transacted
+    | TransactionRefused
+    | Rejection
+)
 
 
 class SavedResult(NamedTuple):

@@ -93,6 +93,18 @@ BUCKET_PART_BYTES: Final[Table[int, PartBytes]] = declare_table(
     0x69, "bucket_part_bytes", PartBytes, tag=77, key=lambda bucket_id: bucket_id.to_bytes(8, "big")
 )
 
+
+@value(kw_only=False)
+class ManifestReferences:
+    """The number of versions that share the parts of an upload. A count of one has no row."""
+
+    count: int
+
+
+MANIFEST_REFERENCES: Final[Table[UploadId, ManifestReferences]] = declare_table(
+    0x70, "manifest_references", ManifestReferences, tag=110, key=bytes
+)
+
 # This table has at most one row.
 BACKUPS: Final[Table[None, BackupState]] = declare_table(
     0x44, "backups", BackupState, tag=80, key=lambda _: b"state"

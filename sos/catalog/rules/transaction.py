@@ -1,0 +1,241 @@
+"""The rule for transactions and renames. Pure.
+
+Checks run in this order: the bucket, keys that are written twice, the conditions, each operation,
+and the quota. Every check sees the state before the transaction.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import assert_never
+
+from sos.catalog.rules.access_keys import owner_of_object, ownership_refusal
+from sos.catalog.rules.blob import decide_body, size_of
+from sos.catalog.rules.bucket import authorized_bucket
+from sos.catalog.rules.conditions import key_allows, source_allows
+from sos.catalog.rules.encryption import master_key_refusal
+from sos.catalog.rules.encryption_default import encryption_refusal, requires_encryption
+from sos.catalog.rules.invocation import TRANSIENT_REJECTIONS
+from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.versions import BucketChange
+from sos.catalog.rules.view import CatalogView, Decision, Write
+from sos.catalog.schema.commands import Position
+from sos.catalog.schema.model import (
+    NULL_VERSION,
+    BlobId,
+    BucketRecord,
+    EncryptionMode,
+    InlineBody,
+    ObjectRecord,
+    Versioning,
+    VersionNumber,
+)
+from sos.catalog.schema.results import Rejection, Transacted, TransactionRefused
+from sos.catalog.schema.transaction import (
+    CopyKey,
+    DeleteKey,
+    KeyOperation,
+    PutKey,
+    SeenVersion,
+    Transact,
+    seen_version,
+    written_keys,
+)
+
+
+@rule_for(Transact)
+def decide_transact(view: CatalogView, command: Transact, position: Position) -> Decision:
+    """Perform all operations, or change nothing."""
+    bucket = authorized_bucket(view, command)
+    if isinstance(bucket, Rejection):
+        return Decision(bucket)
+    if (index := _first_repeated_write(command)) is not None:
+        return _refused(command, Rejection.KEY_WRITTEN_TWICE, operation=index)
+    change = BucketChange(view, bucket, position)
+    if any(_has_changed(one.seen, change.current(one.key)) for one in command.conditions):
+        return Decision(Rejection.SOURCE_CHANGED)
+    failed = tuple(
+        index
+        for index, (key, condition, _) in enumerate(command.conditions)
+        if not key_allows(condition, change.current(key))
+    )
+    if failed:
+        return _refused(command, Rejection.CONDITIONS_FAILED, conditions=failed)
+    planner = _Planner(view, bucket, command, position, change)
+    records: list[ObjectRecord | None] = []
+    for index, operation in enumerate(command.operations):
+        record = planner.plan(operation)
+        if isinstance(record, Rejection):
+            return _refused(command, record, operation=index)
+        records.append(record)
+    copied_etags, marker_count = [], 0
+    for operation, record in zip(command.operations, records, strict=True):
+        if record is None:
+            marker_count += _delete(change, operation.key, command.modified_ms)
+        elif isinstance(operation, CopyKey):
+            copied_etags.append(change.place(operation.key, record).etag)
+            if operation.is_move:
+                marker_count += _delete(change, operation.source, command.modified_ms)
+        else:
+            change.place(operation.key, record)
+    if (refusal := change.quota_refusal(exempt_objects=marker_count)) is not None:
+        return _refused(command, refusal)
+    result = Transacted(
+        commit_index=position.index,
+        version=_new_version(bucket, position),
+        copied_etags=tuple(copied_etags),
+        request_digest=command.request_digest,
+    )
+    return Decision(result, change.writes(planner.naming))
+
+
+def _refused(
+    command: Transact,
+    reason: Rejection,
+    *,
+    operation: int | None = None,
+    conditions: tuple[int, ...] = (),
+) -> Decision:
+    if reason in TRANSIENT_REJECTIONS:
+        return Decision(reason)
+    return Decision(
+        TransactionRefused(
+            reason=reason,
+            operation=operation,
+            conditions=conditions,
+            request_digest=command.request_digest,
+        )
+    )
+
+
+def _first_repeated_write(command: Transact) -> int | None:
+    """Return the index of the first operation that writes a key for the second time."""
+    written: set[str] = set()
+    for index, operation in enumerate(command.operations):
+        for key in written_keys(operation):
+            if key in written:
+                return index
+            written.add(key)
+    return None
+
+
+def _has_changed(seen: SeenVersion | None, current: ObjectRecord | None) -> bool:
+    return seen is not None and seen != seen_version(current)
+
+
+def _delete(change: BucketChange, key: str, modified_ms: int) -> int:
+    """Delete a key, and return how many versions that added. A quota never refuses a delete."""
+    before = change.added_objects
+    change.delete(key, modified_ms)
+    return max(change.added_objects - before, 0)
+
+
+def _new_version(bucket: BucketRecord, position: Position) -> VersionNumber | None:
+    if bucket.versioning is Versioning.NEVER:
+        return None
+    is_enabled = bucket.versioning is Versioning.ENABLED
+    return VersionNumber(position.number) if is_enabled else NULL_VERSION
+
+
+class _Planner:
+    """Checks operations and builds their records, before any of them changes a key.
+
+    It references the bytes of every source, so that no operation can release bytes that a later one
+    copies. ``naming`` collects the writes that register the new bodies.
+    """
+
+    def __init__(
+        self,
+        view: CatalogView,
+        bucket: BucketRecord,
+        command: Transact,
+        position: Position,
+        change: BucketChange,
+    ) -> None:
+        self.naming: list[Write] = []
+        self._view = view
+        self._bucket = bucket
+        self._command = command
+        self._position = position
+        self._change = change
+        self._new_blobs: set[BlobId] = set()
+
+    def plan(self, operation: KeyOperation) -> ObjectRecord | Rejection | None:
+        """Return the version that an operation stores, or None for a delete."""
+        for key in written_keys(operation):
+            refusal = ownership_refusal(
+                self._view,
+                self._bucket,
+                self._command,
+                self._change.current(key),
+                own_objects_only=operation.own_objects_only,
+            )
+            if refusal is not None:
+                return refusal
+        match operation:
+            case PutKey():
+                return self._put(operation)
+            case CopyKey():
+                return self._copy(operation)
+            case DeleteKey():
+                return None
+        assert_never(operation)
+
+    def _put(self, put: PutKey) -> ObjectRecord | Rejection:
+        view, body = self._view, put.body
+        refusal = master_key_refusal(view, put.encryption)
+        refusal = refusal or encryption_refusal(view, self._bucket, put.encryption)
+        if refusal is not None:
+            return refusal
+        if body is not None:
+            if body.blob in self._new_blobs:
+                return Rejection.BLOB_ALREADY_NAMED
+            self._new_blobs.add(body.blob)
+        naming = decide_body(view, body)
+        if isinstance(naming, Rejection):
+            return naming
+        self.naming += naming
+        return ObjectRecord(
+            blob=None if body is None else body.blob,
+            inline=isinstance(body, InlineBody),
+            size_bytes=size_of(body, is_encrypted=put.encryption is not None),
+            etag=put.md5.hex(),
+            md5=put.md5,
+            modified_ms=self._command.modified_ms,
+            checksum=put.checksum,
+            headers=put.headers,
+            commit_index=self._position.index,
+            acl=put.acl,
+            owner=owner_of_object(view, self._bucket, self._command.access_key, put.acl),
+            encryption=put.encryption,
+        )
+
+    def _copy(self, copy: CopyKey) -> ObjectRecord | Rejection:
+        source = self._change.current(copy.source)
+        if _has_changed(copy.seen, source):
+            return Rejection.SOURCE_CHANGED
+        if source is None or source.is_marker:
+            return Rejection.NO_SUCH_SOURCE_KEY
+        if not source_allows(copy.source_condition, source):
+            return Rejection.SOURCE_PRECONDITION_FAILED
+        if copy.source == copy.key:
+            return Rejection.SELF_COPY_WITHOUT_CHANGE
+        if source.encryption is None:
+            if requires_encryption(self._view, self._bucket):
+                return Rejection.SOURCE_IN_CLEAR
+        elif source.encryption.mode is EncryptionMode.SSE_C:
+            return Rejection.SOURCE_HAS_CUSTOMER_KEY
+        self._change.references.share(source)
+        return replace(
+            source,
+            modified_ms=self._command.modified_ms,
+            commit_index=self._position.index,
+            number=0,
+            is_null=True,
+            older=0,
+            null_order=0,
+            acl=copy.acl,
+            owner=owner_of_object(self._view, self._bucket, self._command.access_key, copy.acl),
+            lock=None,
+            origin=None,
+        )
