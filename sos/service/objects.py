@@ -6,6 +6,7 @@ of applying that command is the answer.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import NotAllowed
@@ -61,7 +62,8 @@ class ObjectService:
         self._clock = clock
         # The access key and bucket of recent writes that succeeded.
         self._recent_writers: set[tuple[AccessKeyId, str]] = set()
-        self._versioned_buckets: set[str] = set()  # known to need delete markers
+        self._timed_buckets: set[str] = set()  # known to need the time of a delete
+        self._recording_buckets: set[str] = set()  # known to need the time of a change of tags
 
     async def check_write(
         self,
@@ -159,15 +161,20 @@ class ObjectService:
         """Replace the tags of the target's version. Returns ``Stored`` or a rejection."""
         if tags:
             self._bodies.check_space()
-        return await session.propose(
-            PutObjectTags(
-                access_key=target.access_key,
-                bucket=target.bucket,
-                key=target.key,
-                tags=tags,
-                version=target.version,
-            )
+        command = PutObjectTags(
+            access_key=target.access_key,
+            bucket=target.bucket,
+            key=target.key,
+            tags=tags,
+            version=target.version,
         )
+        # Only an event needs the time, and older releases cannot decode a command that has one.
+        if target.bucket not in self._recording_buckets:
+            result = await session.propose(command)
+            if result is not Rejection.DELETE_NEEDS_TIME:
+                return result
+            _remember(self._recording_buckets, target.bucket)
+        return await session.propose(replace(command, modified_ms=self._clock.wall_ms()))
 
     async def put_lock(self, session: CatalogSession, request: LockRequest) -> Result:
         """Set the retention or legal hold of a version. Returns ``Stored`` or a rejection."""
@@ -268,18 +275,22 @@ class ObjectService:
         command: Callable[[int], DeleteObject | DeleteObjects],
         attempt: invocations.Attempt | None,
     ) -> Result:
-        """Propose a delete, with a timestamp only if the bucket needs one for a delete marker.
+        """Propose a delete, with a timestamp only if the bucket needs one for a marker or event.
 
         Older releases can decode only the form without a timestamp.
         """
-        if bucket not in self._versioned_buckets:
+        if bucket not in self._timed_buckets:
             result = await session.propose(command(0), attempt)
             if result is not Rejection.DELETE_NEEDS_TIME:
                 return result
-            if len(self._versioned_buckets) >= _CACHE_ENTRIES_MAX:
-                self._versioned_buckets.clear()
-            self._versioned_buckets.add(bucket)
+            _remember(self._timed_buckets, bucket)
         return await session.propose(command(self._clock.wall_ms()), attempt)
+
+
+def _remember(buckets: set[str], bucket: str) -> None:
+    if len(buckets) >= _CACHE_ENTRIES_MAX:
+        buckets.clear()
+    buckets.add(bucket)
 
 
 def _predict_rejection(

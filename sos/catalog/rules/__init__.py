@@ -16,6 +16,7 @@ from sos.catalog.rules import (  # noqa: F401
     backups,
     blob,
     bucket,
+    changes,
     encryption_default,
     imports,
     invocation,

@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Final, Protocol
 
 from sos.catalog.rules.access_keys import account_of, has_other_limits
+from sos.catalog.rules.feed_state import expire_events, setting_writes
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
     AbandonUploads,
@@ -18,6 +19,7 @@ from sos.catalog.rules.view import (
     RemoveBucket,
     Write,
 )
+from sos.catalog.schema.changes import RECORDING_BITS, is_recording
 from sos.catalog.schema.commands import (
     CreateBucket,
     DeleteBucket,
@@ -87,6 +89,8 @@ def is_still_authorized(bucket: BucketRecord, account: AccountId, access_epoch: 
 @rule_for(CreateBucket)
 def decide_create_bucket(view: CatalogView, command: CreateBucket, position: Position) -> Decision:
     """Create an empty bucket. The S3 handler chooses the response if the owner already has it."""
+    if any(RECORDING_BITS >> setting.value & 1 for setting, _ in command.settings):
+        return Decision(Rejection.UNKNOWN_COMMAND)  # As in the releases without these settings.
     owner = account_of(view, command.access_key)
     if owner is None or owner == NOBODY:
         return Decision(Rejection.INVALID_ACCESS_KEY)
@@ -131,6 +135,8 @@ def decide_delete_bucket(view: CatalogView, command: DeleteBucket, position: Pos
     )
     if view.get(LIFECYCLE_PAUSES, bucket.name) is not None:
         writes.append(DeleteRow(LIFECYCLE_PAUSES, bucket.name))
+    if is_recording(bucket):
+        writes.append(expire_events(bucket, position))
     if bucket.upload_count:
         ending = AbandonUploads if command.abandons_uploads else DropUploads
         writes.append(ending(bucket.bucket_id))
@@ -157,6 +163,8 @@ def decide_put_bucket_setting(
     view: CatalogView, command: PutBucketSetting, position: Position
 ) -> Decision:
     """Set or remove a configuration document. Removing an absent one changes nothing."""
+    if command.setting is BucketSetting.CHANGES:
+        return Decision(Rejection.UNKNOWN_COMMAND)  # As in the releases without this setting.
     bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -164,15 +172,12 @@ def decide_put_bucket_setting(
     keeps_all = bucket.versioning is Versioning.ENABLED
     if setting is BucketSetting.OBJECT_LOCK and (document is None or not keeps_all):
         return Decision(Rejection.BUCKET_STATE)
-    bit = 1 << setting.value
-    existed = bool(bucket.configured & bit)
+    existed = bool(bucket.configured >> setting.value & 1)
     if document is None and not existed:
         return Decision(Done(existed=False))
-    configured = bucket.configured & ~bit if document is None else bucket.configured | bit
-    epoch = position.number if setting in _ACCESS_SETTINGS else bucket.access_epoch
-    changed = replace(bucket, configured=configured, access_epoch=epoch)
-    writes: list[Write] = [PutSetting(bucket.bucket_id, setting, document), PutBucket(changed)]
-    return Decision(Done(existed=existed), writes)
+    if setting in _ACCESS_SETTINGS:
+        bucket = replace(bucket, access_epoch=position.number)
+    return Decision(Done(existed=existed), setting_writes(bucket, setting, document, position))
 
 
 def recounted(

@@ -17,6 +17,7 @@ from sos.catalog.rules.multipart import Assembled, assemble
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange, has_lock, new_marker
 from sos.catalog.rules.view import CatalogView, Decision, FinishUpload, PutRow, Write
+from sos.catalog.schema.changes import Cause
 from sos.catalog.schema.commands import (
     CompleteUpload,
     DeleteImported,
@@ -76,8 +77,8 @@ def decide_import_version(
     refusal = encryption_refusal(view, bucket, content.record.encryption)
     if refusal is not None and not content.record.is_marker:
         return Decision(refusal)
-    change = BucketChange(view, bucket, position)
-    change.place(command.key, content.record)
+    change = BucketChange(view, bucket, position, command.now_ms)
+    change.place(command.key, content.record, Cause.IMPORT)
     has_upload = command.in_parts is not None
     charged_bytes = content.record.size_bytes if has_upload else 0
     if (refusal := change.quota_refusal(charged_bytes=charged_bytes)) is not None:
@@ -217,7 +218,7 @@ def decide_revise_imported(
             refusal = Rejection.OBJECT_LOCKED
         else:
             changed = replace(changed, lock=None if new == ObjectLock() else new)
-    change = BucketChange(view, bucket, position)
+    change = BucketChange(view, bucket, position, command.now_ms)
     if changed is not record:
         change.revise(command.key, changed)
     return Decision(refusal or Done(existed=changed is not record), change.writes())
@@ -236,7 +237,7 @@ def decide_delete_imported(
     bucket, record, _ = found
     if (refusal := _removal_refusal(record, command.now_ms)) is not None:
         return Decision(refusal)
-    change = BucketChange(view, bucket, position)
+    change = BucketChange(view, bucket, position, command.now_ms)
     change.delete_version(command.key, command.version)
     return Decision(Done(), change.writes())
 

@@ -22,6 +22,7 @@ from sos.catalog.rules.view import (
     Write,
 )
 from sos.catalog.schema.backups import PauseReason
+from sos.catalog.schema.changes import Cause
 from sos.catalog.schema.commands import (
     DueVersion,
     Expire,
@@ -76,7 +77,7 @@ def decide_expire(view: CatalogView, command: Expire, position: Position) -> Dec
     if is_paused(view, bucket.name):
         return Decision(Done(existed=False))
     rules = lifecycle(view, bucket)
-    change = BucketChange(view, bucket, position)
+    change = BucketChange(view, bucket, position, command.now_ms)
     # Handle noncurrent versions first. Expiring a current version makes it noncurrent, or replaces
     # the null version.
     for due in sorted(command.versions, key=lambda due: due.version is None):
@@ -114,15 +115,15 @@ def _expire_version(
         if due.version != current.version and _is_noncurrent_due(
             view, bucket, rule, due, current.modified_ms, now_ms
         ):
-            change.delete_version(key, due.version)
+            change.delete_version(key, due.version, Cause.EXPIRE)
         return
     if not rule.covers(key, current.size_bytes, current.tags):
         return
     if not current.is_marker:
         if is_due(rule.expiry_ms(current.modified_ms), now_ms):
-            change.delete(key, now_ms)
+            change.delete(key, now_ms, Cause.EXPIRE)
     elif not current.older and is_due(rule.marker_expiry_ms(current.modified_ms), now_ms):
-        change.delete_version(key, current.version)
+        change.delete_version(key, current.version, Cause.EXPIRE)
 
 
 def _is_noncurrent_due(

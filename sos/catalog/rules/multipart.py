@@ -44,6 +44,7 @@ from sos.catalog.rules.view import (
     ReleaseParts,
     Write,
 )
+from sos.catalog.schema.changes import Cause
 from sos.catalog.schema.commands import (
     AbortUpload,
     CompleteUpload,
@@ -244,7 +245,7 @@ def decide_complete_upload(
     assembled = assemble(upload, _with_listed(view, first, command), command)
     if not isinstance(assembled, Assembled):
         return Decision(assembled)
-    change = BucketChange(view, bucket, position)
+    change = BucketChange(view, bucket, position, command.modified_ms, command.access_key)
     current = change.current(command.key)
     refusal = ownership_refusal(
         view, bucket, command, current, own_objects_only=command.own_objects_only
@@ -277,6 +278,7 @@ def decide_complete_upload(
             lock=upload.lock,
             encryption=upload.encryption,
         ),
+        Cause.COMPLETE_UPLOAD,
     )
     if (refusal := change.quota_refusal(charged_bytes=assembled.size_bytes)) is not None:
         return Decision(refusal)

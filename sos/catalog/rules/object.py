@@ -25,6 +25,7 @@ from sos.catalog.rules.view import (
     Decision,
     Write,
 )
+from sos.catalog.schema.changes import Cause, is_recording
 from sos.catalog.schema.commands import (
     CopyObject,
     DeleteEntry,
@@ -58,7 +59,7 @@ def decide_put_object(view: CatalogView, command: PutObject, position: Position)
     bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
-    change = BucketChange(view, bucket, position)
+    change = BucketChange(view, bucket, position, command.modified_ms, command.access_key)
     current = change.current(command.key)
     refusal = (
         ownership_refusal(view, bucket, command, current, own_objects_only=command.own_objects_only)
@@ -105,7 +106,7 @@ def decide_copy_object(view: CatalogView, command: CopyObject, position: Positio
     if isinstance(found, Rejection):
         return Decision(found)
     source_bucket, source = found
-    change = BucketChange(view, bucket, position)
+    change = BucketChange(view, bucket, position, command.modified_ms, command.access_key)
     current = change.current(command.key)
     refusal = (
         ownership_refusal(view, bucket, command, current, own_objects_only=command.own_objects_only)
@@ -136,7 +137,7 @@ def decide_copy_object(view: CatalogView, command: CopyObject, position: Positio
         lock=command.lock,
         encryption=command.encryption,
     )
-    placed = change.place(command.key, record)
+    placed = change.place(command.key, record, Cause.COPY)
     if (refusal := change.quota_refusal()) is not None:
         return Decision(refusal)
     result = stored(view, bucket, command.key, placed)
@@ -273,7 +274,12 @@ def _revise(
     bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
-    change = BucketChange(view, bucket, position)
+    now_ms = 0  # Only a change of tags has an event, which needs a time.
+    if isinstance(command, PutObjectTags) and is_recording(bucket):
+        now_ms = command.modified_ms
+        if not now_ms:
+            return Decision(Rejection.DELETE_NEEDS_TIME)
+    change = BucketChange(view, bucket, position, now_ms, command.access_key)
     record = change.current(command.key)
     if record is None:
         is_current = command.version is None
@@ -303,7 +309,7 @@ def decide_delete_object(view: CatalogView, command: DeleteObject, position: Pos
         return Decision(bucket)
     if command.bypasses and not has_lock(bucket):
         return Decision(Rejection.NOTHING_TO_BYPASS)
-    change = BucketChange(view, bucket, position)
+    change = BucketChange(view, bucket, position, command.modified_ms, command.access_key)
     current = change.current(command.key)
     refusal = ownership_refusal(
         view, bucket, command, current, own_objects_only=command.own_objects_only
@@ -346,6 +352,8 @@ def _delete(
     version: VersionNumber | None,
     modified_ms: int,
 ) -> Deleted | Rejection | None:
+    if not modified_ms and is_recording(bucket):
+        return Rejection.DELETE_NEEDS_TIME
     if version is None:
         if bucket.versioning is not Versioning.NEVER and not modified_ms:
             return Rejection.DELETE_NEEDS_TIME
@@ -365,11 +373,12 @@ def decide_delete_objects(
     bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
-    if bucket.versioning is not Versioning.NEVER and not command.modified_ms:
+    needs_time = bucket.versioning is not Versioning.NEVER or is_recording(bucket)
+    if needs_time and not command.modified_ms:
         return Decision(Rejection.DELETE_NEEDS_TIME)
     if command.bypasses and not has_lock(bucket):
         return Decision(Rejection.NOTHING_TO_BYPASS)
-    change = BucketChange(view, bucket, position)
+    change = BucketChange(view, bucket, position, command.modified_ms, command.access_key)
     outcomes: list[Rejection | Deleted | None] = []
     for entry in command.entries:
         current = change.current(entry.key)

@@ -19,6 +19,7 @@ from sos.catalog.rules.invocation import TRANSIENT_REJECTIONS
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.versions import BucketChange
 from sos.catalog.rules.view import CatalogView, Decision, Write
+from sos.catalog.schema.changes import Cause
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.model import (
     NULL_VERSION,
@@ -51,7 +52,9 @@ def decide_transact(view: CatalogView, command: Transact, position: Position) ->
         return Decision(bucket)
     if (index := _first_repeated_write(command)) is not None:
         return _refused(command, Rejection.KEY_WRITTEN_TWICE, operation=index)
-    change = BucketChange(view, bucket, position)
+    change = BucketChange(
+        view, bucket, position, command.modified_ms, command.access_key, in_transaction=True
+    )
     if any(_has_changed(one.seen, change.current(one.key)) for one in command.conditions):
         return Decision(Rejection.SOURCE_CHANGED)
     failed = tuple(
@@ -73,7 +76,8 @@ def decide_transact(view: CatalogView, command: Transact, position: Position) ->
         if record is None:
             marker_count += _delete(change, operation.key, command.modified_ms)
         elif isinstance(operation, CopyKey):
-            copied_etags.append(change.place(operation.key, record).etag)
+            cause = Cause.MOVE if operation.is_move else Cause.COPY
+            copied_etags.append(change.place(operation.key, record, cause).etag)
             if operation.is_move:
                 marker_count += _delete(change, operation.source, command.modified_ms)
         else:

@@ -1,9 +1,9 @@
 """Tracks a command's changes to the object versions in one bucket. Pure.
 
-Every rule that writes or removes a version uses this module, so counters, references and version
-order are maintained in one place. A key's row is its current version, which can be a delete marker.
-Noncurrent versions have their own rows. The current row records their number and which of them is
-the null version.
+Every rule that writes or removes a version uses this module, so counters, references, version
+order and events are maintained in one place. A key's row is its current version, which can be a
+delete marker. Noncurrent versions have their own rows. The current row records their number and
+which of them is the null version.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Final
 
 from sos.catalog.rules.blob import References
 from sos.catalog.rules.bucket import recounted
+from sos.catalog.rules.events import EventRecorder
 from sos.catalog.rules.quota import quota_refusal
 from sos.catalog.rules.view import (
     AddVersionRow,
@@ -24,9 +25,12 @@ from sos.catalog.rules.view import (
     RemoveVersionRow,
     Write,
 )
+from sos.catalog.schema.changes import RECORDING_BITS, Cause
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.lifecycle import NO_RULES, Rules, first_expiry, unpack_rules
 from sos.catalog.schema.model import (
+    ANONYMOUS,
+    AccessKeyId,
     BucketRecord,
     BucketSetting,
     Checksum,
@@ -94,7 +98,7 @@ def put_quota_refusal(
     """Predict whether the quota rejects a new version of ``key`` that has this size."""
     if bucket.quota is None:
         return None
-    change = BucketChange(view, bucket, Position(index=0, ordinal=0))
+    change = BucketChange(view, bucket, Position(index=0, ordinal=0), now_ms=0)
     change.place(key, replace(new_marker(0, 0), is_marker=False, size_bytes=size_bytes))
     return change.quota_refusal()
 
@@ -116,11 +120,16 @@ def new_marker(modified_ms: int, commit_index: int) -> ObjectRecord:
 
 
 class BucketChange:
-    """Accumulates one command's changes to a bucket. A key or blob can change more than once."""
+    """Accumulates one command's changes to a bucket. A key or blob can change more than once.
+
+    If the bucket records its changes, each one adds an event with ``now_ms``, ``signer`` and
+    ``in_transaction``.
+    """
 
     __slots__ = (
         "_added",
         "_bucket",
+        "_events",
         "_gone",
         "_objects",
         "_position",
@@ -133,7 +142,16 @@ class BucketChange:
         "references",
     )
 
-    def __init__(self, view: CatalogView, bucket: BucketRecord, position: Position) -> None:
+    def __init__(
+        self,
+        view: CatalogView,
+        bucket: BucketRecord,
+        position: Position,
+        now_ms: int,
+        signer: AccessKeyId = ANONYMOUS,
+        *,
+        in_transaction: bool = False,
+    ) -> None:
         self.references = References(view)
         self._view = view
         self._bucket = bucket
@@ -148,6 +166,11 @@ class BucketChange:
         self._objects = 0
         self._versions = 0
         self._size_bytes = 0
+        self._events: EventRecorder | None = None
+        if bucket.configured & RECORDING_BITS:
+            self._events = EventRecorder(
+                bucket, position, now_ms, signer, in_transaction=in_transaction
+            )
 
     def current(self, key: str) -> ObjectRecord | None:
         """Return the current version of ``key``, including this command's changes so far."""
@@ -156,7 +179,7 @@ class BucketChange:
         return self._seen[key]
 
     # --- what commands do -------------------------------------------------------------------------
-    def place(self, key: str, record: ObjectRecord) -> ObjectRecord:
+    def place(self, key: str, record: ObjectRecord, cause: Cause = Cause.PUT) -> ObjectRecord:
         """Make ``record`` the current version of ``key``, and return it as stored.
 
         The caller registers or references the new bytes. This method releases the replaced ones.
@@ -195,6 +218,8 @@ class BucketChange:
             record = self._retained(record)
         self._count(record, 1, is_current=True)
         self._put_row(key, current, record)
+        if self._events is not None:
+            self._events.record(cause, key, record, record)
         return record
 
     def _retained(self, record: ObjectRecord) -> ObjectRecord:
@@ -207,7 +232,7 @@ class BucketChange:
             return record
         return replace(record, lock=default.lock(record.lock, record.modified_ms))
 
-    def delete(self, key: str, modified_ms: int) -> Deleted | None:
+    def delete(self, key: str, modified_ms: int, cause: Cause = Cause.DELETE) -> Deleted | None:
         """Delete without a version id: remove the key, or add a delete marker.
 
         Returns None if the bucket was never versioned. Deleting an absent key changes nothing
@@ -219,14 +244,17 @@ class BucketChange:
             if already and current is not None and current.is_marker:
                 # The command names the key twice.
                 return Deleted(version=current.version, is_marker=True)
-            marker = self.place(key, new_marker(modified_ms, self._position.index))
+            marker = self.place(key, new_marker(modified_ms, self._position.index), cause)
             return Deleted(version=marker.version, is_marker=True)
         if current is not None:
             self._drop(current)
             self._remove_row(key)
+            self._record_removal(cause, key, current)
         return None
 
-    def delete_version(self, key: str, version: VersionNumber) -> Deleted:
+    def delete_version(
+        self, key: str, version: VersionNumber, cause: Cause = Cause.DELETE
+    ) -> Deleted:
         """Permanently remove a version, if it exists. If it was current, the next newest replaces
         it.
         """
@@ -236,6 +264,7 @@ class BucketChange:
         if current.version == version:
             self._drop(current)
             self._promote(key, current)
+            self._record_removal(cause, key, current)
             return Deleted(version=version, is_marker=current.is_marker)
         order = version or current.null_order
         record = self._older(key, order) if order else None
@@ -246,12 +275,18 @@ class BucketChange:
         self._put_row(
             key, current, replace(current, older=current.older - 1, null_order=null_order)
         )
+        self._record_removal(cause, key, record)
         return Deleted(version=version, is_marker=record.is_marker)
 
     def revise(self, key: str, record: ObjectRecord) -> None:
         """Rewrite the metadata of a version. Its order and its bytes stay the same."""
         current = self.current(key)
         assert current is not None, "the key has no current version"
+        if self._events is not None:
+            old = current if current.version == record.version else self._older(key, record.order)
+            if old is not None and old.tags != record.tags:
+                cause = Cause.PUT_TAGS if record.tags else Cause.DELETE_TAGS
+                self._events.record(cause, key, record, current)
         if current.version == record.version:
             self._put_row(key, current, record)
             return
@@ -279,7 +314,7 @@ class BucketChange:
         )
 
     def writes(self, naming: Sequence[Write] = (), *, uploads: int = 0) -> list[Write]:
-        """Return all writes: ``naming`` for new blobs, references, rows and the bucket's counters.
+        """Return all writes: ``naming`` for new blobs, references, rows, events and counters.
 
         ``uploads`` is the change in the number of uploads in progress. There are no writes if
         nothing changed.
@@ -290,6 +325,7 @@ class BucketChange:
             *naming,
             *self.references.writes(),
             *self._rows,
+            *(() if self._events is None else self._events.writes),
             recounted(
                 self._bucket,
                 self._objects,
@@ -298,6 +334,10 @@ class BucketChange:
                 uploads=uploads,
             ),
         ]
+
+    def _record_removal(self, cause: Cause, key: str, removed: ObjectRecord) -> None:
+        if self._events is not None:
+            self._events.record(cause, key, removed, self.current(key), is_permanent=True)
 
     # --- the rows of a key ------------------------------------------------------------------------
     def _put_row(self, key: str, before: ObjectRecord | None, record: ObjectRecord) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import Any, Generic, Protocol
 
 from sos.base.values import value
+from sos.catalog.schema.changes import EventPosition
 from sos.catalog.schema.master_keys import MasterKeyState, RewrappedRow
 from sos.catalog.schema.model import (
     AccessKeyId,
@@ -119,6 +120,10 @@ class CatalogView(Protocol):
         ...
 
     def sweep_floor(self) -> int: ...
+
+    def event_positions(self, bucket_id: int, limit: int) -> list[EventPosition]:
+        """Return the positions of a bucket's oldest event rows, including expired ones."""
+        ...
 
 
 # --- writes ---------------------------------------------------------------------------------------

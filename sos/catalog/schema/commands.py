@@ -35,6 +35,13 @@ from sos.base.features import (
 from sos.base.key_wrapping import WrappedKey
 from sos.base.values import value
 from sos.catalog.schema.backups import CompletedBackup, HoldId, LifecyclePause, PauseReason
+from sos.catalog.schema.change_commands import (
+    EndFeedLease,
+    FeedCommand,
+    RenewFeedLease,
+    SetFeed,
+    TrimFeed,
+)
 from sos.catalog.schema.encryption import SALT_BYTES, encryption_fields, encryption_from
 from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
@@ -180,6 +187,11 @@ def _needs_level_8(change: PutBucketSetting) -> bool:
         when=lambda c: c.setting not in (BucketSetting.TAGGING, BucketSetting.CORS),
     ),
     Version(3, LEVEL_QUOTAS, when=_needs_level_8),
+    Version(
+        4,
+        LEVEL_TRANSACTIONS,
+        when=lambda c: c.setting in (BucketSetting.CHANGES, BucketSetting.NOTIFICATION),
+    ),
 )
 @value()
 class PutBucketSetting:
@@ -209,6 +221,12 @@ class SetDefaultEncryption:
     """Turn the cluster-wide default of SSE-S3 on or off."""
 
     is_enabled: bool
+
+
+command(80, Version(1, LEVEL_TRANSACTIONS))(SetFeed)
+command(81, Version(1, LEVEL_TRANSACTIONS))(RenewFeedLease)
+command(82, Version(1, LEVEL_TRANSACTIONS))(EndFeedLease)
+command(83, Version(1, LEVEL_TRANSACTIONS))(TrimFeed)
 
 
 # --- objects --------------------------------------------------------------------------------------
@@ -354,7 +372,7 @@ class DeleteObject:
     bucket: BucketName
     key: ObjectKey
     condition: WriteCondition = ALWAYS
-    modified_ms: int = 0  # The time of the delete marker, if one is created.
+    modified_ms: int = 0  # The time of the delete marker and of the event, if there is one.
     version: VersionNumber | None = None
     access_epoch: int = 0
     bypasses: bool = False
@@ -408,7 +426,7 @@ class DeleteObjects:
     access_key: AccessKeyId
     bucket: BucketName
     entries: tuple[DeleteEntry, ...]
-    modified_ms: int = 0  # The time of any delete markers.
+    modified_ms: int = 0  # The time of any delete markers and events.
     access_epoch: int = 0
     bypasses: bool = False
 
@@ -416,7 +434,12 @@ class DeleteObjects:
 command(TRANSACT_TAG, Version(1, LEVEL_TRANSACTIONS), finish=check_limits)(Transact)
 
 
-@command(31, Version(1, LEVEL_MULTIPART))
+@command(
+    31,
+    Version(1, LEVEL_MULTIPART),
+    Version(2, LEVEL_TRANSACTIONS),
+    layout="access_key bucket key tags version access_epoch v2: modified_ms",
+)
 @value()
 class PutObjectTags:
     """Replace the tags of a version without creating a new version."""
@@ -427,6 +450,7 @@ class PutObjectTags:
     tags: Tags
     version: VersionNumber | None = None
     access_epoch: int = 0
+    modified_ms: int = 0  # The time of the event, if the bucket records its changes.
 
 
 @command(41, Version(1, LEVEL_ACCESS_CONTROL))
@@ -1126,6 +1150,7 @@ Command = (
     | PutBucketSetting
     | SetBucketQuota
     | SetDefaultEncryption
+    | FeedCommand
     | PutObjectTags
     | PutObjectAcl
     | PutObjectLock

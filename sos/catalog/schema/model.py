@@ -205,6 +205,8 @@ class BucketSetting(Enum):
     PUBLIC_ACCESS_BLOCK = 7
     OBJECT_LOCK = 8  # This setting enables object lock and is never removed.
     ENCRYPTION = 9  # While it is set, no new object is stored in clear.
+    CHANGES = 10  # Only the commands of the change feed write this setting.
+    NOTIFICATION = 11
 
 
 @value()

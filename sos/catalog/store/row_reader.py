@@ -13,6 +13,8 @@ from sos.base.limits import PARTS_MAX
 from sos.base.packing import PackingError
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.backups import BackupState, LifecyclePause
+from sos.catalog.schema.change_tables import event_position, events_prefix
+from sos.catalog.schema.changes import EventPosition
 from sos.catalog.schema.codec import decode_formation, decode_member_list, decode_result
 from sos.catalog.schema.model import (
     AccessKeyId,
@@ -296,6 +298,15 @@ class RowReader:
             (row_key[keys.PREFIX_BYTES :].decode(), LIFECYCLE_PAUSES.decode(row_key, stored))
             for row_key, stored in islice(rows, limit)
         ]
+
+    def event_positions(self, bucket_id: int, limit: int) -> list[EventPosition]:
+        """Return the positions of a bucket's oldest event rows, including expired ones."""
+        table = events_prefix(bucket_id)
+        positions = []
+        for row_key, stored in islice(self.scan_rows(table, table), limit):
+            unseal(row_key, stored)  # Callers delete what the key names, so verify it.
+            positions.append(event_position(row_key))
+        return positions
 
     def access_key(self, access_key: AccessKeyId) -> AccessKeyRecord | None:
         """Return the access key with this id, even if it is revoked."""

@@ -39,6 +39,15 @@ def check_absent(transaction: Transaction, row_key: bytes) -> None:
     _check_before(cursor, row_key, is_found=is_found)
 
 
+def key_before(transaction: Transaction, row_key: bytes) -> bytes:
+    """Return the key of the last row before ``row_key``, or b"". Raises: Corruption."""
+    cursor = transaction.cursor()
+    is_found = cursor.set_range(row_key)
+    if is_found:
+        _check_neighbour(cursor.key(), cursor.value(), row_key)
+    return cursor.key() if _check_before(cursor, row_key, is_found=is_found) else b""
+
+
 def _check_before(cursor: Cursor, row_key: bytes, *, is_found: bool) -> bool:
     """Check the row before the end of the search, and return whether there is one."""
     if not (cursor.prev() if is_found else cursor.last()):

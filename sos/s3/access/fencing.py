@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
+from sos.catalog.schema.change_commands import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
 from sos.catalog.schema.commands import (
     AdoptMasterKey,
     AdvanceKeyRotation,
@@ -83,6 +84,8 @@ def with_token(command: Command, token: FencingToken) -> Command:
         case RequireTls() | AdvanceKeyRotation():
             return command
         case BeginHold() | RenewHold() | EndHold() | PauseLifecycle() | ResumeLifecycle():
+            return command
+        case SetFeed() | RenewFeedLease() | EndFeedLease() | TrimFeed():
             return command
         case ImportVersion() | ReviseImported() | DeleteImported():
             raise AssertionError("no S3 request changes an import")

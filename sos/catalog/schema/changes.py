@@ -1,0 +1,142 @@
+"""The events of the change feed, and the state of each bucket's feed. Pure.
+
+See docs/internals/change-feed.md.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import Annotated, Final, NamedTuple
+
+from sos.base.packing import pack, unpack
+from sos.base.values import value
+from sos.catalog.schema.fields import Codec, number, refuse
+from sos.catalog.schema.model import BucketRecord, BucketSetting, VersionNumber
+
+KEEP_DEFAULT_S: Final = 7 * 86_400
+KEEP_MAX_S: Final = 3650 * 86_400
+LISTENER_KEEP_S: Final = 300  # The retention of events that are recorded only for listeners.
+LEASE_S: Final = 60  # The leader ends a lease that was not renewed for this long.
+LEASE_RENEWAL_S: Final = 20  # A gateway that has a listener renews the lease this often.
+TRIM_ROWS_MAX: Final = 1000  # The most events that one command deletes.
+
+RECORDING_BITS: Final = 1 << BucketSetting.CHANGES.value | 1 << BucketSetting.NOTIFICATION.value
+
+
+def is_recording(bucket: BucketRecord) -> bool:
+    """Return whether changes to the bucket's objects are stored as events."""
+    return bool(bucket.configured & RECORDING_BITS)
+
+
+class Cause(Enum):
+    """The operation that caused an event. Values are stored: never reuse one."""
+
+    PUT = 1
+    COPY = 2
+    COMPLETE_UPLOAD = 3
+    MOVE = 4  # The destination of a move or rename. The source has a DELETE event.
+    IMPORT = 5
+    DELETE = 6
+    EXPIRE = 7
+    PUT_TAGS = 8
+    DELETE_TAGS = 9
+
+    @property
+    def event_type(self) -> str:
+        """The type in the feed's JSON: created, deleted, expired or tagged."""
+        return _EVENT_TYPES[self]
+
+
+_EVENT_TYPES: Final = {
+    Cause.PUT: "created",
+    Cause.COPY: "created",
+    Cause.COMPLETE_UPLOAD: "created",
+    Cause.MOVE: "created",
+    Cause.IMPORT: "created",
+    Cause.DELETE: "deleted",
+    Cause.EXPIRE: "expired",
+    Cause.PUT_TAGS: "tagged",
+    Cause.DELETE_TAGS: "tagged",
+}
+
+
+def _ordinal(item: object) -> int:
+    if (ordinal := number(item)) >> 32:
+        raise refuse("ordinal of an event")
+    return ordinal
+
+
+class EventPosition(NamedTuple):
+    """The place of an event in its bucket's feed. Positions sort in commit order."""
+
+    number: int  # ``Position.number`` of the command.
+    ordinal: Annotated[int, Codec(_ordinal)]  # Counts the events of the command from 0.
+
+
+class CurrentVersion(NamedTuple):
+    """The version that a GET of a key returns."""
+
+    version: VersionNumber | None  # None if the bucket was never versioned.
+    etag: str
+    size_bytes: int
+
+
+@value()
+class Event:
+    """One change to one version of a key.
+
+    An event adds a version, unless it is permanent or changes tags. A new version replaces an
+    older one with the same id, which happens only to the null version.
+    """
+
+    cause: Cause
+    key: str
+    version: VersionNumber | None  # None if the bucket was never versioned.
+    etag: str  # Without quotes. A delete marker has "" and size 0.
+    size_bytes: int
+    time_ms: int  # By the proposer's clock, so times need not ascend.
+    is_marker: bool = False  # Whether the version is a delete marker.
+    is_permanent: bool = False  # Whether the version was removed for good.
+    current: CurrentVersion | None = None  # After the event. None if a GET finds no object.
+    access_key: str = ""  # "" for anonymous requests, lifecycle rules and the operator.
+    in_transaction: bool = False  # All events of the command then belong to one transaction.
+
+
+class FeedEntry(NamedTuple):
+    """An event and its position."""
+
+    position: EventPosition
+    event: Event
+
+    @property
+    def transaction(self) -> str | None:
+        """The id that the events of one transaction or rename share."""
+        return f"{self.position.number:016x}" if self.event.in_transaction else None
+
+
+class FeedSetting(NamedTuple):
+    """The document of ``BucketSetting.CHANGES``. It is absent while both fields are 0."""
+
+    keep_s: int = 0  # 0 unless the operator has enabled the feed.
+    lease: int = 0  # ``Position.number`` of the last renewal of the listeners' lease, or 0.
+
+    def pack(self) -> bytes | None:
+        return pack(tuple(self)) if any(self) else None
+
+    @classmethod
+    def unpack(cls, document: bytes | None) -> FeedSetting:
+        match None if document is None else unpack(document):
+            case [int(keep_s), int(lease)]:
+                return cls(keep_s, lease)
+        return cls()
+
+
+@value()
+class FeedRange:
+    """Where the gapless events of a bucket begin.
+
+    The row exists while the bucket records, and afterwards until its last event is deleted.
+    """
+
+    bucket: str
+    floor: EventPosition  # Every change after this position has an event. Older rows are garbage.

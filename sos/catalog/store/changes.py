@@ -1,0 +1,142 @@
+"""Reads a bucket's change feed from a view.
+
+Clients hold cursors, which expire with a recovery or a restore. A position that is stored in the
+catalog is recovered and restored together with the events, so its holder uses ``read_events``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from sos.base.errors import Corruption, SosError
+from sos.base.values import value
+from sos.catalog.rules.feed_state import feed_setting
+from sos.catalog.schema.change_tables import EVENTS, FEEDS, event_position, events_prefix
+from sos.catalog.schema.changes import Event, EventPosition, FeedEntry, is_recording
+from sos.catalog.schema.cursors import CursorCodec, CursorExpired
+from sos.catalog.schema.model import BucketRecord
+from sos.catalog.store.seek import key_before
+from sos.catalog.store.views import View
+
+NOW: Final = "now"  # In place of a cursor, this stands for the end of the feed.
+SCAN_ROWS_MAX: Final = 2000  # A read ends after this many events, even if none of them matched.
+
+
+class NotRecording(SosError):
+    """The bucket has no enabled feed, no notification configuration and no listener."""
+
+
+@value()
+class EventPage:
+    """The matching events up to ``position``, which also advances over the other events."""
+
+    entries: tuple[FeedEntry, ...]
+    position: EventPosition
+    has_more: bool  # Whether events follow ``position``. They may not match.
+
+
+@value()
+class ChangePage:
+    """An ``EventPage`` for a client. ``cursors.encode(entry.position)`` is an event's cursor."""
+
+    entries: tuple[FeedEntry, ...]
+    cursor: str
+    has_more: bool
+    cursors: CursorCodec
+
+
+def read_changes(
+    view: View,
+    bucket: BucketRecord,
+    after: str | None,
+    prefix: str = "",
+    limit: int = 1000,
+    *,
+    accepts: Callable[[Event], bool] | None = None,
+) -> ChangePage:
+    """Return the events after a cursor, after ``NOW``, or from the oldest if ``after`` is None.
+
+    Raises: NotRecording, MalformedCursor, CursorExpired.
+    """
+    cursors = cursor_codec(view, bucket)
+    if after is None or not is_recording(bucket):
+        start = oldest_position(view, bucket)
+    else:
+        start = newest_position(view, bucket) if after == NOW else cursors.decode(after)
+    page = read_events(view, bucket, start, prefix, limit, accepts=accepts)
+    cursor = cursors.encode(page.position)
+    return ChangePage(entries=page.entries, cursor=cursor, has_more=page.has_more, cursors=cursors)
+
+
+def read_events(
+    view: View,
+    bucket: BucketRecord,
+    after: EventPosition,
+    prefix: str = "",
+    limit: int = 1000,
+    *,
+    accepts: Callable[[Event], bool] | None = None,
+) -> EventPage:
+    """Return the events after a position whose keys have ``prefix`` and that ``accepts`` passes.
+
+    A page exceeds ``limit`` only to complete a transaction. Raises: NotRecording, CursorExpired.
+    """
+    if after < oldest_position(view, bucket):
+        raise CursorExpired(
+            "events after the cursor are past their retention, or recording was interrupted"
+        )
+    entries: list[FeedEntry] = []
+    position, has_more = after, False
+    for scanned, entry in enumerate(events_after(view, bucket.bucket_id, after)):
+        event = entry.event
+        is_full = len(entries) >= limit or scanned >= SCAN_ROWS_MAX
+        if is_full and not (event.in_transaction and entry.position.number == position.number):
+            has_more = True
+            break
+        position = entry.position
+        if event.key.startswith(prefix) and (accepts is None or accepts(event)):
+            entries.append(entry)
+    return EventPage(entries=tuple(entries), position=position, has_more=has_more)
+
+
+def events_after(view: View, bucket_id: int, after: EventPosition) -> Iterator[FeedEntry]:
+    """Yield the stored events after a position, without checking for a gap."""
+    start = EVENTS.row_key((bucket_id, after)) + b"\0"
+    for row_key, stored in view.scan_rows(events_prefix(bucket_id), start):
+        event = EVENTS.decode(row_key, stored)
+        yield FeedEntry(event_position(row_key), event)
+
+
+def oldest_position(view: View, bucket: BucketRecord) -> EventPosition:
+    """Return the position before the oldest event that is kept. Raises: NotRecording."""
+    if not is_recording(bucket):
+        raise NotRecording(f"the bucket {bucket.name} does not record its changes")
+    feed = view.get(FEEDS, bucket.bucket_id)
+    if feed is None:
+        raise Corruption(f"the feed state of the bucket {bucket.name} is missing")
+    return feed.floor
+
+
+def newest_position(view: View, bucket: BucketRecord) -> EventPosition:
+    """Return the position after which the view has no event. Raises: NotRecording."""
+    floor = oldest_position(view, bucket)
+    last = key_before(view.transaction, events_prefix(bucket.bucket_id + 1))
+    if not last.startswith(events_prefix(bucket.bucket_id)):
+        return floor
+    return max(floor, event_position(last))
+
+
+def is_feed_enabled(view: View, bucket: BucketRecord) -> bool:
+    """Return whether the operator has enabled the feed. A bucket can also record without that."""
+    return feed_setting(view, bucket).keep_s > 0
+
+
+def cursor_codec(view: View, bucket: BucketRecord) -> CursorCodec:
+    """Return the codec for the cursors that are valid in this view."""
+    return CursorCodec(
+        cluster_id=view.formation().cluster_id,
+        epoch=view.member_list().epoch,
+        bucket_id=bucket.bucket_id,
+        bucket=bucket.name,
+    )
