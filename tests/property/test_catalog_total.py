@@ -103,6 +103,7 @@ from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.object_lock import DefaultRetention, pack_retention
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, PutKey, Transact
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples.catalog import NODES, ROOT, Entry, Log, blob_body, formation, put, run
 
@@ -517,8 +518,33 @@ import_commands = st.one_of(
     st.builds(DeleteImported, **imported, version=st.just(NULL_VERSION) | versions),
 )
 
+key_conditions = st.builds(
+    CopySourceCondition,
+    if_match=etag_lists,
+    if_none_match=etag_lists,
+    if_modified_since_s=seconds,
+    if_unmodified_since_s=seconds,
+)
+key_operations = st.one_of(
+    st.builds(PutKey, key=keys, body=bodies, md5=st.just(b"1" * 16), checksum=checksums),
+    st.builds(CopyKey, key=keys, source=keys, is_move=st.booleans()),
+    st.builds(DeleteKey, key=keys, own_objects_only=st.booleans()),
+)
+transactions = st.builds(
+    Transact,
+    access_key=access_keys,
+    bucket=st.just("b") | buckets,
+    modified_ms=numbers,
+    operations=st.lists(key_operations, max_size=4).map(tuple),
+    conditions=st.lists(st.builds(KeyCondition, keys, key_conditions, st.none()), max_size=1).map(
+        tuple
+    ),
+)
+
 commands: st.SearchStrategy[Command] = (
     second_level
+    | transactions
+    | st.builds(Idempotent, fingerprint=st.just(bytes(32)), now_ms=numbers, write=transactions)
     | import_commands
     | seventh_level
     | key_and_operator_commands

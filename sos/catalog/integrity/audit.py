@@ -18,7 +18,12 @@ from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.keys import PIECE
 from sos.catalog.schema.model import BlobId, NodeId, UploadId
 from sos.catalog.schema.records import SUM_MODULUS, CatalogState, record_hash
-from sos.catalog.schema.tables import BUCKET_PART_BYTES, TABLES_BY_PREFIX, UPLOAD_PART_BYTES
+from sos.catalog.schema.tables import (
+    BUCKET_PART_BYTES,
+    MANIFEST_REFERENCES,
+    TABLES_BY_PREFIX,
+    UPLOAD_PART_BYTES,
+)
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.row_reader import RowReader
 from sos.catalog.store.seek import check_row
@@ -48,6 +53,8 @@ class _Totals:
     # checks the counts without any memory per blob.
     references: int = 0
     counts: int = 0
+    manifest_references: int = 0  # The same two sums over upload ids.
+    manifest_counts: int = 0
     versions: int = 0  # Noncurrent versions and delete markers.
     versions_of_buckets: int = 0
     older: int = 0  # Noncurrent versions.
@@ -162,12 +169,29 @@ def _take_upload(transaction: Transaction, totals: _Totals, row_key: bytes, valu
                 return "lists an upload that has no row"
     elif table == keys.PART:
         return _take_part(transaction, totals, row_key, value)
+    elif table in (keys.MANIFEST, MANIFEST_REFERENCES.prefix):
+        return _take_manifest(transaction, totals, row_key, value)
     elif table == keys.FINISHED_UPLOAD:
         upload_records.decode_finished_upload(row_key, value)
     elif table in (UPLOAD_PART_BYTES.prefix, BUCKET_PART_BYTES.prefix):
         totals.part_counters[row_key] = TABLES_BY_PREFIX[table].decode(row_key, value).size_bytes
     elif table in TABLES_BY_PREFIX:
         TABLES_BY_PREFIX[table].decode(row_key, value)
+    return ""
+
+
+def _take_manifest(transaction: Transaction, totals: _Totals, row_key: bytes, value: bytes) -> str:
+    """Count one reference for a manifest that is in use, and the others for its count's row."""
+    upload = UploadId(row_key[keys.PREFIX_BYTES :])
+    is_released = transaction.get(keys.releasing_key(upload)) is not None
+    if row_key.startswith(keys.MANIFEST):
+        upload_records.decode_manifest(row_key, value)
+        totals.manifest_counts += 0 if is_released else _blob_hash(upload)
+        return ""
+    count = MANIFEST_REFERENCES.decode(row_key, value).count
+    totals.manifest_counts += (count - 1) * _blob_hash(upload)
+    if is_released or transaction.get(keys.manifest_key(upload)) is None:
+        return "counts the references to a manifest that is missing or released"
     return ""
 
 
@@ -224,13 +248,15 @@ def _take_object(transaction: Transaction, totals: _Totals, row_key: bytes, valu
     else:
         totals.versions += 1
     totals.object_bytes += record.size_bytes
-    if record.manifest is not None and transaction.get(keys.manifest_key(record.manifest)) is None:
-        return "is a multipart object without a manifest"
+    if record.manifest is not None:
+        totals.manifest_references += _blob_hash(record.manifest)
+        if transaction.get(keys.manifest_key(record.manifest)) is None:
+            return "is a multipart object without a manifest"
     return _take_reference(transaction, totals, record.blob, inline=record.inline)
 
 
 def _blob_hash(blob: bytes) -> int:
-    """Return a hash of a blob id for the reference sums."""
+    """Return a hash of a blob id or an upload id for the reference sums."""
     numbers: tuple[int, int] = _ID.unpack(blob)
     high, low = numbers
     return ((high * _MIX ^ low) * _MIX) & _WORD
@@ -249,6 +275,7 @@ def _compare(totals: _Totals, state: CatalogState) -> list[str]:
         "bytes of blobs": (totals.blob_bytes, state.blob_bytes),
         "number of forgotten blobs": (totals.forgotten, state.forgotten_count),
         "references to blobs": (totals.references, totals.counts),
+        "references to manifests": (totals.manifest_references, totals.manifest_counts),
         "noncurrent versions and delete markers": (totals.versions, totals.versions_of_buckets),
         "noncurrent versions by keys": (totals.older, totals.older_of_keys),
         "settings of buckets": (totals.settings, totals.settings_of_buckets),

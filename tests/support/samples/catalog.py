@@ -73,6 +73,8 @@ from sos.catalog.schema.model import (
     Checksum,
     ChecksumAlgorithm,
     CopySourceCondition,
+    Encryption,
+    EncryptionMode,
     Expiry,
     FormationRecord,
     InlineBody,
@@ -99,9 +101,19 @@ from sos.catalog.schema.results import (
     PartRefused,
     Rejection,
     Result,
+    Transacted,
+    TransactionRefused,
     UploadCreated,
 )
 from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.transaction import (
+    CopyKey,
+    DeleteKey,
+    KeyCondition,
+    PutKey,
+    SeenVersion,
+    Transact,
+)
 from sos.catalog.store.catalog_store import CatalogStore
 
 T = TypeVar("T")
@@ -195,6 +207,24 @@ def copy(
 def delete(key: str, *, if_match: str | None = None, bucket: str = "bucket") -> DeleteObject:
     return DeleteObject(
         access_key=ROOT, bucket=bucket, key=key, condition=WriteCondition(if_match=if_match)
+    )
+
+
+def put_key(key, body=None, *, md5=MD5, **more):
+    return PutKey(key=key, body=body, md5=md5, checksum=CHECKSUM, **more)
+
+
+def move_key(source, key, **more):
+    return CopyKey(key=key, source=source, is_move=True, **more)
+
+
+def transact(*operations, **more):
+    return Transact(
+        access_key=ROOT,
+        bucket="bucket",
+        modified_ms=1_760_000_000_789,
+        operations=operations,
+        **more,
     )
 
 
@@ -584,6 +614,31 @@ EIGHTH_COMMANDS: dict[str, Command] = {
     ),
 }
 
+NINTH_COMMANDS: dict[str, Command] = {
+    "transact": transact(
+        put_key(
+            "a",
+            inline_body(1),
+            headers=PLAIN,
+            encryption=Encryption(EncryptionMode.SSE_S3, "id", b"wrapped", b"s" * 16),
+            acl="private",
+        ),
+        move_key(
+            "b",
+            "c",
+            source_condition=CopySourceCondition(if_match=("e",)),
+            seen=SeenVersion(7, (("t", "1"),), "private"),
+        ),
+        DeleteKey(key="d", own_objects_only=True),
+        conditions=(KeyCondition("e", CopySourceCondition(if_none_match=("*",)), SeenVersion(0)),),
+        request_digest=b"digest",
+        access_epoch=3,
+    ),
+    "idempotent_transact": Idempotent(
+        fingerprint=b"f" * 32, now_ms=5, write=transact(CopyKey(key="a", source="b"))
+    ),
+}
+
 RESULTS: dict[str, Result] = {
     "stored": Stored(etag=MD5.hex(), modified_ms=5, checksum=CHECKSUM, commit_index=9),
     "done": Done(),
@@ -612,6 +667,15 @@ RESULTS: dict[str, Result] = {
     ),
     "part_refused": PartRefused(fault=PartFault.TOO_SMALL, number=3, size_bytes=5),
     "deleted": Deleted(version=VersionNumber(9 << 16), is_marker=True),
+    "transacted": Transacted(
+        commit_index=9,
+        version=VersionNumber(9 << 16),
+        copied_etags=("e",),
+        request_digest=b"digest",
+    ),
+    "transaction_refused": TransactionRefused(
+        reason=Rejection.CONDITIONS_FAILED, conditions=(0, 2), request_digest=b"digest"
+    ),
     "deleted_many_2": DeletedMany(
         outcomes=(None, Deleted(version=NULL_VERSION, is_marker=False), Rejection.NO_SUCH_KEY)
     ),

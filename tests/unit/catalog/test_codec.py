@@ -32,6 +32,7 @@ from sos.catalog.schema.results import Rejection
 from tests.support.samples.catalog import (
     COMMANDS,
     EIGHTH_COMMANDS,
+    NINTH_COMMANDS,
     NODES,
     RESULTS,
     SECOND_COMMANDS,
@@ -50,6 +51,7 @@ OPERATION = Operation(request_id=RequestId(b"r" * 16), first_index=4, command=b"
 
 
 ALL_COMMANDS = COMMANDS | SECOND_COMMANDS | THIRD_COMMANDS | SEVENTH_COMMANDS | EIGHTH_COMMANDS
+ALL_COMMANDS |= NINTH_COMMANDS
 
 
 @pytest.mark.parametrize("name", sorted(ALL_COMMANDS))
