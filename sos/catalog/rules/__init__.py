@@ -17,6 +17,7 @@ from sos.catalog.rules import (  # noqa: F401
     blob,
     bucket,
     changes,
+    deliveries,
     encryption_default,
     imports,
     invocation,

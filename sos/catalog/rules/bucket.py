@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Final, Protocol
 
 from sos.catalog.rules.access_keys import account_of, has_other_limits
+from sos.catalog.rules.deliveries import delivery_writes
 from sos.catalog.rules.feed_state import expire_events, setting_writes
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
@@ -137,6 +138,7 @@ def decide_delete_bucket(view: CatalogView, command: DeleteBucket, position: Pos
         writes.append(DeleteRow(LIFECYCLE_PAUSES, bucket.name))
     if is_recording(bucket):
         writes.append(expire_events(bucket, position))
+        writes += delivery_writes(view, bucket.name, None, position)
     if bucket.upload_count:
         ending = AbandonUploads if command.abandons_uploads else DropUploads
         writes.append(ending(bucket.bucket_id))
@@ -177,7 +179,10 @@ def decide_put_bucket_setting(
         return Decision(Done(existed=False))
     if setting in _ACCESS_SETTINGS:
         bucket = replace(bucket, access_epoch=position.number)
-    return Decision(Done(existed=existed), setting_writes(bucket, setting, document, position))
+    writes = setting_writes(bucket, setting, document, position)
+    if setting is BucketSetting.NOTIFICATION:
+        writes += delivery_writes(view, bucket.name, document, position)
+    return Decision(Done(existed=existed), writes)
 
 
 def recounted(

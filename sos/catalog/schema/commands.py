@@ -42,6 +42,7 @@ from sos.catalog.schema.change_commands import (
     SetFeed,
     TrimFeed,
 )
+from sos.catalog.schema.deliveries import RecordDelivery
 from sos.catalog.schema.encryption import SALT_BYTES, encryption_fields, encryption_from
 from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
@@ -227,6 +228,7 @@ command(80, Version(1, LEVEL_TRANSACTIONS))(SetFeed)
 command(81, Version(1, LEVEL_TRANSACTIONS))(RenewFeedLease)
 command(82, Version(1, LEVEL_TRANSACTIONS))(EndFeedLease)
 command(83, Version(1, LEVEL_TRANSACTIONS))(TrimFeed)
+command(100, Version(1, LEVEL_TRANSACTIONS))(RecordDelivery)
 
 
 # --- objects --------------------------------------------------------------------------------------
@@ -1151,6 +1153,7 @@ Command = (
     | SetBucketQuota
     | SetDefaultEncryption
     | FeedCommand
+    | RecordDelivery
     | PutObjectTags
     | PutObjectAcl
     | PutObjectLock

@@ -15,6 +15,7 @@ from sos.base.packing import pack
 from sos.base.values import value
 from sos.catalog.schema import keys, upload_records
 from sos.catalog.schema.backups import BackupState, LifecyclePause
+from sos.catalog.schema.deliveries import BucketDeliveries
 from sos.catalog.schema.encryption_default import ClusterEncryption
 from sos.catalog.schema.layout import Layout
 from sos.catalog.schema.master_keys import MasterKeyState
@@ -135,6 +136,11 @@ WEBHOOKS: Final[Table[str, WebhookRecord]] = declare_table(
 )
 WEBHOOK_NAMES: Final[Table[None, WebhookNames]] = declare_table(
     0x79, "webhook_names", WebhookNames, tag=151, key=lambda _: b"names"
+)
+
+# The key is the name of a bucket. A bucket without notification rules has no row.
+DELIVERIES: Final[Table[str, BucketDeliveries]] = declare_table(
+    0x7C, "deliveries", BucketDeliveries, tag=160, key=str.encode
 )
 
 # These two tables have compact released encodings that cannot be derived from the record type.

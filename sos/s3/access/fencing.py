@@ -42,6 +42,7 @@ from sos.catalog.schema.commands import (
     SetDefaultEncryption,
     SetKeyLimits,
 )
+from sos.catalog.schema.deliveries import RecordDelivery
 from sos.catalog.schema.signers import revised_id
 
 if TYPE_CHECKING:
@@ -85,7 +86,7 @@ def with_token(command: Command, token: FencingToken) -> Command:
             return command
         case BeginHold() | RenewHold() | EndHold() | PauseLifecycle() | ResumeLifecycle():
             return command
-        case SetFeed() | RenewFeedLease() | EndFeedLease() | TrimFeed():
+        case SetFeed() | RenewFeedLease() | EndFeedLease() | TrimFeed() | RecordDelivery():
             return command
         case ImportVersion() | ReviseImported() | DeleteImported():
             raise AssertionError("no S3 request changes an import")
