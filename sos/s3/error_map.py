@@ -34,6 +34,7 @@ from sos.s3.errors import (
     ConditionalRequestConflict,
     EntityTooLarge,
     FeatureNotImplemented,
+    IdempotencyParameterMismatch,
     InternalError,
     InvalidAccessKeyId,
     InvalidArgument,
@@ -268,7 +269,7 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
                 " which encrypts the copy."
             )
         case Rejection.TOKEN_REUSED:
-            return InvalidRequest(message="The token was already used for a different request.")
+            return IdempotencyParameterMismatch()
         case Rejection.SOURCE_CHANGED:
             return _try_again("The source of the copy was replaced again and again")
         case Rejection.ACCESS_CHANGED:

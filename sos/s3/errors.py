@@ -248,6 +248,16 @@ class MalformedXML(
     """The document is not well-formed, has a DOCTYPE, or does not match the operation's schema."""
 
 
+class MalformedJSON(S3Error, status=400, message="The JSON document is invalid."):
+    """A JSON document is not well-formed, or has a wrong field. Amazon S3 has no such error."""
+
+
+class IdempotencyParameterMismatch(
+    S3Error, status=400, message="The token was already used for a different request."
+):
+    """A transaction or a rename has the token of an earlier request with other parameters."""
+
+
 class MaxMessageLengthExceeded(S3Error, status=400, message="Your request was too big."):
     """A request document exceeds its size limit."""
 

@@ -16,6 +16,7 @@ from sos.service.object_copy import CopyService
 from sos.service.object_reader import ObjectReader
 from sos.service.objects import ObjectService
 from sos.service.session import SessionFactory
+from sos.service.transactions import TransactionService
 
 if TYPE_CHECKING:
     from concurrent.futures import Executor
@@ -41,6 +42,7 @@ class Services:
     objects: ObjectService
     copies: CopyService
     uploads: UploadService
+    transactions: TransactionService
     ingest: IngestService  # Only the bulk routes call it.
 
     @classmethod
@@ -94,6 +96,9 @@ class Services:
                 clock=clock,
             ),
             uploads=uploads,
+            transactions=TransactionService(
+                bodies=bodies, reader=reader, keys=keys, encryption=encryption, clock=clock
+            ),
             ingest=IngestService(
                 bodies=bodies,
                 uploads=uploads,

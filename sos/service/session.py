@@ -31,6 +31,7 @@ from sos.catalog.schema.commands import (
 )
 from sos.catalog.schema.model import STANDARD_CLASS, Stored
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.transaction import Transact
 from sos.catalog.store.views import View
 
 if TYPE_CHECKING:
@@ -240,6 +241,8 @@ class CatalogSession:
 
     async def _rewrapped(self, command: Command) -> Command | None:
         """Return ``command`` under the current master key. A rotation can end during an upload."""
+        if isinstance(command, Transact):
+            return None  # its bodies are in memory, so its handler encrypts them again
         assert isinstance(command, PutObject | CopyObject | CreateUpload | ImportVersion)
         assert command.encryption is not None
         keys = self._factory.keys

@@ -130,6 +130,8 @@ class RequestAuthorization:
     _requested_acl = ""  # for the bucket or for an existing object
     _document_context: Mapping[str, str] | None = None  # None until the body is read
     _context: Mapping[str, str] | None = None  # the condition keys, computed on first use
+    # For a part of a transaction, the condition keys that replace the request's. None removes one.
+    _part_context: Mapping[str, str | None] = _NO_CONTEXT
     # Set if the decision used an object or an upload, which change without a new access epoch.
     depends_on_object = False
 
@@ -166,7 +168,7 @@ class RequestAuthorization:
     @property
     def handler_retries(self) -> bool:
         """Whether the handler must retry by itself, because the access rules shape its command."""
-        return isinstance(self._operation, ops.DeleteObjects | ops.PutObjectAcl)
+        return isinstance(self._operation, _HANDLER_RETRIES)
 
     def require(self, check: Check) -> None:
         """Add ``check`` to every later ``authorize``."""
@@ -224,7 +226,10 @@ class RequestAuthorization:
         self._copies_any_version = (
             isinstance(command, CopyObject) and command.expect_commit_index is None
         )
-        token = FencingToken(
+        return with_token(command, self._token())
+
+    def _token(self) -> FencingToken:
+        return FencingToken(
             access_epoch=self._epoch,
             source_access_epoch=self._source_epoch,
             acl=self._new_object_acl,
@@ -234,7 +239,6 @@ class RequestAuthorization:
             seen_index=self._seen_index,
             seen_source=self._seen_source,
         )
-        return with_token(command, token)
 
     def is_stale(self, result: Result) -> bool:
         """Whether apply rejected the command only because its fencing token was stale."""
@@ -280,6 +284,33 @@ class RequestAuthorization:
         if None in grants:
             return None
         return replace(entry, own_objects_only=True) if grants[0] is Grant.ACL else entry
+
+    @property
+    def allows_every_key(self) -> bool:
+        """Whether the last ``authorize`` found the bucket's owner, with no rule or key prefix."""
+        return self.is_authorized and self._rules is None and not self._key.prefixes
+
+    def authorize_part(
+        self,
+        view: View,
+        lookups: Lookups,
+        operation: ops.ObjectOperation,
+        context: Mapping[str, str | None],
+    ) -> FencingToken:
+        """Authorize one part of a transaction as if the caller had sent ``operation`` by itself.
+
+        ``context`` replaces condition keys of the request. Raises: NotAllowed.
+        """
+        try:
+            check_limits(self._key, operation)
+        except AccessDenied as error:
+            raise NotAllowed(error) from error
+        part = RequestAuthorization(
+            self._shared, self._key, operation, self._head, self._client, self._auth_type
+        )
+        part._part_context = context
+        part.authorize(view, lookups)
+        return part._token()
 
     def may_disclose(self, action: str, record: ObjectRecord) -> bool:
         """Whether the response may include data about ``record`` that requires ``action``."""
@@ -526,7 +557,7 @@ class RequestAuthorization:
     def _read_context(self) -> Mapping[str, str]:
         """Compute the condition keys. This runs on first use, which fixes the request's time."""
         now_ms = self._shared.clock.wall_ms()
-        return {
+        found = {
             **context_of_request(
                 self._head,
                 self._client,
@@ -537,9 +568,17 @@ class RequestAuthorization:
             **context_of_principal(self._principal),
             **context_of_operation(self._operation, now_ms),
             **(self._document_context or _NO_CONTEXT),
+            **self._part_context,
         }
+        return {key: text for key, text in found.items() if text is not None}
 
 
 _WITH_DOCUMENT: Final = (ops.PutObjectTagging, ops.PutObjectLock)
+_HANDLER_RETRIES: Final = (
+    ops.DeleteObjects,
+    ops.PutObjectAcl,
+    ops.Transaction,
+    ops.RenameObject,
+)
 WITH_SOURCE: Final = (ops.CopyObject, ops.UploadPartCopy)
 _WithAcl = ops.PutObject | ops.PostObject | ops.CopyObject | ops.CreateMultipartUpload

@@ -102,7 +102,7 @@ def _check_credentials(
 
 def _check_anonymous(operation: Operation | ops.PostObject) -> None:
     """Reject what no policy or ACL can allow for an anonymous request."""
-    if isinstance(operation, _ACCOUNT_OPERATIONS):
+    if isinstance(operation, (*_ACCOUNT_OPERATIONS, ops.Transaction, ops.RenameObject)):
         raise AccessDenied
     if isinstance(operation, ops.CreateMultipartUpload):
         raise AccessDenied(

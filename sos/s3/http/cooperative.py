@@ -20,8 +20,13 @@ class TimeSlicer:
         self._clock = clock
         self._ends_s = clock.monotonic() + _SLICE_S
 
+    @property
+    def is_due(self) -> bool:
+        """Whether the current slice has ended."""
+        return self._clock.monotonic() >= self._ends_s
+
     async def yield_if_due(self) -> None:
         """Yield to the event loop if the current slice has ended. Call this between steps."""
-        if self._clock.monotonic() >= self._ends_s:
+        if self.is_due:
             await asyncio.sleep(0)
             self._ends_s = self._clock.monotonic() + _SLICE_S

@@ -326,6 +326,32 @@ def parse_source_condition(headers: Mapping[str, str]) -> CopySourceCondition:
     )
 
 
+def parse_strict_condition(headers: Mapping[str, str], prefix: str) -> CopySourceCondition:
+    """Parse the four ``if-*`` headers with this prefix, as a rename sends them.
+
+    Raises: InvalidArgument for an empty ETag or an invalid date, which a read would ignore.
+    """
+
+    def etags(name: str, *, weak: bool) -> tuple[str, ...] | None:
+        text = headers.get(prefix + name)
+        if text is not None and not (text.isascii() and _etags(text, weak=True)):
+            raise InvalidArgument(prefix + name, text, message="The value must be an ETag or *.")
+        return _etags(text, weak=weak)
+
+    def date(name: str) -> int | None:
+        text = headers.get(prefix + name)
+        if text is not None and _date(text) is None:
+            raise InvalidArgument(prefix + name, text, message="The value must be an HTTP date.")
+        return _date(text)
+
+    return CopySourceCondition(
+        if_match=etags("if-match", weak=False),
+        if_none_match=etags("if-none-match", weak=True),
+        if_modified_since_s=date("if-modified-since"),
+        if_unmodified_since_s=date("if-unmodified-since"),
+    )
+
+
 def source_condition_names(headers: Mapping[str, str]) -> tuple[str, ...]:
     """Return the ``x-amz-copy-source-if-*`` names that were sent. A 412 names a single one."""
     return tuple([name for name in _SOURCE_HEADERS if name in headers])

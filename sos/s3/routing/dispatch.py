@@ -19,6 +19,7 @@ from sos.s3.handlers.object_lock import LockHandlers
 from sos.s3.handlers.object_read import ObjectReadHandlers
 from sos.s3.handlers.object_write import ObjectWriteHandlers
 from sos.s3.handlers.post import PostHandlers
+from sos.s3.handlers.transaction import TransactionHandlers
 from sos.s3.routing import operations as ops
 from sos.s3.routing.empty_values import without_empty_values
 from sos.s3.routing.parsing import parse_operation
@@ -49,6 +50,7 @@ class Handlers:
     acls: AclHandlers
     locks: LockHandlers
     multipart: MultipartHandlers
+    transactions: TransactionHandlers
 
     def __init__(
         self,
@@ -81,6 +83,9 @@ class Handlers:
         self.locks = LockHandlers(objects, reader, checker, cluster, clock)
         self.multipart = MultipartHandlers(
             services.uploads, defaults, checker, cluster, settings, admission
+        )
+        self.transactions = TransactionHandlers(
+            services.transactions, defaults, checker, cluster, clock, admission
         )
         self._handlers = {
             each.operation: each.handler(self) for each in DECLARATIONS if each.handler is not None

@@ -65,7 +65,7 @@ REFUSED_ON_BUCKETS: Final = frozenset(
 
 REFUSED_ON_OBJECTS: Final = frozenset(
     {
-        *("annotation", "encryption", "renameObject", "restore"),
+        *("annotation", "encryption", "restore"),
         *("part", "select", "torrent"),
     }
 )

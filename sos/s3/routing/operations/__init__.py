@@ -16,5 +16,6 @@ from sos.s3.routing.operations.multipart import *  # noqa: F403
 from sos.s3.routing.operations.object import *  # noqa: F403
 from sos.s3.routing.operations.object_lock import *  # noqa: F403
 from sos.s3.routing.operations.tagging import *  # noqa: F403
+from sos.s3.routing.operations.transaction import *  # noqa: F403
 
 Operation = ListBuckets | BucketOperation

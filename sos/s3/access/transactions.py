@@ -1,0 +1,195 @@
+"""Authorizes each part of a transaction as the single operation that has the same effect.
+
+A put is a PutObject, a copy a CopyObject, a delete a DeleteObject, and a move both of the last two.
+An If-Match or If-None-Match that such a write could carry counts as its header. Every other
+condition needs the permissions of a HeadObject.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from sos.catalog.schema.fields import NO_HEADERS
+from sos.catalog.schema.model import (
+    ALWAYS,
+    SOURCE_ALWAYS,
+    STANDARD_CLASS,
+    ChecksumAlgorithm,
+    CopySourceCondition,
+    WriteCondition,
+)
+from sos.catalog.schema.transaction import CopyKey, DeleteKey, SeenVersion, seen_version
+from sos.s3.auth.sigv4 import UNSIGNED
+from sos.s3.protocol.body_plan import BodyPlan
+from sos.s3.protocol.checksums import DigestPlan
+from sos.s3.protocol.conditional import ANY, UNCONDITIONAL
+from sos.s3.protocol.copy_source import CopySource
+from sos.s3.protocol.encryption import AES256, SSE_HEADER
+from sos.s3.protocol.metadata import STORAGE_CLASS_HEADER
+from sos.s3.routing import operations as ops
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from sos.catalog.schema.model import ObjectRecord
+    from sos.catalog.schema.transaction import KeyCondition
+    from sos.catalog.store.views import View
+    from sos.s3.access.authorize import RequestAuthorization
+    from sos.s3.access.fencing import FencingToken
+    from sos.service.lookups import Lookups
+    from sos.service.transactions import PutData, Step
+
+_NO_BODY: Final = BodyPlan(UNSIGNED, DigestPlan(ChecksumAlgorithm.CRC64NVME), 0, 0, False)
+_IF_ABSENT: Final = CopySourceCondition(if_none_match=(ANY,))
+
+
+class TransactionAuthorizer:
+    """Authorizes one attempt of a transaction: first every step, and then every condition.
+
+    The methods raise NotAllowed. Their views must be at least as new as the last view in which
+    ``whole`` was authorized. The command carries the fencing token of ``whole``, so apply rejects
+    it if one of those views had other access settings.
+    """
+
+    def __init__(
+        self,
+        whole: RequestAuthorization,
+        lookups: Lookups,
+        conditions: Sequence[KeyCondition],
+        acl: str,
+    ) -> None:
+        self._whole = whole
+        self._lookups = lookups
+        self._bucket = whole.bucket
+        self._acl = acl
+        self._conditions: dict[str, list[CopySourceCondition]] = {}
+        for each in conditions:
+            self._conditions.setdefault(each.key, []).append(each.condition)
+        # The conditions whose outcome an authorized write would reveal anyway.
+        self._covered: set[tuple[str, CopySourceCondition]] = set()
+
+    def authorize_step(self, view: View, step: Step) -> Step:
+        """Return ``step`` with the fields that its authorization determines."""
+        if isinstance(step, CopyKey):
+            return self._copy(view, step)
+        if isinstance(step, DeleteKey):
+            return replace(step, own_objects_only=self._delete(view, step.key).own_objects_only)
+        return self._put(view, step)
+
+    def authorize_condition(self, view: View, condition: KeyCondition) -> KeyCondition:
+        """Check that the caller may learn whether ``condition`` holds, and return it fenced."""
+        if (condition.key, condition.condition) in self._covered:
+            return condition
+        head = ops.HeadObject(
+            bucket=self._bucket,
+            key=condition.key,
+            conditions=UNCONDITIONAL,
+            overrides=(),
+            shows_checksum=False,
+            version_id=None,
+        )
+        token = self._whole.authorize_part(view, self._lookups, head, _context_of(ALWAYS))
+        return condition._replace(seen=_seen(token, self._current(view, condition.key)))
+
+    def _put(self, view: View, step: PutData) -> PutData:
+        tested, condition = self._write_condition(step.key, is_delete=False)
+        put = ops.PutObject(
+            bucket=self._bucket,
+            key=step.key,
+            headers=NO_HEADERS,
+            condition=condition,
+            body=_NO_BODY,
+            acl=self._acl,
+        )
+        token = self._write(view, put, tested, _context_of(condition))
+        return replace(step, acl=token.acl, own_objects_only=token.own_objects_only)
+
+    def _delete(self, view: View, key: str) -> FencingToken:
+        tested, condition = self._write_condition(key, is_delete=True)
+        delete = ops.DeleteObject(
+            bucket=self._bucket, key=key, condition=condition, version_id=None
+        )
+        return self._write(view, delete, tested, _context_of(condition))
+
+    def _copy(self, view: View, step: CopyKey) -> CopyKey:
+        tested, condition = self._write_condition(step.key, is_delete=False)
+        copy = ops.CopyObject(
+            bucket=self._bucket,
+            key=step.key,
+            source=CopySource(self._bucket, step.source, None),
+            source_condition=SOURCE_ALWAYS,
+            source_condition_names=(),
+            expected_source_owner=None,
+            condition=condition,
+            headers=None,
+            algorithm=None,
+            changes_something=False,
+            storage_class=STANDARD_CLASS,
+            acl=self._acl,
+        )
+        source = self._current(view, step.source)
+        token = self._write(view, copy, tested, _context_of(condition) | _context_of_source(source))
+        own_objects_only = token.own_objects_only
+        if step.is_move:
+            self._conditions.setdefault(step.source, []).append(step.source_condition)
+            own_objects_only |= self._delete(view, step.source).own_objects_only
+        seen = _seen(token, source)
+        return replace(step, seen=seen, acl=token.acl, own_objects_only=own_objects_only)
+
+    def _write(
+        self,
+        view: View,
+        operation: ops.ObjectOperation,
+        tested: CopySourceCondition | None,
+        context: Mapping[str, str | None],
+    ) -> FencingToken:
+        token = self._whole.authorize_part(view, self._lookups, operation, context)
+        # A single write onto another account's object is denied before its condition is tested.
+        if tested is not None and not (
+            token.own_objects_only and self._current(view, operation.key)
+        ):
+            self._covered.add((operation.key, tested))
+        return token
+
+    def _write_condition(
+        self, key: str, *, is_delete: bool
+    ) -> tuple[CopySourceCondition | None, WriteCondition]:
+        """Return the first condition on ``key`` that a single write could carry, in both forms."""
+        for each in self._conditions.get(key, ()):
+            if each == _IF_ABSENT and not is_delete:
+                return each, WriteCondition(if_none_match_any=True)
+            etags = each.if_match or ()
+            is_one_etag = len(etags) == 1 and each == CopySourceCondition(if_match=etags)
+            if is_one_etag and (is_delete or etags[0] != ANY):
+                return each, WriteCondition(if_match=etags[0])
+        return None, ALWAYS
+
+    def _current(self, view: View, key: str) -> ObjectRecord | None:
+        bucket = self._lookups.bucket(view, self._bucket)
+        record = None if bucket is None else view.object(bucket.bucket_id, key)
+        return None if record is None or record.is_marker else record
+
+
+def _seen(token: FencingToken, record: ObjectRecord | None) -> SeenVersion | None:
+    """Pin the version that a read was authorized on, if the bucket has any access settings."""
+    return seen_version(record) if token.access_epoch else None
+
+
+def _context_of(condition: WriteCondition) -> dict[str, str | None]:
+    """Return the policy keys of a write's condition. They replace those of the request's head."""
+    return {
+        "s3:if-match": condition.if_match,
+        "s3:if-none-match": ANY if condition.if_none_match_any else None,
+    }
+
+
+def _context_of_source(source: ObjectRecord | None) -> dict[str, str | None]:
+    """Return the policy keys for the encryption and the storage class, which a copy keeps."""
+    if source is None:
+        return {}
+    storage_class = source.headers.storage_class
+    return {
+        f"s3:{SSE_HEADER}": None if source.encryption is None else AES256,
+        f"s3:{STORAGE_CLASS_HEADER}": None if storage_class == STANDARD_CLASS else storage_class,
+    }

@@ -1,0 +1,245 @@
+"""The JSON request and response of a transaction. Pure.
+
+docs/guides/transactions.md describes both. An error about one operation or condition gives its
+index, in the message and in the element ``Operation`` or ``Condition``.
+"""
+
+from __future__ import annotations
+
+import binascii
+import json
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from sos.base.limits import INLINE_BYTES_MAX, KEY_BYTES_MAX, KIB, TRANSACTION_OPERATIONS_MAX
+from sos.catalog.schema.fields import NO_HEADERS
+from sos.catalog.schema.model import CopySourceCondition
+from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition
+from sos.s3.errors import (
+    EntityTooLarge,
+    InvalidRequest,
+    KeyTooLongError,
+    MalformedJSON,
+    PreconditionFailed,
+    S3Error,
+)
+from sos.s3.http.head import check_header
+from sos.s3.protocol.metadata import META_PREFIX, parse_stored_headers
+from sos.s3.protocol.strict_json import (
+    fields_of,
+    list_field,
+    parse_json,
+    quoted,
+    refuse_unknown,
+    text_field,
+)
+from sos.service.transactions import PutData, TransactionRequest
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from sos.catalog.schema.model import StoredHeaders
+    from sos.service.transactions import Step
+
+_Item = TypeVar("_Item")
+TOKEN_CHARS_MAX: Final = 128
+_CONTENT_TYPE_BYTES_MAX: Final = KIB
+_ETAG_CHARS_MAX: Final = 128
+_NAMED_CONDITIONS_MAX: Final = 10  # in the message; ``FailedConditions`` has all indexes
+_DOCUMENT_FIELDS: Final = frozenset({"conditions", "operations", "token"})
+_CONDITION_FIELDS: Final = frozenset({"key", "if_match", "if_none_match"})
+_OPERATION_FIELDS: Final = {
+    "put": frozenset({"op", "key", "data", "content_type", "metadata"}),
+    "copy": frozenset({"op", "key", "from"}),
+    "move": frozenset({"op", "key", "from"}),
+    "delete": frozenset({"op", "key"}),
+}
+
+
+def parse_transaction(document: bytes) -> TransactionRequest:
+    """Parse and check a request. Raises: an S3Error with the status 400."""
+    fields = fields_of(parse_json(document), "The transaction")
+    refuse_unknown(fields, _DOCUMENT_FIELDS)
+    steps = _parse_items(list_field(fields, "operations"), "Operation", _parse_step)
+    conditions = _parse_items(list_field(fields, "conditions"), "Condition", _parse_condition)
+    if not (steps or conditions):
+        raise InvalidRequest(message="A transaction needs an operation or a condition.")
+    _refuse_repeated_writes(steps)
+    token = text_field(fields, "token") if "token" in fields else ""
+    if "token" in fields and not 0 < len(token) <= TOKEN_CHARS_MAX:
+        raise InvalidRequest(message=f"The token must have 1 to {TOKEN_CHARS_MAX} characters.")
+    return TransactionRequest(steps, conditions, token)
+
+
+def _parse_items(
+    nodes: list[object], kind: str, parse: Callable[[dict[str, object]], _Item]
+) -> tuple[_Item, ...]:
+    if len(nodes) > TRANSACTION_OPERATIONS_MAX:
+        message = f"A transaction has at most {TRANSACTION_OPERATIONS_MAX} {kind.lower()}s."
+        raise _located(InvalidRequest(message=message), kind, TRANSACTION_OPERATIONS_MAX, "")
+    items = []
+    for index, node in enumerate(nodes):
+        fields: dict[str, object] = {}
+        try:
+            fields = fields_of(node, "It")
+            items.append(parse(fields))
+        except S3Error as error:
+            key = fields.get("key")
+            _located(error, kind, index, quoted(key) if isinstance(key, str) else "")
+            raise
+    return tuple(items)
+
+
+def _parse_step(fields: dict[str, object]) -> Step:
+    name = text_field(fields, "op")
+    known = _OPERATION_FIELDS.get(name)
+    if known is None:
+        raise MalformedJSON(
+            message=f"The op {quoted(name)} is unknown. Use {', '.join(_OPERATION_FIELDS)}."
+        )
+    refuse_unknown(fields, known)
+    key = _parse_key(fields, "key")
+    if name == "put":
+        return PutData(key=key, data=_parse_data(fields), headers=_parse_headers(fields))
+    if name == "delete":
+        return DeleteKey(key=key)
+    return CopyKey(key=key, source=_parse_key(fields, "from"), is_move=name == "move")
+
+
+def _parse_key(fields: dict[str, object], name: str) -> str:
+    key = text_field(fields, name)
+    if not key:
+        raise MalformedJSON(message=f"The field {quoted(name)} is empty.")
+    if (size_bytes := len(key.encode())) > KEY_BYTES_MAX:
+        raise KeyTooLongError(str(size_bytes), str(KEY_BYTES_MAX))
+    return key
+
+
+def _parse_data(fields: dict[str, object]) -> bytes:
+    try:
+        data = binascii.a2b_base64(text_field(fields, "data"), strict_mode=True)
+    except ValueError as error:
+        raise MalformedJSON(message='The field "data" is not base64 with padding.') from error
+    if len(data) > INLINE_BYTES_MAX:
+        raise EntityTooLarge(
+            str(len(data)),
+            str(INLINE_BYTES_MAX),
+            message=f"A put has at most {INLINE_BYTES_MAX} bytes. Upload a larger object under"
+            " another key, and move it in the transaction.",
+        )
+    return data
+
+
+def _parse_headers(fields: dict[str, object]) -> StoredHeaders:
+    """Treat ``content_type`` and ``metadata`` as the headers of a PutObject."""
+    if "content_type" not in fields and "metadata" not in fields:
+        return NO_HEADERS
+    headers = {}
+    if "content_type" in fields:
+        text = headers["content-type"] = text_field(fields, "content_type")
+        if len(text) > _CONTENT_TYPE_BYTES_MAX or not text.isascii():
+            raise MalformedJSON(
+                message=f'The field "content_type" has at most {_CONTENT_TYPE_BYTES_MAX} ASCII'
+                " characters."
+            )
+    metadata = fields_of(fields.get("metadata", ()), 'The field "metadata"')
+    for name in metadata:
+        header = META_PREFIX + name.lower()
+        if not name or not name.isascii() or header in headers:
+            raise MalformedJSON(message=f"The metadata name {quoted(name)} is invalid or repeated.")
+        headers[header] = text_field(metadata, name)
+    for name, text in headers.items():
+        check_header(name, text)
+    return parse_stored_headers({name: text.strip(" \t") for name, text in headers.items()})
+
+
+def _parse_condition(fields: dict[str, object]) -> KeyCondition:
+    refuse_unknown(fields, _CONDITION_FIELDS)
+    key = _parse_key(fields, "key")
+    if len(fields) == 1:
+        raise MalformedJSON(message='It needs the field "if_match" or "if_none_match".')
+    condition = CopySourceCondition(
+        if_match=_parse_etag(fields, "if_match"), if_none_match=_parse_etag(fields, "if_none_match")
+    )
+    return KeyCondition(key, condition)
+
+
+def _parse_etag(fields: dict[str, object], name: str) -> tuple[str] | None:
+    if name not in fields:
+        return None
+    etag = text_field(fields, name).removeprefix('"').removesuffix('"')
+    if not 0 < len(etag) <= _ETAG_CHARS_MAX or '"' in etag or "," in etag:
+        raise MalformedJSON(message=f'The field {quoted(name)} must be one ETag or "*".')
+    return (etag,)
+
+
+def _refuse_repeated_writes(steps: Sequence[Step]) -> None:
+    writers: dict[str, int] = {}
+    for index, step in enumerate(steps):
+        keys: tuple[str, ...] = (step.key,)
+        if isinstance(step, CopyKey):
+            if step.source == step.key:
+                error = InvalidRequest(message="The source and the destination are the same key.")
+                raise about_step(error, index, step)
+            if step.is_move:
+                keys += (step.source,)
+        for key in keys:
+            if (first := writers.setdefault(key, index)) != index:
+                message = f"The key {quoted(key)} is written twice, first by operation {first}."
+                raise about_step(InvalidRequest(message=message), index, step)
+
+
+# --- errors and results ---------------------------------------------------------------------------
+def about_step(error: S3Error, index: int, step: Step) -> S3Error:
+    """Make ``error`` name an operation of the transaction, and return it."""
+    return _located(error, "Operation", index, f"{_name_of(step)} {quoted(step.key)}")
+
+
+def about_condition(error: S3Error, index: int, condition: KeyCondition) -> S3Error:
+    """Make ``error`` name a condition of the transaction, and return it."""
+    return _located(error, "Condition", index, quoted(condition.key))
+
+
+def _located(error: S3Error, kind: str, index: int, subject: str) -> S3Error:
+    error.message = f"{kind} {index}{f' ({subject})' if subject else ''}: {error.message}"
+    error.fields += ((kind, str(index)),)
+    return error
+
+
+def conditions_failed(conditions: Sequence[KeyCondition], failed: Sequence[int]) -> S3Error:
+    """Return the 412 for the conditions with the indexes ``failed``."""
+    shown = failed[:_NAMED_CONDITIONS_MAX]
+    names = ", ".join([f"{index} ({quoted(conditions[index].key)})" for index in shown])
+    more = f" and {len(failed) - len(shown)} more" if len(failed) > len(shown) else ""
+    error = PreconditionFailed(message=f"These conditions failed: {names}{more}.")
+    error.fields = (("FailedConditions", ",".join(map(str, failed))),)
+    return error
+
+
+def render_results(
+    steps: Sequence[Step], etags: Sequence[str | None], version_id: str | None
+) -> bytes:
+    """Render the response. ``version_id`` is None if the bucket was never versioned.
+
+    All versions and delete markers of one transaction have the same id.
+    """
+    results = []
+    for step, etag in zip(steps, etags, strict=True):
+        name = _name_of(step)
+        result: dict[str, object] = {
+            "op": name,
+            "key": step.key,
+            "etag": etag and f'"{etag}"',
+            "version_id": version_id,
+        }
+        if name == "delete":
+            result["delete_marker"] = version_id is not None
+        elif name == "move" and version_id is not None:
+            result["source_version_id"] = version_id
+        results.append(result)
+    return json.dumps({"results": results}, separators=(",", ":")).encode()
+
+
+def _name_of(step: Step) -> str:
+    if isinstance(step, CopyKey):
+        return "move" if step.is_move else "copy"
+    return "put" if isinstance(step, PutData) else "delete"

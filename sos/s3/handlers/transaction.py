@@ -1,0 +1,240 @@
+"""Transactions and RenameObject."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from sos.base.errors import NotAllowed
+from sos.base.limits import KIB
+from sos.catalog.schema.results import Rejection, Transacted, TransactionRefused
+from sos.catalog.schema.transaction import CopyKey, KeyCondition
+from sos.s3.access.transactions import TransactionAuthorizer
+from sos.s3.documents.transaction import (
+    about_condition,
+    about_step,
+    conditions_failed,
+    parse_transaction,
+    render_results,
+)
+from sos.s3.error_map import Subject, s3_error_for
+from sos.s3.errors import AccessDenied, MaxMessageLengthExceeded, PreconditionFailed, S3Error
+from sos.s3.exchange import Response
+from sos.s3.handlers.common import rejected
+from sos.s3.http.cooperative import TimeSlicer
+from sos.s3.protocol.body import read_document
+from sos.s3.protocol.retries import parse_invocation
+from sos.s3.routing.operations import Transaction
+from sos.service.session import conflict_attempts
+from sos.service.transactions import Commit, PutData, TransactionRequest, TransactionTooLarge
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from sos.base.clock import Clock
+    from sos.catalog.schema.results import Result
+    from sos.catalog.store.views import View
+    from sos.s3.cluster_info import ClusterInfo
+    from sos.s3.exchange import Exchange
+    from sos.s3.handlers.common import BucketChecker
+    from sos.s3.http.upload_admission import UploadAdmission
+    from sos.s3.routing.operations import RenameObject
+    from sos.service.encryption.defaults import EncryptionDefaults
+    from sos.service.encryption.key_requests import EncryptionRequest
+    from sos.service.transactions import Step, TransactionService
+
+_Part = TypeVar("_Part")
+_Answer = TypeVar("_Answer")
+_JSON: Final = (("Content-Type", "application/json"),)
+# The command of a smaller document fits into a log entry, unless authorization adds to it.
+_SMALL_DOCUMENT_BYTES: Final = 256 * KIB
+# A command that is authorized and prepared again can succeed after these.
+_OUTDATED: Final = frozenset(
+    {
+        *(Rejection.ACCESS_CHANGED, Rejection.SOURCE_CHANGED, Rejection.HOLDERS_TOO_FEW),
+        *(Rejection.ENCRYPTION_REQUIRED, Rejection.MASTER_KEY_NOT_IN_USE),
+    }
+)
+
+
+class TransactionHandlers:
+    """The operations that change several keys in one log entry."""
+
+    def __init__(
+        self,
+        transactions: TransactionService,
+        defaults: EncryptionDefaults,
+        checker: BucketChecker,
+        cluster: ClusterInfo,
+        clock: Clock,
+        admission: UploadAdmission,
+    ) -> None:
+        self._transactions = transactions
+        self._defaults = defaults
+        self._checker = checker
+        self._cluster = cluster
+        self._clock = clock
+        self._admission = admission
+
+    async def transact(self, exchange: Exchange, operation: Transaction) -> Response:
+        """``POST /BUCKET?sos-transaction``. See docs/guides/transactions.md."""
+        await self._transactions.check_level(exchange.session)
+        await self._checker.check_access(exchange, operation)
+        document = await read_document(exchange, operation.body)
+        with self._admission.document(len(document)):
+            request = parse_transaction(document)
+            result = await self._commit(exchange, operation, request, len(document))
+        if isinstance(result, TransactionRefused) and result.conditions:
+            raise conditions_failed(request.conditions, result.conditions)
+        if not isinstance(result, Transacted):
+            raise _refusal(exchange, operation, request, result)
+        version_id = None if result.version is None else self._cluster.version_id(result.version)
+        body = render_results(request.steps, list(_etags(request.steps, result)), version_id)
+        return Response(headers=_JSON, body=body)
+
+    async def rename_object(self, exchange: Exchange, operation: RenameObject) -> Response:
+        """RenameObject (S3 API). The response also has the ETag and the new version."""
+        await self._transactions.check_level(exchange.session)
+        await self._checker.check_access(exchange, operation)
+        move = CopyKey(
+            key=operation.key,
+            source=operation.source,
+            is_move=True,
+            source_condition=operation.source_condition,
+        )
+        conditions = tuple([KeyCondition(operation.key, each) for _, each in operation.conditions])
+        request = TransactionRequest((move,), conditions, operation.token)
+        result = await self._commit(exchange, operation, request, 0)
+        if isinstance(result, TransactionRefused) and result.conditions:
+            header, _ = operation.conditions[result.conditions[0]]
+            raise PreconditionFailed(header)
+        if not isinstance(result, Transacted):
+            raise _refusal(exchange, operation, request, result)
+        headers = [("ETag", f'"{result.copied_etags[0]}"')]
+        return Response(headers=headers + self._cluster.written_version_headers(result.version))
+
+    async def _commit(
+        self,
+        exchange: Exchange,
+        operation: Transaction | RenameObject,
+        request: TransactionRequest,
+        document_bytes: int,
+    ) -> Result:
+        """Authorize and propose the request until apply decides on it, or the deadline passes."""
+        service, session, access_key = self._transactions, exchange.session, exchange.access_key
+        invocation = parse_invocation(exchange.head.headers)
+        call = service.identify(
+            session, access_key, operation.bucket, request, invocation.id if invocation else ""
+        )
+        for _ in conflict_attempts():
+            try:
+                allowed = await self._authorize(exchange, operation, request)
+            except S3Error as denial:
+                return await service.saved_result(session, access_key, call, denial)
+            commit = Commit(
+                access_key=access_key,
+                bucket=operation.bucket,
+                request=allowed,
+                call=call,
+                encryption=await self._encryption(exchange, operation, request),
+                may_be_large=document_bytes > _SMALL_DOCUMENT_BYTES or allowed is not request,
+            )
+            try:
+                result = await service.commit(session, commit)
+            except TransactionTooLarge as error:
+                raise MaxMessageLengthExceeded(
+                    message="The transaction is too large with its encoded metadata and the tags"
+                    " of its sources. Split it."
+                ) from error
+            if not isinstance(result, Rejection) or result not in _OUTDATED:
+                break
+        return result
+
+    async def _encryption(
+        self, exchange: Exchange, operation: Transaction | RenameObject, request: TransactionRequest
+    ) -> EncryptionRequest | None:
+        if not any(isinstance(step, PutData) for step in request.steps):
+            return None
+        assert isinstance(operation, Transaction)
+        return operation.encryption or await self._defaults.of_bucket(
+            exchange.session, operation.bucket
+        )
+
+    async def _authorize(
+        self, exchange: Exchange, operation: Transaction | RenameObject, request: TransactionRequest
+    ) -> TransactionRequest:
+        """Return the request with the fields that authorization determines. Raises: S3Error."""
+        if exchange.authorization.allows_every_key:
+            return request
+        # A key may be denied only by a view taken after a read barrier.
+        await self._checker.find_bucket(exchange, operation.bucket)
+        authorizer = TransactionAuthorizer(
+            exchange.authorization, exchange.session.lookups, request.conditions, operation.acl
+        )
+        is_named = isinstance(operation, Transaction)
+        steps = await self._authorize_each(
+            exchange, request.steps, authorizer.authorize_step, about_step if is_named else None
+        )
+        conditions = await self._authorize_each(
+            exchange,
+            request.conditions,
+            authorizer.authorize_condition,
+            about_condition if is_named else None,
+        )
+        return request._replace(steps=tuple(steps), conditions=tuple(conditions))
+
+    async def _authorize_each(
+        self,
+        exchange: Exchange,
+        parts: Sequence[_Part],
+        authorize: Callable[[View, _Part], _Answer],
+        name_part: Callable[[S3Error, int, _Part], S3Error] | None,
+    ) -> list[_Answer]:
+        """A long policy takes milliseconds for each part, so this yields to the event loop."""
+        slicer = TimeSlicer(self._clock)
+        answers: list[_Answer] = []
+
+        def authorize_slice(view: View) -> None:
+            for part in parts[len(answers) :]:
+                answers.append(authorize(view, part))
+                if slicer.is_due:
+                    return
+
+        while len(answers) < len(parts):
+            try:
+                exchange.session.peek(authorize_slice)
+            except NotAllowed as denial:
+                error = denial.answer if isinstance(denial.answer, S3Error) else AccessDenied()
+                index = len(answers)
+                raise (name_part(error, index, parts[index]) if name_part else error) from denial
+            await slicer.yield_if_due()
+        return answers
+
+
+def _etags(steps: Sequence[Step], result: Transacted) -> Iterator[str | None]:
+    """Yield each step's ETag. The saved result omits those that follow from the request."""
+    copied = iter(result.copied_etags)
+    for step in steps:
+        if isinstance(step, PutData):
+            yield hashlib.md5(step.data, usedforsecurity=False).hexdigest()
+        else:
+            yield next(copied) if isinstance(step, CopyKey) else None
+
+
+def _refusal(
+    exchange: Exchange,
+    operation: Transaction | RenameObject,
+    request: TransactionRequest,
+    result: Result,
+) -> S3Error:
+    if not isinstance(result, TransactionRefused):
+        return rejected(result, exchange, operation.bucket)
+    if result.operation is None:
+        return rejected(result.reason, exchange, operation.bucket)
+    step = request.steps[result.operation]
+    source = step.source if isinstance(step, CopyKey) else ""
+    subject = Subject(bucket=operation.bucket, key=step.key, source_key=source)
+    error = s3_error_for(result.reason, subject)
+    if isinstance(operation, Transaction):
+        return about_step(error, result.operation, step)
+    return error
