@@ -97,7 +97,12 @@ class Services:
             ),
             uploads=uploads,
             transactions=TransactionService(
-                bodies=bodies, reader=reader, keys=keys, encryption=encryption, clock=clock
+                catalog.link,
+                bodies=bodies,
+                reader=reader,
+                keys=keys,
+                encryption=encryption,
+                clock=clock,
             ),
             ingest=IngestService(
                 bodies=bodies,

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.results import Result
     from sos.catalog.schema.transaction import KeyCondition, KeyOperation
     from sos.service.bodies import BodyStore
+    from sos.service.catalog_client import CatalogLink
     from sos.service.encryption.key_requests import EncryptionRequest
     from sos.service.encryption.keys import DataKeys
     from sos.service.encryption.streams import BodyEncryption
@@ -91,6 +92,7 @@ class TransactionService:
 
     def __init__(
         self,
+        link: CatalogLink,
         *,
         bodies: BodyStore,
         reader: ObjectReader,
@@ -98,21 +100,18 @@ class TransactionService:
         encryption: BodyEncryption,
         clock: Clock,
     ) -> None:
+        self._link = link
         self._bodies = bodies
         self._reader = reader
         self._keys = keys
         self._encryption = encryption
         self._clock = clock
-        self._has_level = False
 
-    async def check_level(self, session: CatalogSession) -> None:
+    def check_level(self, session: CatalogSession) -> None:
         """Refuse a transaction while a member runs an older release. Raises: FeatureNotEnabled."""
-        if not self._has_level:
-            if await session.read_unauthorized(View.level) < LEVEL_TRANSACTIONS:
-                raise FeatureNotEnabled(
-                    f"transactions and renames need feature level {LEVEL_TRANSACTIONS}"
-                )
-            self._has_level = True
+        level = LEVEL_TRANSACTIONS
+        if self._link.state.reported_level < level and session.peek(View.level) < level:
+            raise FeatureNotEnabled(f"transactions and renames need feature level {level}")
 
     def identify(
         self,

@@ -78,7 +78,7 @@ class TransactionHandlers:
 
     async def transact(self, exchange: Exchange, operation: Transaction) -> Response:
         """``POST /BUCKET?sos-transaction``. See docs/guides/transactions.md."""
-        await self._transactions.check_level(exchange.session)
+        self._transactions.check_level(exchange.session)
         await self._checker.check_access(exchange, operation)
         document = await read_document(exchange, operation.body)
         with self._admission.document(len(document)):
@@ -94,7 +94,7 @@ class TransactionHandlers:
 
     async def rename_object(self, exchange: Exchange, operation: RenameObject) -> Response:
         """RenameObject (S3 API). The response also has the ETag and the new version."""
-        await self._transactions.check_level(exchange.session)
+        self._transactions.check_level(exchange.session)
         await self._checker.check_access(exchange, operation)
         move = CopyKey(
             key=operation.key,
