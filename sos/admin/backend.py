@@ -264,6 +264,42 @@ class PauseStore(Protocol):
         """End a pause that has ``reason``, or any pause. Return whether one was ended."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WebhookRow:
+    """A webhook and the buckets that name it. ``origin`` is its URL's scheme, host and port."""
+
+    name: str
+    arn: str
+    origin: str
+    created: str
+    buckets: list[str]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AddedWebhook:
+    """A new webhook with its signing secret."""
+
+    name: str
+    arn: str
+    origin: str
+    secret: str
+
+
+class WebhookStore(Protocol):
+    """The targets of event notifications. Methods raise Unavailable or OutcomeUnknown."""
+
+    async def list_all(self) -> list[WebhookRow]:
+        """Return every webhook, sorted by name."""
+
+    async def add(
+        self, name: str, url: str, *, origin: str, secret: str | None, replaces: bool
+    ) -> AddedWebhook:
+        """Register a webhook, with a new secret if ``secret`` is None. Raises: Conflict."""
+
+    async def remove(self, name: str, *, even_if_used: bool) -> list[str]:
+        """Remove a webhook, and return the buckets that name it. Raises: NotFound, Conflict."""
+
+
 class AdminBackend(Protocol):
     """The core process, as the routes see it."""
 
@@ -287,6 +323,9 @@ class AdminBackend(Protocol):
 
     def pauses(self) -> PauseStore | None:
         """Return the lifecycle pauses, or None until the node belongs to a cluster."""
+
+    def webhooks(self) -> WebhookStore | None:
+        """Return the webhooks, or None until the node belongs to a cluster."""
 
     async def rotate_cluster_key(self, key: str) -> tuple[str, list[str]] | None:
         """Begin a rotation to ``key``, unless it has begun. Raises: Conflict.

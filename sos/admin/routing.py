@@ -12,7 +12,14 @@ import msgspec
 
 from sos.admin.audit import Audit
 from sos.admin.authentication import ROOT_KEY_ONLY, AuthPolicy, Caller
-from sos.admin.backend import AdminBackend, BucketStore, HoldStore, KeyStore, PauseStore
+from sos.admin.backend import (
+    AdminBackend,
+    BucketStore,
+    HoldStore,
+    KeyStore,
+    PauseStore,
+    WebhookStore,
+)
 from sos.admin.messages import READ_METHODS, JsonObject, Response, error_response
 from sos.admin.signing import Challenges
 
@@ -54,6 +61,11 @@ class Call:
     def pauses(self) -> PauseStore:
         """The lifecycle pauses. Raises: NotInCluster."""
         return _formed(self.backend.pauses())
+
+    @property
+    def webhooks(self) -> WebhookStore:
+        """The webhooks. Raises: NotInCluster."""
+        return _formed(self.backend.webhooks())
 
 
 def _formed(store: _Store | None) -> _Store:

@@ -16,6 +16,7 @@ from sos.cluster.buckets.store import Buckets
 from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.health.status import formed_status, waiting_status
 from sos.cluster.recovery import rebuild
+from sos.cluster.webhooks import Webhooks
 from sos.config.model import Config
 from sos.host.disk_interface import Disk
 from sos.link.server import LinkServer
@@ -103,6 +104,10 @@ class CoreAdminBackend:
     def pauses(self) -> LifecyclePauses | None:
         member = self._state.member
         return None if member is None else LifecyclePauses(member, self._clock)
+
+    def webhooks(self) -> Webhooks | None:
+        member = self._state.member
+        return None if member is None else Webhooks(member, self._clock)
 
     async def change_members(self, document: object, access_key: str) -> dict[str, Any] | None:
         member = self._state.member

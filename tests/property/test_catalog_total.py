@@ -11,6 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from sos.base.features import LEVEL
+from sos.base.key_wrapping import WrappedKey
 from sos.base.packing import PackingError
 from sos.catalog.integrity.audit import audit
 from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseReason
@@ -104,6 +105,7 @@ from sos.catalog.schema.object_lock import DefaultRetention, pack_retention
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.signers import operator_id
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, PutKey, Transact
+from sos.catalog.schema.webhooks import PutWebhook, RemoveWebhook, WebhookRecord
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples.catalog import NODES, ROOT, Entry, Log, blob_body, formation, put, run
 
@@ -446,8 +448,18 @@ hold_and_pause_commands = st.one_of(
 master_key_ids = st.sampled_from(["", "old", "new"])
 row_keys = st.binary(max_size=8) | access_keys.map(access_key_key)
 rewrapped_rows = st.builds(RewrappedRow, row_keys, st.binary(max_size=1), st.binary(max_size=1))
+webhook_names = st.sampled_from(["one", "two"])
+webhooks = st.builds(
+    WebhookRecord,
+    name=webhook_names,
+    origin=st.just("http://host"),
+    created_ms=numbers,
+    target=st.builds(WrappedKey, master_key_ids, st.binary(max_size=1)),
+)
 
 key_and_operator_commands = st.one_of(
+    st.builds(PutWebhook, record=webhooks, replaces=st.booleans()),
+    st.builds(RemoveWebhook, name=webhook_names),
     st.builds(AdoptMasterKey, key_id=master_key_ids, replaces=master_key_ids),
     st.builds(
         RewrapKeys,

@@ -22,6 +22,7 @@ from sos.admin.routes import (
     members,
     monitoring,
     scrub,
+    webhooks,
 )
 from sos.admin.routes.table import ROUTES
 
@@ -39,4 +40,5 @@ __all__ = [
     "members",
     "monitoring",
     "scrub",
+    "webhooks",
 ]

@@ -28,6 +28,7 @@ from sos.catalog.rules import (  # noqa: F401
     object,  # noqa: A004
     quota,
     transaction,
+    webhooks,
 )
 from sos.catalog.rules.registry import RULES, decide, rule_for
 from sos.catalog.rules.view import CatalogView, Decision

@@ -103,6 +103,7 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.node_tls import NodeTlsRecord
 from sos.catalog.schema.signers import operator_account, operator_id
 from sos.catalog.schema.transaction import Transact, check_limits
+from sos.catalog.schema.webhooks import PutWebhook, RemoveWebhook
 
 COMMAND_REGISTRY: Final[Registry[Command]] = Registry("command")
 command = COMMAND_REGISTRY.declare
@@ -954,6 +955,11 @@ class RewrapKeys:
     position: bytes | None
 
 
+# --- webhooks -------------------------------------------------------------------------------------
+command(120, Version(1, LEVEL_TRANSACTIONS))(PutWebhook)
+command(121, Version(1, LEVEL_TRANSACTIONS))(RemoveWebhook)
+
+
 # --- wrappers -------------------------------------------------------------------------------------
 # A wrapper adds a field to several released commands and leaves their own bytes unchanged.
 def _join_lock(inner: PutObject | CopyObject | CreateUpload, lock: object) -> Command:
@@ -1146,6 +1152,8 @@ Command = (
     | RotateRootKey
     | AdoptMasterKey
     | RewrapKeys
+    | PutWebhook
+    | RemoveWebhook
     | Expire
     | CreateAccount
     | SetVersioning

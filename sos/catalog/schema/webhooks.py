@@ -12,6 +12,7 @@ from sos.base.values import value
 from sos.catalog.schema.fields import Codec, refuse, text
 
 WEBHOOKS_MAX: Final = 100
+SECRET_PREFIX: Final = "whsec_"  # noqa: S105 - not a secret
 WEBHOOK_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _ARN: Final = re.compile(f"arn:sos:sqs::({WEBHOOK_NAME.pattern}):webhook")
 
@@ -76,3 +77,18 @@ class WebhookNames:
     """The names of all webhooks, sorted."""
 
     names: tuple[str, ...] = ()
+
+
+@value()
+class PutWebhook:
+    """The command that registers a webhook. Only with ``replaces`` may its name be in use."""
+
+    record: WebhookRecord
+    replaces: bool = False
+
+
+@value()
+class RemoveWebhook:
+    """The command that removes a webhook from the registry."""
+
+    name: WebhookName

@@ -15,7 +15,8 @@ from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.commands import RewrapKeys
 from sos.catalog.schema.master_keys import MasterKeyState, RewrappedRow
 from sos.catalog.schema.model import AccessKeyRecord, ObjectRecord, UploadRecord
-from sos.catalog.schema.tables import MASTER_KEYS
+from sos.catalog.schema.tables import MASTER_KEYS, WEBHOOKS
+from sos.catalog.schema.webhooks import WebhookRecord
 from sos.catalog.store.row_reader import RowReader
 from sos.catalog.store.writer import Handlers, RowWriter
 
@@ -24,7 +25,8 @@ _SCANNED_ROWS_MAX: Final = 1000
 _REWRAPPED_ROWS_MAX: Final = 200
 _UNENCRYPTED: Final = WrappedKey("", b"")  # Stands for a secret that predates the master key.
 
-_Record = AccessKeyRecord | ObjectRecord | UploadRecord
+_Record = AccessKeyRecord | ObjectRecord | UploadRecord | WebhookRecord
+# Apply accepts a webhook only under the current key, so its writes are not listed.
 _RECORD_WRITES: Final = (
     writes.PutObjectRow,
     writes.AddVersionRow,
@@ -47,6 +49,7 @@ _TABLES: Final = {
     keys.VERSION: _OBJECTS,
     keys.ACCESS_KEY: _Table(records.decode_access_key, records.encode_access_key),
     keys.UPLOAD: _Table(upload_records.decode_upload, upload_records.encode_upload),
+    WEBHOOKS.prefix: _Table(WEBHOOKS.decode, WEBHOOKS.encode),
 }
 
 
@@ -65,6 +68,8 @@ def next_batch(reader: RowReader, state: MasterKeyState, wrapper: KeyWrapper) ->
             continue
         if isinstance(record, AccessKeyRecord) and old is _UNENCRYPTED:
             plaintext = record.secret_key.encode()
+        elif isinstance(record, WebhookRecord) and old is _UNENCRYPTED:
+            plaintext = record.target.ciphertext
         else:
             plaintext = wrapper.unwrap(old)
         new = wrapper.wrap(state.current, plaintext)
@@ -75,7 +80,7 @@ def next_batch(reader: RowReader, state: MasterKeyState, wrapper: KeyWrapper) ->
 def _remaining_rows(reader: RowReader, state: MasterKeyState) -> Iterator[tuple[bytes, bytes]]:
     assert state.position is not None
     # Without a previous key, only unencrypted secrets can need wrapping.
-    for table in sorted(_TABLES) if state.previous else (keys.ACCESS_KEY,):
+    for table in sorted(_TABLES) if state.previous else (keys.ACCESS_KEY, WEBHOOKS.prefix):
         if state.position < keys.behind(table):
             yield from reader.scan_rows(table, max(table, state.position))
 
@@ -137,6 +142,8 @@ def _wrapped_key(record: _Record) -> WrappedKey | None:
     """Return the part of ``record`` that belongs under a master key, if it has one."""
     if isinstance(record, AccessKeyRecord):
         return record.sealed_secret or (_UNENCRYPTED if record.secret_key else None)
+    if isinstance(record, WebhookRecord):
+        return record.target if record.target.key_id else _UNENCRYPTED
     encryption = record.encryption
     if encryption is None or not encryption.key_id:  # A customer's key has no id.
         return None
@@ -146,6 +153,8 @@ def _wrapped_key(record: _Record) -> WrappedKey | None:
 def _with_wrapped_key(record: _Record, wrapped: WrappedKey) -> _Record:
     if isinstance(record, AccessKeyRecord):
         return replace(record, secret_key="", sealed_secret=wrapped)
+    if isinstance(record, WebhookRecord):
+        return replace(record, target=wrapped)
     assert record.encryption is not None
     encryption = record.encryption._replace(key_id=wrapped.key_id, wrapped_key=wrapped.ciphertext)
     return replace(record, encryption=encryption)

@@ -44,6 +44,7 @@ from sos.catalog.schema.commands import (
 )
 from sos.catalog.schema.deliveries import RecordDelivery
 from sos.catalog.schema.signers import revised_id
+from sos.catalog.schema.webhooks import PutWebhook, RemoveWebhook
 
 if TYPE_CHECKING:
     from sos.catalog.schema.commands import Command, SeenSource
@@ -82,7 +83,7 @@ def with_token(command: Command, token: FencingToken) -> Command:
             return command
         case SetKeyLimits() | AdoptMasterKey() | RewrapKeys():
             return command
-        case RequireTls() | AdvanceKeyRotation():
+        case RequireTls() | AdvanceKeyRotation() | PutWebhook() | RemoveWebhook():
             return command
         case BeginHold() | RenewHold() | EndHold() | PauseLifecycle() | ResumeLifecycle():
             return command

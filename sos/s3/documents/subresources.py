@@ -20,7 +20,6 @@ from sos.s3.routing.operations import GetSubresource
 _EMPTY_ROOTS: Final = {
     "accelerate": "AccelerateConfiguration",
     "logging": "BucketLoggingStatus",
-    "notification": "NotificationConfiguration",
 }
 _EMPTY_LISTS: Final = {
     "analytics": "ListBucketAnalyticsConfigurationResult",
@@ -38,7 +37,6 @@ _NOT_FOUND: Final[dict[str, type[S3Error]]] = {
 _DEFAULTS: Final[dict[str, tuple[str, dict[str, str]]]] = {
     "accelerate": ("AccelerateConfiguration", {"Status": "Suspended"}),
     "logging": ("BucketLoggingStatus", {}),
-    "notification": ("NotificationConfiguration", {}),
     "requestPayment": ("RequestPaymentConfiguration", {"Payer": "BucketOwner"}),
 }
 

@@ -10,11 +10,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sos.base.errors import NotAllowed
 from sos.base.values import value
+from sos.catalog.rules.webhooks import webhook_names
 from sos.catalog.schema.encryption_default import BucketEncryption
 from sos.catalog.schema.lifecycle import pack_rules, unpack_rules
 from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.notifications import pack_notifications, unpack_notifications, webhooks_of
 from sos.catalog.schema.object_lock import pack_retention, unpack_retention
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.webhooks import webhook_arn
 from sos.s3.access.bucket_settings import (
     REMOVED,
     Ownership,
@@ -43,6 +46,11 @@ from sos.s3.documents.lifecycle import (
     check_lifecycle_headers,
     parse_lifecycle,
     render_lifecycle,
+)
+from sos.s3.documents.notification import (
+    parse_notification,
+    render_notification,
+    unknown_destination,
 )
 from sos.s3.documents.object_lock import parse_lock_configuration, render_lock_configuration
 from sos.s3.documents.tagging import (
@@ -92,6 +100,9 @@ _CORS_REFUSED: Final = (
 _MINIO_CORS_HINT: Final = (
     " Nodes started with --s3-compat minio allow every origin on buckets without CORS rules."
 )
+_NO_NOTIFICATIONS: Final = pack_notifications(())
+# A command for these settings raises the feature level, so none is sent to remove an absent one.
+_NEWER_SETTINGS: Final = (BucketSetting.ENCRYPTION, BucketSetting.NOTIFICATION)
 
 
 @value()
@@ -105,7 +116,7 @@ class _DocumentType:
 
     to_stored: Callable[[bytes, str, bool], bytes]  # (document, bucket name, minio_compat)
     to_document: Callable[[bytes], bytes]
-    missing: type[S3Error]
+    missing: type[S3Error] | None  # None if ``default`` always applies instead
     put_status: int
     minio_put_status: int | None = None  # in MinIO mode, if it differs
     # Validates the headers of a PUT.
@@ -140,6 +151,14 @@ def _check_no_bucket_acl(stored: bytes, _: str) -> Check:
             raise NotAllowed(InvalidBucketAclWithObjectOwnership(message=message))
 
     return check
+
+
+async def _check_webhooks(exchange: Exchange, stored: bytes) -> None:
+    """Check that a notification configuration names only registered webhooks."""
+    registered = await exchange.session.read(webhook_names)
+    for name in webhooks_of(unpack_notifications(stored)):
+        if name not in registered:
+            raise unknown_destination(webhook_arn(name))
 
 
 _DOCUMENT_TYPES: Final = {
@@ -201,6 +220,15 @@ _DOCUMENT_TYPES: Final = {
         missing=ServerSideEncryptionConfigurationNotFoundError,
         put_status=200,
     ),
+    BucketSetting.NOTIFICATION: _DocumentType(
+        to_stored=lambda data, _, minio: pack_notifications(
+            parse_notification(data, minio_compat=minio)
+        ),
+        to_document=lambda stored: render_notification(unpack_notifications(stored)),
+        missing=None,
+        put_status=200,
+        default=_NO_NOTIFICATIONS,
+    ),
 }
 
 
@@ -209,6 +237,8 @@ def stored_setting(setting: BucketSetting, data: bytes, bucket: str, *, is_store
 
     With ``is_stored``, ``data`` is the stored form from a backup. Raises: S3Error, ValueError.
     """
+    if setting in (BucketSetting.CHANGES, BucketSetting.NOTIFICATION):
+        raise ValueError(f"the setting {setting.name.lower()} cannot be imported")
     kind = _DOCUMENT_TYPES[setting]
     if is_stored:
         if data == kind.removed:
@@ -255,6 +285,7 @@ class SettingHandlers:
         ):
             stored = BucketEncryption(has_bucket_key=False, blocks_customer_keys=False).pack()
         if stored is None or stored == kind.removed:
+            assert kind.missing is not None
             raise kind.missing(operation.bucket)
         return Response(
             headers=[("Content-Type", kind.content_type), *kind.headers],
@@ -273,6 +304,11 @@ class SettingHandlers:
             await self._check_principals(exchange, bucket, document)
         elif operation.setting is BucketSetting.ENCRYPTION:
             await self._defaults.check_master_key()
+        elif operation.setting is BucketSetting.NOTIFICATION:
+            if document == _NO_NOTIFICATIONS:
+                await self._remove(exchange, bucket, operation.setting)
+                return Response(status=kind.put_status)
+            await _check_webhooks(exchange, document)
         if kind.check is not None:
             exchange.authorization.require(kind.check(document, bucket))
         await self._change(exchange, bucket, operation.setting, document)
@@ -282,13 +318,15 @@ class SettingHandlers:
     async def delete(self, exchange: Exchange, operation: DeleteBucketSetting) -> Response:
         """Remove the document. This also succeeds if there is none."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
-        if operation.setting is BucketSetting.ENCRYPTION:
-            bucket = await self._checker.find_bucket(exchange, operation.bucket)
-            if not bucket.configured >> operation.setting.value & 1:
-                return Response(status=204)  # A command would need feature level 8 for nothing.
-        removed = _DOCUMENT_TYPES[operation.setting].removed
-        await self._change(exchange, operation.bucket, operation.setting, removed)
+        await self._remove(exchange, operation.bucket, operation.setting)
         return Response(status=204)
+
+    async def _remove(self, exchange: Exchange, bucket: str, setting: BucketSetting) -> None:
+        if setting in _NEWER_SETTINGS:
+            record = await self._checker.find_bucket(exchange, bucket)
+            if not record.configured >> setting.value & 1:
+                return
+        await self._change(exchange, bucket, setting, _DOCUMENT_TYPES[setting].removed)
 
     async def _check_principals(self, exchange: Exchange, bucket: str, policy: bytes) -> None:
         """Check that all principals exist. Accounts are never removed. Raises: MalformedPolicy."""

@@ -100,7 +100,6 @@ _EVENT_HOLD: Final = _not_implemented("Event holds")
 _TRANSITION: Final = _not_implemented("Transitions to other storage classes")
 _CONDITIONAL_DELETE: Final = _not_implemented("Conditional deletes by size or time")
 _DIRECTORY_BUCKET: Final = _not_implemented("Directory buckets")
-_NOTIFICATION: Final = _not_implemented("Event notifications")
 
 _PART: Final = _group(
     PartNumber=_required(_COUNT),
@@ -172,6 +171,11 @@ _ENCRYPTION_RULE: Final = _group(
     BucketKeyEnabled=_BOOLEAN,
     BlockedEncryptionTypes=_group(EncryptionType=_many(_one_of("NONE", "SSE-C"))),
 )
+_NOTIFICATION_RULE: Final = {
+    "Id": _TOKEN,
+    "Event": _required(_many(_TOKEN)),
+    "Filter": _group(S3Key=_group(FilterRule=_many(_group(Name=_required(_TOKEN), Value=_TEXT)))),
+}
 
 # By the name of the root element. Early releases of the AWS SDK for JavaScript v3 name the root
 # after its shape in the API model; those names are the aliases.
@@ -196,10 +200,16 @@ SCHEMAS: Final[Mapping[str, Element]] = {
         _group(Rule=_required(_many(_LIFECYCLE_RULE)), ExpiryUpdatedAt=_READ_ONLY),
     ),
     "NotificationConfiguration": _group(
-        TopicConfiguration=_NOTIFICATION,
-        QueueConfiguration=_NOTIFICATION,
-        CloudFunctionConfiguration=_NOTIFICATION,
-        EventBridgeConfiguration=_NOTIFICATION,
+        TopicConfiguration=_many(_group(**_NOTIFICATION_RULE, Topic=_required(_TOKEN))),
+        QueueConfiguration=_many(_group(**_NOTIFICATION_RULE, Queue=_required(_TOKEN))),
+        CloudFunctionConfiguration=_many(
+            _group(
+                **_NOTIFICATION_RULE,
+                CloudFunction=_required(_TOKEN),
+                InvocationRole=_not_implemented("Invocation roles"),
+            )
+        ),
+        EventBridgeConfiguration=_not_implemented("Notifications to EventBridge"),
     ),
     "ObjectLockConfiguration": _group(
         ObjectLockEnabled=_required(_one_of("Enabled")),

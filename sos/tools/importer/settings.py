@@ -46,7 +46,7 @@ _GUARDS: Final = frozenset(
         BucketSetting.ENCRYPTION,
     }
 )
-# The configurations that SOS lacks, each with a pattern that shows that it is in use.
+# The configurations that are not copied, each with a pattern that shows that it is in use.
 _LACKING: Final = {
     "notification": rb"<Event>|<EventBridgeConfiguration",
     "replication": rb"<Rule>",
@@ -59,6 +59,10 @@ _LACKING: Final = {
     "metrics": rb"<Id>",
     "intelligent-tiering": rb"<Id>",
 }
+_NOT_NOTIFIED: Final = (
+    "the notification configuration names targets of the source, and was not copied: after the "
+    "import, run `sos webhook add` and set it again"
+)
 _COMMENT: Final = re.compile(rb"<!--.*?-->", re.DOTALL)  # MinIO sends an example in a comment.
 _VERSIONING: Final = {"Enabled": Versioning.ENABLED, "Suspended": Versioning.SUSPENDED}
 
@@ -107,7 +111,8 @@ async def read_settings(
         report.problem(Kind.SETTING, message)
     for selector, pattern in _LACKING.items():
         if selector in replies and re.search(pattern, _COMMENT.sub(b"", replies[selector].body)):
-            report.problem(Kind.SETTING, f"SOS has no {selector} configuration")
+            lacking = f"SOS has no {selector} configuration"
+            report.problem(Kind.SETTING, _NOT_NOTIFIED if selector == "notification" else lacking)
     if "uploads" in replies and b"<Upload>" in replies["uploads"].body:
         report.note("the source has unfinished multipart uploads, which are not objects yet")
     documents = {

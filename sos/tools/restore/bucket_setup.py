@@ -161,6 +161,9 @@ class BucketSetup:
                     )
             if document is None and (document := _GUARDS.get(setting)) is None:
                 continue
+            if setting is BucketSetting.NOTIFICATION:  # Each restored version would be an event.
+                self.notes.append("The notification configuration was not restored: set it again.")
+                continue
             if setting is BucketSetting.ENCRYPTION:  # ``finish`` adds the block.
                 document = self._encryption._replace(blocks_customer_keys=False).pack()
             if (

@@ -1,7 +1,7 @@
 """Turns a backup's rows into the catalog of a new cluster with one member.
 
-Rows about the old cluster's members, log and replicas are dropped. All other rows are copied, even
-those of tables that this module does not know.
+Rows about the old cluster's members, log, replicas and webhooks are dropped. All other rows are
+copied, even those of tables that this module does not know.
 """
 
 from __future__ import annotations
@@ -28,9 +28,23 @@ from sos.catalog.schema.codec import (
     encode_members,
 )
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.model import FormationRecord, Member, ObjectRecord, PartRecord
+from sos.catalog.schema.model import (
+    BucketSetting,
+    FormationRecord,
+    Member,
+    ObjectRecord,
+    PartRecord,
+)
+from sos.catalog.schema.notifications import unpack_notifications, webhooks_of
 from sos.catalog.schema.records import CatalogState
-from sos.catalog.schema.tables import BACKUPS, LIFECYCLE_PAUSES, NODE_TLS, WHOLE_CLUSTER
+from sos.catalog.schema.tables import (
+    BACKUPS,
+    LIFECYCLE_PAUSES,
+    NODE_TLS,
+    WEBHOOK_NAMES,
+    WEBHOOKS,
+    WHOLE_CLUSTER,
+)
 from sos.catalog.store.apply import CHAIN_BYTES, FORMAT_VERSION
 from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.row_reader import RowReader
@@ -59,6 +73,8 @@ _DROPPED_TABLES: Final = frozenset(
         *(keys.REQUEST, keys.REQUESTS_OF, keys.INVOCATION, keys.INVOCATION_EXPIRY),
         BACKUPS.prefix,
         NODE_TLS.prefix,
+        # A restored copy must not call the webhooks of a cluster that may still run.
+        *(WEBHOOKS.prefix, WEBHOOK_NAMES.prefix),
     }
 )
 _DROPPED_ROWS: Final = frozenset(
@@ -209,3 +225,16 @@ def damaged_objects(rows: RowReader) -> Iterator[Omission]:
                 yield Omission(
                     bucket=bucket.name, key=name.decode(), reason=reason, is_damaged=True
                 )
+
+
+def webhook_warnings(rows: RowReader) -> list[str]:
+    """Return a warning for each webhook that a bucket of the restored catalog names."""
+    names: set[str] = set()
+    for row in rows.scan_rows(keys.BUCKET, keys.BUCKET):
+        stored = rows.setting(records.decode_bucket(*row).bucket_id, BucketSetting.NOTIFICATION)
+        names.update(webhooks_of(unpack_notifications(stored or b"")))
+    return [
+        f"the webhook {name} was not restored, so its events wait: `sos webhook add {name} URL` "
+        "resumes delivery"
+        for name in sorted(names)
+    ]

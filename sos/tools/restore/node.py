@@ -46,6 +46,7 @@ from sos.tools.restore.catalog import (
     copy_rows,
     damaged_objects,
     plan_cluster,
+    webhook_warnings,
 )
 from sos.tools.restore.staging import ROW_BYTES, DamagedBackup, OnOmission, Staging, open_staging
 from sos.tools.restore.target import Target
@@ -133,6 +134,7 @@ async def restore_node(
                 await _complete(staging, cluster, bodies.lost_count, meter, on_omission)
                 with staging.reading() as rows:
                     root = rows.root_key()
+                    warnings = webhook_warnings(rows)
             if master_keys.key_ids():
                 root = with_plain_secret(root, master_keys)
             if bodies.lost_count and not skips_damaged:
@@ -152,7 +154,7 @@ async def restore_node(
         root_access_key=root.access_key,
         has_root_keys_file=bool(root.secret_key),
         lost_count=bodies.lost_count,
-        warnings=tuple(target.warnings),
+        warnings=(*target.warnings, *warnings),
     )
 
 

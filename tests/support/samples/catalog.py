@@ -114,6 +114,7 @@ from sos.catalog.schema.transaction import (
     SeenVersion,
     Transact,
 )
+from sos.catalog.schema.webhooks import PutWebhook, RemoveWebhook, WebhookRecord
 from sos.catalog.store.catalog_store import CatalogStore
 
 T = TypeVar("T")
@@ -615,6 +616,13 @@ EIGHTH_COMMANDS: dict[str, Command] = {
 }
 
 NINTH_COMMANDS: dict[str, Command] = {
+    "put_webhook": PutWebhook(
+        record=WebhookRecord(
+            name="hook", origin="http://host", created_ms=5, target=WrappedKey("id", b"sealed")
+        ),
+        replaces=True,
+    ),
+    "remove_webhook": RemoveWebhook(name="hook"),
     "transact": transact(
         put_key(
             "a",

@@ -25,6 +25,7 @@ _SETTINGS: Final = {
     "publicAccessBlock": (BucketSetting.PUBLIC_ACCESS_BLOCK, "bucketpublicaccessblock"),
     "object-lock": (BucketSetting.OBJECT_LOCK, "bucketobjectlockconfiguration"),
     "encryption": (BucketSetting.ENCRYPTION, "encryptionconfiguration"),
+    "notification": (BucketSetting.NOTIFICATION, "bucketnotification"),
 }
 _SELECTORS: Final = {setting: selector for selector, (setting, _) in _SETTINGS.items()}
 
@@ -134,13 +135,12 @@ SUBRESOURCES: Final = {
     "inventory": "inventoryconfiguration",
     "logging": "bucketlogging",
     "metrics": "metricsconfiguration",
-    "notification": "bucketnotification",
     "replication": "replicationconfiguration",
     "requestPayment": "bucketrequestpayment",
     "website": "bucketwebsite",
 }
 # The subresources whose PUT can state the default, such as "logging is off".
-WITH_DEFAULT: Final = frozenset({"accelerate", "logging", "notification", "requestPayment"})
+WITH_DEFAULT: Final = frozenset({"accelerate", "logging", "requestPayment"})
 
 
 @value()

@@ -408,7 +408,6 @@ UNSET_RESPONSES: dict[str, tuple[int, str]] = {  # AWS's response if the configu
     "lifecycle": (404, "NoSuchLifecycleConfiguration"),
     "logging": (200, "BucketLoggingStatus"),
     "metrics": (200, "ListMetricsConfigurationsResult"),
-    "notification": (200, "NotificationConfiguration"),
     "replication": (404, "ReplicationConfigurationNotFoundError"),
     "requestPayment": (200, "RequestPaymentConfiguration"),
     "website": (404, "NoSuchWebsiteConfiguration"),
@@ -447,7 +446,6 @@ def test_contents_of_unset_configurations() -> None:
 @pytest.mark.parametrize(
     ("selector", "document", "is_default"),
     [
-        ("notification", f'<NotificationConfiguration xmlns="{NAMESPACE}"/>', True),
         ("logging", "<BucketLoggingStatus></BucketLoggingStatus>", True),
         (
             "requestPayment",
@@ -478,18 +476,9 @@ def test_put_of_the_default_configuration_is_recognized(
     assert states_default(selector, document.encode()) is is_default
 
 
-@pytest.mark.parametrize(
-    ("selector", "document"),
-    [
-        ("logging", "<BucketLoggingStatus><LoggingEnabled/></BucketLoggingStatus>"),
-        (
-            "notification",
-            "<NotificationConfiguration><TopicConfiguration/></NotificationConfiguration>",
-        ),
-    ],
-)
-def test_logging_and_notifications_are_not_implemented(selector: str, document: str) -> None:
-    assert refusal(states_default, selector, document.encode()).status == 501
+def test_logging_is_not_implemented() -> None:
+    document = b"<BucketLoggingStatus><LoggingEnabled/></BucketLoggingStatus>"
+    assert refusal(states_default, "logging", document).status == 501
 
 
 def test_named_configuration_is_not_found() -> None:

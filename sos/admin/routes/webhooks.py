@@ -1,0 +1,122 @@
+"""The routes that register the targets of event notifications.
+
+No error message quotes a URL or a secret.
+"""
+
+from __future__ import annotations
+
+import base64
+import re
+from dataclasses import asdict
+from typing import Annotated, Final
+from urllib.parse import urlsplit
+
+from msgspec import Meta, Struct
+
+from sos.admin.audit import Audit
+from sos.admin.messages import Response, json_response
+from sos.admin.routes.table import ROUTES, NoArguments
+from sos.admin.routing import Call
+from sos.catalog.schema.webhooks import SECRET_PREFIX, WEBHOOK_NAME
+
+_URL_CHARS_MAX: Final = 2048
+_URL_CHARACTERS: Final = re.compile(r"[!-\[\]-~]+")  # printable ASCII without a backslash
+_HOST: Final = re.compile(r"(?:[\w-]{1,63}\.)*[\w-]{1,63}\.?|[0-9a-f.]*:[0-9a-f:.]+")
+_KEY_BYTES_MIN: Final = 24  # The limits are those of Standard Webhooks.
+_KEY_BYTES_MAX: Final = 64
+
+_Name = Annotated[
+    str, Meta(description="Required: 1 to 64 letters, digits, dots, underscores or hyphens.")
+]
+
+
+class NewWebhook(Struct, frozen=True, forbid_unknown_fields=True):
+    name: _Name = ""
+    url: Annotated[str, Meta(description="Required: an http or https URL.")] = ""
+    secret: Annotated[
+        str | None,
+        Meta(description="`whsec_` and the base64 of 24 to 64 bytes. SOS generates one if null."),
+    ] = None
+    replace: Annotated[bool, Meta(description="Replace a webhook that has this name.")] = False
+
+    def __post_init__(self) -> None:
+        _check_name(self.name)
+        if self.secret is not None:
+            _check_secret(self.secret)
+
+
+class WebhookRemoval(Struct, frozen=True, forbid_unknown_fields=True):
+    name: _Name = ""
+    force: Annotated[bool, Meta(description="Remove it although buckets use it.")] = False
+
+    def __post_init__(self) -> None:
+        _check_name(self.name)
+
+
+def _check_name(name: str) -> None:
+    if not WEBHOOK_NAME.fullmatch(name):
+        raise ValueError(
+            "a webhook's name has 1 to 64 of A-Z, a-z, 0-9, . _ - and starts with a letter or digit"
+        )
+
+
+def _check_secret(secret: str) -> None:
+    try:
+        key = base64.b64decode(secret.removeprefix(SECRET_PREFIX), validate=True)
+    except ValueError:
+        key = b""
+    if not secret.startswith(SECRET_PREFIX) or not _KEY_BYTES_MIN <= len(key) <= _KEY_BYTES_MAX:
+        raise ValueError(
+            f"a signing secret is {SECRET_PREFIX} and the base64 of {_KEY_BYTES_MIN} to "
+            f'{_KEY_BYTES_MAX} bytes: `echo "{SECRET_PREFIX}$(openssl rand -base64 32)"` makes one'
+        )
+
+
+def _origin_of(url: str) -> str:
+    """Validate a URL, and return its scheme, host and port. Raises: ValueError."""
+    if len(url) > _URL_CHARS_MAX:
+        raise ValueError(f"the URL is longer than {_URL_CHARS_MAX} characters")
+    if not url.lower().startswith(("http://", "https://")):
+        raise ValueError("the URL must start with http:// or https://")
+    if not _URL_CHARACTERS.fullmatch(url) or "#" in url:
+        raise ValueError("the URL has a blank, a #, a backslash or non-ASCII text: encode it")
+    try:
+        parts = urlsplit(url)
+        is_valid = parts.port != 0 and _HOST.fullmatch(parts.hostname or "") is not None
+    except ValueError:
+        is_valid = False
+    if not is_valid:
+        raise ValueError("the URL needs a valid host, and a port from 1 to 65535 if it has one")
+    return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
+
+
+@ROUTES.route("GET", "/webhooks", body=NoArguments, audit=Audit("webhook.list", is_polled=True))
+async def list_webhooks(call: Call, _: NoArguments) -> Response:
+    """Return all `webhooks`. Of a URL, only the scheme, host and port are shown."""
+    return json_response({"webhooks": [asdict(row) for row in await call.webhooks.list_all()]})
+
+
+@ROUTES.route(
+    "POST",
+    "/webhooks",
+    body=NewWebhook,
+    audit=Audit("webhook.add", arguments=("name", "replace"), result=("origin",)),
+)
+async def add_webhook(call: Call, new: NewWebhook) -> Response:
+    """Register a webhook. Return its `arn`, and its `secret`, which no other route returns."""
+    added = await call.webhooks.add(
+        new.name, new.url, origin=_origin_of(new.url), secret=new.secret, replaces=new.replace
+    )
+    return json_response(asdict(added))
+
+
+@ROUTES.route(
+    "POST",
+    "/webhooks/remove",
+    body=WebhookRemoval,
+    audit=Audit("webhook.remove", arguments=("name", "force")),
+)
+async def remove_webhook(call: Call, removal: WebhookRemoval) -> Response:
+    """Remove a webhook, and return the `buckets` that still name it. Without `force`, none may."""
+    buckets = await call.webhooks.remove(removal.name, even_if_used=removal.force)
+    return json_response({"name": removal.name, "buckets": buckets})

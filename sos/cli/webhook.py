@@ -1,0 +1,122 @@
+"""`sos webhook`: registers the URLs to which buckets may send event notifications."""
+
+from __future__ import annotations
+
+import json
+import sys
+from typing import Final
+
+import click
+
+from sos.base.text_input import decode_text, trim
+from sos.cli.credentials import data_option, request_as_root
+from sos.cli.options import TRIMMED, UserPath, admin_option, fail
+from sos.host.user_files import read_file
+from sos.net.address import Address
+
+_LINE_BYTES_MAX: Final = 4096
+
+
+@click.group()
+def webhook() -> None:
+    """Add, list and remove the targets of event notifications."""
+
+
+@webhook.command()
+@admin_option
+@data_option
+@click.option(
+    "--secret-file",
+    metavar="FILE",
+    type=UserPath(readable=False),
+    help="Sign with the secret in this file (whsec_ and base64) instead of a new one.",
+)
+@click.option("--replace", is_flag=True, help="Change the URL and the secret if NAME exists.")
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+@click.argument("name", type=TRIMMED)
+@click.argument("url", type=TRIMMED)
+def add(
+    *,
+    admin: Address,
+    data: str | None,
+    secret_file: str | None,
+    replace: bool,
+    as_json: bool,
+    name: str,
+    url: str,
+) -> None:
+    """Register URL as the webhook NAME, and print its ARN and its signing secret.
+
+    The secret is shown only once. Every bucket owner can then send events to the ARN. A URL of "-"
+    is read from standard input, which keeps a token in it out of the process list.
+    """
+    if url == "-":
+        url = trim(sys.stdin.buffer.readline(_LINE_BYTES_MAX).decode(errors="replace"))
+    secret = None if secret_file is None else _read_secret(secret_file)
+    body = {"name": name, "url": url, "secret": secret, "replace": replace}
+    added = request_as_root(admin, data, "POST", "/webhooks", body)
+    if secret is not None:
+        del added["secret"]
+    if as_json:
+        click.echo(json.dumps(added, indent=2))
+        return
+    click.echo(added["arn"])
+    if secret is None:
+        click.echo(f"signing secret {added['secret']}")
+        click.echo("Keep the secret now: it is not shown again.", err=True)
+
+
+def _read_secret(path: str) -> str:
+    try:
+        return trim(decode_text(read_file(path)))
+    except ValueError as error:
+        fail(f"--secret-file {path}: {error}", 2)
+
+
+@webhook.command("list")
+@admin_option
+@data_option
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
+def list_webhooks(admin: Address, data: str | None, as_json: bool) -> None:
+    """Show every webhook and the buckets that use it. A URL is shown without its path."""
+    rows = request_as_root(admin, data, "GET", "/webhooks", {})["webhooks"]
+    if as_json:
+        click.echo(json.dumps(rows, indent=2))
+        return
+    if not rows:
+        click.echo("There are no webhooks. `sos webhook add NAME URL` registers one.")
+        return
+    lines = [
+        ("name", "arn", "target", "buckets"),
+        *(
+            (row["name"], row["arn"], row["origin"], ",".join(row["buckets"]) or "-")
+            for row in rows
+        ),
+    ]
+    # A rich table would truncate ARNs to the terminal's width.
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    for line in lines:
+        click.echo("  ".join(map(str.ljust, line, widths)).rstrip())
+
+
+@webhook.command()
+@admin_option
+@data_option
+@click.option("--force", is_flag=True, help="Remove the webhook although buckets use it.")
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+@click.argument("name", type=TRIMMED)
+def remove(admin: Address, data: str | None, force: bool, as_json: bool, name: str) -> None:
+    """Remove the webhook NAME.
+
+    After --force, buckets keep their configuration. Their events wait, as for a target that is
+    down, until a webhook of the same name is added.
+    """
+    removed = request_as_root(
+        admin, data, "POST", "/webhooks/remove", {"name": name, "force": force}
+    )
+    if as_json:
+        click.echo(json.dumps(removed, indent=2))
+        return
+    click.echo(f"Removed the webhook {name}.")
+    if removed["buckets"]:
+        click.echo(f"These buckets still name it: {', '.join(removed['buckets'])}")

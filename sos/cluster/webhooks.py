@@ -1,0 +1,114 @@
+"""Manages the registry of webhooks through the Raft log, for `sos webhook`."""
+
+from __future__ import annotations
+
+import base64
+import secrets
+from collections import defaultdict
+from typing import Final
+
+from sos.admin.backend import AddedWebhook, WebhookRow
+from sos.admin.messages import Conflict, NotFound
+from sos.base.clock import Clock
+from sos.base.errors import Unavailable
+from sos.base.key_wrapping import WrappedKey
+from sos.catalog.rules.webhooks import webhook_names
+from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.notifications import unpack_notifications, webhooks_of
+from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.tables import WEBHOOKS
+from sos.catalog.schema.webhooks import (
+    SECRET_PREFIX,
+    WEBHOOKS_MAX,
+    PutWebhook,
+    RemoveWebhook,
+    WebhookRecord,
+    WebhookTarget,
+    webhook_arn,
+)
+from sos.catalog.store.views import View
+from sos.cluster.buckets.catalog import OperatorCatalog
+from sos.cluster.local_member import LocalMember
+from sos.s3.protocol.dates import format_iso_ms
+
+_KEY_BYTES: Final = 32
+_BUCKETS_NAMED_MAX: Final = 5  # in an error message
+
+
+class Webhooks:
+    """Implements ``WebhookStore``, which documents the methods."""
+
+    def __init__(self, member: LocalMember, clock: Clock) -> None:
+        self._master_keys = member.master_keys
+        self._catalog = OperatorCatalog(member)
+        self._clock = clock
+
+    async def list_all(self) -> list[WebhookRow]:
+        with await self._catalog.view() as view:
+            buckets = _buckets_by_webhook(view)
+            records = [view.get(WEBHOOKS, name) for name in webhook_names(view)]
+        return [
+            WebhookRow(
+                name=record.name,
+                arn=webhook_arn(record.name),
+                origin=record.origin,
+                created=format_iso_ms(record.created_ms),
+                buckets=buckets[record.name],
+            )
+            for record in records
+            if record is not None
+        ]
+
+    async def add(
+        self, name: str, url: str, *, origin: str, secret: str | None, replaces: bool
+    ) -> AddedWebhook:
+        # The barrier also makes the master key of this node's catalog the current one.
+        with await self._catalog.view() as view:
+            names = webhook_names(view)
+        if name in names and not replaces:
+            raise Conflict(f"the webhook {name} exists: --replace changes its URL and its secret")
+        if name not in names and len(names) >= WEBHOOKS_MAX:
+            raise Conflict(f"a cluster has at most {WEBHOOKS_MAX} webhooks: remove one first")
+        if secret is None:
+            secret = SECRET_PREFIX + base64.b64encode(secrets.token_bytes(_KEY_BYTES)).decode()
+        plaintext = WebhookTarget(url=url, secret=secret).encode()
+        record = WebhookRecord(
+            name=name,
+            origin=origin,
+            created_ms=self._clock.wall_ms(),
+            target=self._master_keys.seal(plaintext) or WrappedKey("", plaintext.encode()),
+        )
+        command = PutWebhook(record=record, replaces=replaces)
+        result = await self._catalog.propose("the webhooks", command)
+        if result is Rejection.MASTER_KEY_NOT_IN_USE:
+            raise Unavailable("the master key was rotated during this request: try again")
+        if result != Done():
+            raise Conflict("another request changed the webhooks first: try again")
+        return AddedWebhook(name=name, arn=webhook_arn(name), origin=origin, secret=secret)
+
+    async def remove(self, name: str, *, even_if_used: bool) -> list[str]:
+        with await self._catalog.view() as view:
+            if name not in webhook_names(view):
+                raise NotFound(f"there is no webhook {name}: `sos webhook list` shows the webhooks")
+            buckets = _buckets_by_webhook(view)[name]
+        if buckets and not even_if_used:
+            named = ", ".join(buckets[:_BUCKETS_NAMED_MAX])
+            if len(buckets) > _BUCKETS_NAMED_MAX:
+                named += f" and {len(buckets) - _BUCKETS_NAMED_MAX} more"
+            raise Conflict(
+                f"the webhook {name} is used by {named}: remove it from the notification "
+                "configuration of each bucket first, or add --force"
+            )
+        await self._catalog.propose("the webhooks", RemoveWebhook(name=name))
+        return buckets
+
+
+def _buckets_by_webhook(view: View) -> defaultdict[str, list[str]]:
+    """Return the names of the buckets whose configuration names each webhook."""
+    buckets: defaultdict[str, list[str]] = defaultdict(list)
+    for bucket in view.buckets():
+        if bucket.configured >> BucketSetting.NOTIFICATION.value & 1:
+            stored = view.setting(bucket.bucket_id, BucketSetting.NOTIFICATION) or b""
+            for name in webhooks_of(unpack_notifications(stored)):
+                buckets[name].append(bucket.name)
+    return buckets

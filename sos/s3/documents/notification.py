@@ -1,0 +1,180 @@
+"""Parses and renders a bucket's notification configuration. Pure.
+
+Source: S3 API, PutBucketNotificationConfiguration; S3 User Guide, "Configuring event notifications
+using object key name filtering".
+"""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import replace
+from itertools import combinations
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from sos.base.limits import KEY_BYTES_MAX
+from sos.catalog.schema.notifications import (
+    NOTIFICATION_RULES_MAX,
+    Destination,
+    EventName,
+    NotificationRule,
+    names_of_type,
+    pack_notifications,
+)
+from sos.catalog.schema.webhooks import webhook_arn, webhook_of_arn
+from sos.s3.errors import InvalidArgument
+from sos.s3.protocol.xml import (
+    child_texts,
+    children_named,
+    document,
+    element,
+    local_name,
+    parse_document,
+)
+
+if TYPE_CHECKING:
+    from sos.s3.protocol.xml import XmlNode
+
+_ROOT: Final = "NotificationConfiguration"
+_ID_CHARS_MAX: Final = 255
+_TAGS_MAX: Final = 64 * NOTIFICATION_RULES_MAX
+_EXCERPT_CHARS_MAX: Final = 120
+# The catalog stores a form upload as a put, so this type is accepted only beside that of a put.
+_POST: Final = "s3:ObjectCreated:Post"
+
+
+class _Elements(NamedTuple):
+    rule: str
+    arn: str
+
+
+_ELEMENTS: Final = {
+    Destination.QUEUE: _Elements("QueueConfiguration", "Queue"),
+    Destination.TOPIC: _Elements("TopicConfiguration", "Topic"),
+    Destination.CLOUD_FUNCTION: _Elements("CloudFunctionConfiguration", "CloudFunction"),
+}
+_DESTINATIONS: Final = {elements.rule: each for each, elements in _ELEMENTS.items()}
+
+
+def parse_notification(data: bytes, *, minio_compat: bool) -> tuple[NotificationRule, ...]:
+    """Parse a configuration. The caller checks that its webhooks are registered.
+
+    As in AWS, no two rules may select the same event. MinIO mode allows that for different
+    webhooks. Raises: MalformedXML, InvalidArgument, NotImplemented.
+    """
+    top = parse_document(data, _ROOT, tags_max=_TAGS_MAX)
+    if len(top) > NOTIFICATION_RULES_MAX:
+        message = f"A bucket can have at most {NOTIFICATION_RULES_MAX} notification configurations."
+        raise InvalidArgument(_ROOT, message=message)
+    rules = tuple(map(_parse_rule, top))
+    names = {rule: _selected_names(rule.event_types) for rule in rules}
+    for one, other in combinations(rules, 2):
+        may_overlap = minio_compat and one.webhook != other.webhook
+        if not may_overlap and names[one] & names[other] and _filters_overlap(one, other):
+            raise InvalidArgument(
+                "Filter",
+                message="Configuration is ambiguously defined. Cannot have overlapping suffixes in"
+                " two rules if the prefixes are overlapping for the same event type.",
+            )
+        if one.rule_id == other.rule_id:
+            message = "Same ID used for multiple configurations. IDs must be unique."
+            raise InvalidArgument("Id", one.rule_id, message=message)
+    return rules
+
+
+def _parse_rule(node: XmlNode) -> NotificationRule:
+    destination = _DESTINATIONS[local_name(node)]
+    fields = child_texts(node)
+    arn = fields[_ELEMENTS[destination].arn]
+    webhook = webhook_of_arn(arn)
+    if webhook is None:
+        raise unknown_destination(arn)
+    rule_id = fields.get("Id", "")
+    if len(rule_id) > _ID_CHARS_MAX:
+        raise InvalidArgument("Id", message=f"An ID can have at most {_ID_CHARS_MAX} characters.")
+    event_types = tuple(dict.fromkeys(each.text or "" for each in children_named(node, "Event")))
+    _check_event_types(event_types)
+    filters = _parse_filters(node)
+    rule = NotificationRule(
+        rule_id=rule_id,
+        webhook=webhook,
+        event_types=event_types,
+        prefix=filters.get("prefix", ""),
+        suffix=filters.get("suffix", ""),
+        destination=destination,
+    )
+    # A generated id follows from the rule, so repeating a request stores the same document.
+    generated = hashlib.blake2b(pack_notifications((rule,)), digest_size=16).hexdigest()
+    return replace(rule, rule_id=rule_id or generated)
+
+
+def unknown_destination(arn: str) -> InvalidArgument:
+    """Return the error for an ARN that is not that of a registered webhook."""
+    return InvalidArgument(
+        "ARN",
+        arn,
+        message="Unable to validate the following destination configurations:"
+        f" {arn[:_EXCERPT_CHARS_MAX]} is not a registered webhook. The operator registers one with"
+        " `sos webhook add NAME URL`, which prints its ARN.",
+    )
+
+
+def _selected_names(event_types: tuple[str, ...]) -> set[EventName]:
+    return {name for each in event_types for name in names_of_type(each)}
+
+
+def _check_event_types(event_types: tuple[str, ...]) -> None:
+    for each in event_types:
+        if each == _POST:
+            if EventName.PUT not in _selected_names(event_types):
+                message = f"SOS reports a form upload as s3:{EventName.PUT}. Add that event type."
+                raise InvalidArgument("Event", each, message=message)
+        elif not names_of_type(each):
+            groups = dict.fromkeys(f"s3:{name.partition(':')[0]}:*" for name in EventName)
+            raise InvalidArgument(
+                "Event",
+                each,
+                message=f"The event {each[:_EXCERPT_CHARS_MAX]} is not supported for notifications."
+                f" SOS supports {', '.join(groups)}. With mc, give --event put,delete.",
+            )
+
+
+def _parse_filters(node: XmlNode) -> dict[str, str]:
+    filters: dict[str, str] = {}
+    for each in node.iterdescendants("{*}FilterRule"):
+        fields = child_texts(each)
+        name, text = fields["Name"].lower(), fields.get("Value", "")
+        if name not in ("prefix", "suffix"):
+            message = "filter rule name must be either prefix or suffix"
+            raise InvalidArgument("FilterRule.Name", fields["Name"], message=message)
+        if name in filters:
+            message = f"Cannot specify more than one {name} rule in a filter."
+            raise InvalidArgument("FilterRule.Name", fields["Name"], message=message)
+        if len(text.encode()) > KEY_BYTES_MAX:
+            message = f"Size of filter rule value cannot exceed {KEY_BYTES_MAX} bytes in UTF-8."
+            raise InvalidArgument("FilterRule.Value", message=message)
+        filters[name] = text
+    return filters
+
+
+def _filters_overlap(one: NotificationRule, other: NotificationRule) -> bool:
+    share_prefix = one.prefix.startswith(other.prefix) or other.prefix.startswith(one.prefix)
+    return share_prefix and (one.suffix.endswith(other.suffix) or other.suffix.endswith(one.suffix))
+
+
+def render_notification(rules: tuple[NotificationRule, ...]) -> bytes:
+    """Render a ``NotificationConfiguration`` document, which is empty without rules."""
+    return document(_ROOT, *map(_render_rule, rules))
+
+
+def _render_rule(rule: NotificationRule) -> str:
+    elements = _ELEMENTS[rule.destination]
+    parts = [element("Id", rule.rule_id), element(elements.arn, webhook_arn(rule.webhook))]
+    parts += [element("Event", each) for each in rule.event_types]
+    filters = "".join(
+        f"<FilterRule>{element('Name', name)}{element('Value', text)}</FilterRule>"
+        for name, text in (("prefix", rule.prefix), ("suffix", rule.suffix))
+        if text
+    )
+    if filters:
+        parts.append(f"<Filter><S3Key>{filters}</S3Key></Filter>")
+    return f"<{elements.rule}>{''.join(parts)}</{elements.rule}>"
