@@ -25,7 +25,9 @@ def canonical_request(head: RequestHead, signed_headers: tuple[str, ...], payloa
     ``signed_headers`` are sorted and in lower case. ``payload`` is the value of
     ``x-amz-content-sha256``.
     """
-    return _join(head, head.path, _canonical_headers(head, signed_headers), signed_headers, payload)
+    query = _join_query(sorted(_encoded_query(head))) if head.query else ""
+    lines = _canonical_headers(head, signed_headers)
+    return _join(head, head.path, query, lines, signed_headers, payload)
 
 
 def canonical_requests(
@@ -33,15 +35,20 @@ def canonical_requests(
 ) -> Iterator[bytes]:
     """Yield each canonical request that the client may have signed, ``canonical_request`` first."""
     paths = [_as_text(path) for path in canonical_paths(head)]
-    for lines in _header_candidates(head, signed_headers):
-        for path in paths:
-            yield _join(head, path, lines, signed_headers, payload)
+    for query in _query_candidates(head):
+        for lines in _header_candidates(head, signed_headers):
+            for path in paths:
+                yield _join(head, path, query, lines, signed_headers, payload)
 
 
 def _join(
-    head: RequestHead, path: str, lines: str, signed_headers: tuple[str, ...], payload: str
+    head: RequestHead,
+    path: str,
+    query: str,
+    lines: str,
+    signed_headers: tuple[str, ...],
+    payload: str,
 ) -> bytes:
-    query = _canonical_query(head) if head.query else ""
     text = f"{head.method}\n{path}\n{query}\n{lines}\n{';'.join(signed_headers)}\n{payload}"
     return text.encode("utf-8", "surrogateescape")
 
@@ -82,11 +89,26 @@ def with_removed_headers(
         yield head._replace(headers=head.headers | restored, header_lines=lines)
 
 
-def _canonical_query(head: RequestHead) -> str:
-    """Return all parameters except the signature, re-encoded and sorted by name and then value."""
-    pairs = sorted(
+def _query_candidates(head: RequestHead) -> Iterator[str]:
+    """Yield the query sorted by name and then value, and sorted by name only if that differs.
+
+    MinIO's Go client signs the values of a repeated parameter in the order in which it sends them.
+    """
+    pairs = _encoded_query(head)
+    by_value, by_name = sorted(pairs), sorted(pairs, key=lambda pair: pair[0])
+    yield _join_query(by_value)
+    if by_name != by_value:
+        yield _join_query(by_name)
+
+
+def _encoded_query(head: RequestHead) -> list[tuple[str, str]]:
+    """Return all parameters except the signature, re-encoded."""
+    return [
         (_encode(name), _encode(value)) for name, value in head.query if name != "X-Amz-Signature"
-    )
+    ]
+
+
+def _join_query(pairs: list[tuple[str, str]]) -> str:
     return "&".join([f"{name}={value}" for name, value in pairs])
 
 
