@@ -8,6 +8,7 @@ from sos.base.packing import PackingError
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
+from sos.cluster.feed_notifier import FeedNotifier
 from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.requests import ChangeRequests
 from sos.cluster.messages import AppKind, InvalidMessage, UnknownKind
@@ -38,6 +39,7 @@ class Inbox:
         change_requests: ChangeRequests,
         log_holds: LogHolds,
         node_tls: TlsCoordinator,
+        feeds: FeedNotifier,
     ) -> None:
         self._raft = raft
         self._proposer = proposer
@@ -48,6 +50,7 @@ class Inbox:
         self._change_requests = change_requests
         self._log_holds = log_holds
         self._node_tls = node_tls
+        self._feeds = feeds
         self._origins: dict[NodeId, RemoteOrigin] = {}
 
     def receive(self, peer: str, payload: bytes) -> None:
@@ -70,6 +73,10 @@ class Inbox:
         elif kind is AppKind.ANSWERS:
             rows = messages.check_rows(fields[0], middle_max=_ANSWER_MAX)
             self._proposer.take_answers(peer, rows)
+        elif kind is AppKind.APPLY_NOW and type(fields[0]) is int:
+            self._raft.apply_promptly(fields[0])
+        elif kind is AppKind.WATCHED_FEEDS:
+            self._feeds.set_peer_watches(peer, messages.decode_watched_feeds(fields))
         elif kind is AppKind.REPORT:
             report = messages.decode_report(fields)
             self._peers.take_report(peer, report, commit_index=self._raft.commit_index)

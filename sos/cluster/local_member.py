@@ -17,6 +17,7 @@ from sos.catalog.schema.results import Result
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.clocks import ClusterClock
 from sos.cluster.feature_gate import FeatureGate
+from sos.cluster.feed_notifier import FeedNotifier
 from sos.cluster.health.blob_probes import BlobProbes
 from sos.cluster.health.digests import DigestMonitor
 from sos.cluster.health.disk_admission import DiskAdmission
@@ -102,6 +103,7 @@ class LocalMember:
     proposer: Proposer
     core_proposals: CoreProposals
     barriers: Barriers
+    feeds: FeedNotifier
     feature_gate: FeatureGate
     master_keys: LocalMasterKeys
 

@@ -60,6 +60,8 @@ class AppKind(IntEnum):
     CATALOG_COPY = 23
     TLS_REPORT = 30
     CLUSTER_KEY = 31
+    WATCHED_FEEDS = 40
+    APPLY_NOW = 41
 
 
 class InvalidMessage(ValueError):
@@ -259,6 +261,24 @@ def encode_point_answer(point: bytes) -> bytes:
     compacted.
     """
     return pack([int(AppKind.POINT), point])
+
+
+def encode_watched_feeds(bucket_ids: list[int]) -> bytes:
+    """Encode the buckets for whose change feed events this node has urgent waiters."""
+    return pack([int(AppKind.WATCHED_FEEDS), bucket_ids])
+
+
+def decode_watched_feeds(fields: Sequence[Any]) -> frozenset[int]:
+    """Return the bucket ids of a WATCHED_FEEDS message. Raises: InvalidMessage."""
+    bucket_ids = fields[0]
+    if type(bucket_ids) is not list or not all(type(each) is int for each in bucket_ids):
+        raise InvalidMessage("invalid watched feeds: expected a list of bucket ids")
+    return frozenset(bucket_ids)
+
+
+def encode_apply_now(index: int) -> bytes:
+    """Encode the leader's notice that the entries up to ``index`` change a watched feed."""
+    return pack([int(AppKind.APPLY_NOW), index])
 
 
 def encode_hold_log(fetch: int) -> bytes:

@@ -24,6 +24,7 @@ from sos.link.protocol import (
     Kind,
     NodeState,
     ProtocolError,
+    Watch,
     decode_state,
     encode_frame,
 )
@@ -81,6 +82,8 @@ class CoreLink:
         self._job_handler: JobHandler | None = None
         self._metrics: Callable[[], list[Any]] | None = None
         self._state_callbacks: list[Callable[[NodeState], None]] = []
+        self._watches: dict[int, tuple[Watch, Callable[[], None]]] = {}
+        self._are_watches_due = False  # A core accepts watches only once it is formed.
         self._formed = asyncio.Event()
         self._has_domains = asyncio.Event()
         self._other_domains: tuple[str, ...] = ()
@@ -201,6 +204,17 @@ class CoreLink:
         finally:
             self._reports.pop(report, None)
 
+    def watch_feed(self, bucket_id: int, watch: Watch, on_change: Callable[[], None]) -> None:
+        """Replace the watch on a bucket's change feed. The watch survives a reconnect.
+
+        The core answers each new watch with one call of ``on_change``.
+        """
+        if watch is Watch.OFF:
+            self._watches.pop(bucket_id, None)
+        else:
+            self._watches[bucket_id] = watch, on_change
+        self.send_frame(encode_frame(Kind.WATCH_FEED, bucket_id, int(watch)))
+
     def report_damage(self, text: str) -> None:
         """Report a catalog checksum failure. The core then stops, as it does for an I/O error."""
         self.send_frame(encode_frame(Kind.DAMAGE, text[:1000]))
@@ -285,6 +299,7 @@ class CoreLink:
             transport.write(encode_frame(Kind.TAKES_JOBS))
         if self._is_serving:
             transport.write(encode_frame(Kind.SERVING))
+        self._are_watches_due = True
         self._schedule_flush()
 
     def disconnected(self) -> None:
@@ -333,6 +348,10 @@ class CoreLink:
                     answer.set_result(None)
                 else:
                     answer.set_exception(Unavailable("the replica report was not committed"))
+        elif kind == Kind.FEEDS_CHANGED:
+            for bucket_id in self._watches.keys() & fields[1]:
+                _, on_change = self._watches[bucket_id]
+                self._loop.call_soon(on_change)
         elif kind == Kind.JOB:
             self._start_job(Job(job_id=fields[1], kind=fields[2], arguments=fields[3]))
         elif kind == Kind.METRICS_REQUEST:
@@ -346,6 +365,10 @@ class CoreLink:
         self._applied_index = max(self._applied_index, state.applied_index)
         if state.is_formed:
             self._formed.set()
+        if state.is_formed and self._are_watches_due:
+            self._are_watches_due = False
+            for bucket_id, (watch, _) in self._watches.items():
+                self.send_frame(encode_frame(Kind.WATCH_FEED, bucket_id, int(watch)))
         if state.other_domains is not None:
             self._other_domains = state.other_domains
             self._has_domains.set()

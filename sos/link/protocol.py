@@ -45,6 +45,7 @@ class Kind(IntEnum):
     SERVING = 10  # The gateway now serves S3 requests.
     RESTORE = 11  # The key of a corrupt row and its original value.
     ALIVE = 12  # The gateway's heartbeat, which also says whether its blob I/O is hung.
+    WATCH_FEED = 13  # A bucket id and a ``Watch``.
     STATE = 32
     RESULTS = 33
     BARRIER_PASSED = 34
@@ -52,6 +53,15 @@ class Kind(IntEnum):
     JOB = 36
     METRICS_REQUEST = 37
     HOLDERS_ANSWER = 38
+    FEEDS_CHANGED = 39  # The ids of watched buckets that may have new events.
+
+
+class Watch(IntEnum):
+    """How soon a gateway needs the change feed events of a bucket."""
+
+    OFF = 0
+    BATCHED = 1  # With the next regular commit of the catalog.
+    URGENT = 2  # At once, at the cost of a catalog transaction.
 
 
 class Answer(IntEnum):
@@ -225,6 +235,13 @@ def check_blob_ids(rows: object) -> tuple[BlobId, ...]:
     if type(rows) is not list or not all(type(row) is bytes and len(row) == 16 for row in rows):
         raise ProtocolError("invalid blob ids: expected 16 bytes each")
     return tuple(BlobId(row) for row in rows)
+
+
+def check_watch(bucket_id: object, watch: object) -> tuple[int, Watch]:
+    """Validate the fields of a WATCH_FEED frame. Raises: ProtocolError."""
+    if type(bucket_id) is not int or type(watch) is not int or watch not in list(Watch):
+        raise ProtocolError("invalid watch: expected a bucket id and a kind of watch")
+    return bucket_id, Watch(watch)
 
 
 def encode_state(state: NodeState) -> bytes:

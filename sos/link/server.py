@@ -18,9 +18,11 @@ from sos.link.protocol import (
     Kind,
     NodeState,
     ProtocolError,
+    Watch,
     answers_by_frame,
     check_blob_ids,
     check_operations,
+    check_watch,
     encode_frame,
     encode_state,
 )
@@ -42,6 +44,8 @@ class LinkHandler(Protocol):
         """Handle (request id, first index, command) rows. Each must eventually be answered."""
 
     def on_barrier(self, connection: GatewayConnection, round_number: int) -> None: ...
+
+    def on_watch(self, connection: GatewayConnection, bucket_id: int, watch: Watch) -> None: ...
 
     def on_holders(
         self,
@@ -111,6 +115,9 @@ class GatewayConnection(asyncio.Protocol):
     def answer_holders(self, report: int, is_committed: bool) -> None:
         self.send(encode_frame(Kind.HOLDERS_ANSWER, report, is_committed))
 
+    def notify_feeds(self, bucket_ids: list[int]) -> None:
+        self.send(encode_frame(Kind.FEEDS_CHANGED, bucket_ids))
+
     def send_job(self, job: Job) -> None:
         self.send(encode_frame(Kind.JOB, job.job_id, job.kind, job.arguments))
 
@@ -154,6 +161,8 @@ class GatewayConnection(asyncio.Protocol):
             self._handler.on_operations(self, check_operations(fields[1]))
         elif kind == Kind.BARRIER and count == 2 and type(fields[1]) is int:
             self._handler.on_barrier(self, fields[1])
+        elif kind == Kind.WATCH_FEED and count == 3:
+            self._handler.on_watch(self, *check_watch(fields[1], fields[2]))
         elif kind == Kind.HOLDERS and count == 4 and type(fields[1]) is int:
             gained, lost = check_blob_ids(fields[2]), check_blob_ids(fields[3])
             self._handler.on_holders(self, fields[1], gained, lost)

@@ -12,7 +12,7 @@ from sos.catalog.schema.keys import describe
 from sos.catalog.schema.model import BlobId
 from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.proposer import Row
-from sos.link.protocol import Answer, Barrier
+from sos.link.protocol import Answer, Barrier, Watch
 from sos.link.server import GatewayConnection
 from sos.node.core_state import CoreState
 from sos.node.crash_check import CrashCheck
@@ -44,6 +44,7 @@ class CoreLinkHandler:
         self._metrics.forget(connection)
         if (member := self._state.member) is not None:
             member.jobs.gateway_lost(connection)
+            member.feeds.forget_gateway(connection)
             # The gateway may have known of lost replicas that it had not reported yet.
             member.inventory_generation.advance()
 
@@ -70,6 +71,11 @@ class CoreLinkHandler:
                 connection.pass_barrier(round_number, barrier)
 
         member.barriers.request(done)
+
+    def on_watch(self, connection: GatewayConnection, bucket_id: int, watch: Watch) -> None:
+        # The gateway repeats its watches when it learns that the node belongs to a cluster.
+        if (member := self._state.member) is not None:
+            member.feeds.set_watch(connection, bucket_id, watch)
 
     def on_holders(
         self,

@@ -113,6 +113,7 @@ class Replica:
         self._position.catch_up()
         self._position.publish()
         member.barriers.release()
+        member.feeds.release()
         member.reconciler.on_raft_tick()
         if self._backlog.has_just_cleared(
             applied_index=raft.applied_index, commit_index=raft.commit_index
@@ -147,6 +148,7 @@ class Replica:
         # The log end goes first, so that a rolled-back disk is detected before its node can vote.
         member.raft.send_app(peer, encode_log_end(member.raft.log_end, member.raft.last_applied))
         member.raft.on_connected(peer)
+        member.feeds.announce(peer)
         member.discovery.silent_since[NodeId(peer)] = self._clock.monotonic()
         self._gateway_state.publish()
 
@@ -158,6 +160,7 @@ class Replica:
             member.peers.record_durable_index(node, member.raft.durable_index_of(peer))
         member.raft.on_disconnected(peer)
         member.peers.forget(node)
+        member.feeds.set_peer_watches(peer, frozenset())
         member.discovery.announcements.forget(node)
         member.discovery.relocated.forget(node)
         member.discovery.silent_since.pop(node, None)

@@ -17,6 +17,7 @@ from sos.cluster.bootstrap.identity import DataDirectory, Formed
 from sos.cluster.buckets.store import Buckets
 from sos.cluster.clocks import ClusterClock
 from sos.cluster.feature_gate import FeatureGate
+from sos.cluster.feed_notifier import FeedNotifier
 from sos.cluster.health.blob_probes import BlobProbes
 from sos.cluster.health.digests import DigestMonitor
 from sos.cluster.health.disk_admission import DiskAdmission
@@ -142,6 +143,9 @@ def build_replica(
         awaits_level_reports=feature_gate.awaits_reports,
     )
     barriers = Barriers(raft)
+    feeds = FeedNotifier(
+        raft, take_changed=store.take_changed_feeds, broadcast=partial(_broadcast, raft, transport)
+    )
     core_proposals = CoreProposals(
         proposer, clock=clock, session=ids.random_bytes(8), applied=lambda: raft.applied_index
     )
@@ -254,6 +258,7 @@ def build_replica(
         proposer=proposer,
         core_proposals=core_proposals,
         barriers=barriers,
+        feeds=feeds,
         feature_gate=feature_gate,
         master_keys=LocalMasterKeys(
             MasterKeys(config.secrets.master_key, config.secrets.master_key_file), store
@@ -270,6 +275,7 @@ def build_replica(
             change_requests=change_requests,
             log_holds=log_holds,
             node_tls=node_tls,
+            feeds=feeds,
         ),
         peers=peers,
         cluster_clock=cluster_clock,
@@ -383,6 +389,9 @@ class _RaftEvents(RaftListener):
 
     def publish_position(self) -> None:
         self._position().publish()
+
+    def on_applied(self, index: int) -> None:
+        self._member().feeds.on_applied(index)
 
     def flush_results(self) -> None:
         member = self._member()

@@ -153,6 +153,9 @@ class RaftListener:
         counted toward a commit.
         """
 
+    def on_applied(self, index: int, /) -> None:
+        """Inspect the open transaction, which now holds the entries up to ``index``."""
+
     def flush_results(self) -> None:
         """Send the buffered proposal results now, before the state machine's commit blocks."""
 

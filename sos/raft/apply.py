@@ -55,8 +55,9 @@ class Applier:
         flush_results: Callable[[], None],
         has_space: Callable[[], bool],
         is_slow_to_apply: Callable[[bytes], bool],
+        on_applied: Callable[[int], None] = lambda _: None,
     ) -> None:
-        """``RaftListener`` documents the last three callbacks."""
+        """``RaftListener`` documents the last four callbacks."""
         self._engine = engine
         self._log = log
         self._machine = machine
@@ -68,6 +69,7 @@ class Applier:
         self._flush_results = flush_results
         self._has_space = has_space
         self._is_slow_to_apply = is_slow_to_apply
+        self._on_applied = on_applied
         self._seen_index = 0  # The last index that was checked for being slow to apply.
         # The last index in the open transaction. It is stale once the applied index reaches it.
         self._held_index = 0
@@ -115,6 +117,7 @@ class Applier:
             if held == applied:
                 self._transaction_ends_s = self._clock.monotonic() + self._work_s()
             held = self._held_index = self._apply_from(held + 1, commit_index)
+            self._on_applied(held)
             is_due = is_due or bool(self._wanted)
             if held < commit_index:
                 self._wake()

@@ -167,6 +167,7 @@ class RaftNode:
             flush_results=self._flush_results,
             has_space=self.listener.has_apply_space,
             is_slow_to_apply=lambda payload: self.listener.is_slow_to_apply(payload),
+            on_applied=self.listener.on_applied,
         )
         self._read_index = ReadIndex(
             engine=engine,
@@ -359,13 +360,23 @@ class RaftNode:
         """
 
         def answered(index: int | None) -> None:
-            if index is not None and index > self._engine.applied_index():
-                self._applier.want(index)
-                self._wake()
+            if index is not None:
+                self.apply_promptly(index)
             done(index)
 
         self._read_index.add(answered)
         self._guarded(self._read_index.tick)  # The request does not need to wait for the next tick.
+
+    def apply_promptly(self, index: int) -> None:
+        """Make the committed entries up to ``index`` visible without waiting for a batch."""
+        if index > self._engine.applied_index():
+            self._applier.want(index)
+            self._wake()
+
+    def send_commit_index(self, peer: NodeId) -> None:
+        """Send ``peer`` a heartbeat now, if this node leads. Call this only during a tick."""
+        if self._engine.is_leader() and self._membership.is_replication_target(peer):
+            self._schedule_replication(self._replicator.send_to(peer))
 
     def send_app(self, peer: NodeId, payload: bytes) -> bool:
         """Send an application message, which is opaque to Raft. False means that it was not

@@ -17,6 +17,7 @@ from sos.base.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
 from sos.catalog.store.environment import LmdbError
 from sos.catalog.store.reader import ViewBehind
 from sos.catalog.store.views import View
+from sos.service.feed_watcher import FeedLink, FeedWatcher
 from sos.service.lookups import Lookups
 from sos.service.read_repair import DRAIN_S, ReadRepair
 
@@ -35,7 +36,7 @@ _BEHIND_RETRY_S: Final = 0.002
 _SCAN_BATCH_ROWS: Final = 100  # inline bodies checked between two yields to the event loop
 
 
-class CatalogLink(Protocol):
+class CatalogLink(FeedLink, Protocol):
     """The part of ``sos.link.CoreLink`` that the services use."""
 
     @property
@@ -116,6 +117,7 @@ class CatalogClient:
         self.link = link
         self._barrier = barrier or (lambda: self.link.barrier())
         self.lookups = Lookups()
+        self.feeds = FeedWatcher(link)
         self.repair = ReadRepair(link, find_original, drain_s)
         self._reader = reader
         self._generation = 0  # the newest catalog generation that the core has announced
@@ -205,6 +207,7 @@ class CatalogClient:
             self._generation = state.generation
             with suppress(Unavailable, OSError, LmdbError):  # the next read tries again
                 self.peek(lambda _: None)
+            self.feeds.notify_all()
 
     async def _retry(
         self,
