@@ -88,6 +88,11 @@ class Batch:
         """Write the cached rows and the state row."""
         self._rows.finish()
 
+    def take_changed_feeds(self) -> set[int]:
+        """Return the ids of the buckets with new events or a new feed state since the last call."""
+        changed, self._rows.changed_feeds = self._rows.changed_feeds, set()
+        return changed
+
     def commit(self) -> None:
         """Commit the transaction. Call ``finish`` first."""
         self._rows.transaction.commit()

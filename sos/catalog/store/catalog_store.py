@@ -227,6 +227,10 @@ class CatalogStore:
         """An estimate of how much ``commit`` will write."""
         return 0 if self._batch is None else self._batch.held_bytes
 
+    def take_changed_feeds(self) -> set[int]:
+        """Return the ids of the buckets whose feed the held entries changed since the last call."""
+        return set() if self._batch is None else self._batch.take_changed_feeds()
+
     def commit(self) -> None:
         """Make the held entries visible. Raises: FatalStop, as ``apply`` does."""
         if self._batch is None:

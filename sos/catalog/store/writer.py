@@ -15,6 +15,7 @@ from sos.base.errors import Corruption
 from sos.base.packing import pack
 from sos.catalog.rules import view as writes
 from sos.catalog.schema import keys, records
+from sos.catalog.schema.change_tables import EVENTS, FEEDS
 from sos.catalog.schema.codec import encode_result
 from sos.catalog.schema.commands import FINGERPRINT_BYTES
 from sos.catalog.schema.keys import PIECE
@@ -56,6 +57,7 @@ class RowWriter(RowReader):
         self._put = transaction.put
         self._pop = transaction.pop
         self.trail: list[bytes] = []
+        self.changed_feeds: set[int] = set()  # Bucket ids. The reader empties the set.
         self.feature_level = self.level()
         self._sum = state.record_sum
         self._buckets: dict[str, BucketRecord | None] = {}
@@ -198,6 +200,10 @@ class RowWriter(RowReader):
         row_key = write.table.row_key(write.key)
         self._proved_absent.discard(row_key)
         store(row_key, write.table.encode(write.record))
+        if write.table is EVENTS:
+            self.changed_feeds.add(write.key[0])
+        elif write.table is FEEDS:
+            self.changed_feeds.add(write.key)
 
     def _delete_row(self, write: writes.DeleteRow[Any]) -> None:
         self.take(write.table.row_key(write.key))
