@@ -8,6 +8,7 @@ on the catalog. See docs/internals/s3-rules.md.
 from __future__ import annotations
 
 import time
+from contextlib import aclosing
 from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.base.errors import Corruption, NotAllowed, OutcomeUnknown, Unavailable
@@ -43,7 +44,7 @@ from sos.s3.routing.target import parse_target
 from sos.service.encryption.key_requests import CustomerKeyError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
+    from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 
     from sos.base.clock import Clock, IdSource
     from sos.base.metrics import Metrics
@@ -148,11 +149,14 @@ class S3App:
             if record.cors or self._shows_index:
                 response = self._with_extra_headers(response, wire, record)
             status = response.status
-            head = self._render(response, request_id, closes=connection.response_closes())
+            closes = connection.response_closes()
+            head = self._render(response, request_id, closes=closes)
             body_start = connection.written_bytes + len(head)
             has_body = wire.method != "HEAD" and status not in _BODYLESS
             if response.stream is not None:
                 await self._send_stream(head, response, connection, has_body=has_body)
+            elif response.chunks is not None:
+                await _send_chunks(head, response.chunks, connection, is_chunked=not closes)
             elif has_body:
                 connection.write_soon(head + response.body)
                 await connection.drain()
@@ -170,12 +174,17 @@ class S3App:
             connection.abort()
         finally:
             REQUEST_ID.reset(context)
+            if record.waiting_since_s is not None:
+                connection.stop_waiting()
         record.session = None  # the session refers to the record, which would be a cycle
         if record.is_probe:  # a 503 from a probe must not count as a failed S3 request
             return
-        seconds = time.perf_counter() - started
+        ended = time.perf_counter()
+        seconds = ended - started
         self._requests.add(1, record.operation, str(status))
-        self._seconds.observe(seconds, record.operation)
+        # Time spent waiting for events is not latency.
+        waited_s = 0.0 if record.waiting_since_s is None else ended - record.waiting_since_s
+        self._seconds.observe(seconds - waited_s, record.operation)
         if log.is_enabled("info"):
             record.write_log(
                 wire,
@@ -331,8 +340,11 @@ class S3App:
             f"x-amz-request-id: {request_id}\r\nx-amz-id-2: {self._ids.host_id(request_id)}\r\n"
             f"Date: {self._date()}\r\nServer: SOS\r\n"
         )
-        status, headers, body, _, length = response
-        if status not in _BODYLESS:
+        status, headers, body, _, length, chunks = response
+        if chunks is not None:
+            # Closing the connection also ends a body, and HTTP/1.0 has no other way.
+            own_lines += "" if closes else "Transfer-Encoding: chunked\r\n"
+        elif status not in _BODYLESS:
             own_lines += f"Content-Length: {len(body) if length is None else length}\r\n"
         if closes:
             own_lines += "Connection: close\r\n"
@@ -358,6 +370,19 @@ class S3App:
             self._date_s = now_s
             self._date_text = format_http_date(now_s)
         return self._date_text
+
+
+async def _send_chunks(
+    head: bytes, chunks: AsyncGenerator[bytes, None], connection: Connection, *, is_chunked: bool
+) -> None:
+    """Write the head and a body of unknown length (RFC 9112, 7.1). Raises: ClientGone."""
+    connection.write(head)
+    async with aclosing(chunks):
+        async for chunk in chunks:
+            connection.write(b"%x\r\n%b\r\n" % (len(chunk), chunk) if is_chunked else chunk)
+            await connection.drain()
+    if is_chunked:
+        connection.write(b"0\r\n\r\n")
 
 
 def _as_s3_error(error: Exception, wire: WireHead, record: RequestRecord) -> S3Error:

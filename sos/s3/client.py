@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
+    import asyncio
+
     from sos.service.session import CatalogSession
 
 
@@ -36,6 +38,14 @@ class Client(Protocol):
         """Stop counting the connection as unauthenticated.
 
         This is called when a request is signed, or is allowed without a signature.
+        """
+        ...
+
+    def start_waiting(self) -> asyncio.Future[None]:
+        """Count the request as waiting for events until it is answered. Call this at most once.
+
+        The future is done when the wait must end, because the client has stopped sending or the
+        gateway is shutting down. Raises: SlowDown if too many requests are waiting.
         """
         ...
 

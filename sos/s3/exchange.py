@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Sequence
+    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 
     from sos.base.clock import IdSource
     from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
@@ -75,6 +75,7 @@ class Response(NamedTuple):
     """The response of a handler. It is a named tuple because those are cheap to create.
 
     ``content_length`` is required with a ``stream``. For HEAD it is the length that GET would send.
+    ``chunks`` is a body of unknown length, whose non-empty chunks are sent as they are yielded.
     """
 
     status: int = 200
@@ -82,6 +83,7 @@ class Response(NamedTuple):
     body: bytes = b""
     stream: ByteStream | None = None
     content_length: int | None = None
+    chunks: AsyncGenerator[bytes, None] | None = None
 
 
 def xml_response(document: bytes | str, headers: list[tuple[str, str]] | None = None) -> Response:

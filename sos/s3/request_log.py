@@ -7,11 +7,13 @@ Every value is a JSON string or number of bounded length. The query string and t
 from __future__ import annotations
 
 import re
+import time
 from typing import TYPE_CHECKING, Final
 
 from sos.base.telemetry import log
 
 if TYPE_CHECKING:
+    import asyncio
     from collections.abc import Sequence
 
     from sos.s3.http.connection import Connection
@@ -54,6 +56,7 @@ class RequestRecord:
         "scheme",
         "session",
         "tls_version",
+        "waiting_since_s",
     )
 
     def __init__(self, connection: Connection, request_id: str) -> None:
@@ -68,11 +71,17 @@ class RequestRecord:
         self.cors: Sequence[tuple[str, str]] = ()
         self.session: CatalogSession | None = None
         self.is_probe = False
+        self.waiting_since_s: float | None = None  # by ``time.perf_counter``
         self.operation = "None"
         self.resource = self.bucket = self.key = self.error_code = ""
 
     def note_authenticated(self) -> None:
         self._connection.note_authenticated()
+
+    def start_waiting(self) -> asyncio.Future[None]:
+        interrupt = self._connection.start_waiting()
+        self.waiting_since_s = time.perf_counter()
+        return interrupt
 
     def note_access_key(self, access_key: str, *, is_verified: bool) -> None:
         if is_verified:

@@ -62,6 +62,7 @@ class Connection(asyncio.Protocol):
         "_eof",
         "_head_started",
         "_held",
+        "_interrupt",
         "_is_body_wanted",
         "_lingering",
         "_lost",
@@ -109,6 +110,7 @@ class Connection(asyncio.Protocol):
         self._is_body_wanted = False  # the handler has started to read the body
         self._waiter: asyncio.Future[None] | None = None  # set while waiting for a head
         self._writable: asyncio.Future[None] | None = None  # set while the client reads too slowly
+        self._interrupt: asyncio.Future[None] | None = None  # set while waiting for events
         self._delivery: DeliveryPeriod | None = None  # set while the deadline is for sending
         self._can_half_close = False
         self._paused_reading = False
@@ -165,6 +167,7 @@ class Connection(asyncio.Protocol):
 
     def eof_received(self) -> bool:
         self._eof = True
+        self._interrupt_waiting()
         self._write_held()
         if self._body is not None:
             self._body.fail(BodyTruncated("the client ended the stream"))
@@ -174,6 +177,7 @@ class Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._lost = True
+        self._interrupt_waiting()
         if self._body is not None:
             self._body.fail(ClientGone())
         self._wake()
@@ -206,6 +210,21 @@ class Connection(asyncio.Protocol):
 
     def note_authenticated(self) -> None:
         """Record that a request was signed or allowed. A subclass uses this to prevent eviction."""
+
+    def start_waiting(self) -> asyncio.Future[None]:
+        """Mark the request as waiting for events. The future is done when the wait must end."""
+        interrupt = self._interrupt = self.loop.create_future()
+        if self._eof or self._lost or self._draining:
+            self._interrupt_waiting()
+        return interrupt
+
+    def stop_waiting(self) -> None:
+        """End what ``start_waiting`` began."""
+        self._interrupt = None
+
+    def _interrupt_waiting(self) -> None:
+        if self._interrupt is not None and not self._interrupt.done():
+            self._interrupt.set_result(None)
 
     def close_after_response(self) -> None:
         """Make the next response the last one on this connection."""
@@ -329,6 +348,7 @@ class Connection(asyncio.Protocol):
     def start_draining(self) -> None:
         """Accept no more requests. Close now if idle, and otherwise after the current response."""
         self._draining = True
+        self._interrupt_waiting()
         if self._waiter is not None and not self._head_started:
             self._close()
 

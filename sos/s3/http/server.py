@@ -15,6 +15,7 @@ from sos.s3.errors import SlowDown
 from sos.s3.http.connection import LINGER_S_MAX, Connection
 from sos.s3.http.parser import render_head
 from sos.s3.http.unauthenticated import UnauthenticatedConnections
+from sos.s3.http.waiting import WaitingRequests
 from sos.s3.protocol.xml import DECLARATION, element
 
 if TYPE_CHECKING:
@@ -48,18 +49,20 @@ class _Client(Connection):
     If ``on_open`` returns a refusal, that protocol takes over the transport.
     """
 
-    __slots__ = ("_on_open", "_unauthenticated", "handshake")
+    __slots__ = ("_on_open", "_unauthenticated", "_waiting", "handshake")
 
     def __init__(
         self,
         handler: RequestHandler,
         loop: asyncio.AbstractEventLoop,
         unauthenticated: UnauthenticatedConnections[_Client],
+        waiting: WaitingRequests,
         on_open: Callable[[_Client], _Refusal | None],
         on_close: Callable[[Connection], None],
     ) -> None:
         super().__init__(handler, loop, on_close)
         self._unauthenticated = unauthenticated
+        self._waiting = waiting
         self._on_open = on_open
         self.handshake: asyncio.Task[None] | None = None  # set during the TLS handshake
 
@@ -69,6 +72,14 @@ class _Client(Connection):
 
     def note_authenticated(self) -> None:
         self._unauthenticated.discard(self)
+
+    def start_waiting(self) -> asyncio.Future[None]:
+        self._waiting.add()
+        return super().start_waiting()
+
+    def stop_waiting(self) -> None:
+        self._waiting.remove()
+        super().stop_waiting()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._unauthenticated.discard(self)
@@ -148,6 +159,7 @@ class HttpServer:
         self._unauthenticated: UnauthenticatedConnections[_Client] = UnauthenticatedConnections(
             tls_bytes_max, self._evict
         )
+        self.waiting = WaitingRequests()
         self._refused: set[_Refusal] = set()
         self._refused_handshakes = 0
         self._limit_logged_s = float("-inf")
@@ -274,7 +286,12 @@ class HttpServer:
         if self._find_descriptor(count) and self._has_tls_slot() and self._find_memory(count):
             loop = asyncio.get_running_loop()
             return _Client(
-                self._handler, loop, self._unauthenticated, self._register, self._unregister
+                self._handler,
+                loop,
+                self._unauthenticated,
+                self.waiting,
+                self._register,
+                self._unregister,
             )
         self._on_refused()
         return _Refusal(self._refused)
@@ -312,8 +329,10 @@ class HttpServer:
         """Whether all TLS slots are taken.
 
         Handshakes do not count. They cannot start a request, and a silent client would hold a slot.
+        Requests that wait for events have their own limit.
         """
-        return self._has_tls and len(self._connections) >= self._tls_clients_max
+        active = len(self._connections) - self.waiting.count
+        return self._has_tls and active >= self._tls_clients_max
 
     def _has_tls_slot(self) -> bool:
         """Whether a TLS slot is free or can be freed. Eviction happens only after the handshake."""

@@ -14,7 +14,7 @@ from sos.base.values import value
 from sos.s3.errors import NoSuchBucket, S3Error
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Mapping
+    from collections.abc import Callable, Coroutine, Mapping, Sequence
 
     from sos.s3.auth.sigv4 import Payload
     from sos.s3.exchange import Exchange, Response
@@ -71,6 +71,7 @@ class Request:
     expected_owner: str | None
     is_conditional: bool  # the request has an If-* header
     is_secure: bool = False  # the request may carry a customer key
+    query: Sequence[tuple[str, str]] = ()  # ``params`` with every value of a repeated name
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)

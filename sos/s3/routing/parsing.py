@@ -60,6 +60,7 @@ def parse_operation(
             owner,
             is_conditional,
             is_https or settings.superset,
+            head.query,
         )
     )
     if payload.is_chunked and not declaration.streams:

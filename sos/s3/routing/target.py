@@ -128,7 +128,7 @@ def parse_target(head: RequestHead, settings: S3Settings) -> Target:
         target = _route(head, resource, bucket, key, selector)
     if target.declaration is None or target.is_form_upload:
         return target
-    unknown = unknown_selector(head, selector, has_key=bool(key))
+    unknown = unknown_selector(head, selector, has_key=bool(key), own=target.declaration.parameters)
     if unknown:
         return target._replace(label=UNSUPPORTED, declaration=None, selector=unknown)
     return target

@@ -47,10 +47,13 @@ _VALUED_ON_OBJECTS: Final = frozenset({"lambdaArn"})
 _WORD: Final = re.compile(r"(?=.{3,64}$)(?![0-9a-f]+$)[a-z][a-z-]*[0-9]?[a-z-]*", re.IGNORECASE)
 
 
-def unknown_selector(head: RequestHead, selector: str, *, has_key: bool) -> str:
+def unknown_selector(
+    head: RequestHead, selector: str, *, has_key: bool, own: Container[str] = ()
+) -> str:
     """Return a parameter that may select an operation which SOS lacks, or an empty string.
 
-    ``selector`` is the known selector of the request, or empty.
+    ``selector`` is the known selector of the request, or empty. ``own`` holds the parameters of
+    the operation that the request was routed to.
     """
     is_read = head.method in ("GET", "HEAD")
     is_api_call = "authorization" in head.headers or "amz-sdk-invocation-id" in head.headers
@@ -63,10 +66,12 @@ def unknown_selector(head: RequestHead, selector: str, *, has_key: bool) -> str:
     for name, value in head.params.items():
         if name == "list-type" and value.isdigit() and value not in ("1", "2"):
             return name
+        if name in valued and name not in own:
+            return name
         lower = name.lower()
         if name in known or name == selector or lower.startswith("x-") or lower in _SIGNATURE_V2:
             continue
-        if is_strict or name in valued or (not is_read and lower in _NARROW_A_WRITE):
+        if is_strict or (not is_read and lower in _NARROW_A_WRITE):
             return name
         if not value and not is_link and _WORD.fullmatch(name):
             return name
