@@ -34,7 +34,7 @@ class _Feed:
 
 
 class FeedWatcher:
-    """Calls back when the local catalog has new events for a bucket. An idle watch costs nothing."""
+    """Calls back when the local catalog has new events for a bucket. It never polls."""
 
     def __init__(self, link: FeedLink) -> None:
         self._link = link
