@@ -48,6 +48,7 @@ nav:
       - Objects in the console: guides/console-objects.md
       - Buckets, keys and cluster in the console: guides/console-administration.md
       - Usage and quotas: guides/quotas.md
+      - The Python client: guides/python-client.md
       - Testing your application: guides/testing.md
       - Checking a store with sos prove: guides/prove.md
       - Measuring a store with sos bench: guides/bench.md

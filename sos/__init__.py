@@ -7,6 +7,7 @@ The packages are listed by layer, highest first. A package imports only from low
 packages that share a number do not import each other. ``lint-imports`` enforces both rules.
 
 12  ``cli``      The ``sos`` command line.
+12  ``client``   The public wrapper of a boto3 client, for transactions and the change feed.
 12  ``testing``  The public ``Cluster`` for users' tests, and the pytest plugin.
 11  ``tools``    ``sos prove`` and ``sos verify``.
 10  ``node``     The supervisor, core and gateway processes, and their wiring.

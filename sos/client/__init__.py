@@ -1,0 +1,54 @@
+"""Transactions and the change feed of SOS, through a boto3 client.
+
+The public API is the names in ``__all__``; see docs/guides/python-client.md. Modules whose names
+start with an underscore may change. This package imports nothing of the server.
+"""
+
+from __future__ import annotations
+
+from importlib.util import find_spec
+
+if find_spec("botocore") is None:
+    raise ImportError("sos.client needs boto3: pip install 'sos-s3[client]'", name="boto3")
+
+from sos.client._changes import Changes, Event, Version
+from sos.client._client import Client
+from sos.client._errors import (
+    ChangeFeedNotEnabled,
+    ConditionFailed,
+    CursorExpired,
+    OperationRefused,
+    UnexpectedResponse,
+)
+from sos.client._transactions import (
+    Condition,
+    Copy,
+    Delete,
+    IfAbsent,
+    IfMatch,
+    Move,
+    Operation,
+    Put,
+    Result,
+)
+
+__all__ = [
+    "ChangeFeedNotEnabled",
+    "Changes",
+    "Client",
+    "Condition",
+    "ConditionFailed",
+    "Copy",
+    "CursorExpired",
+    "Delete",
+    "Event",
+    "IfAbsent",
+    "IfMatch",
+    "Move",
+    "Operation",
+    "OperationRefused",
+    "Put",
+    "Result",
+    "UnexpectedResponse",
+    "Version",
+]

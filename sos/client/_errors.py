@@ -1,0 +1,54 @@
+"""The errors of ``sos.client``. Each is a botocore ``ClientError`` with the usual ``response``."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from botocore.exceptions import ClientError
+
+
+class ConditionFailed(ClientError):  # type: ignore[misc]  # botocore has no types
+    """Conditions of a transaction did not hold, so the transaction changed nothing."""
+
+    @property
+    def indexes(self) -> tuple[int, ...]:
+        """The positions of the failed conditions in the list that the caller passed."""
+        return tuple(map(int, self.response["Error"]["FailedConditions"].split(",")))
+
+
+class OperationRefused(ClientError):  # type: ignore[misc]
+    """SOS refused one operation of a transaction, so the transaction changed nothing."""
+
+    @property
+    def index(self) -> int:
+        """The position of the operation in the list that the caller passed."""
+        return int(self.response["Error"]["Operation"])
+
+
+class CursorExpired(ClientError):  # type: ignore[misc]
+    """Events after the cursor are lost. List the bucket again, and follow from a new cursor."""
+
+
+class ChangeFeedNotEnabled(ClientError):  # type: ignore[misc]
+    """The bucket records no events. ``sos bucket changes enable`` turns the feed on."""
+
+
+class UnexpectedResponse(ClientError):  # type: ignore[misc]
+    """The endpoint reported success without the expected document, so it is probably not SOS."""
+
+
+def error_from(
+    response: dict[str, Any], operation_name: str, default: type[Exception]
+) -> Exception:
+    """Return the exception for an S3 error that botocore has parsed."""
+    error = response.get("Error", {})
+    kind = default
+    if error.get("FailedConditions"):
+        kind = ConditionFailed
+    elif error.get("Operation"):
+        kind = OperationRefused
+    elif error.get("Code") == "CursorExpired":
+        kind = CursorExpired
+    elif error.get("Code") == "ChangeFeedNotEnabled":
+        kind = ChangeFeedNotEnabled
+    return kind(response, operation_name)
