@@ -33,6 +33,7 @@ SCENARIOS = {
     "encryption": "the cost of node TLS and of SSE-S3",
     "failover": "the pause in writes after the leader is killed",
     "resync": "how fast a restarted node pulls the blobs that it missed",
+    "transactions": "transactions, and the latency and cost of the change feed",
     "growth": "speed, start-up and memory as objects and connections grow",
 }
 _STORES_HELP = "the loads of `sos bench` on three nodes of each store (the default)"
@@ -44,7 +45,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="scripts/bench.py",
         description=__doc__,
-        epilog="scenarios:\n" + "\n".join(f"  {n:12}{text}" for n, text in scenarios.items()),
+        epilog="scenarios:\n" + "\n".join(f"  {n:14}{text}" for n, text in scenarios.items()),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument
