@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 from urllib.parse import quote, urlencode
 
 from botocore.exceptions import ClientError
@@ -38,13 +38,12 @@ class Transport:
     """Sends each ``Request`` through one boto3 S3 client."""
 
     def __init__(self, s3: object) -> None:
-        self._s3: Any = s3
-        if not hasattr(self._s3, "get_bucket_policy"):
+        if not hasattr(s3, "get_bucket_policy"):
             raise TypeError(f'expected the result of boto3.client("s3"), not {type(s3).__name__}')
+        self._s3 = cast(Any, s3)
+        events = self._s3.meta.events
         for event, handler in (("provide-client-params", _take_request), ("before-call", _rewrite)):
-            self._s3.meta.events.register(
-                f"{event}.s3.GetBucketPolicy", handler, unique_id=f"sos-client-{event}"
-            )
+            events.register(f"{event}.s3.GetBucketPolicy", handler, unique_id=f"sos-client-{event}")
 
     @property
     def read_timeout_s(self) -> float | None:
