@@ -250,3 +250,20 @@ def test_missing_bucket_and_lost_connection_are_explained(page, bucket):
     expect(page.get_by_role("alert")).to_contain_text("The node did not answer")
     click(page, "Try again")
     expect(page.get_by_text("This bucket is empty")).to_be_visible()
+
+
+def test_rename_moves_an_object_and_never_replaces_another(page, s3, bucket):
+    old, new = "a+b %25?ö", f"../new/{MARKUP}"
+    put(s3, bucket, old, "taken")
+    browse(page, bucket)
+    click(open_object(page, old), "Rename")
+    for key, refusal in ((old, "differs from the current one"), ("taken", "exists already")):
+        page.get_by_label("New key").fill(key)
+        confirm(page, "Rename")
+        expect(page.get_by_role("alert")).to_contain_text(refusal)
+
+    page.get_by_label("New key").fill(new)
+    confirm(page, "Rename")
+    expect(names(page)).to_have_text(["../", "taken"])
+    assert stored_keys(s3, bucket) == [new, "taken"]
+    assert (read(s3, bucket, new), read(s3, bucket, "taken")) == (old.encode(), b"taken")

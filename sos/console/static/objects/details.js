@@ -8,6 +8,7 @@ import { nameOf } from "./keys.js";
 import { metadataTab } from "./metadata.js";
 import { downloadLink } from "./object.js";
 import { previewTab } from "./preview.js";
+import { renameObject } from "./rename.js";
 import { share } from "./share.js";
 import { versionsTab } from "./versions.js";
 
@@ -20,16 +21,18 @@ export function openDetails(bucket, { key, isDeleted }, onChange) {
     if (isDeleted) drawer.close();
     else tabs.select("Versions");
   };
-  const remove = async () => {
-    if (!(await deleteEntries(bucket, [{ key }]))) return;
+  const closeAfter = async (dialog) => {
+    if (!(await dialog)) return;
     drawer.close();
     onChange();
   };
+  const remove = () => closeAfter(deleteEntries(bucket, [{ key }]));
   const actions = h(
     "div",
     { class: "row" },
     button("Download", { icon: "download", kind: "primary", ...downloadLink(object) }),
     button("Share", { icon: "link", onclick: () => share(object) }),
+    button("Rename", { icon: "edit", onclick: () => closeAfter(renameObject(object)) }),
     button("Delete", { icon: "trash", onclick: remove }),
   );
   const tabs = tabGroup({
