@@ -61,6 +61,7 @@ _LAZY: Final = {
     "scrub": _Lazy("scrub", "scrub", "Show or start the verification of replicas."),
     "status": _Lazy("status", "status", "Show the cluster as one node sees it."),
     "verify": _Lazy("verify", "verify", "Check the directory of a stopped node."),
+    "watch": _Lazy("watch", "watch", "Print the changes to a bucket's objects as they happen."),
     "webhook": _Lazy(
         "webhook", "webhook", "Add, list and remove the targets of event notifications."
     ),

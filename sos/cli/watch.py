@@ -1,0 +1,203 @@
+"""`sos watch`: prints the change feed of a bucket."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import select
+import sys
+from contextlib import suppress
+from typing import Final
+
+import click
+import msgspec
+
+from sos.base.bucket_names import check_bucket_name
+from sos.base.log_text import printable
+from sos.cli.options import TRIMMED, fail
+from sos.tools.transfer.s3_client import RetryPolicy, S3Client
+from sos.tools.transfer.s3_replies import S3Refused, S3Unreachable
+from sos.tools.transfer.s3_settings import S3Settings, settings_from_environment
+
+_WAIT_S: Final = 20
+_FIRST_PAUSE_S: Final = 0.1
+_PAUSE_S_MAX: Final = 2.0
+_PIPE_CHECK_S: Final = 0.5
+# The command repeats requests itself, so that it can report an outage and outlast it.
+_ONE_ATTEMPT: Final = RetryPolicy(attempts=1, first_contact_attempts=1, stall_s=_WAIT_S + 15)
+
+
+class _Event(msgspec.Struct):
+    """The fields of an event that a readable line shows."""
+
+    type: str
+    key: str
+    time: str
+    size: int | None = None
+    version_id: str | None = None
+    delete_marker: bool = False
+    transaction: str | None = None
+
+
+class _Page(msgspec.Struct):
+    events: list[dict[str, object]]
+    cursor: str
+    more: bool
+
+
+@click.command()
+@click.argument("bucket", type=TRIMMED)
+@click.option(
+    "--endpoint",
+    metavar="URL",
+    type=TRIMMED,
+    help="The S3 endpoint of any node. [default: AWS_ENDPOINT_URL]",
+)
+@click.option("--prefix", metavar="PREFIX", default="", help="Print only keys with this prefix.")
+@click.option(
+    "--after",
+    metavar="CURSOR",
+    type=TRIMMED,
+    help="Start after this cursor, or with `now` at the next change. "
+    "[default: the oldest event kept]",
+)
+@click.option("--no-follow", is_flag=True, help="Stop at the newest event instead of waiting.")
+@click.option("--json", "as_json", is_flag=True, help="Print each event as one line of JSON.")
+def watch(
+    bucket: str,
+    endpoint: str | None,
+    prefix: str,
+    after: str | None,
+    no_follow: bool,
+    as_json: bool,
+) -> None:
+    """Print the changes to a bucket's objects as they happen.
+
+    The bucket needs a change feed: see `sos bucket changes enable`. The keys come from
+    AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. If the node becomes unavailable, the command
+    reconnects and misses no event. Ctrl-C prints the cursor at which to continue.
+    """
+    try:
+        check_bucket_name(bucket)
+        f"{prefix}{after}".encode()
+    except UnicodeError as error:
+        raise click.UsageError("--prefix and --after must be UTF-8 text") from error
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error
+    if after == "":
+        raise click.UsageError("--after needs a cursor, or `now`")
+    settings = settings_from_environment(endpoint, os.environ)
+    watcher = _Watcher(bucket, prefix, after, follows=not no_follow, as_json=as_json)
+    try:
+        asyncio.run(watcher.run(settings))
+    except KeyboardInterrupt:
+        if watcher.cursor is not None:
+            _note(f"interrupted; to continue, add --after {watcher.cursor}")
+        raise SystemExit(130) from None
+
+
+class _Watcher:
+    """Prints pages of events. ``cursor`` is the position after the last printed page."""
+
+    def __init__(
+        self, bucket: str, prefix: str, after: str | None, *, follows: bool, as_json: bool
+    ) -> None:
+        self.cursor = after
+        self._bucket = bucket
+        self._prefix = prefix
+        self._follows = follows
+        self._as_json = as_json
+
+    async def run(self, settings: S3Settings) -> None:
+        """Raises: BrokenPipeError once the output's reader is gone, also while no event arrives."""
+        async with S3Client(settings, _ONE_ATTEMPT) as client:
+            printing = asyncio.create_task(self._print_pages(client))
+            try:
+                while not printing.done():
+                    if _is_output_closed():
+                        raise BrokenPipeError
+                    await asyncio.wait([printing], timeout=_PIPE_CHECK_S)
+                printing.result()
+            finally:
+                printing.cancel()
+                await asyncio.gather(printing, return_exceptions=True)
+
+    async def _print_pages(self, client: S3Client) -> None:
+        page = await self._read(client, wait_s=0)  # Not retried: the endpoint may be wrong.
+        if self._follows:
+            _note(f"watching {self._bucket} at {client.endpoint}; Ctrl-C stops")
+        while True:
+            if page.events:
+                click.echo("\n".join(map(json.dumps if self._as_json else _line, page.events)))
+            self.cursor = page.cursor
+            if not (self._follows or page.more):
+                return
+            try:
+                page = await self._read(client, wait_s=_WAIT_S if self._follows else 0)
+            except (S3Unreachable, S3Refused) as error:
+                _note(f"reconnecting after an error: {error}")
+                page = await self._reconnect(client)
+                _note("reconnected")
+
+    async def _reconnect(self, client: S3Client) -> _Page:
+        pause_s = _FIRST_PAUSE_S
+        while True:
+            await asyncio.sleep(pause_s)
+            with suppress(S3Unreachable, S3Refused):
+                return await self._read(client, wait_s=0)
+            pause_s = min(2 * pause_s, _PAUSE_S_MAX)
+
+    async def _read(self, client: S3Client, wait_s: int) -> _Page:
+        """Raises: S3Unreachable or S3Refused if a retry may succeed, and else CommandFailed."""
+        query = [("sos-changes", ""), ("prefix", self._prefix), ("wait", str(wait_s))]
+        if self.cursor is not None:
+            query.append(("after", self.cursor))
+        try:
+            reply = await client.request("GET", self._bucket, query=query)
+            return msgspec.json.decode(reply.body, type=_Page)
+        except msgspec.DecodeError:
+            fail(f"{client.endpoint} has no change feed: use the S3 port of SOS 0.5.0 or later")
+        except S3Refused as error:
+            if error.is_transient:
+                raise
+            fail(self._explain(error))
+
+    def _explain(self, error: S3Refused) -> str:
+        if error.code == "ChangeFeedNotEnabled":
+            return (
+                f"the change feed of {self._bucket} is off: "
+                f"`sos bucket changes enable {self._bucket}` turns it on"
+            )
+        if error.code == "CursorExpired":
+            return (
+                "the cursor has expired, so events after it are lost: "
+                "run the command without --after to start at the oldest event kept"
+            )
+        return str(error)
+
+
+def _line(row: dict[str, object]) -> str:
+    """Return the time, the type, the size and the key of an event, and then its details."""
+    event = msgspec.convert(row, _Event)
+    size = f"{event.size or 0:,}" if event.type == "created" else "-"
+    details = [
+        "delete marker" if event.delete_marker else "",
+        f"version {event.version_id}" if event.version_id else "",
+        f"transaction {event.transaction}" if event.transaction else "",
+    ]
+    line = f"{event.time}  {event.type:7}  {size:>13}  {event.key}"
+    return printable(f"{line}  ({', '.join(filter(None, details))})" if any(details) else line)
+
+
+def _is_output_closed() -> bool:
+    """Return whether the output is a pipe without a reader. Only Linux is known to report that."""
+    if sys.platform != "linux":
+        return False
+    poller = select.poll()
+    poller.register(1, 0)
+    return any(flags & select.POLLERR for _, flags in poller.poll(0))
+
+
+def _note(text: str) -> None:
+    click.echo(f"sos: {printable(text)}", err=True)
