@@ -112,6 +112,7 @@ IMPLEMENTED = {
     "PutObjectRetention": retention(2099),
     "PutObjectTagging": TAGS,
     "PutPublicAccessBlock": {"PublicAccessBlockConfiguration": {"BlockPublicAcls": True}},
+    "RenameObject": {"Key": "renamed", "RenameSource": "dir/k"},
     "UploadPart": {"Body": b"new"},
     "UploadPartCopy": {},
 }
@@ -125,6 +126,9 @@ SAMPLES = {
     "Range": ["bytes=0-0"],
     "IfNoneMatch": ["*", "x"],
     "CopySourceIfNoneMatch": ["*"],
+    "SourceIfNoneMatch": ["*"],
+    "DestinationIfNoneMatch": [""],
+    "ClientToken": ["not a token"],
     "ContentLength": [5 * 2**30 + 1],
     "Delimiter": ["/"],
 }

@@ -28,6 +28,7 @@ Pairs = tuple[tuple[str, str], ...]
 _UPLOAD = ("uploadId", "0" * 32)
 _TAGS = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"
 _DELETE = b"<Delete><Object><Key>scratch</Key></Object></Delete>"
+_TRANSACTION = b'{"operations": [{"op": "delete", "key": "scratch"}]}'
 _FORM = "multipart/form-data; boundary=x"
 
 
@@ -93,6 +94,15 @@ ROUTES: dict[str, Route] = {
         query=_of("delete"),
         headers=(("x-amz-checksum-crc32", crc32_base64(_DELETE)),),
         body=_DELETE,
+    ),
+    "Transaction": _bucket("POST", 200, query=_of("sos-transaction"), body=_TRANSACTION),
+    "RenameObject": _object(
+        "PUT",
+        404,
+        "NoSuchKey",
+        key="scratch",
+        query=_of("renameObject"),
+        headers=(("x-amz-rename-source", "missing"),),
     ),
     "PostObject": _bucket("POST", 204, headers=(("content-type", _FORM),)),
     "Preflight": _object(

@@ -52,6 +52,8 @@ REQUESTS: dict[type, tuple[str, str, dict[str, str], bool, bool]] = {
         False,
         True,
     ),
+    ops.Transaction: ("POST", "/buk?sos-transaction", SIZE, False, True),
+    ops.RenameObject: ("PUT", "/buk/in/k?renameObject", {"x-amz-rename-source": "s"}, False, True),
     ops.PutObject: ("PUT", "/buk/in/k", SIZE, False, True),
     ops.CopyObject: ("PUT", "/buk/in/k", {"x-amz-copy-source": "buk/in/s"}, False, True),
     ops.GetObject: ("GET", "/buk/in/k", {}, True, True),
@@ -80,6 +82,8 @@ REQUESTS: dict[type, tuple[str, str, dict[str, str], bool, bool]] = {
     ops.CompleteMultipartUpload: ("POST", f"/buk/in/k?uploadId={UPLOAD}", SIZE, False, True),
     ops.AbortMultipartUpload: ("DELETE", f"/buk/in/k?uploadId={UPLOAD}", {}, False, True),
 }
+# The handlers of these operations check each of their keys.
+KEY_BY_KEY = (ops.DeleteObjects, ops.Transaction, ops.RenameObject)
 HARMLESS = (ops.ListBuckets, ops.HeadBucket, ops.GetBucketLocation, ops.GetBucketVersioning)
 
 
@@ -114,8 +118,7 @@ def test_each_operation_for_each_kind_of_key(kind: type) -> None:
     assert allows(here, operation)
     assert allows(there, operation) is (kind is ops.ListBuckets)
     assert allows(below, operation) is (of_object or kind in HARMLESS)
-    # The keys of a DeleteObjects are checked one by one, after its document is read.
-    assert allows(beside, operation) is (kind in HARMLESS or kind is ops.DeleteObjects)
+    assert allows(beside, operation) is (kind in HARMLESS or kind in KEY_BY_KEY)
     assert allows(replace(here, read_only=True, prefixes=("in/",)), operation) is (
         reads and (of_object or kind in HARMLESS)
     )
