@@ -15,7 +15,7 @@ from sos.base.errors import SosError
 from sos.cli.credentials import data_option, list_as_root, request_as_root
 from sos.cli.options import TRIMMED, Function, admin_option, fail
 from sos.cli.progress import LiveLine
-from sos.cli.quantities import COUNT_LIMIT, SIZE_LIMIT
+from sos.cli.quantities import COUNT_LIMIT, DURATION_S, SIZE_LIMIT, format_duration
 from sos.net.address import Address
 
 _UNFINISHED = "what was deleted so far is gone; run the command again to finish"
@@ -99,6 +99,7 @@ def info(admin: Address, data: str | None, as_json: bool, name: str) -> None:
         "object lock": "on" if row["has_object_lock"] else "off",
         "encryption": _ENCRYPTION[row.get("default_encryption")],
         "access": _access(row),
+        "change feed": _feed(row.get("changes", {})),
     }
     _print(row, as_json, "\n".join(f"{label:12} {fact}" for label, fact in facts.items()))
 
@@ -222,6 +223,63 @@ def quota(
     route = ("POST", "/buckets/quota") if clear or given else ("GET", "/buckets/info")
     row = request_as_root(admin, data, *route, {"name": name, **(limits if clear else given)})
     _print(row, as_json, f"quota of {name}: {_quota(row)}")
+
+
+@bucket.group()
+def changes() -> None:
+    """Enable, disable and show the change feed of a bucket."""
+
+
+@changes.command()
+@_common_options
+@click.option(
+    "--keep",
+    "keep_s",
+    type=DURATION_S,
+    help="How long to keep events, such as 12h or 30d (default: unchanged, or 7d).",
+)
+@_name_argument
+def enable(admin: Address, data: str | None, as_json: bool, keep_s: int | None, name: str) -> None:
+    """Record every change to the objects of NAME from now on, or change the retention."""
+    body = {"name": name, "keep_s": keep_s}
+    feed = request_as_root(admin, data, "POST", "/buckets/changes/enable", body)
+    _print(feed, as_json, f"change feed of {name}: {_feed(feed)}")
+
+
+@changes.command()
+@_common_options
+@_name_argument
+def disable(admin: Address, data: str | None, as_json: bool, name: str) -> None:
+    """Disable the change feed of NAME.
+
+    Its events are deleted and its cursors expire, unless notifications or listeners need them.
+    """
+    feed = request_as_root(admin, data, "POST", "/buckets/changes/disable", {"name": name})
+    _print(feed, as_json, f"change feed of {name}: {_feed(feed)}")
+
+
+@changes.command()
+@_common_options
+@_name_argument
+def status(admin: Address, data: str | None, as_json: bool, name: str) -> None:
+    """Show whether NAME records its changes, and which events it keeps."""
+    feed = request_as_root(admin, data, "GET", "/buckets/changes", {"name": name})
+    lines = [f"change feed of {name}: {_feed(feed)}"]
+    if feed["oldest_event"] is not None:
+        lines.append(f"events from {feed['oldest_event']} to {feed['newest_event']}")
+    elif feed["keep_s"] is not None:
+        lines.append("no events are kept at present")
+    _print(feed, as_json, "\n".join(lines))
+
+
+def _feed(feed: JsonObject) -> str:
+    """Describe a change feed. A node of an older release reports none."""
+    if not feed.get("keep_s"):
+        return "disabled"
+    state = "enabled" if feed["is_enabled"] else "disabled"
+    if readers := [each for each in ("notifications", "listeners") if feed[f"has_{each}"]]:
+        state += f", recording for {' and '.join(readers)}"
+    return f"{state}, keeps events for {format_duration(feed['keep_s'])}"
 
 
 def _quota(row: JsonObject) -> str:

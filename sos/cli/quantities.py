@@ -50,6 +50,15 @@ def _parse_duration_s(text: str) -> int:
     return seconds
 
 
+def format_duration(seconds: int) -> str:
+    """Return a positive duration in the form that ``DURATION_S`` parses, such as 1d12h."""
+    text = ""
+    for unit in "dhms":
+        count, seconds = divmod(seconds, _UNIT_S[unit])
+        text += f"{count}{unit}" if count else ""
+    return text
+
+
 SIZE_LIMIT: Final = _Quantity("size", _parse_size)
 COUNT_LIMIT: Final = _Quantity("n", _parse_count)
 DURATION_S: Final = _Quantity("duration", _parse_duration_s)

@@ -15,6 +15,7 @@ from sos.cluster.health.member_status import leader_table, member_views, reporti
 from sos.cluster.health.under_replication import ReplicaSummary
 from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
 from sos.cluster.local_member import LocalMember
+from sos.cluster.schedulers.feed_expiry import FeedExpiry
 from sos.cluster.schedulers.gc_watermark import WatermarkSamples
 from sos.cluster.schedulers.hold_expiry import HoldLeases
 from sos.cluster.schedulers.resync import MemberView
@@ -23,7 +24,7 @@ from sos.raft.messages import encode_members
 
 
 class LeaderTasks:
-    """Drives membership, resync, lifecycle, the GC watermark, holds and leadership transfer.
+    """Drives membership, resync, lifecycle, the GC watermark, expiries and leader transfer.
 
     One instance serves all terms, because the transfer back-off and the GC samples must outlive a
     term. ``reset`` clears the state that belongs to a single term.
@@ -39,6 +40,12 @@ class LeaderTasks:
         self._transfer_policy = LeaderTransferPolicy(clock)
         self._gc_samples = WatermarkSamples(clock=clock, age_s=gc_age_s)
         self._hold_leases = HoldLeases(clock)
+        self._feed_expiry = FeedExpiry(
+            clock=clock,
+            open_view=member.store.view,
+            propose=member.propose,
+            majority_time_ms=member.cluster_clock.majority_time_ms,
+        )
         self._proposals: dict[type, asyncio.Task[None]] = {}  # Keyed by the command's type.
         self._loop = asyncio.get_running_loop()
 
@@ -54,6 +61,7 @@ class LeaderTasks:
         member.reconciler.reset()
         member.partitions.reset()
         self._hold_leases.reset()
+        self._feed_expiry.reset()
         self._upgraded_at_s = None
 
     def run(self, own_disk: DiskReport, peers: Sequence[str]) -> None:
@@ -69,6 +77,8 @@ class LeaderTasks:
         self._schedule_resyncs(views)
         member.lifecycle.update()
         self._expire_holds()
+        if not member.proposer.is_blocked_by_full_disks:
+            self._feed_expiry.update()
         self._update_under_replication(views)
         member.partitions.update(reporting_members(member), member.peers.unreached())
         frame = messages.encode_table(leader_table(member, views))

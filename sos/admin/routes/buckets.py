@@ -12,6 +12,7 @@ from sos.admin.backend import ROOT_ACCOUNT, DeletionPosition, QuotaChange
 from sos.admin.messages import Conflict, Response, json_response
 from sos.admin.routes.table import ROUTES, Page
 from sos.admin.routing import Call
+from sos.catalog.schema.changes import KEEP_MAX_S
 
 _Name = Annotated[str, Meta(min_length=1, max_length=63, description="The name of the bucket.")]
 _Limit = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
@@ -49,6 +50,14 @@ class NewQuota(Struct, frozen=True, forbid_unknown_fields=True):
     objects: Annotated[
         _Limit | UnsetType | None, Meta(description="The object limit, or null to remove it.")
     ] = UNSET
+
+
+class NewFeed(Struct, frozen=True, forbid_unknown_fields=True):
+    name: _Name
+    keep_s: Annotated[
+        Annotated[int, Meta(ge=1, le=KEEP_MAX_S)] | None,
+        Meta(description="How long to keep events, in seconds. Default: unchanged, or 7 days."),
+    ] = None
 
 
 async def _described(call: Call, name: str) -> Response:
@@ -139,3 +148,42 @@ async def set_quota(call: Call, quota: NewQuota) -> Response:
         change["objects"] = quota.objects
     await call.buckets.set_quota(quota.name, change)
     return await _described(call, quota.name)
+
+
+async def _feed(call: Call, name: str) -> Response:
+    return json_response({"name": name, **asdict((await call.buckets.describe(name)).changes)})
+
+
+@ROUTES.route(
+    "GET",
+    "/buckets/changes",
+    body=ExistingBucket,
+    audit=Audit("bucket.changes.status", arguments=("name",)),
+)
+async def describe_feed(call: Call, bucket: ExistingBucket) -> Response:
+    """Return the state of a bucket's change feed, as `sos bucket changes status --json` does."""
+    return await _feed(call, bucket.name)
+
+
+@ROUTES.route(
+    "POST",
+    "/buckets/changes/enable",
+    body=NewFeed,
+    audit=Audit("bucket.changes.enable", arguments=NewFeed.__struct_fields__),
+)
+async def enable_feed(call: Call, feed: NewFeed) -> Response:
+    """Enable a bucket's change feed or change its retention, and return the feed's state."""
+    await call.buckets.set_feed(feed.name, feed.keep_s)
+    return await _feed(call, feed.name)
+
+
+@ROUTES.route(
+    "POST",
+    "/buckets/changes/disable",
+    body=ExistingBucket,
+    audit=Audit("bucket.changes.disable", arguments=("name",)),
+)
+async def disable_feed(call: Call, bucket: ExistingBucket) -> Response:
+    """Disable a bucket's change feed, and return the feed's state."""
+    await call.buckets.set_feed(bucket.name, 0)
+    return await _feed(call, bucket.name)

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from sos.catalog.rules.feed_state import feed_setting, setting_writes
+from sos.catalog.rules.feed_state import feed_setting, recording_bucket, setting_writes
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutRow, Write
 from sos.catalog.schema.change_commands import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
 from sos.catalog.schema.change_tables import EVENTS, FEEDS
-from sos.catalog.schema.changes import TRIM_ROWS_MAX, FeedSetting, is_recording
+from sos.catalog.schema.changes import TRIM_ROWS_MAX, FeedSetting
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.results import Done, Rejection
@@ -69,9 +69,7 @@ def decide_trim_feed(view: CatalogView, command: TrimFeed, position: Position) -
     oldest = view.event_positions(bucket_id, TRIM_ROWS_MAX + 1)
     expired = [each for each in oldest[:TRIM_ROWS_MAX] if each <= floor]
     writes: list[Write] = [DeleteRow(EVENTS, (bucket_id, each)) for each in expired]
-    bucket = view.bucket(feed.bucket)
-    is_in_use = bucket is not None and bucket.bucket_id == bucket_id and is_recording(bucket)
-    if not is_in_use and len(expired) == len(oldest):
+    if len(expired) == len(oldest) and recording_bucket(view, bucket_id, feed) is None:
         writes.append(DeleteRow(FEEDS, bucket_id))
     elif floor != feed.floor:
         writes.append(PutRow(FEEDS, bucket_id, replace(feed, floor=floor)))

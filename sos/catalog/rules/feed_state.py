@@ -29,6 +29,13 @@ def feed_setting(view: CatalogView, bucket: BucketRecord) -> FeedSetting:
     return FeedSetting.unpack(view.setting(bucket.bucket_id, BucketSetting.CHANGES))
 
 
+def recording_bucket(view: CatalogView, bucket_id: int, feed: FeedRange) -> BucketRecord | None:
+    """Return the bucket of a feed, unless the bucket was deleted or has stopped recording."""
+    bucket = view.bucket(feed.bucket)
+    is_same = bucket is not None and bucket.bucket_id == bucket_id and is_recording(bucket)
+    return bucket if is_same else None
+
+
 def has_notifications(bucket: BucketRecord) -> bool:
     """Return whether the bucket has a notification configuration."""
     return bool(bucket.configured >> BucketSetting.NOTIFICATION.value & 1)

@@ -14,11 +14,11 @@ from sos.catalog.schema.fields import Codec, number, refuse
 from sos.catalog.schema.model import BucketRecord, BucketSetting, VersionNumber
 
 KEEP_DEFAULT_S: Final = 7 * 86_400
-KEEP_MAX_S: Final = 3650 * 86_400
+KEEP_MAX_S: Final = 100 * 365 * 86_400
 LISTENER_KEEP_S: Final = 300  # The retention of events that are recorded only for listeners.
 LEASE_S: Final = 60  # The leader ends a lease that was not renewed for this long.
 LEASE_RENEWAL_S: Final = 20  # A gateway that has a listener renews the lease this often.
-TRIM_ROWS_MAX: Final = 1000  # The most events that one command deletes.
+TRIM_ROWS_MAX: Final = 500  # The most events that one command deletes.
 
 RECORDING_BITS: Final = 1 << BucketSetting.CHANGES.value | 1 << BucketSetting.NOTIFICATION.value
 

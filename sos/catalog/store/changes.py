@@ -13,7 +13,7 @@ from sos.base.errors import Corruption, SosError
 from sos.base.values import value
 from sos.catalog.rules.feed_state import feed_setting
 from sos.catalog.schema.change_tables import EVENTS, FEEDS, event_position, events_prefix
-from sos.catalog.schema.changes import Event, EventPosition, FeedEntry, is_recording
+from sos.catalog.schema.changes import Event, EventPosition, FeedEntry, FeedRange, is_recording
 from sos.catalog.schema.cursors import CursorCodec, CursorExpired
 from sos.catalog.schema.model import BucketRecord
 from sos.catalog.store.seek import key_before
@@ -125,6 +125,19 @@ def newest_position(view: View, bucket: BucketRecord) -> EventPosition:
     if not last.startswith(events_prefix(bucket.bucket_id)):
         return floor
     return max(floor, event_position(last))
+
+
+def event_times_ms(view: View, bucket: BucketRecord) -> tuple[int, int] | None:
+    """Return the times of the oldest and the newest kept event, if any. Raises: NotRecording."""
+    oldest = next(events_after(view, bucket.bucket_id, oldest_position(view, bucket)), None)
+    newest = view.get(EVENTS, (bucket.bucket_id, newest_position(view, bucket)))
+    return None if oldest is None or newest is None else (oldest.event.time_ms, newest.time_ms)
+
+
+def feeds_from(view: View, bucket_id: int) -> Iterator[tuple[int, FeedRange]]:
+    """Yield the bucket id and state of each feed from ``bucket_id`` on, including stopped ones."""
+    for row_key, stored in view.scan_rows(FEEDS.prefix, FEEDS.row_key(bucket_id)):
+        yield int.from_bytes(row_key[len(FEEDS.prefix) :], "big"), FEEDS.decode(row_key, stored)
 
 
 def is_feed_enabled(view: View, bucket: BucketRecord) -> bool:

@@ -20,7 +20,10 @@ from sos.base.clock import Clock
 from sos.base.errors import FeatureNotEnabled, Unavailable
 from sos.base.key_wrapping import MASTER_KEY_SETTING
 from sos.catalog.rules.encryption_default import default_scope, has_cluster_default
+from sos.catalog.rules.feed_state import feed_setting
 from sos.catalog.rules.versions import has_lock
+from sos.catalog.schema.change_commands import SetFeed
+from sos.catalog.schema.changes import KEEP_DEFAULT_S
 from sos.catalog.schema.commands import (
     AbortUpload,
     CreateBucket,
@@ -35,6 +38,7 @@ from sos.catalog.schema.tables import LIFECYCLE_PAUSES, MASTER_KEYS, WHOLE_CLUST
 from sos.catalog.store.views import View
 from sos.cluster.access_keys import AccessKeys
 from sos.cluster.buckets.catalog import OperatorCatalog, signer_for
+from sos.cluster.buckets.changes import feed_row
 from sos.cluster.buckets.deletion import BucketDeletion
 from sos.cluster.local_member import LocalMember
 from sos.s3.access import acl, public_read
@@ -134,6 +138,14 @@ class Buckets:
                 return
             await asyncio.sleep(_QUOTA_RETRY_S)
         raise Unavailable(f"the uploaded parts of {name} are still being counted: try again")
+
+    async def set_feed(self, name: str, keep_s: int | None) -> None:
+        async with self._catalog.bucket(name) as (view, bucket):
+            old_s = feed_setting(view, bucket).keep_s
+        if keep_s is None:
+            keep_s = old_s or KEEP_DEFAULT_S
+        if keep_s != old_s:  # A command could raise the feature level for nothing.
+            await self._catalog.propose(name, SetFeed(bucket=name, keep_s=keep_s))
 
     async def make_public(self, name: str, prefix: str) -> None:
         def opened(access: _Access) -> _Access:
@@ -235,6 +247,7 @@ def _row(view: View, bucket: BucketRecord) -> BucketRow:
         allows_public_acls=allows_public_acls,
         lifecycle_paused=_pause_scope(view, bucket.name),
         default_encryption=default_scope(view, bucket),
+        changes=feed_row(view, bucket),
     )
 
 

@@ -14,6 +14,7 @@ from sos import __version__
 from sos.base.metrics import Metrics, render
 from sos.cluster.health.backup_metrics import observe_backups
 from sos.cluster.health.bucket_metrics import BucketMetrics
+from sos.cluster.health.feed_metrics import FeedMetrics
 from sos.cluster.health.master_key_metrics import observe_master_keys
 from sos.cluster.health.status import all_warnings, leader_rows, under_replication
 from sos.cluster.health.status_types import MemberStatus
@@ -35,6 +36,7 @@ class CoreMetrics:
             "Gateways that exited while the core was running, dropping their requests",
         )
         self._buckets: BucketMetrics | None = None
+        self._feeds: FeedMetrics | None = None
         self._count = 0
         self._scraping = asyncio.Lock()
         # The last rendered page, and the number of its scrape.
@@ -57,6 +59,7 @@ class CoreMetrics:
         observe_backups(self._metrics, member.store.view)
         observe_master_keys(self._metrics, member.master_keys)
         self._buckets = BucketMetrics(self._metrics, member.store.view)
+        self._feeds = FeedMetrics(self._metrics, member.store.view)
         self._metrics.gauges(
             "sos_build_info",
             "1, labelled with the version",
@@ -239,8 +242,9 @@ class CoreMetrics:
             gateway.request_metrics(scrape)
         if asked:
             await asyncio.wait(asked.values(), timeout=_GATEWAY_S_MAX)
-        if self._buckets is not None:
-            self._buckets.refresh()
+        for per_bucket in (self._buckets, self._feeds):
+            if per_bucket is not None:
+                per_bucket.refresh()
         processes = {"core": self._metrics.samples()}
         for gateway, answer in asked.items():
             self._waiting.pop((scrape, gateway), None)
