@@ -41,7 +41,14 @@ from sos.s3.documents.create_bucket import initial_settings
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, check_tags
 from sos.s3.handlers.bucket_config import stored_setting
 from sos.s3.protocol.metadata import STORAGE_CLASS_HEADER, parse_storage_class
-from sos.service.ingest.messages import BucketInfo, BucketLookup, Outcome, Setting, Status
+from sos.service.ingest.messages import (
+    IMPORTED_SETTINGS,
+    BucketInfo,
+    BucketLookup,
+    Outcome,
+    Setting,
+    Status,
+)
 from sos.service.ingest.outcomes import DONE, UNCHANGED, outcome_of
 
 if TYPE_CHECKING:
@@ -254,7 +261,7 @@ class BucketImports:
 def _info(view: View, bucket: BucketRecord) -> BucketInfo:
     settings = [
         Setting(setting=setting, document=document, is_stored=True)
-        for setting in BucketSetting
+        for setting in IMPORTED_SETTINGS
         if (document := view.setting(bucket.bucket_id, setting)) is not None
     ]
     return BucketInfo(
@@ -277,6 +284,7 @@ def _find_account(view: View, name: str) -> AccountId | None:
 
 
 def _to_stored(new: Setting, bucket: str) -> bytes:
+    _require(new.setting in IMPORTED_SETTINGS, "this setting cannot be imported")
     if new.setting is not BucketSetting.ACL:
         return stored_setting(new.setting, new.document, bucket, is_stored=new.is_stored)
     _require(new.is_stored, "an ACL must be given in its stored form")

@@ -15,6 +15,8 @@ from sos.base.errors import Corruption
 from sos.base.features import LEVEL_QUOTAS
 from sos.base.packing import PackingError
 from sos.catalog.schema import keys, records, upload_records
+from sos.catalog.schema.change_tables import EVENTS, FEEDS
+from sos.catalog.schema.changes import is_recording
 from sos.catalog.schema.keys import PIECE
 from sos.catalog.schema.model import BlobId, NodeId, UploadId
 from sos.catalog.schema.records import SUM_MODULUS, CatalogState, record_hash
@@ -123,6 +125,13 @@ def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: byte
         totals.uploads_of_buckets += bucket.upload_count
         totals.settings_of_buckets += bucket.configured.bit_count()
         totals.versions_of_buckets += bucket.version_count
+        if is_recording(bucket) and transaction.get(FEEDS.row_key(bucket.bucket_id)) is None:
+            return "records its changes, but has no feed state"
+    elif table == EVENTS.prefix:
+        EVENTS.decode(row_key, value)
+        bucket_id = int.from_bytes(row_key[keys.PREFIX_BYTES :][:8], "big")
+        if transaction.get(FEEDS.row_key(bucket_id)) is None:
+            return "is an event that belongs to no feed"
     elif table == keys.BLOB:
         blob = records.decode_blob(row_key, value)
         totals.blobs += 1

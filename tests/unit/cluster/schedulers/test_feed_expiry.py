@@ -1,0 +1,161 @@
+"""The leader trims change feeds and ends leases. The fixture audits the catalog afterwards."""
+
+import asyncio
+
+import pytest
+
+from sos.base.clock import ManualClock
+from sos.base.errors import Unavailable
+from sos.catalog.schema.change_commands import RenewFeedLease
+from sos.catalog.schema.change_tables import EVENTS, FEEDS
+from sos.catalog.schema.changes import (
+    KEEP_DEFAULT_S,
+    LEASE_S,
+    LISTENER_KEEP_S,
+    TRIM_ROWS_MAX,
+    is_recording,
+)
+from sos.catalog.schema.commands import DeleteBucket
+from sos.catalog.schema.cursors import CursorExpired
+from sos.cluster.schedulers.feed_expiry import FEEDS_EXAMINED_MAX, FeedExpiry
+from tests.support.samples.catalog import ROOT, create_bucket, put, put_key, run, transact
+from tests.support.samples.feed import keys_of, read, set_feed, set_notification, timed_delete
+from tests.support.samples.uploads import NOW, open_catalog
+
+RENEW = RenewFeedLease(bucket="bucket")
+
+
+class Leader:
+    """Runs ``FeedExpiry`` on a catalog, and notes the kept keys and the rows after each command."""
+
+    def __init__(self, catalog):
+        self.catalog = catalog
+        self.clock = ManualClock(wall_ms=NOW)
+        self.ahead_ms = 0  # How far this clock is ahead of the majority.
+        self.is_available = True
+        self.row_counts = []
+        self.kept_keys = []
+        self.expiry = FeedExpiry(
+            clock=self.clock,
+            open_view=catalog.store.view,
+            propose=self.propose,
+            majority_time_ms=lambda: self.clock.wall_ms() - self.ahead_ms,
+        )
+
+    async def propose(self, command):
+        if not self.is_available:
+            raise Unavailable("no majority")
+        result = self.catalog.do(command)
+        self.row_counts.append(self.rows(EVENTS))
+        if is_recording(self.catalog.bucket()):
+            self.kept_keys += keys_of(read(self.catalog))
+        return result
+
+    def do(self, *commands):
+        run(self.catalog.store, self.catalog.log, *commands)
+
+    def run_after(self, seconds):
+        self.clock.advance(seconds)
+        asyncio.run(self.expiry.run())
+
+    def rows(self, table):
+        with self.catalog.store.view() as view:
+            return sum(1 for _ in view.scan_rows(table.prefix, table.prefix))
+
+
+@pytest.fixture
+def leader(tmp_path):
+    with open_catalog(tmp_path) as catalog:
+        yield Leader(catalog)
+
+
+def test_one_run_trims_a_backlog_in_bounded_steps_and_keeps_newer_events(leader):
+    leader.do(set_feed(100))
+    cursor = read(leader.catalog).cursor
+    leader.do(*[put("old")] * (2 * TRIM_ROWS_MAX + 5), put("new", modified_ms=NOW + 50_000))
+    leader.run_after(99)
+    assert leader.row_counts == []
+
+    leader.run_after(20)
+
+    assert leader.row_counts == [TRIM_ROWS_MAX + 6, 6, 1]
+    assert keys_of(read(leader.catalog)) == ["new"]
+    with pytest.raises(CursorExpired):
+        read(leader.catalog, cursor)
+
+
+def test_idle_feed_costs_no_entries_and_its_last_cursor_stays_valid(leader):
+    leader.do(set_feed(100), put("a"))
+    cursor = read(leader.catalog).cursor
+    for _ in range(3):
+        leader.run_after(1000)
+    leader.do(put("b"))
+    assert (leader.row_counts, keys_of(read(leader.catalog, cursor))) == ([0], ["b"])
+
+
+def test_transaction_expires_as_a_whole(leader):
+    leader.do(set_feed(100), transact(*(put_key(str(n)) for n in range(TRIM_ROWS_MAX + 5))))
+    leader.run_after(200)
+    assert (leader.row_counts, leader.kept_keys) == ([5, 0], [])
+
+
+def test_fast_clock_of_the_leader_expires_nothing(leader):
+    leader.do(set_feed(100), put("a"))
+    leader.ahead_ms = 1_000_000
+    leader.run_after(1000)
+    assert leader.rows(EVENTS) == 1
+
+
+@pytest.mark.parametrize(
+    ("reasons", "keep_s"),
+    [
+        ([RENEW], LISTENER_KEEP_S),
+        ([RENEW, set_notification(b"rules")], KEEP_DEFAULT_S),
+        ([RENEW, set_notification(b"rules"), set_feed(100)], 100),
+    ],
+)
+def test_retention_follows_the_reason_to_record(leader, reasons, keep_s):
+    leader.do(*reasons, put("a"))
+    leader.run_after(keep_s - 1)
+    assert leader.rows(EVENTS) == 1
+    leader.do(RENEW)
+    leader.run_after(62)
+    assert leader.rows(EVENTS) == 0
+
+
+def test_lease_ends_without_renewals_and_a_new_leader_starts_it_again(leader):
+    leader.do(RENEW, put("a"))
+    leader.run_after(0)
+    for restart in (lambda: leader.do(RENEW), leader.expiry.reset):
+        restart()
+        leader.run_after(1)
+        leader.run_after(LEASE_S - 1)
+        assert is_recording(leader.catalog.bucket())
+
+    leader.run_after(1)
+
+    assert not is_recording(leader.catalog.bucket())
+    assert (leader.rows(EVENTS), leader.rows(FEEDS)) == (0, 0)
+
+
+def test_events_of_a_deleted_bucket_are_removed_and_those_of_its_successor_stay(leader):
+    leader.do(set_feed(), *[put("old")] * TRIM_ROWS_MAX, timed_delete("old"))
+    leader.do(DeleteBucket(access_key=ROOT, bucket="bucket"), create_bucket(), set_feed())
+    leader.do(put("new"))
+    leader.is_available = False
+    leader.run_after(0)
+    leader.is_available = True
+
+    leader.run_after(0)
+
+    assert (leader.row_counts, leader.rows(FEEDS)) == ([2, 1], 1)
+    assert keys_of(read(leader.catalog)) == ["new"]
+
+
+def test_every_feed_gets_its_turn(leader):
+    for name in map(str, range(2 * FEEDS_EXAMINED_MAX)):
+        leader.do(create_bucket(name), set_feed(bucket=name))
+    leader.do(create_bucket("last"), set_feed(1, "last"), put("a", bucket="last"))
+    for _ in range(3):
+        leader.run_after(5)
+    assert leader.rows(EVENTS) == 0
