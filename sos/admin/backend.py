@@ -122,6 +122,18 @@ class QuotaChange(TypedDict, total=False):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class FeedRow:
+    """Why a bucket records its changes, and the times of the events that it keeps."""
+
+    is_enabled: bool = False
+    has_notifications: bool = False
+    has_listeners: bool = False
+    keep_s: int | None = None  # None while the bucket does not record.
+    oldest_event: str | None = None
+    newest_event: str | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class BucketRow:
     """A bucket with its usage. docs/guides/buckets.md describes the fields."""
 
@@ -143,6 +155,7 @@ class BucketRow:
     allows_public_acls: bool
     lifecycle_paused: Literal["bucket", "cluster"] | None = None
     default_encryption: Literal["bucket", "cluster"] | None = None
+    changes: FeedRow = FeedRow()
 
 
 # JavaScript clients would round a 63-bit number.
@@ -197,6 +210,9 @@ class BucketStore(Protocol):
 
     async def set_quota(self, name: str, change: QuotaChange) -> None:
         """Change the quota of a bucket."""
+
+    async def set_feed(self, name: str, keep_s: int | None) -> None:
+        """Enable the change feed, or disable it with 0. None keeps the retention, if any."""
 
     async def make_public(self, name: str, prefix: str) -> None:
         """Let everyone read the keys that start with ``prefix``. Raises: ValueError."""

@@ -13,6 +13,7 @@ from sos.admin.client import request_json
 from sos.admin.messages import JsonObject
 from sos.base.errors import SosError, StartRefused
 from sos.base.failpoints import hit
+from sos.catalog.schema.changes import FeedSetting
 from sos.catalog.schema.encryption_default import BucketEncryption
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
 from sos.catalog.store.row_reader import RowReader
@@ -60,6 +61,7 @@ class BucketSetup:
         self._existing: BucketInfo | None = None
         self._is_own = True
         self._encryption = BucketEncryption(has_bucket_key=False, blocks_customer_keys=False)
+        self._feed = FeedSetting()
         self.notes: list[str] = []
 
     async def check(self) -> None:
@@ -84,6 +86,9 @@ class BucketSetup:
         with decoding_rows():
             if stored := rows.setting(self._source.bucket_id, BucketSetting.ENCRYPTION):
                 self._encryption = BucketEncryption.unpack(stored)
+            self._feed = FeedSetting.unpack(
+                rows.setting(self._source.bucket_id, BucketSetting.CHANGES)
+            )
         # The settings precede the first version, so a bucket with versions already has them.
         is_unfinished = self._is_own and (self._existing is None or self._existing.is_empty)
         if is_unfinished:
@@ -99,13 +104,18 @@ class BucketSetup:
             self.notes.append(f"Unfinished multipart uploads ({count:,}) were not restored.")
 
     async def finish(self) -> None:
-        """Block SSE-C and set the quota. The backup may hold older objects that either refuses."""
+        """Block SSE-C, enable the change feed and set the quota.
+
+        The backup may hold older objects that the block or the quota refuses.
+        """
         if self._is_own and self._encryption.blocks_customer_keys:
             document = self._encryption.pack()
             setting = Setting(setting=BucketSetting.ENCRYPTION, document=document, is_stored=True)
             outcome = await self._ingest.put_setting(self._name, setting, replaces=True)
             if not outcome.is_ok:
                 self.notes.append(f"{self._name} does not block SSE-C: {outcome.reason}")
+        if self._is_own and self._feed.keep_s:
+            await self._enable_feed()
         quota = self._source.quota
         if quota is None or not self._is_own:
             return
@@ -113,6 +123,15 @@ class BucketSetup:
             limits = {"bytes": quota.size_bytes, "objects": quota.object_count}
             await self._request("POST", "/buckets/quota", {"name": self._name, **limits})
             self.notes.append(f"{self._name} has the quota that {self._source.name} had.")
+
+    async def _enable_feed(self) -> None:
+        changes = (await self._describe()).get("changes")
+        if changes is None:
+            self.notes.append(f"{self._name} has no change feed: this cluster's release has none.")
+        elif not changes["is_enabled"]:
+            body = {"name": self._name, "keep_s": self._feed.keep_s}
+            await self._request("POST", "/buckets/changes/enable", body)
+            self.notes.append(f"{self._name} has a new change feed, without the old events.")
 
     async def _create(self) -> None:
         owner: str = self._source.owner
@@ -160,6 +179,8 @@ class BucketSetup:
                         f"{source.name} were not changed."
                     )
             if document is None and (document := _GUARDS.get(setting)) is None:
+                continue
+            if setting is BucketSetting.CHANGES:  # ``finish`` enables the feed.
                 continue
             if setting is BucketSetting.NOTIFICATION:  # Each restored version would be an event.
                 self.notes.append("The notification configuration was not restored: set it again.")

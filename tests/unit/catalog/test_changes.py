@@ -307,7 +307,13 @@ def test_rows_and_cursors_are_pinned():
     )
     feed = FeedRange(bucket="b", floor=position)
     rows = (
-        (EVENTS, (6, position), event, "750000010000000000000006000000000009000000000002", "9dcc830107a16b07a1650305c2c39300a16304a141c2"),
+        (
+            EVENTS,
+            (6, position),
+            event,
+            "750000010000000000000006000000000009000000000002",
+            "9dcc830107a16b07a1650305c2c39300a16304a141c2",
+        ),
         (FEEDS, 6, feed, "740000010000000000000006", "94cc8201a16292ce0009000002"),
     )
     for table, key, record, key_hex, value_hex in rows:
