@@ -482,6 +482,21 @@ class NoSuchUpload(
     """The upload does not exist, or belongs to another key."""
 
 
+# --- the change feed ------------------------------------------------------------------------------
+class ChangeFeedNotEnabled(
+    S3Error,
+    status=404,
+    message="The bucket has no change feed. The operator can enable it with"
+    " `sos bucket changes enable`.",
+    fields=("BucketName",),
+):
+    """The bucket does not record its changes. Amazon S3 has no such error."""
+
+
+class CursorExpired(S3Error, status=410, message="The cursor has expired.", fields=("BucketName",)):
+    """Events after the cursor may be missing from the feed. Amazon S3 has no such error."""
+
+
 # --- multipart uploads ----------------------------------------------------------------------------
 class InvalidPart(
     S3Error,

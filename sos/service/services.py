@@ -8,6 +8,7 @@ from sos.base.values import value
 from sos.config.master_key import MasterKeys
 from sos.service.bodies import BodyStore
 from sos.service.buckets import BucketService
+from sos.service.changes import ChangeService
 from sos.service.encryption.keys import DataKeys
 from sos.service.encryption.streams import BodyEncryption
 from sos.service.ingest.versions import IngestService
@@ -38,6 +39,7 @@ class Services:
     sessions: SessionFactory
     keys: DataKeys
     buckets: BucketService
+    changes: ChangeService
     reader: ObjectReader
     objects: ObjectService
     copies: CopyService
@@ -81,10 +83,12 @@ class Services:
             clock=clock,
             ids=ids,
         )
+        sessions = SessionFactory(catalog, keys)
         return cls(
-            sessions=SessionFactory(catalog, keys),
+            sessions=sessions,
             keys=keys,
             buckets=BucketService(clock),
+            changes=ChangeService(sessions),
             reader=reader,
             objects=ObjectService(bodies=bodies, keys=keys, encryption=encryption, clock=clock),
             copies=CopyService(

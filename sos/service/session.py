@@ -160,6 +160,18 @@ class CatalogSession:
         """
         return self._read(self._authorization, query, fallback)
 
+    def read_again(self, query: Callable[[View], T]) -> Awaitable[T]:
+        """Like ``read``, but without a barrier, for a request that has waited since a ``read``."""
+        authorization = self._authorization
+
+        def authorized_query(view: View) -> T:
+            self.served_index = view.applied_index
+            if authorization is not None:
+                authorization.authorize(view, self.lookups)
+            return query(view)
+
+        return self._catalog.peek_or_repair(authorized_query)
+
     def read_unauthorized(self, query: Callable[[View], T]) -> Awaitable[T]:
         """Like ``read``, but do not authorize the request in the view."""
         return self._read(None, query)

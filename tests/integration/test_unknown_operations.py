@@ -54,7 +54,7 @@ def presigned(client, method, path, query, body=b""):
         ("DELETE", "/k", "partNumber=1"),
         ("DELETE", "", "versionId=null"),
         ("GET", "", "list-type=3"),
-        ("GET", "", "events=s3:ObjectCreated:*&prefix=&suffix=.jpg"),
+        ("PUT", "", "events=s3:ObjectCreated:*&prefix=&suffix=.jpg"),
         ("GET", "", "replication-metrics=2"),
         ("PUT", "", "replication-reset&arn=a"),
         ("GET", "/k", "lambdaArn=a"),

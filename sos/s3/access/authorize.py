@@ -188,6 +188,10 @@ class RequestAuthorization:
         self._document_context, self._context = keys, None
         self.is_authorized = False
 
+    def renew_time(self) -> None:
+        """Make the next ``authorize`` evaluate the conditions of a policy at its own time."""
+        self._context = None
+
     # --- called by the session --------------------------------------------------------------------
     def authorize(self, view: View, lookups: Lookups) -> None:
         """Check that the request is allowed in ``view``. Raises: NotAllowed."""

@@ -12,6 +12,7 @@ from sos.s3.cluster_info import ClusterInfo
 from sos.s3.handlers.acl import AclHandlers
 from sos.s3.handlers.bucket import BucketHandlers
 from sos.s3.handlers.bucket_config import SettingHandlers
+from sos.s3.handlers.changes import ChangeHandlers
 from sos.s3.handlers.common import BucketChecker
 from sos.s3.handlers.listing import ListingHandlers
 from sos.s3.handlers.multipart import MultipartHandlers
@@ -44,6 +45,7 @@ class Handlers:
     # Each declaration picks its handler from one of these.
     buckets: BucketHandlers
     listings: ListingHandlers
+    changes: ChangeHandlers
     reads: ObjectReadHandlers
     writes: ObjectWriteHandlers
     settings: SettingHandlers
@@ -74,6 +76,7 @@ class Handlers:
         self._resolver = Resolver(sessions.catalog, self.authorizer)
         self.buckets = BucketHandlers(buckets, checker, cluster, settings)
         self.listings = ListingHandlers(buckets, checker, cluster, settings)
+        self.changes = ChangeHandlers(services.changes, checker, cluster)
         self.reads = ObjectReadHandlers(reader, checker, cluster, clock)
         self.writes = ObjectWriteHandlers(
             objects, services.copies, defaults, checker, cluster, clock, admission

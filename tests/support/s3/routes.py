@@ -88,6 +88,18 @@ ROUTES: dict[str, Route] = {
         "PUT", 400, "MalformedXML", query=_of("versioning"), body=b"<x/>"
     ),
     "ListMultipartUploads": _bucket("GET", 200, query=_of("uploads"), reads=True),
+    "GetBucketChanges": _bucket(
+        "GET", 404, "ChangeFeedNotEnabled", query=_of("sos-changes"), reads=True
+    ),
+    # A valid request would never end. The owner is checked after the caller is authorized.
+    "ListenBucketNotification": _bucket(
+        "GET",
+        403,
+        "AccessDenied",
+        query=(("events", "s3:ObjectCreated:*"),),
+        headers=(("x-amz-expected-bucket-owner", "0" * 12),),
+        reads=True,
+    ),
     "DeleteObjects": _bucket(
         "POST",
         200,

@@ -8,6 +8,7 @@ The package re-exports every module, so that importing it declares all operation
 from sos.s3.routing.operations.acl import *  # noqa: F403
 from sos.s3.routing.operations.bucket import *  # noqa: F403
 from sos.s3.routing.operations.bucket_config import *  # noqa: F403
+from sos.s3.routing.operations.changes import *  # noqa: F403
 from sos.s3.routing.operations.common import *  # noqa: F403
 from sos.s3.routing.operations.common import BucketOperation
 from sos.s3.routing.operations.listing import *  # noqa: F403

@@ -45,6 +45,14 @@ REQUESTS: dict[type, tuple[str, str, dict[str, str], bool, bool]] = {
     ops.ListObjectsV2: ("GET", "/buk?list-type=2&prefix=in/x", {}, True, True),
     ops.ListObjectVersions: ("GET", "/buk?versions&prefix=in/", {}, True, True),
     ops.ListMultipartUploads: ("GET", "/buk?uploads&prefix=in/", {}, True, True),
+    ops.GetBucketChanges: ("GET", "/buk?sos-changes&prefix=in/", {}, True, True),
+    ops.ListenBucketNotification: (
+        "GET",
+        "/buk?events=s3:ObjectCreated:*&prefix=in/",
+        {},
+        True,
+        True,
+    ),
     ops.DeleteObjects: (
         "POST",
         "/buk?delete",

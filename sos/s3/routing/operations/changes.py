@@ -1,0 +1,135 @@
+"""Operations that read a bucket's change feed. Pure.
+
+Both are authorized as a listing of their prefix without a delimiter, which would show the same
+keys.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from sos.base.limits import FEED_WAIT_S_MAX, LIST_KEYS_MAX
+from sos.base.values import value
+from sos.catalog.schema.notifications import EventName, names_of_type
+from sos.s3.documents.listing import ListParameters
+from sos.s3.errors import InvalidArgument
+from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
+from sos.s3.routing.operations.listing import ListOperation
+
+_SECONDS: Final = re.compile(r"\d{1,9}(\.\d{1,20})?", re.ASCII)
+_COUNT: Final = re.compile(r"\d{1,9}", re.ASCII)
+_PING_S_MAX: Final = 10  # Also the default. A listener renews its lease between two waits.
+_RECORDS_PER_WRITE: Final = 100  # Bounds the memory of a listener that does not read.
+# MinIO's clients request these by default or on demand. SOS has no such events.
+_SILENT_EVENT_TYPES: Final = re.compile(
+    r"s3:(ObjectAccessed|Replication|ObjectRestore|ObjectTransition|Scanner):(\*|\w+)"
+    r"|s3:Bucket(Created|Removed)(:\*)?|s3:ObjectCreated:(Post|PutRetention|PutLegalHold)"
+)
+_MINIO_EVENT_TYPES: Final = {
+    "s3:ObjectCreated:PutTagging": "s3:ObjectTagging:Put",
+    "s3:ObjectCreated:DeleteTagging": "s3:ObjectTagging:Delete",
+}
+
+
+def _list_parameters(request: Request, limit: int) -> ListParameters:
+    """Refuse the parameters that a policy could mistake for limits of the listing."""
+    for name in ("delimiter", "max-keys"):
+        if name in request.params:
+            message = f"The change feed does not take {name}."
+            raise InvalidArgument(name, request.params[name], message=message)
+    prefix = request.params.get("prefix", "")
+    return ListParameters(prefix=prefix, delimiter="", max_keys=limit, encodes_url=False)
+
+
+def _parse_count(request: Request, name: str, *, most: int) -> int:
+    """Parse a positive integer. ``most`` replaces a larger or missing one."""
+    text = request.params.get(name)
+    if text is None:
+        return most
+    if not _COUNT.fullmatch(text) or not int(text):
+        raise InvalidArgument(name, text, message=f"{name} must be a positive integer.")
+    return min(int(text), most)
+
+
+@value()
+class GetBucketChanges(ListOperation):
+    """``after`` is a cursor, "now", or None for the oldest event."""
+
+    after: str | None
+    wait_s: float
+
+
+def _parse_get_changes(request: Request) -> GetBucketChanges:
+    wait = request.params.get("wait", "0")
+    if not _SECONDS.fullmatch(wait) or float(wait) > FEED_WAIT_S_MAX:
+        message = f"wait must be a number of seconds between 0 and {FEED_WAIT_S_MAX}."
+        raise InvalidArgument("wait", wait, message=message)
+    return GetBucketChanges(
+        bucket=request.bucket,
+        expected_owner=request.expected_owner,
+        list=_list_parameters(request, _parse_count(request, "limit", most=LIST_KEYS_MAX)),
+        after=request.params.get("after"),
+        wait_s=float(wait),
+    )
+
+
+declare(
+    Declaration(
+        operation=GetBucketChanges,
+        method="GET",
+        resource=Resource.BUCKET,
+        selector="sos-changes",
+        parameters=("after", "prefix", "wait", "limit"),
+        parse=_parse_get_changes,
+        actions=("s3:listbucket",),
+        key_level=KeyLevel.READ,
+        key_scope=KeyScope.LISTING,
+        handler=lambda handlers: handlers.changes.get_changes,
+    )
+)
+
+
+@value()
+class ListenBucketNotification(ListOperation):
+    """MinIO's stream of events. ``ping_s`` is the longest time without a line."""
+
+    events: frozenset[EventName]
+    suffix: str
+    ping_s: int
+
+
+def _parse_event_type(event_type: str) -> frozenset[EventName]:
+    names = names_of_type(_MINIO_EVENT_TYPES.get(event_type, event_type))
+    if not names and not _SILENT_EVENT_TYPES.fullmatch(event_type):
+        message = "The event type is not supported. An example is s3:ObjectCreated:*."
+        raise InvalidArgument("events", event_type, message=message)
+    return names
+
+
+def _parse_listen(request: Request) -> ListenBucketNotification:
+    event_types = [text for name, text in request.query if name == "events"]
+    return ListenBucketNotification(
+        bucket=request.bucket,
+        expected_owner=request.expected_owner,
+        list=_list_parameters(request, _RECORDS_PER_WRITE),
+        events=frozenset[EventName]().union(*map(_parse_event_type, event_types)),
+        suffix=request.params.get("suffix", ""),
+        ping_s=_parse_count(request, "ping", most=_PING_S_MAX),
+    )
+
+
+declare(
+    Declaration(
+        operation=ListenBucketNotification,
+        method="GET",
+        resource=Resource.BUCKET,
+        when=lambda head: "events" in head.params,
+        parameters=("events", "prefix", "suffix", "ping"),
+        parse=_parse_listen,
+        actions=("s3:listbucket",),
+        key_level=KeyLevel.READ,
+        key_scope=KeyScope.LISTING,
+        handler=lambda handlers: handlers.changes.listen,
+    )
+)
