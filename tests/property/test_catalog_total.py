@@ -15,6 +15,8 @@ from sos.base.key_wrapping import WrappedKey
 from sos.base.packing import PackingError
 from sos.catalog.integrity.audit import audit
 from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseReason
+from sos.catalog.schema.change_commands import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
+from sos.catalog.schema.changes import KEEP_MAX_S, EventPosition
 from sos.catalog.schema.codec import (
     command_level,
     decode_command,
@@ -252,6 +254,7 @@ second_level: st.SearchStrategy[Command] = st.one_of(
         key=keys,
         tags=tags,
         version=versions,
+        modified_ms=st.just(0) | numbers,
     ),
     st.builds(
         DeleteObject,
@@ -553,8 +556,21 @@ transactions = st.builds(
     ),
 )
 
+command_numbers = st.integers(2, 9).map(lambda index: index << 16) | numbers
+feed_commands = st.one_of(
+    st.builds(SetFeed, bucket=st.just("b") | buckets, keep_s=st.sampled_from([0, 1, KEEP_MAX_S])),
+    st.builds(RenewFeedLease, bucket=st.just("b") | buckets),
+    st.builds(EndFeedLease, bucket=st.just("b") | buckets, lease=command_numbers),
+    st.builds(
+        TrimFeed,
+        bucket_id=st.just(2 << 16) | numbers,
+        through=st.builds(EventPosition, command_numbers, st.sampled_from([0, (1 << 32) - 1])),
+    ),
+)
+
 commands: st.SearchStrategy[Command] = (
     second_level
+    | feed_commands
     | transactions
     | st.builds(Idempotent, fingerprint=st.just(bytes(32)), now_ms=numbers, write=transactions)
     | import_commands

@@ -9,6 +9,8 @@ from typing import TypeVar
 
 from sos.base.key_wrapping import WrappedKey
 from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseReason
+from sos.catalog.schema.change_commands import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
+from sos.catalog.schema.changes import EventPosition
 from sos.catalog.schema.codec import decode_result, encode_command, encode_entry
 from sos.catalog.schema.commands import (
     AbortUpload,
@@ -616,6 +618,13 @@ EIGHTH_COMMANDS: dict[str, Command] = {
 }
 
 NINTH_COMMANDS: dict[str, Command] = {
+    "set_feed": SetFeed(bucket="bucket", keep_s=60),
+    "renew_feed_lease": RenewFeedLease(bucket="bucket"),
+    "end_feed_lease": EndFeedLease(bucket="bucket", lease=9 << 16),
+    "trim_feed": TrimFeed(bucket_id=2 << 16, through=EventPosition(9 << 16, 3)),
+    "put_tags_with_time": PutObjectTags(
+        access_key=ROOT, bucket="bucket", key="key", tags=(("a", "b"),), modified_ms=5
+    ),
     "put_webhook": PutWebhook(
         record=WebhookRecord(
             name="hook", origin="http://host", created_ms=5, target=WrappedKey("id", b"sealed")
