@@ -44,6 +44,7 @@ nav:
       - Keys and access control: guides/access-control.md
       - Versioning, lifecycle and locks: guides/versioning.md
       - Encrypting objects: guides/encryption.md
+      - Event notifications: guides/notifications.md
       - The web console: guides/console.md
       - Objects in the console: guides/console-objects.md
       - Buckets, keys and cluster in the console: guides/console-administration.md

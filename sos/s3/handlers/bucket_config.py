@@ -237,8 +237,6 @@ def stored_setting(setting: BucketSetting, data: bytes, bucket: str, *, is_store
 
     With ``is_stored``, ``data`` is the stored form from a backup. Raises: S3Error, ValueError.
     """
-    if setting in (BucketSetting.CHANGES, BucketSetting.NOTIFICATION):
-        raise ValueError(f"the setting {setting.name.lower()} cannot be imported")
     kind = _DOCUMENT_TYPES[setting]
     if is_stored:
         if data == kind.removed:
