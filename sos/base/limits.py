@@ -13,6 +13,9 @@ GIB: Final = 1024 * MIB
 INLINE_BYTES_MAX: Final = 16 * KIB
 COMMAND_BYTES_MAX: Final = 2 * MIB  # A DeleteObjects of 1,000 long keys takes 1.07 MiB.
 TRANSACTION_OPERATIONS_MAX: Final = 1000  # Also the limit on its conditions.
+# The size of all versions that transactions may reach. Their copies take no disk space, so only
+# this limit keeps the 64-bit counters from overflowing.
+TOTAL_BYTES_MAX: Final = 1 << 58
 ENTRY_BYTES_TARGET: Final = 1 * MIB  # Batching of commands into one log entry stops at this size.
 ENTRY_BYTES_MAX: Final = ENTRY_BYTES_TARGET + COMMAND_BYTES_MAX + 64 * KIB
 RAFT_BATCH_BYTES: Final = 4 * MIB  # PySyncObj mishandles an entry larger than its batch size.

@@ -268,6 +268,10 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
                 message="The source is not encrypted, which a default now requires. Use CopyObject,"
                 " which encrypts the copy."
             )
+        case Rejection.TOTAL_SIZE_EXCEEDED:
+            return InvalidRequest(
+                message="The objects of the cluster would exceed 256 PiB. Delete some copies first."
+            )
         case Rejection.TOKEN_REUSED:
             return IdempotencyParameterMismatch()
         case Rejection.SOURCE_CHANGED:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import assert_never
 
+from sos.base.limits import TOTAL_BYTES_MAX
 from sos.catalog.rules.access_keys import owner_of_object, ownership_refusal
 from sos.catalog.rules.blob import decide_body, size_of
 from sos.catalog.rules.bucket import authorized_bucket
@@ -84,6 +85,8 @@ def decide_transact(view: CatalogView, command: Transact, position: Position) ->
             change.place(operation.key, record)
     if (refusal := change.quota_refusal(exempt_objects=marker_count)) is not None:
         return _refused(command, refusal)
+    if change.added_bytes > max(TOTAL_BYTES_MAX - view.total_bytes(), 0):
+        return _refused(command, Rejection.TOTAL_SIZE_EXCEEDED)
     result = Transacted(
         commit_index=position.index,
         version=_new_version(bucket, position),

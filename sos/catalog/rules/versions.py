@@ -294,6 +294,11 @@ class BucketChange:
         self._rows.append(AddVersionRow(self._bucket.bucket_id, key, record))
 
     @property
+    def added_bytes(self) -> int:
+        """The change so far in the size of all versions."""
+        return self._size_bytes
+
+    @property
     def added_objects(self) -> int:
         """The change so far in the number of all versions, including delete markers."""
         return self._objects + self._versions

@@ -121,6 +121,10 @@ class CatalogView(Protocol):
 
     def sweep_floor(self) -> int: ...
 
+    def total_bytes(self) -> int:
+        """Return the size of all versions in all buckets."""
+        ...
+
     def event_positions(self, bucket_id: int, limit: int) -> list[EventPosition]:
         """Return the positions of a bucket's oldest event rows, including expired ones."""
         ...

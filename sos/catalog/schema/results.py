@@ -90,6 +90,7 @@ class Rejection(Enum):
     SOURCE_HAS_CUSTOMER_KEY = 112  # A transaction cannot copy or move an SSE-C object.
     SOURCE_IN_CLEAR = 113  # A default requires encryption, which sharing a body cannot add.
     TOKEN_REUSED = 114  # The saved result belongs to another request.
+    TOTAL_SIZE_EXCEEDED = 115  # See ``TOTAL_BYTES_MAX``.
 
 
 @value()
@@ -165,8 +166,8 @@ class Transacted:
 class TransactionRefused:
     """The result of a transaction that changed nothing.
 
-    ``operation`` is the index of the refused operation. It is None for QUOTA_EXCEEDED, and for
-    CONDITIONS_FAILED, where ``conditions`` has the indexes of all conditions that failed.
+    ``operation`` is the index of the refused operation. It is None if the total size is too large,
+    and for CONDITIONS_FAILED, where ``conditions`` has the indexes of all conditions that failed.
     """
 
     reason: Rejection

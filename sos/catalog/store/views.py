@@ -254,6 +254,10 @@ class View(RowReader):
         return page
 
     # --- totals and digests -----------------------------------------------------------------------
+    def total_bytes(self) -> int:
+        """Return the size of all versions in all buckets."""
+        return self._state.size_bytes
+
     def counters(self) -> Counters:
         """Return the totals that every write maintains."""
         state = self._state

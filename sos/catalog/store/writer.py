@@ -113,6 +113,9 @@ class RowWriter(RowReader):
     def sweep_floor(self) -> int:
         return self.state.sweep_floor
 
+    def total_bytes(self) -> int:
+        return self.state.size_bytes
+
     def handlers(self) -> Handlers:
         """Return the method that performs each kind of write."""
         return {

@@ -68,6 +68,7 @@ from tests.support.faults.simdisk import SimDisk
 from tests.support.samples.catalog import (
     COMMANDS,
     EIGHTH_COMMANDS,
+    NINTH_COMMANDS,
     ROOT,
     SECOND_COMMANDS,
     SEVENTH_COMMANDS,
@@ -116,6 +117,8 @@ def test_every_command_has_the_level_of_its_release() -> None:
     assert seventh == {features.LEVEL_IDEMPOTENT_WRITES}
     eighth = {command_level(encode_command(command)) for command in EIGHTH_COMMANDS.values()}
     assert eighth == {features.LEVEL_QUOTAS}
+    ninth = {command_level(encode_command(command)) for command in NINTH_COMMANDS.values()}
+    assert ninth == {features.LEVEL_TRANSACTIONS}
     later = Checksum(algorithm=ChecksumAlgorithm.MD5, digest=bytes(16))
     for command in (put("k"), copy("a", "b")):
         changed = encode_command(replace(command, checksum=later))
