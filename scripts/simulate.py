@@ -92,7 +92,12 @@ def _run(seed: int, arguments: argparse.Namespace) -> engines.Report | nodes.Rep
         )
     from tests.support.node_sim.schedule import run_seed as run_nodes
 
-    return run_nodes(seed, nodes=arguments.nodes, seconds=arguments.virtual_seconds)
+    return run_nodes(
+        seed,
+        nodes=arguments.nodes,
+        seconds=arguments.virtual_seconds,
+        has_transactions=arguments.transactions,
+    )
 
 
 def _shrink(report: engines.Report | nodes.Report, seconds: float) -> None:
@@ -117,6 +122,11 @@ def _parser() -> argparse.ArgumentParser:
         "--virtual-seconds", type=float, default=15.0, help="fault duration per seed"
     )
     parser.add_argument("--shrink", action="store_true", help="write a failing seed as a test")
+    parser.add_argument(
+        "--transactions",
+        action="store_true",
+        help="add bank transfers and consumers of the change feed",
+    )
     parser.add_argument("--engines", action="store_true", help="Raft alone, over a small map")
     parser.add_argument("--catalog", action="store_true", help="Raft alone, over the real catalog")
     parser.add_argument("--members", action="store_true", help="Raft alone, with member changes")

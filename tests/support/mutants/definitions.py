@@ -41,6 +41,7 @@ _PARTITIONED_CLUSTER: Final = "test_partitioned_nodes_stay_consistent"
 _ELECTION: Final = "test_voter_rejects_a_candidate_without_acknowledged_entries"
 _FOLLOWER_BEHIND: Final = "test_follower_that_missed_a_write_does_not_serve_its_old_catalog"
 _DEPOSED_LEADER: Final = "test_deposed_leader_does_not_serve_its_old_catalog"
+_BANK_SIMULATION: Final = "test_total_and_replay_survive_failovers_and_restarts"
 
 MUTANTS: Final = (
     # Quorums and durability
@@ -983,5 +984,39 @@ MUTANTS: Final = (
             )
         ],
         tests={"sim": ["test_read_does_not_share_a_round_that_began_before_it"]},
+    ),
+    # Transactions and the change feed
+    Mutant(
+        name="M65",
+        bug="A transaction checks only its first condition.",
+        promises=("P24",),
+        edits=[
+            Edit(
+                "decide_transact",
+                "enumerate(command.conditions)",
+                "enumerate(command.conditions[:1])",
+            )
+        ],
+        tests={
+            "unit": ["test_every_failed_condition_is_named_and_nothing_changes"],
+            "sim": [_BANK_SIMULATION],
+        },
+    ),
+    Mutant(
+        name="M66",
+        bug="The cursor of a full page of the feed passes the first event of the next page.",
+        promises=("P25",),
+        edits=[insert_after("read_events", "has_more = True", "position = entry.position")],
+        tests={"sim": [_BANK_SIMULATION]},
+    ),
+    Mutant(
+        name="M67",
+        bug="Deleting a multipart version releases its parts, although another one shares them.",
+        promises=("P13",),
+        edits=[Edit("References.release_manifest", "self._count_manifest(...) == 0", "True")],
+        tests={
+            "unit": ["test_shared_parts_stay_until_their_last_version_is_deleted"],
+            "sim": [_BANK_SIMULATION],
+        },
     ),
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption
@@ -14,6 +15,7 @@ from sos.catalog.store.views import View
 from tests.support.node_sim.checks import has_file
 
 if TYPE_CHECKING:
+    from tests.support.node_sim.bank import Turn
     from tests.support.node_sim.clients import Clients
     from tests.support.node_sim.cluster import Cluster
     from tests.support.node_sim.machine import Machine
@@ -31,6 +33,32 @@ def read_all(cluster: Cluster, clients: Clients) -> None:
     left = clients.read_through(cluster.serving())
     if not cluster.world.wait_for(lambda: not left, _READ_S, step_s=0.1):
         cluster.watch.fail("P1", f"not readable at rest: {sorted(left)[:3]}")
+
+
+def run_checks(cluster: Cluster, clients: Clients, checks: Sequence[Turn]) -> None:
+    """Run each check on a gateway until it completes. It reports to ``clients.recorder``."""
+    recorder, left = clients.recorder, list(checks)
+
+    def attempt() -> None:
+        gateway = cluster.world.load.choice(cluster.serving())
+
+        async def work():
+            await left[-1](gateway.cases)
+            return []
+
+        recorder.attempt(gateway, [], work, ended)
+
+    def ended(outcome: str, _: object) -> None:
+        if outcome == "ok":
+            left.pop()
+        if left:
+            cluster.world.at(0.1, attempt)
+
+    if not left:
+        return
+    attempt()
+    if not cluster.world.wait_for(lambda: not left or recorder.wrong, _READ_S, step_s=0.1):
+        cluster.watch.fail("P17", f"{left[-1].__qualname__} does not complete at rest")
 
 
 def check_at_rest(cluster: Cluster) -> None:

@@ -21,15 +21,20 @@ from unittest.mock import patch
 from sos.base.errors import SosError
 from sos.base.telemetry import log
 from sos.catalog.rules import multipart
+from sos.catalog.schema.change_commands import SetFeed
+from sos.catalog.schema.changes import KEEP_MAX_S
+from sos.catalog.schema.commands import SetVersioning
 from sos.catalog.schema.model import AccessKeyId, Versioning
-from sos.catalog.schema.results import Done
+from sos.catalog.schema.results import Done, Transacted
 from sos.service.services import Services
 from tests.support.checkers.judging import check_history
+from tests.support.node_sim.bank import BANK, Bank, Turn
 from tests.support.node_sim.barriers import checking_barriers, read_often
 from tests.support.node_sim.clients import BUCKET, Clients
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.faults import Fault, Injector
-from tests.support.node_sim.final_checks import check_at_rest, check_repaired, read_all
+from tests.support.node_sim.feed_consumer import FeedConsumer
+from tests.support.node_sim.final_checks import check_at_rest, check_repaired, read_all, run_checks
 from tests.support.node_sim.loop import SimLoop
 from tests.support.node_sim.multi_key_clients import MultiKeyClients
 from tests.support.raft_sim.checks import Violation
@@ -91,11 +96,13 @@ class Report:
     faults: tuple[Fault, ...]
     counts: Counter[str] = field(default_factory=Counter)
     violations: tuple[Violation, ...] = ()
+    has_transactions: bool = False
 
     @property
     def replay(self) -> str:
         seeds = f"--seeds {self.seed}:{self.seed + 1} --nodes {self.nodes}"
-        return f"scripts/simulate.py {seeds} --virtual-seconds {self.seconds:g}"
+        load = " --transactions" if self.has_transactions else ""
+        return f"scripts/simulate.py {seeds} --virtual-seconds {self.seconds:g}{load}"
 
 
 def draw_faults(seed: int, nodes: int, seconds: float) -> list[Fault]:
@@ -126,13 +133,15 @@ def run_seed(
     loses_disks: bool | None = None,
     clients: int | None = None,
     reads_every_s: float | None = None,
+    has_transactions: bool = False,
 ) -> Report:
     """Run ``seed``, and return its violations in the report instead of raising them.
 
     Arguments that are None are drawn from the seed. With ``loses_disks``, no single replica is
     corrupted. ``clients`` sets the number of clients, and also makes them busy. With an odd
     seed, the cluster has a master key and most writes use SSE-S3. ``reads_every_s`` adds reads at
-    that mean interval during the faults.
+    that mean interval during the faults. ``has_transactions`` adds bank transfers, and a
+    consumer of each bucket's change feed.
     """
     draw = random.Random(f"{seed}/shape")
     # Draw even if ``nodes`` is given, so that the later draws stay the same.
@@ -154,10 +163,10 @@ def run_seed(
             checking_barriers(cluster),
             mock.patch.object(multipart, "PART_BYTES_MIN", 0),
         ):
-            load = _begin(cluster, clients)
+            load, checks = _begin(cluster, clients, has_transactions=has_transactions)
             if reads_every_s is not None:
                 read_often(cluster, seed, every_s=reads_every_s, for_s=seconds)
-            _phases(cluster, load, faults, seconds)
+            _phases(cluster, load, faults, seconds, checks)
     except Violation:
         assert watch.violations
     finally:
@@ -173,6 +182,7 @@ def run_seed(
         faults=tuple(faults),
         counts=cluster.world.counts + Counter(lost_elections=watch.elections_without_winner()),
         violations=tuple(watch.violations),
+        has_transactions=has_transactions,
     )
 
 
@@ -202,8 +212,10 @@ def capturing_logs(cluster: Cluster) -> Iterator[None]:
         sys.unraisablehook = hook
 
 
-def _begin(cluster: Cluster, clients: int | None) -> Clients:
-    """Form the cluster, create the bucket, and start the clients."""
+def _begin(
+    cluster: Cluster, clients: int | None, *, has_transactions: bool
+) -> tuple[Clients, list[Turn]]:
+    """Form the cluster, create the buckets, and return the running clients and their checks."""
     world = cluster.world
     load = world.load
     cluster.streams.delay_s = load.choice([(0.0001, 0.001), (0.001, 0.02)])
@@ -224,9 +236,29 @@ def _begin(cluster: Cluster, clients: int | None) -> Clients:
     count, pause_s = load.choice([2, 4]), load.choice([0.05, 0.2, 0.4])
     if clients is not None:
         count, pause_s = clients, 0.05
+    bank = _open_bank(cluster) if has_transactions else None
     begun = Clients(cluster, count=count, pause_s=pause_s)
     MultiKeyClients(begun, world)
-    return begun
+    if bank is None:
+        return begun, []
+    bank.start(begun)
+    consumers = [FeedConsumer(begun, world, bucket) for bucket in (BUCKET, BANK)]
+    return begun, [bank.check, *(consumer.check for consumer in consumers)]
+
+
+def _open_bank(cluster: Cluster) -> Bank:
+    """Enable the feed of both buckets, and open the bank. Half of the seeds keep its versions."""
+    key = AccessKeyId(ACCESS_KEY)
+    _make(cluster, lambda cases: cases.buckets.create(cases.sessions.internal(), key, BANK))
+    # No jump of a wall clock reaches this retention, so no cursor may expire.
+    commands = [SetFeed(bucket=bucket, keep_s=KEEP_MAX_S) for bucket in (BUCKET, BANK)]
+    if cluster.world.seed % 4 >= 2:
+        commands.append(SetVersioning(access_key=key, bucket=BANK, versioning=Versioning.ENABLED))
+    for command in commands:
+        _make(cluster, lambda cases, command=command: cases.sessions.internal().propose(command))
+    bank = Bank(cluster.world)
+    _make(cluster, bank.open)
+    return bank
 
 
 def _make(cluster: Cluster, ask: Callable[[Services], Coroutine[Any, Any, Any]]) -> None:
@@ -235,16 +267,22 @@ def _make(cluster: Cluster, ask: Callable[[Services], Coroutine[Any, Any, Any]])
 
     def is_made() -> bool:
         nonlocal answers
-        if answers and not isinstance(answers[0], Done):
+        if answers and not isinstance(answers[0], Done | Transacted):
             answers = cluster.call(ask)
-        return bool(answers) and isinstance(answers[0], Done)
+        return bool(answers) and isinstance(answers[0], Done | Transacted)
 
     if not cluster.world.wait_for(is_made, _START_S, step_s=0.05):
-        cluster.watch.fail("P17", f"could not create the bucket: {answers}")
+        cluster.watch.fail("P17", f"could not set up the buckets: {answers}")
     cluster.watch.check()
 
 
-def _phases(cluster: Cluster, clients: Clients, faults: Sequence[Fault], seconds: float) -> None:
+def _phases(
+    cluster: Cluster,
+    clients: Clients,
+    faults: Sequence[Fault],
+    seconds: float,
+    checks: Sequence[Turn],
+) -> None:
     world, injector = cluster.world, Injector(cluster)
     begin = world.now
     for fault in faults:
@@ -265,6 +303,7 @@ def _phases(cluster: Cluster, clients: Clients, faults: Sequence[Fault], seconds
             )
         cluster.watch.check()
         read_all(cluster, clients)
+        run_checks(cluster, clients, checks)
         _check_run(cluster, clients)
     check_repaired(cluster, injector.damaged)
     check_at_rest(cluster)

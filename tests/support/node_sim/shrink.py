@@ -23,7 +23,7 @@ FAULTS = (
 
 def test_seed_{seed}() -> None:
     """{promise}: {what}"""
-    report = run_seed({seed}, nodes={nodes}, seconds={seconds}, faults=FAULTS)
+    report = run_seed({seed}, nodes={nodes}, seconds={seconds}, faults=FAULTS{load})
 
     assert not report.violations, str(report.violations[0])
 '''
@@ -58,7 +58,13 @@ def shrink_report(report: Report, *, seconds: float) -> list[Fault]:
     promise = report.violations[0].promise
 
     def fails(faults: Sequence[Fault]) -> bool:
-        again = run_seed(report.seed, nodes=report.nodes, seconds=report.seconds, faults=faults)
+        again = run_seed(
+            report.seed,
+            nodes=report.nodes,
+            seconds=report.seconds,
+            faults=faults,
+            has_transactions=report.has_transactions,
+        )
         return any(violation.promise == promise for violation in again.violations)
 
     return shrink(report.faults, fails, seconds=seconds)
@@ -74,6 +80,7 @@ def write_test(report: Report, faults: Sequence[Fault], directory: Path) -> Path
             seed=report.seed,
             nodes=report.nodes,
             seconds=report.seconds,
+            load=", has_transactions=True" if report.has_transactions else "",
             promise=violation.promise,
             what=what.replace("\\", "/"),
             faults="\n".join(f"    {fault!r}," for fault in faults),
