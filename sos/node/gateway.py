@@ -154,6 +154,11 @@ async def _run(inheritance: Inheritance) -> None:
             on_refused=app.count_refused,
             tls_bytes_max=sizes.uploads,
         )
+        metrics.gauge(
+            "sos_s3_waiting_requests",
+            "Long polls and listeners that wait for change feed events",
+            lambda: server.waiting.count,
+        )
         await server.listen(inheritance.sockets["s3"], tls)
         server.listen_privately(inheritance.sockets["private-s3"])
         stack.push_async_callback(server.close, _DRAIN_S)
