@@ -113,7 +113,7 @@ class TransactionService:
         if self._link.state.reported_level < level and session.peek(View.level) < level:
             raise FeatureNotEnabled(f"transactions and renames need feature level {level}")
 
-    def identify(
+    async def identify(
         self,
         session: CatalogSession,
         access_key: AccessKeyId,
@@ -124,8 +124,7 @@ class TransactionService:
         """Return the identity of a request that has a token or an SDK invocation id.
 
         A token may be used for one request only. An invocation id that comes with another request
-        starts a new call, as it does for the single operations. The bucket's id is included, so
-        that a new bucket with the same name never answers with a result of the old bucket.
+        starts a new call, as it does for the single operations. Raises: Unavailable.
         """
         if not (request.token or invocation_id):
             return None
@@ -133,10 +132,12 @@ class TransactionService:
             (each.key, source_condition_fields(each.condition)) for each in request.conditions
         ]
         digest = _hash(([_step_fields(step) for step in request.steps], conditions), _DIGEST_BYTES)
-        record = session.peek(lambda view: session.lookups.bucket(view, bucket))
-        name = request.token or (invocation_id, digest)
-        scope = ("transaction", access_key, bucket, record and record.bucket_id, name)
-        return Call(_hash(scope, FINGERPRINT_BYTES), digest)
+        name: tuple[object, ...] = ("invocation", invocation_id, digest)
+        if request.token:
+            # A new bucket with the same name must not answer with a result of the old bucket.
+            record = await session.read_unauthorized(lambda view: view.bucket(bucket))
+            name = ("token", request.token, record and record.bucket_id)
+        return Call(_hash((access_key, bucket, name), FINGERPRINT_BYTES), digest)
 
     async def saved_result(
         self, session: CatalogSession, access_key: AccessKeyId, call: Call | None, denial: Exception

@@ -154,8 +154,8 @@ def test_request_past_a_limit(client, unchanged):
 
 def test_metadata_that_outgrows_a_log_entry_when_it_is_encoded(client, unchanged):
     letters = "abcdefghijklmnopqrstuvwxyz0123456789"
-    metadata = {name: "é" for name in (*letters, *(a + b for a in "ab" for b in letters))}
-    operations = [put(str(number), b"", metadata=metadata) for number in range(975)]
+    metadata = dict.fromkeys((*letters, *(a + b for a in "ab" for b in letters)), "é")
+    operations = [put(str(number), b"", metadata=metadata) for number in range(925)]
     body = json.dumps({"operations": operations}, ensure_ascii=False, separators=(",", ":"))
     response = send(client, BUCKET, body.encode())
     assert (response.status, b"Split it" in response.body) == (400, True)

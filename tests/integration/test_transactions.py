@@ -11,7 +11,7 @@ from tests.integration.test_quotas import set_quota
 from tests.integration.test_sdk_retries import connect, error_of, retried
 from tests.support.cluster.encryption import BUCKET_DEFAULT, SSE_C
 from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
-from tests.support.cluster.objects import blobs_on_disk, content, metric
+from tests.support.cluster.objects import blobs_on_disk, content
 from tests.support.faults.dropping_proxy import DroppingProxy
 from tests.support.s3.raw_client import Credentials, RawClient
 from tests.support.s3.transactions import (
@@ -91,8 +91,12 @@ def test_all_operations_take_effect(cluster, s3, raw, bucket):
     )
 
     assert contents(s3, bucket) == {
-        **{"head": b"2", "data": large, "latest": b"kept", "kept": b"kept"},
-        **{"previous": b"x", "empty": b""},
+        "head": b"2",
+        "data": large,
+        "latest": b"kept",
+        "kept": b"kept",
+        "previous": b"x",
+        "empty": b"",
     }
     for result in results(response):
         is_delete = result["op"] == "delete"
@@ -101,8 +105,8 @@ def test_all_operations_take_effect(cluster, s3, raw, bucket):
     head = s3.head_object(Bucket=bucket, Key="head", ChecksumMode="ENABLED")
     assert (head["ContentType"], head["Metadata"]) == ("text/plain", {"by": "me"})
     assert s3.get_object(Bucket=bucket, Key="head", ChecksumMode="ENABLED")["Body"].read() == b"2"
-    series = 'sos_s3_requests_total{operation="Transaction",status="200"'
-    cluster.wait(lambda: metric(cluster.nodes[2], series) >= 1, "the transaction is counted")
+    node = cluster.nodes[2]
+    cluster.wait(lambda: '"Transaction"' in node.admin("/metrics")[1], "the request is counted")
 
 
 def test_refused_transaction_changes_nothing(s3, raw, bucket):

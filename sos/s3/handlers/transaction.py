@@ -123,7 +123,7 @@ class TransactionHandlers:
         """Authorize and propose the request until apply decides on it, or the deadline passes."""
         service, session, access_key = self._transactions, exchange.session, exchange.access_key
         invocation = parse_invocation(exchange.head.headers)
-        call = service.identify(
+        call = await service.identify(
             session, access_key, operation.bucket, request, invocation.id if invocation else ""
         )
         for _ in conflict_attempts():
