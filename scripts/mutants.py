@@ -47,7 +47,7 @@ def _parser() -> argparse.ArgumentParser:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     add = parser.add_argument
-    add("names", nargs="*", metavar="NAME", help="M1 to M55 (default: all)")
+    add("names", nargs="*", metavar="NAME", help="such as M7 (default: all)")
     add("--layer", help="run only this folder of tests: unit, property, crash, sim, ...")
     add("--sample", type=_positive, metavar="N", help="N at random, and up to N in changed files")
     add("--seed", type=int, default=0, help="the random seed for --sample (default: 0)")
