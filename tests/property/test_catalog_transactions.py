@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from sos.catalog.schema.commands import DeleteObject, SetVersioning
 from sos.catalog.schema.model import NULL_VERSION, CopySourceCondition, Versioning
 from sos.catalog.schema.results import Rejection, Transacted, TransactionRefused
-from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, PutKey, etags_of
+from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, PutKey
 from tests.support.samples.catalog import ROOT, inline_body, put_key, transact
 from tests.support.samples.uploads import NOW, open_catalog
 
@@ -121,8 +121,8 @@ class Model:
             assert result == refusal, "P24"
             return
         assert isinstance(result, Transacted), "P24"
-        stored = [writes[0][1] for _, writes in planned]
-        assert list(etags_of(command, result)) == [one and one.etag for one in stored]
+        copied = [writes[0][1].etag for one, writes in planned if isinstance(one, CopyKey)]
+        assert list(result.copied_etags) == copied
         for key, content in [write for _, writes in planned for write in writes]:
             self.write(key, content)
             is_versioned = self.versioning is not Versioning.NEVER

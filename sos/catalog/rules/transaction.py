@@ -165,6 +165,7 @@ class _Planner:
         self._command = command
         self._position = position
         self._change = change
+        self._requires_encryption = requires_encryption(view, bucket)
         self._new_blobs: set[BlobId] = set()
 
     def plan(self, operation: KeyOperation) -> ObjectRecord | Rejection | None:
@@ -190,10 +191,11 @@ class _Planner:
 
     def _put(self, put: PutKey) -> ObjectRecord | Rejection:
         view, body = self._view, put.body
-        refusal = master_key_refusal(view, put.encryption)
-        refusal = refusal or encryption_refusal(view, self._bucket, put.encryption)
-        if refusal is not None:
-            return refusal
+        if put.encryption is not None or self._requires_encryption:
+            refusal = master_key_refusal(view, put.encryption)
+            refusal = refusal or encryption_refusal(view, self._bucket, put.encryption)
+            if refusal is not None:
+                return refusal
         if body is not None:
             if body.blob in self._new_blobs:
                 return Rejection.BLOB_ALREADY_NAMED
@@ -228,7 +230,7 @@ class _Planner:
         if copy.source == copy.key:
             return Rejection.SELF_COPY_WITHOUT_CHANGE
         if source.encryption is None:
-            if requires_encryption(self._view, self._bucket):
+            if self._requires_encryption:
                 return Rejection.SOURCE_IN_CLEAR
         elif source.encryption.mode is EncryptionMode.SSE_C:
             return Rejection.SOURCE_HAS_CUSTOMER_KEY

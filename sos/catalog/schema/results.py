@@ -150,7 +150,7 @@ class PartRefused:
 
 @value()
 class Transacted:
-    """The result of a transaction that took effect. ``transaction.etags_of`` lists all its ETags.
+    """The result of a transaction that took effect.
 
     Every version and delete marker that it created has ``version``, which is None if the bucket was
     never versioned. Results are kept for long, so this omits what the command already says.

@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Annotated, Any, Final, NamedTuple
 
 from sos.base.limits import TRANSACTION_OPERATIONS_MAX
@@ -33,7 +32,6 @@ from sos.catalog.schema.model import (
     ObjectRecord,
     StoredHeaders,
 )
-from sos.catalog.schema.results import Transacted
 
 REQUEST_DIGEST_BYTES_MAX: Final = 32
 
@@ -159,13 +157,3 @@ def written_keys(operation: KeyOperation) -> tuple[str, ...]:
     if isinstance(operation, CopyKey) and operation.is_move:
         return operation.key, operation.source
     return (operation.key,)
-
-
-def etags_of(command: Transact, result: Transacted) -> Iterator[str | None]:
-    """Yield the ETag that each operation stored, or None for a delete."""
-    copied = iter(result.copied_etags)
-    for operation in command.operations:
-        if isinstance(operation, PutKey):
-            yield operation.md5.hex()
-        else:
-            yield next(copied) if isinstance(operation, CopyKey) else None

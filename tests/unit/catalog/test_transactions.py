@@ -33,7 +33,6 @@ from sos.catalog.schema.transaction import (
     DeleteKey,
     KeyCondition,
     SeenVersion,
-    etags_of,
     seen_version,
 )
 from sos.catalog.store.environment import begin
@@ -106,7 +105,7 @@ def test_operations_take_effect_together(catalog):
 
     result = catalog.do(command)
 
-    assert list(etags_of(command, result)) == ["00" * 16, MD5.hex(), MD5.hex(), None, None]
+    assert result.copied_etags == (MD5.hex(), MD5.hex())
     assert keys_of(catalog) == ["data", "head", "latest"], "P24"
     moved = replace(
         staged, modified_ms=command.modified_ms, commit_index=result.commit_index, acl=""
