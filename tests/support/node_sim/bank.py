@@ -6,19 +6,17 @@ multipart object that is renamed and copied, and must keep its bytes.
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
 from random import Random
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption
+from sos.base.limits import INLINE_BYTES_MAX
 from sos.catalog.schema.commands import ListedPart
 from sos.catalog.schema.model import (
     AccessKeyId,
-    BlobId,
     CopySourceCondition,
-    InlineBody,
     Stored,
     WriteCondition,
 )
@@ -29,8 +27,10 @@ from sos.catalog.schema.results import (
     Transacted,
     UploadCreated,
 )
-from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, PutKey, Transact
+from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition
+from sos.service.encryption.key_requests import SSE_S3
 from sos.service.requests import CompleteRequest, CreateUploadRequest, ObjectRef, PutRequest
+from sos.service.transactions import Commit, PutData, Step, TransactionRequest
 from tests.support.node_sim.clients import HEADERS, Body, body_of, bytes_of, etag_of
 from tests.support.node_sim.recording import Refused
 
@@ -46,7 +46,6 @@ _OPEN_ACCOUNTS: Final = 4  # The other names are free for renames.
 _VAULTS: Final = ("vault/0", "vault/1", "vault/2")
 _BALANCE: Final = 16_000  # Balances move to both sides of the limit for inline bodies.
 _BALANCE_MIN: Final = 8  # ``body_of`` needs this many bytes.
-_INLINE_MAX: Final = 16_384
 _VAULT: Final = ((0, 17_000), (0, 100))
 TOTAL: Final = _OPEN_ACCOUNTS * _BALANCE
 
@@ -84,7 +83,8 @@ def repeat(clients: Clients, world: World, draw: Random, turn: Turn, mean_s: flo
 class Bank:
     """Opens the accounts, and then runs concurrent tellers and an auditor."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: World, *, is_encrypted: bool) -> None:
+        self._encryption = SSE_S3 if is_encrypted else None
         self._world = world
         self._draw = Random(f"{world.seed}/bank")
         self._wrong: list[str] = []
@@ -93,7 +93,9 @@ class Bank:
     async def open(self, cases: Services) -> Result:
         """Create the accounts and the vault. A repeated call has the same effect."""
         session, target = cases.sessions.internal(), ObjectRef(_KEY, BANK, _VAULTS[0])
-        request = CreateUploadRequest(target, HEADERS, None, composite=False)
+        request = CreateUploadRequest(
+            target, HEADERS, None, composite=False, encryption=self._encryption
+        )
         created = await cases.uploads.create(session, request)
         if not isinstance(created, UploadCreated):
             return created
@@ -182,7 +184,7 @@ class Bank:
         found = await cases.reader.find(session, ObjectRef(_KEY, BANK, key), with_body=True)
         if isinstance(found, Rejection) or found.record.is_marker:
             return
-        read = None
+        found, read = cases.reader.unlock(found, None), None
         with suppress(Corruption):  # A fault can make every replica unreachable.
             chunks = cases.reader.read(session, found, 0, found.record.size_bytes)
             async with aclosing(chunks):
@@ -190,36 +192,35 @@ class Bank:
         if read != bytes_of(_VAULT) and not (read is None and may_fail):
             self._wrong.append(f"P13: {key} has lost the bytes that it shares")
 
-    async def _write(self, cases: Services, key: str, balance: int) -> PutKey | CopyKey:
+    async def _write(self, cases: Services, key: str, balance: int) -> PutData | CopyKey:
         """Return the operation that sets a balance. A large body is uploaded first, and moved."""
         self._bodies += 1
-        number, data = self._bodies, body_of(self._bodies, balance)
-        body = Body(data, 0.0, declares_length=True)
-        if balance <= _INLINE_MAX:
-            inline = InlineBody(blob=BlobId(b"bank" + number.to_bytes(12, "big")), data=data)
-            md5, checksum = hashlib.md5(data).digest(), body.digests().checksum
-            return PutKey(key=key, body=inline, md5=md5, checksum=checksum)
-        staged = ObjectRef(_KEY, BANK, f"z/{number}")
+        data = body_of(self._bodies, balance)
+        if balance <= INLINE_BYTES_MAX:
+            return PutData(key=key, data=data, headers=HEADERS)
+        staged = ObjectRef(_KEY, BANK, f"z/{self._bodies}")
         result = await cases.objects.put(
-            cases.sessions.internal(), PutRequest(staged, HEADERS), body
+            cases.sessions.internal(),
+            PutRequest(staged, HEADERS, encryption=self._encryption),
+            Body(data, 0.0, declares_length=True),
         )
         if not isinstance(result, Stored):
             raise Refused(str(result))
         return CopyKey(key=key, source=staged.key, is_move=True)
 
     async def _commit(
-        self, cases: Services, operations: list, seen: dict[str, ListedObject | None]
+        self, cases: Services, steps: list[Step], seen: dict[str, ListedObject | None]
     ) -> Result:
-        """Perform ``operations`` if the keys in ``seen`` still have these ETags, or are absent."""
+        """Perform ``steps`` if the keys in ``seen`` still have these ETags, or are absent."""
         absent = CopySourceCondition(if_none_match=("*",))
-        command = Transact(
-            access_key=_KEY,
-            bucket=BANK,
-            modified_ms=int(self._world.now * 1000),
-            operations=tuple(operations),
-            conditions=tuple(
-                KeyCondition(key, CopySourceCondition(if_match=(one.etag,)) if one else absent)
-                for key, one in seen.items()
-            ),
+        conditions = tuple(
+            KeyCondition(key, CopySourceCondition(if_match=(one.etag,)) if one else absent)
+            for key, one in seen.items()
         )
-        return await cases.sessions.internal().propose(command)
+        request = TransactionRequest(tuple(steps), conditions)
+        commit = Commit(_KEY, BANK, request, None, self._encryption, may_be_large=False)
+        try:
+            return await cases.transactions.commit(cases.sessions.internal(), commit)
+        except Corruption as error:
+            self._wrong.append(f"P1: a source of {steps} is lost: {error}")
+            raise Refused(str(error)) from error

@@ -256,7 +256,7 @@ def _open_bank(cluster: Cluster) -> Bank:
         commands.append(SetVersioning(access_key=key, bucket=BANK, versioning=Versioning.ENABLED))
     for command in commands:
         _make(cluster, lambda cases, command=command: cases.sessions.internal().propose(command))
-    bank = Bank(cluster.world)
+    bank = Bank(cluster.world, is_encrypted=cluster.has_master_key)
     _make(cluster, bank.open)
     return bank
 
