@@ -83,6 +83,7 @@ nav:
       - internals/request-paths.md
       - internals/s3-rules.md
       - internals/catalog.md
+      - internals/change-feed.md
       - internals/raft.md
       - internals/blob-lifecycle.md
       - internals/formation.md

@@ -11,7 +11,6 @@ from typing import Final
 
 from sos.base.errors import Corruption, SosError
 from sos.base.values import value
-from sos.catalog.rules.feed_state import feed_setting
 from sos.catalog.schema.change_tables import EVENTS, FEEDS, event_position, events_prefix
 from sos.catalog.schema.changes import Event, EventPosition, FeedEntry, FeedRange, is_recording
 from sos.catalog.schema.cursors import CursorCodec, CursorExpired
@@ -138,11 +137,6 @@ def feeds_from(view: View, bucket_id: int) -> Iterator[tuple[int, FeedRange]]:
     """Yield the bucket id and state of each feed from ``bucket_id`` on, including stopped ones."""
     for row_key, stored in view.scan_rows(FEEDS.prefix, FEEDS.row_key(bucket_id)):
         yield int.from_bytes(row_key[len(FEEDS.prefix) :], "big"), FEEDS.decode(row_key, stored)
-
-
-def is_feed_enabled(view: View, bucket: BucketRecord) -> bool:
-    """Return whether the operator has enabled the feed. A bucket can also record without that."""
-    return feed_setting(view, bucket).keep_s > 0
 
 
 def cursor_codec(view: View, bucket: BucketRecord) -> CursorCodec:
