@@ -97,7 +97,7 @@ def test_leader_trims_old_events_and_those_of_a_deleted_bucket(cluster, node):
     cluster.wait(is_empty, "the events are deleted")
 
 
-def test_cursors_expire_after_a_restore_and_after_a_recovery(node, tmp_path):
+def test_cursors_expire_after_a_restore(node, tmp_path):
     with_feed(node, "kept").put_object(Bucket="kept", Key="a")
     events, cursor = read(node, "kept")
     backup = tmp_path / "backup"
@@ -115,13 +115,25 @@ def test_cursors_expire_after_a_restore_and_after_a_recovery(node, tmp_path):
         restored.start()
         assert poll(new, "kept", cursor).status == 410
         s3_client(new).put_object(Bucket="kept", Key="b")
-        kept, cursor = read(new, "kept")
-        assert kept == [*events, ("created", "b")]
-
+        assert read(new, "kept")[0] == [*events, ("created", "b")]
         assert restored.stop_node(new) == 0
         assert sos("verify", new.data).returncode == 0
-        assert sos("recover", new.data, "--only", new.name, "--yes").returncode == 0
-        restored.start()
-        s3_client(new).put_object(Bucket="kept", Key="c")
-        assert poll(new, "kept", cursor).status == 410
-        assert read(new, "kept")[0] == [*kept, ("created", "c")]
+
+
+def test_cursors_expire_after_a_recovery(tmp_path):
+    with Cluster(tmp_path, count=2) as cluster:
+        cluster.start()
+        survivor, lost = cluster.nodes
+        with_feed(survivor, "kept").put_object(Bucket="kept", Key="a")
+        _, cursor = read(lost, "kept")
+        assert poll(survivor, "kept", cursor).status == 200
+        for node in cluster.nodes:
+            assert cluster.stop_node(node) == 0
+
+        assert sos("recover", survivor.data, "--only", survivor.name, "--yes").returncode == 0
+        cluster.start_node(survivor)
+        cluster.wait_ready([survivor])
+        s3_client(survivor).put_object(Bucket="kept", Key="b")
+
+        assert poll(survivor, "kept", cursor).status == 410
+        assert read(survivor, "kept")[0] == [("created", "a"), ("created", "b")]

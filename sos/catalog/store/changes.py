@@ -37,12 +37,16 @@ class EventPage:
 
 @value()
 class ChangePage:
-    """An ``EventPage`` for a client. ``cursors.encode(entry.position)`` is an event's cursor."""
+    """An ``EventPage`` for a client."""
 
     entries: tuple[FeedEntry, ...]
     cursor: str
     has_more: bool
     cursors: CursorCodec
+
+    def cursor_of(self, entry: FeedEntry) -> str:
+        """Return the cursor that continues after one of the page's events."""
+        return self.cursors.encode(entry.position, entry.event.time_ms)
 
 
 def read_changes(
@@ -56,16 +60,34 @@ def read_changes(
 ) -> ChangePage:
     """Return the events after a cursor, after ``NOW``, or from the oldest if ``after`` is None.
 
+    The view must be at least as new as the one that issued the cursor.
     Raises: NotRecording, MalformedCursor, CursorExpired.
     """
     cursors = cursor_codec(view, bucket)
     if after is None or not is_recording(bucket):
         start = oldest_position(view, bucket)
+    elif after == NOW:
+        start = newest_position(view, bucket)
     else:
-        start = newest_position(view, bucket) if after == NOW else cursors.decode(after)
+        start, time_ms = cursors.decode_with_time(after)
+        _check_same_history(view, bucket, start, time_ms)
     page = read_events(view, bucket, start, prefix, limit, accepts=accepts)
-    cursor = cursors.encode(page.position)
+    last = view.get(EVENTS, (bucket.bucket_id, page.position))
+    cursor = cursors.encode(page.position, 0 if last is None else last.time_ms)
     return ChangePage(entries=page.entries, cursor=cursor, has_more=page.has_more, cursors=cursors)
+
+
+def _check_same_history(
+    view: View, bucket: BucketRecord, position: EventPosition, time_ms: int
+) -> None:
+    """Raise CursorExpired if the catalog has lost the cursor's event in another way than a trim.
+
+    A single node that returns to a copy of its directory keeps its epoch and reuses positions.
+    """
+    if position > oldest_position(view, bucket):
+        event = view.get(EVENTS, (bucket.bucket_id, position))
+        if event is None or time_ms not in (0, event.time_ms):
+            raise CursorExpired("the cluster has returned to a state from before the cursor")
 
 
 def read_events(

@@ -31,7 +31,7 @@ def render_changes(page: ChangePage, version_id: Callable[[VersionNumber], str])
         event = entry.event
         events.append(
             {
-                "cursor": page.cursors.encode(entry.position),
+                "cursor": page.cursor_of(entry),
                 "type": event.cause.event_type,
                 "key": event.key,
                 **version_fields(event),

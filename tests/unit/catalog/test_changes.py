@@ -141,7 +141,7 @@ def test_page_never_ends_inside_a_transaction(catalog):
     assert page.entries[0].transaction is None
     assert len({entry.transaction for entry in page.entries[1:]}) == 1
     assert last.transaction not in (None, page.entries[1].transaction)
-    assert keys_of(read(catalog, page.cursors.encode(page.entries[3].position))) == ["d", "e"]
+    assert keys_of(read(catalog, page.cursor_of(page.entries[3]))) == ["d", "e"]
 
 
 def test_scan_is_bounded_and_its_cursor_advances_over_filtered_events(catalog):
@@ -252,6 +252,21 @@ def test_cursor_expires_after_a_recovery_but_the_events_stay(catalog):
         read(catalog, cursor)
 
 
+@pytest.mark.parametrize("new_writes", [0, 2])
+def test_cursor_expires_when_the_catalog_returns_to_an_older_copy(catalog, tmp_path, new_writes):
+    cursor_of_copy = read(catalog).cursor
+    catalog.put("lost", 0)
+    with closing(CatalogStore.create(tmp_path / "copy", formation())) as store:
+        store.apply(catalog.log.entries[:-1])
+        older = Catalog(store, replace(catalog.log, index=catalog.log.index - 1, entries=[]))
+        for _ in range(new_writes):
+            older.do(put("new", modified_ms=NOW + 60_000))
+
+        assert len(read(older, cursor_of_copy).entries) == new_writes
+        with pytest.raises(CursorExpired):
+            read(older, read(catalog).cursor)
+
+
 def test_cursor_of_another_cluster_has_expired(catalog, tmp_path):
     record = replace(formation(), cluster_id=b"d" * 16)
     with closing(CatalogStore.create(tmp_path / "other", record)) as store:
@@ -322,6 +337,7 @@ def test_rows_and_cursors_are_pinned():
         assert table.decode(row_key, seal(row_key, body)) == record
     assert FeedSetting(keep_s=60, lease=7).pack() == bytes.fromhex("923c07")
     codec = CursorCodec(cluster_id=b"c" * 16, epoch=1, bucket_id=6, bucket="b")
-    assert codec.encode(position) == "010a871d0b292f7dc90000000000090000000000021eb2ef23"
+    cursor = "010a871d0b292f7dc900000000000900000000000200000000000000051f8b0330"
+    assert codec.encode(position, 5) == cursor
     names = "PUT COPY COMPLETE_UPLOAD MOVE IMPORT DELETE EXPIRE PUT_TAGS DELETE_TAGS"
     assert " ".join(Cause(number).name for number in range(1, 10)) == names
