@@ -30,7 +30,7 @@ from sos.catalog.schema.commands import (
     PutObject,
 )
 from sos.catalog.schema.model import STANDARD_CLASS, Stored
-from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.results import Rejection, Transacted
 from sos.catalog.schema.transaction import Transact
 from sos.catalog.store.views import View
 
@@ -247,8 +247,8 @@ class CatalogSession:
         if result is Rejection.MASTER_KEY_NOT_IN_USE and (again := await self._rewrapped(command)):
             return await self.propose(again, attempt)
         hit("ack.before_send")
-        # Only ``Stored`` carries its log index.
-        self.served_index = result.commit_index if isinstance(result, Stored) else 0
+        # Only these results carry their log index.
+        self.served_index = result.commit_index if isinstance(result, (Stored, Transacted)) else 0
         return result
 
     async def _rewrapped(self, command: Command) -> Command | None:

@@ -127,7 +127,7 @@ SAMPLES = {
     "IfNoneMatch": ["*", "x"],
     "CopySourceIfNoneMatch": ["*"],
     "SourceIfNoneMatch": ["*"],
-    "DestinationIfNoneMatch": [""],
+    "DestinationIfNoneMatch": ["*"],
     "ClientToken": ["not a token"],
     "ContentLength": [5 * 2**30 + 1],
     "Delimiter": ["/"],
@@ -225,7 +225,9 @@ class Walker:
         assert self.send("PutObject", place | stored).status == 200
         if has_lock:
             assert self.send("PutObjectRetention", place | retention(2098)).status == 200
-        if name == "GetObjectAttributes":
+        if name == "RenameObject":  # the date conditions need a destination
+            assert self.send("PutObject", place | {"Key": "renamed"}).status == 200
+        elif name == "GetObjectAttributes":
             self.store_in_parts(place)
         elif re.search("Upload|Part", name):
             place |= self.start_upload(place, self.send("CreateMultipartUpload", place))
