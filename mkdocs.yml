@@ -40,6 +40,7 @@ nav:
       - Clients: guides/clients.md
       - Coming from MinIO: guides/minio.md
       - Conditional writes and retries: guides/conditional-writes.md
+      - Transactions and rename: guides/transactions.md
       - Managing buckets: guides/buckets.md
       - Keys and access control: guides/access-control.md
       - Versioning, lifecycle and locks: guides/versioning.md
