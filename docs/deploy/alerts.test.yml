@@ -155,3 +155,18 @@ tests:
         eval_time: 15m
         exp_samples:
           - {labels: '{cluster="stopped"}', value: 1}
+
+  - name: one webhook is behind, one missed events today, and one missed some long ago
+    interval: 1m
+    input_series:
+      - {series: 'sos_webhook_lag_seconds{webhook="dead"}', values: 0+60x20}
+      - {series: 'sos_webhook_lag_seconds{webhook="recovered"}', values: 1x20}
+      - {series: 'sos_webhook_last_gap_timestamp_seconds{webhook="dead"}', values: 0x20}
+      - {series: 'sos_webhook_last_gap_timestamp_seconds{webhook="recovered"}', values: -3600x20}
+      - {series: 'sos_webhook_last_gap_timestamp_seconds{webhook="old"}', values: -180000x20}
+    promql_expr_test:
+      - expr: 'group by (alertname, webhook) (ALERTS{alertname=~"SosWebhook.*",alertstate="firing"})'
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="SosWebhookBehind",webhook="dead"}', value: 1}
+          - {labels: '{alertname="SosWebhookMissedEvents",webhook="recovered"}', value: 1}

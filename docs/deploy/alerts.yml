@@ -161,3 +161,18 @@ groups:
           summary: "The last successful backup ended {{ $value | humanizeDuration }} ago"
           action: "Read the log of the backup job, and run sos backup create again."
           runbook: docs/operating/runbooks.md#backup-is-too-old
+      - alert: SosWebhookBehind
+        expr: min by (cluster, webhook) (sos_webhook_lag_seconds) > 300
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Webhook {{ $labels.webhook }} is {{ $value | humanizeDuration }} behind"
+          action: "Run sos webhook list for the last error, and repair the receiver."
+          runbook: docs/operating/runbooks.md#webhook-is-behind
+      - alert: SosWebhookMissedEvents
+        expr: time() - (max by (cluster, webhook) (sos_webhook_last_gap_timestamp_seconds) != 0) < 86400
+        labels: {severity: ticket}
+        annotations:
+          summary: "Webhook {{ $labels.webhook }} missed events that were trimmed before delivery"
+          action: "Compare the receiver's state with a listing of the bucket."
+          runbook: docs/operating/runbooks.md#webhook-missed-events

@@ -289,6 +289,9 @@ class WebhookRow:
     origin: str
     created: str
     buckets: list[str]
+    lag_s: int  # These three fields are those of the webhook in the status.
+    last_error: str | None
+    gaps: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import sys
-from typing import Final
+from typing import Any, Final
 
 import click
 
 from sos.base.text_input import decode_text, trim
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.options import TRIMMED, UserPath, admin_option, fail
+from sos.cluster.health.status_types import describe_lag
 from sos.host.user_files import read_file
 from sos.net.address import Address
 
@@ -78,7 +79,11 @@ def _read_secret(path: str) -> str:
 @data_option
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
 def list_webhooks(admin: Address, data: str | None, as_json: bool) -> None:
-    """Show every webhook and the buckets that use it. A URL is shown without its path."""
+    """Show every webhook, the buckets that use it, and the state of its delivery.
+
+    A URL is shown without its path. The lag is the age of the oldest event that waits. A gap means
+    that events were trimmed before their delivery.
+    """
     rows = request_as_root(admin, data, "GET", "/webhooks", {})["webhooks"]
     if as_json:
         click.echo(json.dumps(rows, indent=2))
@@ -86,17 +91,23 @@ def list_webhooks(admin: Address, data: str | None, as_json: bool) -> None:
     if not rows:
         click.echo("There are no webhooks. `sos webhook add NAME URL` registers one.")
         return
-    lines = [
-        ("name", "arn", "target", "buckets"),
-        *(
-            (row["name"], row["arn"], row["origin"], ",".join(row["buckets"]) or "-")
-            for row in rows
-        ),
-    ]
+    lines = [("name", "arn", "target", "lag", "gaps", "buckets", "last error"), *map(_cells, rows)]
     # A rich table would truncate ARNs to the terminal's width.
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     for line in lines:
         click.echo("  ".join(map(str.ljust, line, widths)).rstrip())
+
+
+def _cells(row: dict[str, Any]) -> tuple[str, ...]:
+    return (
+        row["name"],
+        row["arn"],
+        row["origin"],
+        describe_lag(row["lag_s"]),
+        str(row["gaps"]),
+        ",".join(row["buckets"]) or "-",
+        row["last_error"] or "-",
+    )
 
 
 @webhook.command()

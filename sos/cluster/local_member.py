@@ -25,6 +25,7 @@ from sos.cluster.health.disk_latency import SyncTimes
 from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.health.partitions import PartitionDetector
 from sos.cluster.health.under_replication import UnderReplicationMonitor
+from sos.cluster.health.webhooks import WebhookMonitor
 from sos.cluster.inbox import Inbox
 from sos.cluster.jobs import Jobs
 from sos.cluster.master_keys.local import LocalMasterKeys
@@ -131,6 +132,7 @@ class LocalMember:
     blob_probes: BlobProbes
     partitions: PartitionDetector
     under_replication: UnderReplicationMonitor
+    webhooks: WebhookMonitor
 
     # Background work.
     inventory_generation: InventoryGeneration

@@ -40,6 +40,7 @@ class Webhooks:
 
     def __init__(self, member: LocalMember, clock: Clock) -> None:
         self._master_keys = member.master_keys
+        self._monitor = member.webhooks
         self._catalog = OperatorCatalog(member)
         self._clock = clock
 
@@ -47,6 +48,7 @@ class Webhooks:
         with await self._catalog.view() as view:
             buckets = _buckets_by_webhook(view)
             records = [view.get(WEBHOOKS, name) for name in webhook_names(view)]
+        statuses = {status.name: status for status in self._monitor.refresh()}
         return [
             WebhookRow(
                 name=record.name,
@@ -54,9 +56,12 @@ class Webhooks:
                 origin=record.origin,
                 created=format_iso_ms(record.created_ms),
                 buckets=buckets[record.name],
+                lag_s=statuses[record.name].lag_s,
+                last_error=statuses[record.name].last_error,
+                gaps=statuses[record.name].gaps,
             )
             for record in records
-            if record is not None
+            if record is not None and record.name in statuses
         ]
 
     async def add(

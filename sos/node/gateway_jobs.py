@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from sos.base.limits import SCRUB_PARALLEL
+from sos.base.metrics import Metrics
 from sos.base.telemetry import log
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.verify import ReplicaChecker
@@ -22,6 +23,7 @@ from sos.node.disk_errors import SCRUB_NAME
 from sos.node.gateway_services import Gateway
 from sos.s3.protocol.version_ids import version_id
 from sos.service.ingest.uploads import abort_idle_uploads
+from sos.workers.delivery import WebhookDelivery
 from sos.workers.gc import GarbageCollector
 from sos.workers.inline_repair import restore_inline_bodies
 from sos.workers.lifecycle import LifecycleScan
@@ -34,7 +36,7 @@ from sos.workers.snapshot_transfer import SnapshotFetcher
 _RESTART_DELAY_S: Final = 5.0  # The pause before a failed background task is restarted.
 
 
-def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
+def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None:
     """Start the work that only one gateway per node does, such as resync, scrub and GC."""
     resync = Resync(
         access=gateway.access,
@@ -68,6 +70,9 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
 
     scrub = _open_scrub(gateway, stack)
     expiry = LifecycleScan(gateway.access, gateway.clock)
+    delivery = WebhookDelivery(
+        gateway.access, master_keys=gateway.master_keys, clock=gateway.clock, metrics=metrics
+    )
 
     async def run_job(job: Job, progress: JobProgress) -> dict[str, Any]:
         arguments = job.arguments
@@ -91,6 +96,8 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack) -> None:
             case "expire":
                 await abort_idle_uploads(gateway.access, arguments["now_ms"])
                 return await expiry.run(arguments["now_ms"])
+            case "deliver":
+                return await delivery.run()
             case "fetch_snapshot":
                 return await fetcher.fetch(NodeId(arguments["peer"]), progress.report)
             case _:

@@ -15,6 +15,7 @@ from sos.cluster.health.member_status import leader_table, member_views, reporti
 from sos.cluster.health.under_replication import ReplicaSummary
 from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
 from sos.cluster.local_member import LocalMember
+from sos.cluster.schedulers.delivery import DeliveryScheduler
 from sos.cluster.schedulers.feed_expiry import FeedExpiry
 from sos.cluster.schedulers.gc_watermark import WatermarkSamples
 from sos.cluster.schedulers.hold_expiry import HoldLeases
@@ -40,6 +41,7 @@ class LeaderTasks:
         self._transfer_policy = LeaderTransferPolicy(clock)
         self._gc_samples = WatermarkSamples(clock=clock, age_s=gc_age_s)
         self._hold_leases = HoldLeases(clock)
+        self._delivery = DeliveryScheduler(member.jobs, member.store.view)
         self._feed_expiry = FeedExpiry(
             clock=clock,
             open_view=member.store.view,
@@ -57,6 +59,7 @@ class LeaderTasks:
         member = self._member
         member.resync_scheduler.reset()
         member.lifecycle.reset()
+        self._delivery.reset()
         member.under_replication.reset()
         member.reconciler.reset()
         member.partitions.reset()
@@ -76,6 +79,7 @@ class LeaderTasks:
         self._transfer_if_disk_is_bad(own_disk, views)
         self._schedule_resyncs(views)
         member.lifecycle.update()
+        self._delivery.update()
         self._expire_holds()
         if not member.proposer.is_blocked_by_full_disks:
             self._feed_expiry.update()

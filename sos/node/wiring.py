@@ -26,6 +26,7 @@ from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.health.member_status import member_views
 from sos.cluster.health.partitions import PartitionDetector
 from sos.cluster.health.under_replication import UnderReplicationMonitor
+from sos.cluster.health.webhooks import WebhookMonitor
 from sos.cluster.inbox import Inbox
 from sos.cluster.jobs import Jobs
 from sos.cluster.local_member import CorruptBodiesMarker, InventoryGeneration, LocalMember
@@ -295,6 +296,7 @@ def build_replica(
         blob_probes=blob_probes,
         partitions=PartitionDetector(clock),
         under_replication=under_replication,
+        webhooks=WebhookMonitor(store.view, clock),
         inventory_generation=inventory_generation,
         replica_reports=replica_reports,
         resync_scheduler=resync_scheduler,

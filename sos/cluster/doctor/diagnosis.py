@@ -14,6 +14,7 @@ from sos.cluster.doctor.master_keys import check_master_keys
 from sos.cluster.doctor.members import check_cluster_size, check_members, own_name
 from sos.cluster.doctor.node_tls import check_node_tls
 from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.doctor.webhooks import check_webhooks
 from sos.cluster.health.status_types import (
     ClusterStatus,
     UnformedStatus,
@@ -73,6 +74,7 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
         *_check_backups(status),
         *_check_lifecycle(status),
         *check_node_tls(status),
+        *check_webhooks(status.webhooks),
     ]
     if all(finding.severity is Severity.NOTE for finding in findings):
         findings += _pending_checks(status)

@@ -37,6 +37,8 @@ class Runbook(Enum):
     CHECKS_PENDING = "checks-are-pending"
     BACKUP_TOO_OLD = "backup-is-too-old"
     LIFECYCLE_PAUSED = "lifecycle-rules-are-paused"
+    WEBHOOK_BEHIND = "webhook-is-behind"
+    WEBHOOK_GAP = "webhook-missed-events"
     NODE_TLS = "node-tls-is-not-required"
     KEY_ROTATION = "key-rotation-is-unfinished"
     OTHER_WARNINGS = "other-warnings"

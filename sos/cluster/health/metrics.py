@@ -18,6 +18,7 @@ from sos.cluster.health.feed_metrics import FeedMetrics
 from sos.cluster.health.master_key_metrics import observe_master_keys
 from sos.cluster.health.status import all_warnings, leader_rows, under_replication
 from sos.cluster.health.status_types import MemberStatus
+from sos.cluster.health.webhooks import WebhookMonitor
 from sos.cluster.local_member import LocalMember
 from sos.link.server import GatewayConnection
 from sos.net.tls import CertificateWarnings
@@ -37,6 +38,7 @@ class CoreMetrics:
         )
         self._buckets: BucketMetrics | None = None
         self._feeds: FeedMetrics | None = None
+        self._webhooks: WebhookMonitor | None = None
         self._count = 0
         self._scraping = asyncio.Lock()
         # The last rendered page, and the number of its scrape.
@@ -59,6 +61,8 @@ class CoreMetrics:
         observe_backups(self._metrics, member.store.view)
         observe_master_keys(self._metrics, member.master_keys)
         self._buckets = BucketMetrics(self._metrics, member.store.view)
+        self._webhooks = member.webhooks
+        self._webhooks.observe(self._metrics)
         self._feeds = FeedMetrics(self._metrics, member.store.view)
         self._metrics.gauges(
             "sos_build_info",
@@ -242,7 +246,7 @@ class CoreMetrics:
             gateway.request_metrics(scrape)
         if asked:
             await asyncio.wait(asked.values(), timeout=_GATEWAY_S_MAX)
-        for per_bucket in (self._buckets, self._feeds):
+        for per_bucket in (self._buckets, self._feeds, self._webhooks):
             if per_bucket is not None:
                 per_bucket.refresh()
         processes = {"core": self._metrics.samples()}

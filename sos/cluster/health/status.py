@@ -102,6 +102,7 @@ def formed_status(
         lifecycle_paused_buckets=paused_buckets,
         node_tls=member.node_tls.status(),
         master_key=master_key_status(member),
+        webhooks=member.webhooks.refresh(),
     )
     return to_document(replace(status, health=health_of(status)))
 

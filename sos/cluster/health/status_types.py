@@ -200,6 +200,28 @@ class MasterKeyStatus(Struct, frozen=True, kw_only=True):
         )
 
 
+class WebhookStatus(Struct, frozen=True, kw_only=True):
+    """The delivery to one webhook, over all buckets that name it. It omits the URL."""
+
+    name: str
+    is_registered: bool = True  # False if buckets name a webhook that was removed.
+    buckets: int = 0
+    lag_s: int = 0  # The age of the oldest event that delivery has not passed.
+    last_error: str | None = None  # None again after a successful delivery.
+    failing_since_ms: int | None = None
+    gaps: int = 0  # How often events were trimmed before their delivery.
+    last_gap_ms: int | None = None
+    last_gap_age_s: int | None = None
+
+
+def describe_lag(lag_s: int) -> str:
+    """Return a webhook's lag in one unit, such as "3 min"."""
+    for unit_s, unit in ((86_400, "d"), (3600, "h"), (60, "min")):
+        if lag_s >= 2 * unit_s:
+            return f"{lag_s // unit_s} {unit}"
+    return f"{lag_s} s"
+
+
 class ClusterStatus(Struct, frozen=True, kw_only=True):
     """The status of a node that knows its cluster."""
 
@@ -241,6 +263,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     lifecycle_paused_buckets: int = 0
     master_key: MasterKeyStatus | None = None
     node_tls: NodeTlsStatus | None = None  # Releases before 0.4.0 have no TLS between nodes.
+    webhooks: list[WebhookStatus] = []
 
     def describe_pauses(self) -> str:
         """Return a sentence that says where lifecycle rules are paused, or "" if nowhere."""

@@ -9,6 +9,7 @@ import { uploadPanel } from "./uploads/panel.js";
 const SECTIONS = [
   { name: "buckets", label: "Buckets", icon: "bucket" },
   { name: "keys", label: "Keys", icon: "key", needsRoot: true },
+  { name: "webhooks", label: "Webhooks", icon: "link", needsRoot: true },
   { name: "cluster", label: "Cluster", icon: "cluster" },
 ];
 

@@ -206,7 +206,7 @@ class SimGateway:
         except OSError as error:  # The supervisor starts another gateway.
             machine.exits(self.loop, EXIT_GATEWAY, str(error))
         if self.number == 0:
-            open_jobs(gateway, stack)
+            open_jobs(gateway, stack, Metrics())
         self.cases = open_services(gateway, stack, ThreadPoolExecutor(2))
         self.parts = gateway
         link.set_serving()

@@ -7,6 +7,7 @@ const ROUTES = [
   { pattern: /^\/buckets\/([^/]+)\/objects$/, page: "objects", section: "buckets" },
   { pattern: /^\/buckets\/([^/]+)\/settings$/, page: "bucket-settings", section: "buckets" },
   { pattern: /^\/keys$/, page: "keys", section: "keys" },
+  { pattern: /^\/webhooks$/, page: "webhooks", section: "webhooks" },
   { pattern: /^\/cluster$/, page: "cluster", section: "cluster" },
 ];
 

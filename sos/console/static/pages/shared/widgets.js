@@ -71,8 +71,12 @@ export function withCode(text) {
 
 /** Formats an estimate such as "3 min left", or returns "" if there is none. */
 export function timeLeft(seconds) {
-  if (!Number.isFinite(seconds)) return "";
+  return Number.isFinite(seconds) ? `${duration(seconds)} left` : "";
+}
+
+/** Formats a time span in one unit: "3 min". */
+export function duration(seconds) {
   const units = [[86400, "d"], [3600, "h"], [60, "min"]];
   const [size, unit] = units.find(([size]) => seconds >= 2 * size) ?? [1, "s"];
-  return `${Math.ceil(seconds / size)} ${unit} left`;
+  return `${Math.ceil(seconds / size)} ${unit}`;
 }

@@ -1,0 +1,128 @@
+"""The state of webhook delivery. Every node derives it from its catalog, so all show the same."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from sos.base.clock import Clock
+from sos.base.metrics import Metrics
+from sos.catalog.schema.deliveries import BucketDeliveries, Delivery
+from sos.catalog.schema.tables import WEBHOOK_NAMES
+from sos.catalog.store.changes import events_after, oldest_position
+from sos.catalog.store.deliveries import list_deliveries
+from sos.catalog.store.views import View
+from sos.cluster.health.status_types import WebhookStatus
+
+DELIVERIES_EXAMINED_MAX: Final = 200  # For each refresh, which runs on Raft's event loop.
+_PAGE_ROWS: Final = 10
+
+
+class _Sample(NamedTuple):
+    delivery: Delivery
+    lag_s: int
+
+
+class WebhookMonitor:
+    """Sums up each webhook's deliveries over all buckets.
+
+    A refresh reads a bounded number of buckets, in rotation. The others keep their last sample.
+    """
+
+    def __init__(self, open_view: Callable[[], View], clock: Clock) -> None:
+        self._open_view = open_view
+        self._clock = clock
+        self._samples: dict[str, list[_Sample]] = {}  # By bucket.
+        self._after = ""
+        self._statuses: list[WebhookStatus] = []
+
+    def observe(self, metrics: Metrics) -> None:
+        """Register the gauges. They show the result of the last ``refresh``."""
+        metrics.gauges(
+            "sos_webhook_lag_seconds",
+            "Age of the oldest event that waits for delivery to the webhook",
+            ("webhook",),
+            lambda: [((each.name,), each.lag_s) for each in self._statuses],
+        )
+        metrics.gauges(
+            "sos_webhook_failing",
+            "1 while delivery to the webhook fails; `sos webhook list` shows the error",
+            ("webhook",),
+            lambda: [((each.name,), each.last_error is not None) for each in self._statuses],
+        )
+        metrics.gauges(
+            "sos_webhook_last_gap_timestamp_seconds",
+            "Unix time at which the webhook last missed trimmed events, or 0",
+            ("webhook",),
+            lambda: [((each.name,), (each.last_gap_ms or 0) / 1000) for each in self._statuses],
+        )
+
+    def refresh(self) -> list[WebhookStatus]:
+        """Return the webhooks that are registered or that a bucket names, sorted by name."""
+        now_ms = self._clock.wall_ms()
+        with self._open_view() as view:
+            self._sample_next_buckets(view, now_ms)
+            row = view.get(WEBHOOK_NAMES, None)
+        registered = () if row is None else row.names
+        by_webhook: dict[str, list[_Sample]] = defaultdict(list)
+        for samples in self._samples.values():
+            for sample in samples:
+                by_webhook[sample.delivery.webhook].append(sample)
+        self._statuses = [
+            _summary(name, by_webhook[name], now_ms, is_registered=name in registered)
+            for name in sorted({*registered, *by_webhook})
+        ]
+        return self._statuses
+
+    def _sample_next_buckets(self, view: View, now_ms: int) -> None:
+        start, fresh, examined = self._after, {}, 0
+        while examined < DELIVERIES_EXAMINED_MAX:
+            rows = list_deliveries(view, after=self._after, limit=_PAGE_ROWS)
+            if not rows:
+                self._after = ""
+                break
+            for row in rows:
+                if examined < DELIVERIES_EXAMINED_MAX:
+                    fresh[row.bucket] = _sample(view, row, now_ms)
+                    examined += len(row.deliveries)
+                    self._after = row.bucket
+        end = self._after
+        # Replace the whole range that was read, so that buckets without a row disappear.
+        self._samples = fresh | {
+            bucket: samples
+            for bucket, samples in self._samples.items()
+            if bucket <= start or "" < end < bucket
+        }
+
+
+def _sample(view: View, row: BucketDeliveries, now_ms: int) -> list[_Sample]:
+    bucket = view.bucket(row.bucket)
+    assert bucket is not None, "a bucket's deliveries are deleted with it"
+    floor = oldest_position(view, bucket)
+    samples = []
+    for delivery in row.deliveries:
+        waiting = next(events_after(view, bucket.bucket_id, max(delivery.position, floor)), None)
+        lag_ms = 0 if waiting is None else max(0, now_ms - waiting.event.time_ms)
+        samples.append(_Sample(delivery, lag_ms // 1000))
+    return samples
+
+
+def _summary(
+    name: str, samples: list[_Sample], now_ms: int, *, is_registered: bool
+) -> WebhookStatus:
+    deliveries = [sample.delivery for sample in samples]
+    failing = [each for each in deliveries if each.error is not None]
+    longest = min(failing, key=lambda each: each.failing_since_ms or 0, default=None)
+    last_gap_ms = max((each.last_gap_ms or 0 for each in deliveries), default=0)
+    return WebhookStatus(
+        name=name,
+        is_registered=is_registered,
+        buckets=len(samples),
+        lag_s=max((sample.lag_s for sample in samples), default=0),
+        last_error=None if longest is None else longest.error,
+        failing_since_ms=None if longest is None else longest.failing_since_ms,
+        gaps=sum(each.gaps for each in deliveries),
+        last_gap_ms=last_gap_ms or None,
+        last_gap_age_s=max(0, now_ms - last_gap_ms) // 1000 if last_gap_ms else None,
+    )
