@@ -19,6 +19,9 @@ from tests.support.cluster.webhooks import (
 )
 from tests.support.s3.tls import make_certificate, make_signed_certificate
 
+# A fork server has already imported aiohttp, which reads SSL_CERT_FILE at its import.
+pytestmark = pytest.mark.new_interpreters
+
 
 @pytest.fixture(scope="module")
 def proxy():
