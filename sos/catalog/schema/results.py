@@ -55,7 +55,7 @@ class Rejection(Enum):
     SOURCE_IS_MARKER = 30  # A copy names a delete marker by its version id.
     NO_SUCH_SOURCE_VERSION = 31
     BUCKET_NEVER_VERSIONED = 32  # The bucket has only "null" versions.
-    DELETE_NEEDS_TIME = 33  # A delete marker is needed, but the command has no time.
+    DELETE_NEEDS_TIME = 33  # A delete marker or an event is needed, but the command has no time.
     NO_SUCH_UPLOAD = 40
     # The key of a conditional CompleteUpload was written or deleted after CreateUpload.
     KEY_CHANGED_DURING_UPLOAD = 41
