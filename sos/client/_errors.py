@@ -7,7 +7,13 @@ from typing import Any
 from botocore.exceptions import ClientError
 
 
-class ConditionFailed(ClientError):  # type: ignore[misc]  # botocore has no types
+class _Error(ClientError):  # type: ignore[misc]  # botocore has no types
+    def __reduce__(self) -> tuple[object, ...]:
+        """Keep the class when a process pool returns the error. botocore would drop it."""
+        return type(self), (self.response, self.operation_name)
+
+
+class ConditionFailed(_Error):
     """Conditions of a transaction did not hold, so the transaction changed nothing."""
 
     @property
@@ -16,7 +22,7 @@ class ConditionFailed(ClientError):  # type: ignore[misc]  # botocore has no typ
         return tuple(map(int, self.response["Error"]["FailedConditions"].split(",")))
 
 
-class OperationRefused(ClientError):  # type: ignore[misc]
+class OperationRefused(_Error):
     """SOS refused one operation of a transaction, so the transaction changed nothing."""
 
     @property
@@ -25,15 +31,15 @@ class OperationRefused(ClientError):  # type: ignore[misc]
         return int(self.response["Error"]["Operation"])
 
 
-class CursorExpired(ClientError):  # type: ignore[misc]
+class CursorExpired(_Error):
     """Events after the cursor are lost. List the bucket again, and follow from a new cursor."""
 
 
-class ChangeFeedNotEnabled(ClientError):  # type: ignore[misc]
+class ChangeFeedNotEnabled(_Error):
     """The bucket records no events. ``sos bucket changes enable`` turns the feed on."""
 
 
-class UnexpectedResponse(ClientError):  # type: ignore[misc]
+class UnexpectedResponse(_Error):
     """The endpoint reported success without the expected document, so it is probably not SOS."""
 
 
