@@ -5,15 +5,14 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
-import msgspec
-
 from sos.base.errors import NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
 from sos.catalog.schema import cursors
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.changes import NotRecording
 from sos.s3.documents.changes import render_changes
-from sos.s3.documents.event_records import EventSource, event_name, event_record
+from sos.s3.documents.event_records import EventSource
+from sos.s3.documents.listener_records import KEEP_ALIVE_LINE, is_selected, render_lines
 from sos.s3.errors import ChangeFeedNotEnabled, CursorExpired, InvalidArgument, S3Error
 from sos.s3.exchange import Response
 from sos.s3.handlers.common import rejected
@@ -23,7 +22,7 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import AsyncGenerator, Iterator
 
-    from sos.catalog.schema.changes import Event, FeedEntry
+    from sos.catalog.schema.changes import Event
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
@@ -36,8 +35,6 @@ _STREAM_HEADERS: Final = (
     ("Cache-Control", "no-store"),
     ("X-Accel-Buffering", "no"),  # nginx would hold the lines back.
 )
-_KEEP_ALIVE: Final = b'{"Records":[]}\n'
-_CONFIGURATION_ID: Final = "listener"
 
 
 class ChangeHandlers:
@@ -80,7 +77,9 @@ class ChangeHandlers:
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
 
         def accepts(event: Event) -> bool:
-            return event.key.endswith(operation.suffix) and event_name(event) in operation.events
+            return event.key.endswith(operation.suffix) and is_selected(
+                event, operation.event_types
+            )
 
         query = FeedQuery(
             access_key=exchange.access_key,
@@ -109,7 +108,7 @@ class ChangeHandlers:
         and get the error as the response.
         """
         formation = exchange.session.peek(lambda view: view.formation())
-        yield _KEEP_ALIVE
+        yield KEEP_ALIVE_LINE
         try:
             while not interrupt.done():
                 await self._changes.keep_listening(page.bucket)
@@ -120,17 +119,9 @@ class ChangeHandlers:
                     )
                 page = _page_of(result, exchange)
                 source = EventSource(bucket=page.bucket, formation=formation)
-                yield (
-                    b"".join([_line(each, source) for each in page.changes.entries]) or _KEEP_ALIVE
-                )
+                yield render_lines(page.changes.entries, source)
         except (S3Error, NotAllowed, Unavailable, OutcomeUnknown) as error:
             log.info("s3.listener.ended", bucket=query.bucket, reason=str(error))
-
-
-def _line(entry: FeedEntry, source: EventSource) -> bytes:
-    record = event_record(entry, source, _CONFIGURATION_ID)
-    record["eventName"] = f"s3:{record['eventName']}"  # MinIO's clients expect the prefix.
-    return msgspec.json.encode({"Records": [record]}) + b"\n"
 
 
 def _page_of(result: FeedPage | Rejection, exchange: Exchange) -> FeedPage:

@@ -11,7 +11,7 @@ from typing import Final
 
 from sos.base.limits import FEED_WAIT_S_MAX, LIST_KEYS_MAX
 from sos.base.values import value
-from sos.catalog.schema.notifications import EventName, names_of_type
+from sos.s3.documents.listener_records import parse_event_types
 from sos.s3.documents.listing import ListParameters
 from sos.s3.errors import InvalidArgument
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
@@ -21,15 +21,6 @@ _SECONDS: Final = re.compile(r"\d{1,9}(\.\d{1,20})?", re.ASCII)
 _COUNT: Final = re.compile(r"\d{1,9}", re.ASCII)
 _PING_S_MAX: Final = 10  # Also the default. A listener renews its lease between two waits.
 _RECORDS_PER_WRITE: Final = 100  # Bounds the memory of a listener that does not read.
-# MinIO's clients request these by default or on demand. SOS has no such events.
-_SILENT_EVENT_TYPES: Final = re.compile(
-    r"s3:(ObjectAccessed|Replication|ObjectRestore|ObjectTransition|Scanner):(\*|\w+)"
-    r"|s3:Bucket(Created|Removed)(:\*)?|s3:ObjectCreated:(Post|PutRetention|PutLegalHold)"
-)
-_MINIO_EVENT_TYPES: Final = {
-    "s3:ObjectCreated:PutTagging": "s3:ObjectTagging:Put",
-    "s3:ObjectCreated:DeleteTagging": "s3:ObjectTagging:Delete",
-}
 
 
 def _list_parameters(request: Request, limit: int) -> ListParameters:
@@ -94,26 +85,17 @@ declare(
 class ListenBucketNotification(ListOperation):
     """MinIO's stream of events. ``ping_s`` is the longest time without a line."""
 
-    events: frozenset[EventName]
+    event_types: frozenset[str]
     suffix: str
     ping_s: int
 
 
-def _parse_event_type(event_type: str) -> frozenset[EventName]:
-    names = names_of_type(_MINIO_EVENT_TYPES.get(event_type, event_type))
-    if not names and not _SILENT_EVENT_TYPES.fullmatch(event_type):
-        message = "The event type is not supported. An example is s3:ObjectCreated:*."
-        raise InvalidArgument("events", event_type, message=message)
-    return names
-
-
 def _parse_listen(request: Request) -> ListenBucketNotification:
-    event_types = [text for name, text in request.query if name == "events"]
     return ListenBucketNotification(
         bucket=request.bucket,
         expected_owner=request.expected_owner,
         list=_list_parameters(request, _RECORDS_PER_WRITE),
-        events=frozenset[EventName]().union(*map(_parse_event_type, event_types)),
+        event_types=parse_event_types(text for name, text in request.query if name == "events"),
         suffix=request.params.get("suffix", ""),
         ping_s=_parse_count(request, "ping", most=_PING_S_MAX),
     )

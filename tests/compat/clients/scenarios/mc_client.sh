@@ -40,6 +40,17 @@ mc anonymous set download "$bucket/dir"
 test "$(fetch "$SOS_ENDPOINT/$SOS_BUCKET/dir/with%20space")" = one
 [[ "$(fetch "$SOS_ENDPOINT/$SOS_BUCKET/copy")" == *AccessDenied* ]]
 
+# The watcher does not say when it is connected, so upload until it reports the object.
+mc watch --json --suffix .log "$bucket" > events &
+watcher=$!
+trap 'kill "$watcher" 2> /dev/null || true' EXIT
+for _ in $(seq 100); do
+  mc cp -q up/empty "$bucket/a b+c.log"
+  if grep -q ObjectCreated:Put events; then break; fi
+done
+kill "$watcher"
+grep -qF "/a b+c.log" events
+
 mc version enable "$bucket"
 mc ilm rule add --expire-days 30 --prefix logs/ "$bucket"
 mc ilm rule add --noncurrent-expire-days 7 --expire-delete-marker "$bucket"

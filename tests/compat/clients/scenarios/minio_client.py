@@ -1,8 +1,9 @@
-"""minio-py: buckets, small and multipart objects, stat, copy, compose, listings, tags, versioning
-and batch deletes.
+"""minio-py: buckets, small and multipart objects, stat, copy, compose, listings, tags, versioning,
+the stream of notifications and batch deletes.
 """
 
 import io
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import minio
 from common import ACCESS_KEY, BUCKET, ENDPOINT, HOST, MIB, ODD_NAMES, SECRET_KEY, check, data
@@ -59,6 +60,15 @@ client.set_object_tags(bucket_name=BUCKET, object_name="copy", tags=tags)
 check(
     dict(client.get_object_tags(bucket_name=BUCKET, object_name="copy")) == {"team": "a b"}, "tags"
 )
+with (
+    ThreadPoolExecutor(1) as pool,
+    client.listen_bucket_notification(bucket_name=BUCKET, suffix=".log") as events,
+):
+    # The client connects at its first read, so upload until it reports the object.
+    first = pool.submit(next, events)
+    while not wait([first], timeout=0.2).done:
+        client.put_object(bucket_name=BUCKET, object_name="a b.log", data=io.BytesIO(), length=0)
+    check(first.result()["Records"][0]["s3"]["object"]["key"] == "a b.log", "a notification")
 client.set_bucket_versioning(bucket_name=BUCKET, config=VersioningConfig(ENABLED))
 check(client.get_bucket_versioning(bucket_name=BUCKET).status == ENABLED, "versioning")
 client.put_object(bucket_name=BUCKET, object_name="copy", data=io.BytesIO(b"2"), length=1)

@@ -137,13 +137,23 @@ def test_presigned_signature_of_odd_queries(query: str) -> None:
 
 
 def sign_by_hand(
-    canonical_path: str, sent_path: str, headers: list[tuple[bytes, bytes]], canonical_headers: str
+    canonical_path: str,
+    sent_path: str,
+    headers: list[tuple[bytes, bytes]],
+    canonical_headers: str,
+    query: str = "",
 ) -> RequestHead:
     """Build a GET whose signature covers the given canonical path and headers."""
     stamp = "20261125T000000Z"
     names = sorted({name.decode() for name, _ in headers} | {"x-amz-date"})
     canonical = "\n".join(
-        ["GET", canonical_path, "", canonical_headers + f"x-amz-date:{stamp}\n", ";".join(names)]
+        [
+            "GET",
+            canonical_path,
+            query,
+            canonical_headers + f"x-amz-date:{stamp}\n",
+            ";".join(names),
+        ]
     )
     canonical += f"\n{EMPTY_SHA256}"
     scope = f"20261125/{REGION}/s3/aws4_request"
@@ -204,6 +214,13 @@ def test_listed_header_that_is_absent_has_an_empty_value() -> None:
     headers = [(b"host", b"h"), (b"connection", b"")]
     head = sign_by_hand("/b", "/b", headers, "connection:\nhost:h\n")
     head = change(head, connection=None)
+    assert verify(claim_of(head, MIDNIGHT_MS), SECRET_KEY, head, SigningKeys())
+
+
+@pytest.mark.parametrize("signed", ["a=1&e=1&e=2", "a=1&e=2&e=1"])
+def test_repeated_parameters_are_signed_sorted_or_as_sent(signed: str) -> None:
+    """MinIO's Go client sorts the parameters by name only."""
+    head = sign_by_hand("/b", "/b?e=2&a=1&e=1", [(b"host", b"h")], "host:h\n", signed)
     assert verify(claim_of(head, MIDNIGHT_MS), SECRET_KEY, head, SigningKeys())
 
 
