@@ -41,6 +41,7 @@ nav:
       - Coming from MinIO: guides/minio.md
       - Conditional writes and retries: guides/conditional-writes.md
       - Transactions and rename: guides/transactions.md
+      - Change feed: guides/change-feed.md
       - Managing buckets: guides/buckets.md
       - Keys and access control: guides/access-control.md
       - Versioning, lifecycle and locks: guides/versioning.md
