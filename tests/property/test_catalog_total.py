@@ -74,6 +74,7 @@ from sos.catalog.schema.commands import (
     UploadPart,
     WholeContent,
 )
+from sos.catalog.schema.deliveries import RecordDelivery
 from sos.catalog.schema.keys import access_key_key
 from sos.catalog.schema.lifecycle import LifecycleRule, pack_rules
 from sos.catalog.schema.master_keys import RewrappedRow
@@ -439,6 +440,15 @@ tls_records = st.builds(
     NodeTlsRecord, rotation=st.integers(0, 2), phase=st.sampled_from(RotationPhase)
 )
 node_tls_commands = st.just(RequireTls()) | st.builds(AdvanceKeyRotation, to=tls_records)
+delivery_commands = st.builds(
+    RecordDelivery,
+    bucket=buckets,
+    webhook=st.just("hook"),
+    position=st.builds(EventPosition, numbers, st.integers(0, 2)),
+    now_ms=numbers,
+    error=st.sampled_from([None, "HTTP 500"]),
+    ends_gap=st.booleans(),
+)
 hold_and_pause_commands = st.one_of(
     st.builds(BeginHold, hold=holds, lease_s=numbers),
     st.builds(RenewHold, hold=holds),
@@ -632,6 +642,7 @@ commands: st.SearchStrategy[Command] = (
         st.builds(RaiseSweepFloor, floor_index=numbers),
         st.builds(RaiseLevel),
         hold_and_pause_commands,
+        delivery_commands,
         node_tls_commands,
         st.builds(
             SetBucketQuota,

@@ -63,6 +63,7 @@ from sos.catalog.schema.commands import (
     UploadPart,
     WholeContent,
 )
+from sos.catalog.schema.deliveries import RecordDelivery
 from sos.catalog.schema.master_keys import RewrappedRow
 from sos.catalog.schema.model import (
     NULL_VERSION,
@@ -618,6 +619,14 @@ EIGHTH_COMMANDS: dict[str, Command] = {
 }
 
 NINTH_COMMANDS: dict[str, Command] = {
+    "record_delivery": RecordDelivery(
+        bucket="bucket",
+        webhook="hook",
+        position=EventPosition(9 << 16, 2),
+        now_ms=5,
+        error="HTTP 500",
+        ends_gap=True,
+    ),
     "set_feed": SetFeed(bucket="bucket", keep_s=60),
     "renew_feed_lease": RenewFeedLease(bucket="bucket"),
     "end_feed_lease": EndFeedLease(bucket="bucket", lease=9 << 16),
