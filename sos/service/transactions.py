@@ -10,7 +10,6 @@ from sos.base.errors import Corruption, FeatureNotEnabled, NotAllowed, Unavailab
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import COMMAND_BYTES_MAX, KIB
 from sos.base.packing import pack
-from sos.base.values import value
 from sos.catalog.schema.codec import encode_command
 from sos.catalog.schema.commands import FINGERPRINT_BYTES
 from sos.catalog.schema.fields import headers_fields, source_condition_fields
@@ -21,14 +20,15 @@ from sos.catalog.store.views import View
 from sos.service.bodies import StagedBlob
 from sos.service.invocations import Attempt
 from sos.service.requests import UploadDigests
+from sos.service.transaction_requests import PutData
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator
 
     from sos.base.clock import Clock
-    from sos.catalog.schema.model import AccessKeyId, BlobRecord, StoredHeaders
+    from sos.catalog.schema.model import AccessKeyId, BlobRecord
     from sos.catalog.schema.results import Result
-    from sos.catalog.schema.transaction import KeyCondition, KeyOperation
+    from sos.catalog.schema.transaction import KeyOperation
     from sos.service.bodies import BodyStore
     from sos.service.catalog_client import CatalogLink
     from sos.service.encryption.key_requests import EncryptionRequest
@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from sos.service.object_reader import ObjectReader
     from sos.service.requests import UploadBody
     from sos.service.session import CatalogSession
+    from sos.service.transaction_requests import Step, TransactionRequest
 
 _DIGEST_BYTES: Final = 16
 _WRAPPER_BYTES: Final = KIB  # for the fencing token and ``Idempotent``
@@ -45,28 +46,6 @@ _CRC64: Final = ChecksumAlgorithm.CRC64NVME
 
 class TransactionTooLarge(ValueError):
     """The command does not fit into a log entry. Nothing was proposed."""
-
-
-@value()
-class PutData:
-    """A put whose bytes are in the request. ``acl`` and ``own_objects_only`` are as in PutKey."""
-
-    key: str
-    data: bytes
-    headers: StoredHeaders
-    acl: str = ""
-    own_objects_only: bool = False
-
-
-Step = PutData | CopyKey | DeleteKey
-
-
-class TransactionRequest(NamedTuple):
-    """What a client asks for. ``token`` is empty if it sent none."""
-
-    steps: tuple[Step, ...]
-    conditions: tuple[KeyCondition, ...] = ()
-    token: str = ""
 
 
 class Call(NamedTuple):

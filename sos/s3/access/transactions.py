@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from sos.s3.access.authorize import RequestAuthorization
     from sos.s3.access.fencing import FencingToken
     from sos.service.lookups import Lookups
-    from sos.service.transactions import PutData, Step
+    from sos.service.transaction_requests import PutData, Step
 
 _NO_BODY: Final = BodyPlan(UNSIGNED, DigestPlan(ChecksumAlgorithm.CRC64NVME), 0, 0, False)
 _IF_ABSENT: Final = CopySourceCondition(if_none_match=(ANY,))

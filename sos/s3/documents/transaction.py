@@ -32,13 +32,13 @@ from sos.s3.protocol.strict_json import (
     refuse_unknown,
     text_field,
 )
-from sos.service.transactions import PutData, TransactionRequest
+from sos.service.transaction_requests import PutData, TransactionRequest
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from sos.catalog.schema.model import StoredHeaders
-    from sos.service.transactions import Step
+    from sos.service.transaction_requests import Step
 
 _Item = TypeVar("_Item")
 TOKEN_CHARS_MAX: Final = 128

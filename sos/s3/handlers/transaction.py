@@ -26,7 +26,8 @@ from sos.s3.protocol.body import read_document
 from sos.s3.protocol.retries import parse_invocation
 from sos.s3.routing.operations import Transaction
 from sos.service.session import conflict_attempts
-from sos.service.transactions import Commit, PutData, TransactionRequest, TransactionTooLarge
+from sos.service.transaction_requests import PutData, TransactionRequest
+from sos.service.transactions import Commit, TransactionTooLarge
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -41,7 +42,8 @@ if TYPE_CHECKING:
     from sos.s3.routing.operations import RenameObject
     from sos.service.encryption.defaults import EncryptionDefaults
     from sos.service.encryption.key_requests import EncryptionRequest
-    from sos.service.transactions import Step, TransactionService
+    from sos.service.transaction_requests import Step
+    from sos.service.transactions import TransactionService
 
 _Part = TypeVar("_Part")
 _Answer = TypeVar("_Answer")

@@ -1,0 +1,31 @@
+"""A transaction as a client asks for it, before the bodies of its puts are staged. Pure."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from sos.base.values import value
+from sos.catalog.schema.model import StoredHeaders
+from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition
+
+
+@value()
+class PutData:
+    """A put whose bytes are in the request. ``acl`` and ``own_objects_only`` are as in PutKey."""
+
+    key: str
+    data: bytes
+    headers: StoredHeaders
+    acl: str = ""
+    own_objects_only: bool = False
+
+
+Step = PutData | CopyKey | DeleteKey
+
+
+class TransactionRequest(NamedTuple):
+    """What a client asks for. ``token`` is empty if it sent none."""
+
+    steps: tuple[Step, ...]
+    conditions: tuple[KeyCondition, ...] = ()
+    token: str = ""
