@@ -37,7 +37,8 @@ _TRANSACTION_PUTS: Final = 100
 _TRANSACTION_PUT_BYTES: Final = (100, KIB)
 _CONNECTIONS: Final = 16
 _CONSUMERS: Final = 1000
-_WAIT_S: Final = 20
+_WAIT_S: Final = 25
+_QUIET_CPU_S: Final = 0.03  # The CPU time of three idle nodes in half a second is below this.
 _ARRIVAL_S: Final = 0.01  # The time for a consumer's request to reach its node and start waiting.
 
 
@@ -152,11 +153,19 @@ class _Scenario:
             async with asyncio.TaskGroup() as group:
                 for client, cursor in zip(clients, cursors, strict=True):
                     group.create_task(_next_event(client, cursor, prefix="idle/"))
-                await asyncio.sleep(1 + consumers / 1000)  # The nodes read the requests.
+                await self._wait_until_quiet()
                 yield
                 # This event ends every wait, and shows that each consumer was still connected.
                 with closing(_connect(self._nodes[0])) as writer:
                     await _timed(writer, "PUT", f"{_FEED}/idle/end")
+
+    async def _wait_until_quiet(self) -> None:
+        """Wait up to five seconds for the nodes to finish reading the consumers' requests."""
+        for _ in range(10):
+            before_s = cpu_s(self._pids)
+            await asyncio.sleep(0.5)
+            if cpu_s(self._pids) - before_s < _QUIET_CPU_S:
+                return
 
     async def _load(self, method: str, bucket: str, requests: int) -> _Cost:
         """Send PUTs of new keys, or GETs of one key, through all nodes."""
