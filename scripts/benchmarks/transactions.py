@@ -38,7 +38,7 @@ _TRANSACTION_PUT_BYTES: Final = (100, KIB)
 _CONNECTIONS: Final = 16
 _CONSUMERS: Final = 1000
 _WAIT_S: Final = 25
-_QUIET_CPU_S: Final = 0.03  # The CPU time of three idle nodes in half a second is below this.
+_QUIET_CPU_S: Final = 0.07  # The CPU time of three idle nodes in half a second is below this.
 _ARRIVAL_S: Final = 0.01  # The time for a consumer's request to reach its node and start waiting.
 
 
