@@ -30,7 +30,8 @@ from sos.catalog.schema.results import (
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition
 from sos.service.encryption.key_requests import SSE_S3
 from sos.service.requests import CompleteRequest, CreateUploadRequest, ObjectRef, PutRequest
-from sos.service.transactions import Commit, PutData, Step, TransactionRequest
+from sos.service.transaction_requests import PutData, Step, TransactionRequest
+from sos.service.transactions import Commit
 from tests.support.node_sim.clients import HEADERS, Body, body_of, bytes_of, etag_of
 from tests.support.node_sim.recording import Refused
 
