@@ -79,6 +79,12 @@ _PIPE_WIDTH: Final = 140  # The line width if the output is not a terminal.
     multiple=True,
     help="With --local, inject only this fault. May be repeated. [default: all]",
 )
+@click.option(
+    "--no-extensions",
+    is_flag=True,
+    help="Do not check transactions, renames and the change feed. On an upgraded SOS cluster, "
+    "their first use raises the feature level, which rules out a downgrade.",
+)
 @click.option("--first", is_flag=True, help="Stop at the first violation.")
 @click.option(
     "--json",
@@ -113,6 +119,7 @@ def prove(
     rate: float,
     local: bool,
     faults: tuple[str, ...],
+    no_extensions: bool,
     first: bool,
     json_file: Path | None,
     html_file: Path | None,
@@ -123,7 +130,8 @@ def prove(
 
     Concurrent clients write, read, list, copy and compare-and-swap a few keys through all endpoints
     of one store. A checker then searches for an order of events that explains every response. The
-    run uses its own bucket and removes it at the end.
+    run uses its own bucket and removes it at the end. If the store has SOS's transactions and
+    change feed, the run also checks those, with bank transfers and a consumer of the feed.
 
     The exit code is 0 if every supported property held, 1 if one was violated, and 2 if the run was
     inconclusive.
@@ -166,6 +174,9 @@ def prove(
         requests_s=rate,
         is_enough=lambda judge: first and bool(judge.broken() - extras),
         extras=extras,
+        checks_extensions=not no_extensions,
+        requires_extensions=local,
+        is_enough_evidence=lambda evidence: first and bool(evidence.violations),
     )
     output = cast(TextIO, PipeSafeOutput(sys.stdout))
     console = Console(file=output, width=None if output.isatty() else _PIPE_WIDTH)

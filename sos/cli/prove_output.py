@@ -12,11 +12,13 @@ from rich.table import Table
 from rich.text import Text
 
 from sos.tools.prove.explanation import explain_finding
+from sos.tools.prove.extensions.evidence import EXTENSION_TEXTS
 from sos.tools.prove.properties import PROPERTY_TEXTS, Property
 from sos.tools.prove.run import Report, Run
 from sos.tools.prove.text_report import (
     basis,
     broken_meanwhile,
+    extension_cells,
     headline,
     is_breach,
     limits,
@@ -86,8 +88,9 @@ async def show_progress(run: Run, console: Console) -> None:
 
 def _line(run: Run) -> str:
     found = run.judge.broken() - run.plan.extras
-    broken = ", ".join(PROPERTY_TEXTS[one].title for one in Property if one in found)
-    violations = f"; VIOLATED so far: {broken}" if broken else ""
+    titles = [PROPERTY_TEXTS[one].title for one in Property if one in found]
+    titles += [EXTENSION_TEXTS[one].title for one in run.evidence.violations]
+    violations = f"; VIOLATED so far: {', '.join(titles)}" if titles else ""
     return f"  {run.elapsed_s:.0f} s: {run.phase}, {run.tally.requests} requests{violations}"
 
 
@@ -149,6 +152,14 @@ def _table(report: Report) -> Table:
                 (not is_one_reason and ruling.reason) or PROPERTY_TEXTS[ruling.property].claim,
                 "dim",
             ),
+        )
+    for result in report.extensions:
+        title, count, explanation = extension_cells(result)
+        table.add_row(
+            title,
+            Text(result.verdict.value, _COLOURS[result.verdict]),
+            Text(count, justify="right"),
+            Text(explanation, "red" if result.verdict is Verdict.VIOLATED else "dim"),
         )
     return table
 

@@ -230,6 +230,7 @@ def test_local_run_injects_faults_and_cleans_up(tmp_path: Path) -> None:
     assert report["faults"]["kill"] >= 1
     assert report["faults"].get("full-disk", 0) >= 1 or "full-disk skipped" in str(report["limits"])
     assert not [row for row in report["properties"] if row["verdict"] == "violated"]
+    assert {row["verdict"] for row in report["extensions"]} <= {"held", "inconclusive"}
     assert list(tmp_path.iterdir()) == [document]
 
 
@@ -251,6 +252,7 @@ def test_partitioned_nodes_stay_consistent(tmp_path: Path) -> None:
     report = json.loads(document.read_text())
     violated = [row["property"] for row in report["properties"] if row["verdict"] == "violated"]
     assert not violated, errors
+    assert not [row for row in report["extensions"] if row["verdict"] == "violated"]
     if not report["faults"].get("cut-off"):
         raise Unreached(f"nothing was cut off\n{errors}")
 

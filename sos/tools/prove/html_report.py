@@ -5,11 +5,13 @@ from __future__ import annotations
 from html import escape
 
 from sos.tools.prove.explanation import Explanation, explain_finding
+from sos.tools.prove.extensions.evidence import ExtensionResult
 from sos.tools.prove.properties import PROPERTY_TEXTS
 from sos.tools.prove.run import Report
 from sos.tools.prove.text_report import (
     basis,
     broken_meanwhile,
+    extension_cells,
     headline,
     is_breach,
     limits,
@@ -101,7 +103,8 @@ def render(report: Report) -> str:
         f"<p>{escape(basis(report))}</p>"
         f"<p>{escape(broken_meanwhile(report))}</p></header>"
         f"{evidence}<h2>All properties</h2>"
-        f"<table>{''.join(_row(report, one) for one in report.rulings)}</table>"
+        f"<table>{''.join(_row(report, one) for one in report.rulings)}"
+        f"{''.join(_extension_row(one) for one in report.extensions)}</table>"
         f"<h2>Interpretation and limits</h2><ul>{notes}</ul>{troubles}</main></body></html>\n"
     )
 
@@ -123,6 +126,15 @@ def _row(report: Report, ruling: PropertyResult) -> str:
         f'<td><span class="chip">{verdict_on(report, ruling)}</span></td>'
         f'<td class="soft">{escape(words.claim)}{reason}</td>'
         f'<td class="number soft">{count}</td></tr>'
+    )
+
+
+def _extension_row(result: ExtensionResult) -> str:
+    title, count, explanation = extension_cells(result)
+    return (
+        f'<tr class="{result.verdict.value}"><th>{escape(title)}</th>'
+        f'<td><span class="chip">{result.verdict.value}</span></td>'
+        f'<td class="soft">{escape(explanation)}</td><td class="number soft">{count}</td></tr>'
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 from sos.tools.prove.explanation import explain_finding
+from sos.tools.prove.extensions.evidence import EXTENSION_TEXTS, ExtensionResult
 from sos.tools.prove.properties import PROPERTY_TEXTS
 from sos.tools.prove.run import Report
 from sos.tools.prove.text_report import limits, reason_rows
@@ -28,10 +29,22 @@ def to_document(report: Report) -> str:
         "properties": [
             {**_property(one), "is_extra": one.property in report.extras} for one in report.rulings
         ],
+        "extensions": [_extension(one) for one in report.extensions],
         "limits": limits(report),
         "reasons": dict(reason_rows(report)),
     }
     return json.dumps(document, indent=2) + "\n"
+
+
+def _extension(result: ExtensionResult) -> dict[str, object]:
+    return {
+        "extension": result.extension.value,
+        "claim": EXTENSION_TEXTS[result.extension].claim,
+        "verdict": result.verdict.value,
+        "answers": result.answers,
+        "reason": result.reason,
+        "times": result.times,
+    }
 
 
 def _property(ruling: PropertyResult) -> dict[str, object]:

@@ -14,6 +14,8 @@ from itertools import count
 
 from sos.tools.prove.cleanup import clean
 from sos.tools.prove.client import Credentials
+from sos.tools.prove.extensions.evidence import Evidence, ExtensionResult
+from sos.tools.prove.extensions.rounds import ExtensionCheck
 from sos.tools.prove.final_read import run_final_read
 from sos.tools.prove.history import Kind
 from sos.tools.prove.operations import WORKLOADS, Workload
@@ -58,6 +60,10 @@ class Plan:
     # Whether a conditional DELETE of a missing object may succeed. General purpose buckets and SOS
     # answer 404, and directory buckets answer 204 (S3 API reference, DeleteObject).
     is_absent_ok: bool = True
+    checks_extensions: bool = True  # transactions, moves and the change feed
+    # Whether an extension that could not be checked makes the run inconclusive.
+    requires_extensions: bool = False
+    is_enough_evidence: Callable[[Evidence], bool] = lambda _: False  # ends the run early
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,9 +82,12 @@ class Report:
     faults: dict[str, int] = field(default_factory=dict)
     doubts: tuple[str, ...] = ()  # the reasons why the run tested less than it should have
     extras: frozenset[Property] = EXTRAS
+    extensions: tuple[ExtensionResult, ...] = ()
 
     @property
     def verdict(self) -> Verdict:
+        if any(one.verdict is Verdict.VIOLATED for one in self.extensions):
+            return Verdict.VIOLATED
         verdict = worst(one for one in self.rulings if one.property not in self.extras)
         return Verdict.INCONCLUSIVE if self.doubts and verdict is Verdict.HELD else verdict
 
@@ -89,6 +98,7 @@ class Run:
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
         self.judge = HistoryChecker()
+        self.evidence = Evidence()
         self.tally = Tally()
         self.phase = "probing the endpoints"
         self.is_removing = False  # only the cleanup remains
@@ -117,6 +127,7 @@ class Run:
         self._endpoints: list[Endpoint] = []
         self._cleaning: asyncio.Task[bool] | None = None
         self._is_left = False
+        self._extensions: tuple[ExtensionResult, ...] = ()
 
     @property
     def elapsed_s(self) -> float:
@@ -143,6 +154,8 @@ class Run:
         try:
             self._endpoints = await self._prepare()
             self.started = time.monotonic()
+            if self.plan.checks_extensions:
+                self._finishing.append(asyncio.create_task(self._check_extensions()))
             await self._load()
             self._seconds = time.monotonic() - self.started
             self.phase = "waiting for the final reads"
@@ -171,7 +184,7 @@ class Run:
             rulings=rulings, endpoints=tuple(one.name for one in endpoints), seconds=self._seconds,
             clients=self.plan.clients, tally=self.tally, operations=self.judge.operations,
             keys=self.judge.keys, undecided=self.judge.undecided, notes=tuple(self.notes),
-            extras=self.plan.extras, doubts=tuple(self._doubts),
+            extras=self.plan.extras, doubts=tuple(self._doubts), extensions=self._extensions,
         )  # fmt: skip
 
     def _undertested_endpoints(self) -> Iterator[str]:
@@ -290,7 +303,7 @@ class Run:
                 continue
             with cell.at_work():
                 await family.step(client, cell)
-            if self.plan.is_enough(self.judge):
+            if self.plan.is_enough(self.judge) or self.plan.is_enough_evidence(self.evidence):
                 self._stopping.set()
 
     def _cell(self, family: Workload) -> Cell | None:
@@ -316,6 +329,28 @@ class Run:
             keys = tuple(f"{prefix}{chr(97 + n)}" for n in range(family.keys))
             cell = self._cells[family.name] = Cell(family.name, prefix, keys, started=now)
         return cell if cell.busy < family.clients_max else None
+
+    async def _check_extensions(self) -> None:
+        """Check the extensions while the load runs, and give their last round a bounded time."""
+        plan = self.plan
+
+        def connect(timeout_s: float) -> list[Store]:
+            return [
+                Store(endpoint, plan.credentials, self._bucket, timeout_s=timeout_s)
+                for endpoint in self._endpoints
+            ]
+
+        check = ExtensionCheck(
+            connect, self._limiter, self.tally, self.evidence, self._stopping,
+            prefix=f"{self._prefix}bank/", timeout_s=plan.timeout_s, patience_s=plan.reread_pause_s,
+        )  # fmt: skip
+        await check.run(grace_s=plan.final_read_s_max + plan.reread_pause_s)
+        self._extensions = self.evidence.results()
+        self._doubts += [
+            f"{one.extension.value}: {one.reason}"
+            for one in self._extensions
+            if plan.requires_extensions and one.verdict not in (Verdict.HELD, Verdict.VIOLATED)
+        ]
 
     # --- finishing a cell ---
     def _retire(self, cell: Cell) -> None:

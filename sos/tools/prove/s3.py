@@ -204,6 +204,17 @@ class Store:
         outcome = await self._ask("GET", query=query)
         return _listed(outcome, "ListBucketResult", "Contents", "Key")
 
+    async def rename(self, source: str, key: str, token: str) -> Outcome:
+        headers = (
+            ("x-amz-client-token", token),
+            ("x-amz-rename-source", f"/{self.bucket}/{encode_key(source)}"),
+        )
+        return await self._ask("PUT", key, query="renameObject", headers=headers)
+
+    async def transact(self, document: bytes) -> Outcome:
+        """Send an SOS transaction. The outcome's ``text`` is the response document."""
+        return await self._ask("POST", query="sos-transaction", body=document)
+
     # --- uploads ---
     async def create_upload(self, key: str) -> Outcome:
         """Create an upload. The outcome's ``text`` is the upload id."""

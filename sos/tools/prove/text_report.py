@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
+from sos.tools.prove.extensions.evidence import EXTENSION_TEXTS, ExtensionResult
 from sos.tools.prove.properties import PROPERTY_TEXTS, Property
 from sos.tools.prove.run import Report
 from sos.tools.prove.verdict import PropertyResult, Verdict
@@ -13,6 +14,11 @@ def headline(report: Report) -> str:
     """Return the overall verdict as one line."""
     broken = [
         PROPERTY_TEXTS[one.property].failure for one in report.rulings if is_breach(report, one)
+    ]
+    broken += [
+        EXTENSION_TEXTS[one.extension].failure
+        for one in report.extensions
+        if one.verdict is Verdict.VIOLATED
     ]
     if broken:
         return f"Consistency violated: {', '.join(broken)}"
@@ -26,6 +32,15 @@ def title_of(report: Report, one: Property) -> str:
     return (
         f"Extra: {PROPERTY_TEXTS[one].title}" if one in report.extras else PROPERTY_TEXTS[one].title
     )
+
+
+def extension_cells(result: ExtensionResult) -> tuple[str, str, str]:
+    """Return the title, the count and the explanation for the table row of an extension."""
+    text = EXTENSION_TEXTS[result.extension]
+    count = f"{result.answers:,} answers" if result.answers else ""
+    if result.verdict is Verdict.VIOLATED:
+        count = f"{result.times:,} times"
+    return f"Extension: {text.title}", count, result.reason or text.claim
 
 
 def is_breach(report: Report, ruling: PropertyResult) -> bool:
@@ -70,6 +85,10 @@ def limits(report: Report) -> list[str]:
         found.append(
             "Extra: S3 does not promise atomicity across keys, or across an upload and its key. "
             "An extra changes neither the verdict nor the exit code."
+        )
+    if report.extensions:
+        found.append(
+            "Extension: SOS adds this to S3. A store need not have it, but a violation counts."
         )
     if len(report.endpoints) == 1:
         found.append("Only one endpoint was used: the store's other nodes were not tested.")
