@@ -5,14 +5,24 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import Final
 
-from sos.base.features import LEVEL_IDEMPOTENT_WRITES, LEVEL_PAGED_INLINE, LEVEL_QUOTAS
+from sos.base.features import (
+    LEVEL_IDEMPOTENT_WRITES,
+    LEVEL_PAGED_INLINE,
+    LEVEL_QUOTAS,
+    LEVEL_TRANSACTIONS,
+)
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.peer_state import PeerState
 from sos.raft.node import RaftNode
 
 # The levels that a new cluster can adopt, highest first.
-_ADOPTED_LEVELS: Final = (LEVEL_QUOTAS, LEVEL_IDEMPOTENT_WRITES, LEVEL_PAGED_INLINE)
+_ADOPTED_LEVELS: Final = (
+    LEVEL_TRANSACTIONS,
+    LEVEL_QUOTAS,
+    LEVEL_IDEMPOTENT_WRITES,
+    LEVEL_PAGED_INLINE,
+)
 
 
 class FeatureGate:

@@ -760,6 +760,7 @@ class RaiseSweepFloor:
     Version(2, LEVEL_RECOVERY_EPOCH, implies=("level", LEVEL_RECOVERY_EPOCH)),
     Version(3, LEVEL_IDEMPOTENT_WRITES, implies=("level", LEVEL_IDEMPOTENT_WRITES)),
     Version(4, LEVEL_QUOTAS, implies=("level", LEVEL_QUOTAS)),
+    Version(5, LEVEL_TRANSACTIONS, implies=("level", LEVEL_TRANSACTIONS)),
     layout="",
 )
 @value()

@@ -619,6 +619,7 @@ EIGHTH_COMMANDS: dict[str, Command] = {
 }
 
 NINTH_COMMANDS: dict[str, Command] = {
+    "raise_level_9": RaiseLevel(level=9),
     "record_delivery": RecordDelivery(
         bucket="bucket",
         webhook="hook",
