@@ -23,7 +23,7 @@ from tests.chaos.cluster import ChaosCluster, FaultRecord, NotFired
 from tests.chaos.load import MixedLoad, Recorder, position_of
 from tests.chaos.multi_key_clients import MultiKeyClients
 from tests.chaos.nemeses import NEMESES, Nemesis
-from tests.chaos.proof import BackgroundProve
+from tests.chaos.proof import BackgroundProve, make_proof_bucket
 from tests.support.checkers.history import Kind, Op, groups, write_history
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, TestNode
 from tests.support.cluster.objects import metric
@@ -60,6 +60,7 @@ class ChaosReport:
     walks: int = 0  # completed paginated listings
     quorum_reads: int = 0  # a lower bound, because a restart resets a gateway's count
     proved: int = 0  # operations of `sos prove`, which also checks multipart uploads
+    extensions: dict[str, int] = field(default_factory=dict)  # its checks of each extension
     gaps_s: dict[str, list[float]] = field(default_factory=dict)
     recoveries_s: dict[str, list[float]] = field(default_factory=dict)
     phases_s: dict[str, float] = field(default_factory=dict)
@@ -86,6 +87,7 @@ class ChaosReport:
             "faults": sum(self.faults.values()),
             "kinds": len(self.faults),
             "operations": self.operations_checked + self.proved,
+            "extensions": self.extensions,
             "leader_kills": self.faults["kill-leader"],
             "write_gap_s": {
                 f"p{p}": round(_percentile(gaps, p / 100), 2) for p in (50, 99, 100) if gaps
@@ -103,7 +105,7 @@ class ChaosReport:
             f"{self.keys_read_back} keys read through every node, twice; "
             f"{self.walks} paginated listings; "
             f"at least {self.quorum_reads} quorum reads; "
-            f"{self.proved} more checked by `sos prove`"
+            f"{self.proved} more checked by `sos prove`, with extensions {self.extensions}"
         ]
         for what, measured in (
             ("write gap", self.gaps_s),
@@ -190,7 +192,7 @@ class ChaosRun:
         return not reasons
 
     def run(self) -> ChaosReport:
-        """Set up the cluster, run all phases, and reset_repeatedly the cluster down."""
+        """Set up the cluster, run all phases, and tear the cluster down."""
         bed = self._bed
         try:
             bed.make()
@@ -212,6 +214,9 @@ class ChaosRun:
         with bed.cluster:
             await bed.start()
             await self._make_bucket()
+            has_proof = not (self._is_control or self._swaps)
+            if has_proof:
+                await asyncio.to_thread(make_proof_bucket, bed.nodes[0])
             await bed.settle()
             self._mark("start")
             endpoints = {node.name: (node.host, node.s3_port) for node in bed.nodes}
@@ -223,9 +228,7 @@ class ChaosRun:
                 endpoints, CREDENTIALS, bucket=BUCKET, recorder=load.recorder, seed=self._seed
             )
             probe = self._probe = WriteProbe(bed.nodes, CREDENTIALS, bucket=BUCKET)
-            proof = (
-                None if self._is_control or self._swaps else BackgroundProve(bed.nodes, CREDENTIALS)
-            )
+            proof = BackgroundProve(bed.nodes, CREDENTIALS) if has_proof else None
             load.start()
             multi_key.start()
             probe.start()
@@ -253,6 +256,7 @@ class ChaosRun:
             if proof is not None:
                 self._report.problems += await proof.end()
                 self._report.proved = proof.operations
+                self._report.extensions = proof.extensions
                 self._mark("proof")
             self._check_history(load.recorder)
             self._mark("history")

@@ -1,6 +1,7 @@
 """Runs `sos prove` against the nodes during a chaos run.
 
-It adds multipart uploads, large objects, and an independent load and checker.
+It adds multipart uploads, large objects, an independent load and checker, bank transfers, moves and
+a consumer of the change feed.
 """
 
 from __future__ import annotations
@@ -10,14 +11,23 @@ from collections.abc import Sequence
 from typing import Final
 
 from sos.tools.prove.explanation import explain_finding
+from sos.tools.prove.extensions.evidence import Extension
 from sos.tools.prove.properties import Property
 from sos.tools.prove.run import Plan, Report, Run
 from sos.tools.prove.s3 import Endpoint
 from sos.tools.prove.verdict import Finding, Verdict
 from tests.support.cluster.nodes import TestNode
+from tests.support.cluster.operator import run_json
 from tests.support.s3.load_client import Credentials
 
-_REQUESTS_S: Final = 50.0  # low, because the mixed load is the main workload
+_BUCKET: Final = "proof"
+_REQUESTS_S: Final = 80.0  # low, because the mixed load is the main workload
+
+
+def make_proof_bucket(node: TestNode) -> None:
+    """Create the bucket with its feed enabled, so that no fault excuses a gap in the feed."""
+    run_json(node, "bucket", "create", _BUCKET)
+    run_json(node, "bucket", "changes", "enable", _BUCKET, "--keep", "5m")
 
 
 class BackgroundProve:
@@ -30,13 +40,14 @@ class BackgroundProve:
         ]
         self._run = Run(
             Plan(
-                endpoints=tuple(endpoints), credentials=credentials, seconds=0.0,
+                endpoints=tuple(endpoints), credentials=credentials, seconds=0.0, bucket=_BUCKET,
                 clients=2 * len(endpoints), requests_s=_REQUESTS_S, is_absent_ok=False,
             )
         )  # fmt: skip
         self._run.may_end.clear()
         self._report: asyncio.Task[Report] = asyncio.create_task(self._run.run())
         self.operations = 0
+        self.extensions: dict[str, int] = {}  # the checked responses or events of each extension
 
     async def end(self) -> list[str]:
         """Stop, and return each violation with its minimal history, and each gap in coverage."""
@@ -52,6 +63,20 @@ class BackgroundProve:
             problems.append(f"proof: {report.undecided} histories are too complex to check")
         if not self._run.judge.answers[Property.MULTIPART]:
             problems.append(f"proof: no multipart upload was checked: {report.notes}")
+        return problems + self._extension_problems()
+
+    def _extension_problems(self) -> list[str]:
+        evidence = self._run.evidence
+        self.extensions = {one.value: evidence.answers[one] for one in Extension}
+        found = {**evidence.unsupported, **evidence.violations}
+        problems = [f"proof: {one.value}: {reason}" for one, reason in found.items()]
+        problems += [
+            f"proof: the change feed had a gap: {reason}"
+            for reason in evidence.interruptions
+            if not reason.startswith("403")  # a node with a wrong clock rejects signatures
+        ]
+        if not evidence.answers[Extension.FEED]:
+            problems.append(f"proof: no change feed was replayed: {evidence.last_failure}")
         return problems
 
 

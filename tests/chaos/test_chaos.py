@@ -95,6 +95,22 @@ def test_hot_key_stays_linearizable_under_leader_kills(tmp_path: Path) -> None:
 
 
 @needs("jail", "power")
+@pytest.mark.timeout(SECONDS + 240)
+def test_transfers_and_change_feed_survive_faults(tmp_path: Path) -> None:
+    """P1, P4, P5, P13: transfers keep their total, moved objects keep their bytes, and a replay of
+    the feed equals the bucket, under leader kills, partitions and power loss.
+    """
+    flags = ("--clients", "1", "--brief", "--faults", "kill-leader", "cut-leader", "blackout")
+
+    code, output, figures = _run(tmp_path, *flags, "--minutes", f"{SECONDS / 120:.2f}")
+
+    assert figures["found"] == []
+    assert code == 0, output[-4000:]
+    assert figures["kinds"] == 3
+    assert all(figures["extensions"].values()), figures["extensions"]
+
+
+@needs("jail", "power")
 @pytest.mark.timeout(240)
 def test_run_detects_disks_that_ignore_syncs(tmp_path: Path) -> None:
     """Control: if disks ignore syncs, a power cut loses writes, and the run must report that."""
