@@ -18,7 +18,7 @@ from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY
 
 
 def run(node, *words, stdin=None):
-    arguments = [*words, "--admin", f"127.0.0.1:{node.admin_port}"]
+    arguments = [*words, "--admin", f"{node.host}:{node.admin_port}"]
     environment = {"SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY}
     return CliRunner().invoke(sos, arguments, env=environment, input=stdin)
 
