@@ -2,7 +2,7 @@
 
 from playwright.sync_api import expect
 
-from tests.support.browser import visit
+from tests.support.browser import PHONE, overflows_sideways, visit
 from tests.support.cluster.webhooks import DEADLINE_S, Receiver, notify
 
 
@@ -18,6 +18,8 @@ def test_page_follows_a_webhook_from_failure_to_recovery(page, admin, s3, bucket
         notify(s3, bucket, "indexer")
         s3.put_object(Bucket=bucket, Key="a", Body=b"a")
         expect(row).to_contain_text("FailingHTTP 503", timeout=DEADLINE_S * 1000)
+        page.set_viewport_size(PHONE)
+        assert not overflows_sideways(page)
 
         receiver.answer = 200
         expect(row).to_contain_text("Up to date", timeout=DEADLINE_S * 1000)

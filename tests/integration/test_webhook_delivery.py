@@ -1,8 +1,9 @@
 """Webhook delivery on three real nodes, to receivers on loopback."""
 
 import base64
-import time
+import re
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 
@@ -84,6 +85,13 @@ def findings(node, webhook):
     return [each for each in run_json(node, "doctor") if webhook in each["what"]]
 
 
+def check_from_the_manual():
+    page = (Path(__file__).parents[2] / "docs/guides/notifications.md").read_text()
+    names = {}
+    exec(re.search(r"Check the signature.*?```python\n(.*?)```", page, re.DOTALL)[1], names)
+    return names["is_authentic"]
+
+
 def is_caught_up(row):
     return row["last_error"] is None and row["lag_s"] == 0
 
@@ -106,7 +114,9 @@ def test_selected_events_arrive_signed_and_in_order_without_the_proxy(s3, subscr
     first = requests[0]
     assert (first.path, first.headers["content-type"]) == ("/in?token=a%2Fb", "application/json")
     assert first.headers["authorization"] == "Basic " + base64.b64encode(b"ann:pw").decode()
-    assert abs(int(first.headers["webhook-timestamp"]) - time.time()) < 300
+    is_authentic = check_from_the_manual()
+    assert is_authentic(secret, first.headers, first.body)
+    assert not is_authentic(secret, first.headers, requests[1].body)
     assert proxy.requests == []
 
 
