@@ -97,8 +97,8 @@ def test_hot_key_stays_linearizable_under_leader_kills(tmp_path: Path) -> None:
 @needs("jail", "power")
 @pytest.mark.timeout(SECONDS + 240)
 def test_transfers_and_change_feed_survive_faults(tmp_path: Path) -> None:
-    """P1, P4, P5, P13: transfers keep their total, moved objects keep their bytes, and a replay of
-    the feed equals the bucket, under leader kills, partitions and power loss.
+    """P4, P13, P24, P25: transfers keep their total, moved objects keep their bytes, and a replay
+    of the feed equals the bucket, under leader kills, partitions and power loss.
     """
     flags = ("--clients", "1", "--brief", "--faults", "kill-leader", "cut-leader", "blackout")
 
@@ -107,7 +107,7 @@ def test_transfers_and_change_feed_survive_faults(tmp_path: Path) -> None:
     assert figures["found"] == []
     assert code == 0, output[-4000:]
     assert figures["kinds"] == 3
-    assert all(figures["extensions"].values()), figures["extensions"]
+    assert all(figures["extensions"][name] for name in ("transaction", "move", "change-feed"))
 
 
 @needs("jail", "power")

@@ -33,6 +33,7 @@ _TOTAL = _ACCOUNTS * _OPENING_BALANCE
 _HEADER_BYTES = 32  # random, so that no ETag of an account repeats
 _PARCEL_BYTES = 70_000  # too large for a store to keep with its metadata
 _PART_BYTES_MIN = 5 * 1024 * 1024
+_UPLOAD_TIMEOUT_S = 4.0  # per part, for the first attempt
 _REPEAT_SHARE = 0.5  # of the acknowledged transactions, which are sent again
 
 Operation = dict[str, str]
@@ -98,7 +99,7 @@ class Bank:
 
     async def transfer(self, session: Session) -> None:
         """Read all balances, and move a random amount between two accounts unless they changed."""
-        entries = await self._audit(session)
+        entries = self._audit(session, await session.resolve(self._list))
         source, target = session.random.sample(list(self._balances), 2)
         balance = _balance(entries[source])
         amount = session.random.randint(min(1, balance), balance)
@@ -179,7 +180,7 @@ class Bank:
                 etags.append((number, part.etag))
             return await store.complete(key, created.text, tuple(etags))
 
-        outcome = await session.resolve(upload)
+        outcome = await session.resolve(upload, timeout_s=_UPLOAD_TIMEOUT_S * len(parts))
         return self._written(key, called, outcome)
 
     def _written(self, key: str, called: float, outcome: Outcome) -> tuple[str, str]:
@@ -242,15 +243,24 @@ class Bank:
     # --- checks ---
     async def check_final_state(self, session: Session) -> dict[str, str]:
         """Check the balances and parcels after all writes. Returns the ETag of every key."""
-        for store in session.stores:
-            entries = await self._audit(session, store)
-            balances = {key: _balance(entries[key]) for key in self._balances}
-            if balances != self._balances:
-                raise self._violation(
-                    Extension.TRANSACTION,
-                    f"{session.endpoint} lists the final balances {list(balances.values())}, but "
-                    f"the acknowledged transfers give {list(self._balances.values())}",
-                )
+        for store in session.stores:  # an endpoint that is down must not hold up the next round
+            if (page := await session.send(self._list, store=store)).is_ok:
+                self._check_final_page(session, page)
+        page = await session.resolve(self._list)
+        self._check_final_page(session, page)
+        for parcel in self._parcels:
+            await self._check_bytes(session, parcel)
+        return {key: entry.etag for key, entry in page.entries.items()}
+
+    def _check_final_page(self, session: Session, page: Outcome) -> None:
+        entries = self._audit(session, page)
+        balances = {key: _balance(entries[key]) for key in self._balances}
+        if balances != self._balances:
+            raise self._violation(
+                Extension.TRANSACTION,
+                f"{session.endpoint} lists the final balances {list(balances.values())}, but "
+                f"the acknowledged transfers give {list(self._balances.values())}",
+            )
         for commit in self.commits:
             for change in commit.changes:
                 if change.etag is None and change.key in entries:
@@ -258,9 +268,6 @@ class Bank:
                         Extension.MOVE,
                         f"{session.endpoint} still lists keys that {commit.name} removed",
                     )
-        for parcel in self._parcels:
-            await self._check_bytes(session, parcel)
-        return {key: entry.etag for key, entry in entries.items()}
 
     async def _check_bytes(self, session: Session, parcel: _Parcel) -> None:
         read = await session.resolve(lambda store: store.get(parcel.key))
@@ -273,9 +280,11 @@ class Bank:
                 f"{session.endpoint} returned {found} for the moved {parcel.name} object",
             )
 
-    async def _audit(self, session: Session, store: Store | None = None) -> dict[str, Entry]:
-        """List the bank in one page, and check the total and that each parcel has one key."""
-        page = await session.resolve(lambda one: one.list_keys(self._prefix), store=store)
+    async def _list(self, store: Store) -> Outcome:
+        return await store.list_keys(self._prefix)
+
+    def _audit(self, session: Session, page: Outcome) -> dict[str, Entry]:
+        """Check the total in a listing of the bank, and that each parcel has one key."""
         if not page.is_ok or page.is_truncated:
             raise RoundAbandoned
         balances = [_balance(page.entries[key]) for key in self._balances if key in page.entries]

@@ -15,6 +15,9 @@ from sos.tools.prove.workload import RequestRateLimiter, Tally
 Request = Callable[[Store], Awaitable[Outcome]]
 
 _BACK_OFF_S_MIN, _BACK_OFF_S_MAX = 0.05, 1.0
+# A client gives up on a silent endpoint early, and so retries while its request may still commit.
+# Each retry waits twice as long, so that a slow store also makes progress.
+_FIRST_TIMEOUT_S, _TIMEOUT_S_MAX = 2.0, 60.0
 
 
 class Session:
@@ -36,14 +39,22 @@ class Session:
         for store in self.stores:
             store.close()
 
-    async def send(self, request: Request, *, store: Store | None = None) -> Outcome:
+    async def send(
+        self, request: Request, *, store: Store | None = None, timeout_s: float = _FIRST_TIMEOUT_S
+    ) -> Outcome:
         """Make one attempt. After a failure, back off and prefer another endpoint."""
         others = [one for one in self.stores if one is not self._failed]
         store = store or self.random.choice(others or self.stores)
         await asyncio.sleep(self._back_off_s)
         await self._limiter.acquire()
         self.endpoint = store.endpoint.name
-        outcome = await request(store)
+        try:
+            async with asyncio.timeout(timeout_s):
+                outcome = await request(store)
+        except TimeoutError:
+            store.close()
+            reason = f"no response within {timeout_s:.0f} s"
+            outcome = Outcome(fate=OutcomeKind.UNKNOWN, reason=reason)
         self._tally.requests += 1
         self._tally.bytes_received += len(outcome.body)
         if outcome.fate is OutcomeKind.DEFINITE:
@@ -54,13 +65,13 @@ class Session:
             self._back_off_s = min(max(self._back_off_s * 2, _BACK_OFF_S_MIN), _BACK_OFF_S_MAX)
         return outcome
 
-    async def resolve(self, request: Request, *, store: Store | None = None) -> Outcome:
+    async def resolve(self, request: Request, *, timeout_s: float = _FIRST_TIMEOUT_S) -> Outcome:
         """Repeat an idempotent request until the store accepts or rejects it.
 
         The caller bounds the time by cancelling the task.
         """
-        while is_transient(outcome := await self.send(request, store=store)):
-            pass
+        while is_transient(outcome := await self.send(request, timeout_s=timeout_s)):
+            timeout_s = min(2 * timeout_s, _TIMEOUT_S_MAX)
         return outcome
 
     def count_sent(self, body: bytes) -> bytes:
