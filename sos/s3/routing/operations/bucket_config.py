@@ -80,10 +80,16 @@ def _parse_delete_setting(request: Request) -> DeleteBucketSetting:
     )
 
 
+def _setting_label(verb: str, setting: BucketSetting) -> str:
+    """Return the label in metrics and logs. Notifications were released as a subresource."""
+    return verb + ("Subresource" if setting is BucketSetting.NOTIFICATION else "BucketSetting")
+
+
 for _selector, (_setting, _name) in _SETTINGS.items():
     declare(
         Declaration(
             operation=GetBucketSetting,
+            label=_setting_label("Get", _setting),
             method="GET",
             resource=Resource.BUCKET,
             selector=_selector,
@@ -97,6 +103,7 @@ for _selector, (_setting, _name) in _SETTINGS.items():
     declare(
         Declaration(
             operation=PutBucketSetting,
+            label=_setting_label("Put", _setting),
             method="PUT",
             resource=Resource.BUCKET,
             selector=_selector,
@@ -114,6 +121,7 @@ for _selector, (_setting, _name) in _SETTINGS.items():
     declare(
         Declaration(
             operation=DeleteBucketSetting,
+            label=_setting_label("Delete", _setting),
             method="DELETE",
             resource=Resource.BUCKET,
             selector=_selector,

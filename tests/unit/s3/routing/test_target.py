@@ -194,6 +194,11 @@ def test_bucket_selector_drops_the_key() -> None:
     assert find_target("POST", "/b/k?uploads").key == "k"
 
 
+@pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
+def test_notification_requests_keep_their_released_labels(method: str) -> None:
+    assert find_target(method, "/b?notification").label == f"{method.title()}Subresource"
+
+
 @pytest.mark.parametrize("selector", sorted(SUBRESOURCES))
 def test_selectors_of_unset_configurations(selector: str) -> None:
     """GET and DELETE are served, PUT only where it can state a default, and POST and HEAD never."""
