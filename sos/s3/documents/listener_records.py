@@ -63,6 +63,8 @@ def render_lines(entries: Iterable[FeedEntry], source: EventSource) -> bytes:
         record = event_record(entry, source, _CONFIGURATION_ID)
         record["eventName"] = f"s3:{_listener_name(entry.event)}"
         record["s3"]["object"]["key"] = entry.event.key
+        # A listener may be anonymous, and no listing shows the access key of a writer.
+        record["userIdentity"] = {"principalId": ""}
         lines.append(msgspec.json.encode({"Records": [record]}) + b"\n")
     return b"".join(lines) or KEEP_ALIVE_LINE
 

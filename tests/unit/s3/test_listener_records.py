@@ -1,9 +1,12 @@
-"""Which events a listener's event types select."""
+"""Which events a listener's event types select, and what its records show."""
+
+import json
 
 import pytest
 
-from sos.catalog.schema.changes import Cause, CurrentVersion, Event
-from sos.s3.documents.listener_records import is_selected, parse_event_types
+from sos.catalog.schema.changes import Cause, CurrentVersion, Event, EventPosition, FeedEntry
+from sos.s3.documents.listener_records import is_selected, parse_event_types, render_lines
+from tests.unit.s3.test_notifications import SOURCE
 
 
 @pytest.mark.parametrize(
@@ -24,3 +27,11 @@ def test_event_types_select_events(cause, current, event_type, expected):
         cause=cause, key="k", version=1, etag="e", size_bytes=1, time_ms=1, current=current
     )
     assert is_selected(event, parse_event_types([event_type])) is expected
+
+
+def test_a_listener_does_not_see_the_access_key_of_the_writer():
+    event = Event(
+        cause=Cause.PUT, key="k", version=None, etag="e", size_bytes=1, time_ms=1, access_key="ROOT"
+    )
+    line = render_lines([FeedEntry(EventPosition(1, 0), event)], SOURCE)
+    assert json.loads(line)["Records"][0]["userIdentity"] == {"principalId": ""}
