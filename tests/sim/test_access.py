@@ -11,8 +11,9 @@ import pytest
 from sos.base.errors import NotAllowed
 from sos.catalog.schema.model import ANONYMOUS, AccessKeyId, AccessKeyRecord, BucketSetting, Stored
 from sos.catalog.schema.results import Done
-from sos.s3.access.authorize import RequestAuthorization, SharedState
+from sos.s3.access.authorize import RequestAuthorization
 from sos.s3.access.bucket_settings import REMOVED
+from sos.s3.access.evaluation import SharedState
 from sos.s3.access.rules_cache import RulesCache
 from sos.s3.auth.authenticate import ANONYMOUS_KEY
 from sos.service.requests import FoundObject, ObjectRef, PutRequest

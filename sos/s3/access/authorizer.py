@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from sos.s3.access.authorize import WITH_SOURCE, RequestAuthorization, SharedState
+from sos.s3.access.authorize import WITH_SOURCE, RequestAuthorization
+from sos.s3.access.evaluation import SharedState
 from sos.s3.access.limited_keys import check_limits, is_limited
 from sos.s3.access.rules_cache import RulesCache
 from sos.s3.errors import AccessDenied, InvalidAccessKeyId, InvalidRequest

@@ -9,7 +9,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from sos.catalog.rules.versions import has_lock
-from sos.s3.access.authorize import RequestAuthorization, SourceAccess
+from sos.s3.access.authorize import RequestAuthorization
+from sos.s3.access.evaluation import SourceAccess
 from sos.s3.access.limited_keys import allows_key
 
 if TYPE_CHECKING:

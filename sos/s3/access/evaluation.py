@@ -1,0 +1,379 @@
+"""Evaluates the bucket policies and ACLs that apply to one request.
+
+``sos.s3.access.authorize`` decides when a request needs that, and fences its commands.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from functools import cached_property
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from sos.base.errors import NotAllowed
+from sos.catalog.schema.commands import SeenSource
+from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, EncryptionMode, account_number
+from sos.s3.access.acl import (
+    BUCKET_OWNER,
+    accounts_in,
+    grants_nothing_but_to,
+    simplified,
+    unknown_grantee,
+)
+from sos.s3.access.actions import (
+    DELETE,
+    PUT,
+    PUT_ACL,
+    PUT_TAGGING,
+    Permission,
+    required_permissions,
+    source_permission,
+    source_tags_permission,
+)
+from sos.s3.access.fencing import FencingToken
+from sos.s3.access.permissions import (
+    CONTENT_ACTIONS,
+    BucketRules,
+    Grant,
+    Principal,
+    denial_error,
+    find_grant,
+    is_denied,
+    may,
+    may_list_key,
+    principal_of,
+    stored_acl,
+)
+from sos.s3.access.policy_context import (
+    context_of_object,
+    context_of_operation,
+    context_of_principal,
+    context_of_request,
+    context_of_tags,
+    has_existing_tag_keys,
+    uses_encryption_keys,
+    with_encryption,
+    with_version,
+)
+from sos.s3.errors import AccessDenied, InvalidArgument
+from sos.s3.routing import operations as ops
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from sos.base.clock import Clock
+    from sos.catalog.schema.model import BucketRecord, ObjectRecord
+    from sos.catalog.store.views import View
+    from sos.s3.access.rules_cache import RulesCache
+    from sos.s3.client import Client
+    from sos.s3.cluster_info import ClusterInfo
+    from sos.s3.documents.tagging import Tags
+    from sos.s3.http.head import RequestHead
+    from sos.service.lookups import Lookups
+
+_NO_CONTEXT: Final[dict[str, str]] = {}
+WITH_DOCUMENT: Final = (ops.PutObjectTagging, ops.PutObjectLock)  # The body has condition keys.
+_WithAcl = ops.PutObject | ops.PostObject | ops.CopyObject | ops.CreateMultipartUpload
+
+
+class SourceAccess(Enum):
+    """What the caller may learn about the source of a copy."""
+
+    READABLE = auto()
+    MISSING = auto()
+    DENIED = auto()  # by a Deny statement, whether or not the object exists
+    HIDDEN = auto()  # nothing lets the caller read it, or learn that it is missing
+
+
+class SharedState(NamedTuple):
+    """What the authorizations of all requests of a gateway use."""
+
+    cluster: ClusterInfo
+    clock: Clock
+    rules: RulesCache
+
+
+class Evaluator:
+    """Checks the permissions of one operation, and records what the decision depended on.
+
+    The defaults are class attributes, because most requests never change them.
+    """
+
+    # Set if a decision used an object or an upload, which change without a new access epoch.
+    depends_on_object = False
+    source_epoch = 0  # the access epoch of the bucket that a copy reads
+    # The commit index of the copy source if the decision depends on it, or 0 for a missing source.
+    _seen_index: int | None = None
+    _seen_source: SeenSource | None = None  # the tags and ACL of that source
+    _copied_tags: Tags = ()  # the tags that a copy takes from its source
+    _grant: Grant | None = None  # what allows the write or delete
+    _new_object_acl = ""
+    _document_context: Mapping[str, str] | None = None  # None until the body is read
+    _context: Mapping[str, str] | None = None  # the condition keys, computed on first use
+    _overrides: Mapping[str, str | None] = _NO_CONTEXT
+
+    def __init__(
+        self,
+        shared: SharedState,
+        account: AccountId,
+        operation: ops.BucketOperation,
+        head: RequestHead,
+        client: Client,
+        auth_type: str,
+    ) -> None:
+        self._shared = shared
+        self._account = account
+        self._operation = operation
+        self._head = head
+        self._client = client
+        self._auth_type = auth_type
+
+    @cached_property
+    def principal(self) -> Principal:
+        return principal_of(self._account, self._shared.cluster.constants.owner_id)
+
+    @property
+    def has_document(self) -> bool:
+        """Whether the condition keys of the request's body have been added."""
+        return self._document_context is not None
+
+    def add_document_context(self, keys: Mapping[str, str]) -> None:
+        """Add the condition keys from the request's XML body."""
+        self._document_context, self._context = keys, None
+
+    def override_context(self, keys: Mapping[str, str | None]) -> None:
+        """Replace condition keys, for a part of a transaction. A value of None removes its key."""
+        self._overrides, self._context = keys, None
+
+    def renew_time(self) -> None:
+        """Make the next check evaluate the conditions of a policy at its own time."""
+        self._context = None
+
+    def check_operation(
+        self, view: View, lookups: Lookups, bucket: BucketRecord, rules: BucketRules
+    ) -> None:
+        """Check the operation, its source and the ACL of a new object. Raises: NotAllowed."""
+        self._copied_tags = self._authorize_source(view, lookups, bucket.access_epoch)
+        for permission in required_permissions(self._operation):
+            self._check_permission(view, bucket, permission)
+        if self._copied_tags and isinstance(self._operation, ops.CopyObject):
+            self._check_permission(
+                view, bucket, Permission(PUT_TAGGING, bucket.name, self._operation.key)
+            )
+        if isinstance(self._operation, _WithAcl):
+            self._authorize_new_acl(view, rules, self._operation)
+
+    def token(self, access_epoch: int) -> FencingToken:
+        """Return the fencing token for the last ``check_operation``."""
+        return FencingToken(
+            access_epoch=access_epoch,
+            source_access_epoch=self.source_epoch,
+            acl=self._new_object_acl,
+            # An ACL's WRITE grant does not cover the existing objects of other accounts (S3 User
+            # Guide, ACL overview).
+            own_objects_only=self._grant is Grant.ACL,
+            seen_index=self._seen_index,
+            seen_source=self._seen_source,
+        )
+
+    def source_access(self, view: View, lookups: Lookups) -> SourceAccess:
+        """Authorize only the source of a copy, and report whether it exists in ``view``."""
+        permission = source_permission(self._operation)
+        assert permission is not None
+        bucket = lookups.bucket(view, permission.bucket)
+        if bucket is None:
+            return SourceAccess.MISSING
+        rules = self._shared.rules.of(view, bucket)
+        if is_denied(
+            self.principal, rules, permission, with_version(self.context_for(rules), permission)
+        ):
+            return SourceAccess.DENIED
+        try:
+            record = self._check_permission(view, bucket, permission)
+        except NotAllowed:
+            return SourceAccess.HIDDEN
+        return SourceAccess.MISSING if record is None else SourceAccess.READABLE
+
+    def _authorize_new_acl(self, view: View, rules: BucketRules, operation: _WithAcl) -> None:
+        """Authorize and compute the ACL of a new object.
+
+        A caller who writes under a policy also needs s3:PutObjectAcl to grant access to other
+        accounts.
+        """
+        acl = operation.acl
+        if acl:
+            permission = Permission(PUT_ACL, operation.bucket, operation.key)
+            context = self.context_for(rules)
+            if is_denied(self.principal, rules, permission, context):
+                raise NotAllowed(AccessDenied())
+            canonical_id = self._shared.cluster.canonical_id
+            bucket_owner_id = canonical_id(rules.owner)
+            owners = {BUCKET_OWNER, bucket_owner_id, canonical_id(self._account)}
+            needs_grant = self._grant is Grant.POLICY and not grants_nothing_but_to(owners, acl)
+            if needs_grant and not may(self.principal, rules, permission, context):
+                raise NotAllowed(AccessDenied())
+            owner = self._account if rules.has_acls else rules.owner
+            acl = simplified(acl, owner_id=canonical_id(owner), bucket_owner_id=bucket_owner_id)
+            self.check_grantees(view, acl)
+        self._new_object_acl = stored_acl(self.principal, rules, acl)
+
+    def check_grantees(self, view: View, acl: str) -> None:
+        """Check that all grantees exist. Accounts are never removed. Raises: NotAllowed."""
+        unknown = accounts_in(acl) - self._shared.cluster.builtin_ids
+        for canonical_id in sorted(unknown):
+            account = view.account(account_number(AccountId(canonical_id)))
+            if account is None or account.account != canonical_id:
+                raise NotAllowed(unknown_grantee(canonical_id))
+
+    def _authorize_source(self, view: View, lookups: Lookups, access_epoch: int) -> Tags:
+        """Authorize the source of a copy, and return the copied tags that need a permission.
+
+        Raises: NotAllowed.
+        """
+        self.source_epoch, self._seen_index, self._seen_source = 0, None, None
+        self._copied_tags = ()
+        permission = source_permission(self._operation)
+        bucket = None if permission is None else lookups.bucket(view, permission.bucket)
+        if permission is None or bucket is None:
+            return ()
+        self.source_epoch = bucket.access_epoch
+        record = self._check_permission(view, bucket, permission)
+        if not (access_epoch or self.source_epoch):
+            return ()
+        # The decision used this version's tags and ACL, so apply must copy exactly this version.
+        self._seen_index = 0 if record is None else record.commit_index
+        if record is None:
+            return ()
+        self._seen_source = SeenSource(record.tags, record.acl)
+        tags_permission = source_tags_permission(self._operation)
+        if tags_permission is None or not record.tags:
+            return ()
+        self._check_permission(view, bucket, tags_permission)
+        return record.tags
+
+    def _check_permission(
+        self, view: View, bucket: BucketRecord, permission: Permission
+    ) -> ObjectRecord | None:
+        """Check one permission. Return its object if the decision used it. Raises: NotAllowed."""
+        rules, principal = self._shared.rules.of(view, bucket), self.principal
+        policy = rules.policy
+        if self._awaits_document and policy is not None and policy.uses_document_keys:
+            return None  # checked after the body is read; ``fence`` asserts that
+        context = with_version(self.context_for(rules), permission)
+        if (
+            permission.action == PUT
+            and policy is not None
+            and uses_encryption_keys(policy.condition_keys)
+        ):
+            context = self._with_upload_encryption(view, rules, permission, context)
+        reads = permission.key != "" and permission.action.startswith("s3:getobject")
+        sees_tags = (
+            policy is not None and policy.uses_object_tags and has_existing_tag_keys(permission)
+        )
+        record = None
+        if reads or sees_tags or permission.action in CONTENT_ACTIONS:
+            record = self._find(view, bucket, permission)
+        if sees_tags:
+            self.depends_on_object = True
+            context = {**context, **context_of_object(() if record is None else record.tags)}
+        grant = find_grant(principal, rules, permission, context, record)
+        if permission.action in (PUT, DELETE):
+            self._grant = grant
+        is_allowed = grant is not None
+        if reads and record is not None and principal.account != bucket.owner:
+            # The key may be gone in a newer view, and only a caller who may list it may learn that.
+            self.depends_on_object = True
+        if reads and record is None:
+            # Exactly the callers who may list a key learn that it is missing (S3 API: GetObject). A
+            # conditional delete still needs its grant, because the key may exist when it is
+            # applied.
+            if rules.has_acls or not isinstance(self._operation, ops.DeleteObject):
+                is_allowed |= not is_denied(principal, rules, permission, context)
+            is_allowed = is_allowed and may_list_key(principal, rules, permission.key, context)
+        if not is_allowed and self._is_own_upload(view, bucket):
+            is_allowed = not is_denied(principal, rules, permission, context)
+        if not is_allowed:
+            raise NotAllowed(denial_error(principal, rules, permission, context, self._head.method))
+        if not self._auth_type:
+            self._client.note_authenticated()
+        return record
+
+    def _with_upload_encryption(
+        self, view: View, rules: BucketRules, permission: Permission, context: Mapping[str, str]
+    ) -> Mapping[str, str]:
+        """Give a part or a completion the encryption keys of its upload, as it has no such headers.
+
+        A missing upload takes any mode that the policy allows, so that the caller gets NoSuchUpload
+        or the result of its earlier completion.
+        """
+        if not isinstance(self._operation, ops.UploadOperation):
+            return context
+        upload = view.upload(self._operation.upload)
+        if upload is not None:
+            encryption = upload.encryption
+            return with_encryption(context, None if encryption is None else encryption.mode)
+        self.depends_on_object = True  # an older view may not have the upload yet
+        choices = (with_encryption(context, mode) for mode in (None, *EncryptionMode))
+        allowed = (each for each in choices if may(self.principal, rules, permission, each))
+        return next(allowed, context)
+
+    def _is_own_upload(self, view: View, bucket: BucketRecord) -> bool:
+        """Whether the caller aborts or lists an upload that it started, which needs no grant.
+
+        See S3 User Guide, Multipart upload API and permissions. A missing upload counts as the
+        caller's if the caller may write the key, so that an abort can be retried.
+        """
+        operation = self._operation
+        if not isinstance(operation, ops.AbortMultipartUpload | ops.ListParts):
+            return False
+        self.depends_on_object = True  # an older view may not have the upload yet
+        upload = view.upload(operation.upload)
+        if upload is None:
+            permission = Permission(PUT, operation.bucket, operation.key)
+            rules = self._shared.rules.of(view, bucket)
+            return may(self.principal, rules, permission, self.context_for(rules))
+        account = self._account or ROOT_ACCOUNT
+        return upload.bucket_id == bucket.bucket_id and upload.initiator == account != NOBODY
+
+    @property
+    def _awaits_document(self) -> bool:
+        return not self.has_document and type(self._operation) in WITH_DOCUMENT
+
+    def _find(
+        self, view: View, bucket: BucketRecord, permission: Permission
+    ) -> ObjectRecord | None:
+        if permission.version_id is None:
+            record = view.object(bucket.bucket_id, permission.key)
+            return None if record is None or record.is_marker else record
+        try:
+            version = self._shared.cluster.parse_version_id(permission.version_id)
+        except InvalidArgument:
+            return None
+        return view.version(bucket.bucket_id, permission.key, version)
+
+    def context_for(self, rules: BucketRules) -> Mapping[str, str]:
+        """Return the request's condition keys, or none if the policy has no conditions."""
+        if rules.policy is None or not rules.policy.condition_keys:
+            return _NO_CONTEXT
+        if self._context is None:
+            self._context = self._read_context()
+        if self._copied_tags:
+            return {**self._context, **context_of_tags(self._copied_tags)}
+        return self._context
+
+    def _read_context(self) -> Mapping[str, str]:
+        """Compute the condition keys. This runs on first use, which fixes the request's time."""
+        now_ms = self._shared.clock.wall_ms()
+        found = {
+            **context_of_request(
+                self._head,
+                self._client,
+                auth_type=self._auth_type,
+                region=self._shared.cluster.constants.region,
+                now_ms=now_ms,
+            ),
+            **context_of_principal(self.principal),
+            **context_of_operation(self._operation, now_ms),
+            **(self._document_context or _NO_CONTEXT),
+            **self._overrides,
+        }
+        return {key: text for key, text in found.items() if text is not None}
