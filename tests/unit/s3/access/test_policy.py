@@ -149,7 +149,8 @@ def test_every_operation_needs_actions_that_policies_can_name(kind: type) -> Non
     method, target, headers, *_ = REQUESTS[kind]
     permissions = required_permissions(find_operation(method, target, headers))
     assert {permission.action for permission in permissions} <= ACTIONS.keys()
-    assert permissions or kind.__name__ in ("ListBuckets", "CreateBucket", "DeleteObjects")
+    authorized_per_key = ("DeleteObjects", "Transaction", "RenameObject")
+    assert permissions or kind.__name__ in ("ListBuckets", "CreateBucket", *authorized_per_key)
 
 
 # --- authorization --------------------------------------------------------------------------------
