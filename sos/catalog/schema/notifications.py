@@ -36,9 +36,7 @@ class EventName(StrEnum):
 def names_of_type(event_type: str) -> frozenset[EventName]:
     """Return the events that a type such as "s3:ObjectCreated:*" selects, or none if unknown."""
     return frozenset(
-        name
-        for name in EventName
-        if event_type in (f"s3:{name}", f"s3:{name.partition(':')[0]}:*")
+        name for name in EventName if event_type in (f"s3:{name}", f"s3:{name.partition(':')[0]}:*")
     )
 
 
