@@ -236,9 +236,9 @@ def test_local_run_injects_faults_and_cleans_up(tmp_path: Path) -> None:
 
 @pytest.mark.timeout(300)
 def test_partitioned_nodes_stay_consistent(tmp_path: Path) -> None:
-    """P1, P2, P8: checked from the client side only.
+    """P1, P2, P8, P24, P25: checked from the client side only.
 
-    ``scripts/mutants.py --layer prove`` injects three bugs that this test must detect.
+    ``scripts/mutants.py --layer prove`` injects bugs that this test must detect.
     """
     document = tmp_path / "report.json"
 

@@ -1000,6 +1000,7 @@ MUTANTS: Final = (
         tests={
             "unit": ["test_every_failed_condition_is_named_and_nothing_changes"],
             "sim": [_BANK_SIMULATION],
+            "prove": [_PARTITIONED_CLUSTER],
         },
     ),
     Mutant(
@@ -1007,7 +1008,7 @@ MUTANTS: Final = (
         bug="The cursor of a full page of the feed passes the first event of the next page.",
         promises=("P25",),
         edits=[insert_after("read_events", "has_more = True", "position = entry.position")],
-        tests={"sim": [_BANK_SIMULATION]},
+        tests={"sim": [_BANK_SIMULATION], "prove": [_PARTITIONED_CLUSTER]},
     ),
     Mutant(
         name="M67",
