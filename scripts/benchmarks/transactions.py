@@ -124,9 +124,9 @@ class _Scenario:
     async def _idle_consumers(self) -> None:
         """The consumers wait for a prefix of the feed's bucket that no request writes."""
         loads = {
-            "get, other bucket": ("GET", _PLAIN, 1500),
-            "put, other bucket": ("PUT", _PLAIN, 400),
-            "put, same bucket": ("PUT", _FEED, 400),
+            "get, other bucket": ("GET", _PLAIN, 4000),
+            "put, other bucket": ("PUT", _PLAIN, 1200),
+            "put, same bucket": ("PUT", _FEED, 1200),
         }
         without: dict[str, list[_Cost]] = {name: [] for name in loads}
         beside: dict[str, list[_Cost]] = {name: [] for name in loads}

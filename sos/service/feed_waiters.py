@@ -26,6 +26,9 @@ if TYPE_CHECKING:
 
 # Other requests run after this many waiters have been woken.
 _WOKEN_PER_ITERATION: Final = 16
+# An urgent watch costs the bucket's writers a catalog commit for each log entry. After this many
+# consecutive events that concern no waiter, the watch is batched until an event concerns one.
+_UNMATCHED_EVENTS_MAX: Final = 64
 
 
 class _Waiter(NamedTuple):
@@ -41,6 +44,8 @@ class _BucketWaiters:
         self.bucket = bucket
         self.position = position
         self.watch = ExitStack()
+        self.is_urgent: bool | None = None  # None until the watch starts.
+        self.unmatched_events = 0
         self.by_prefix: dict[str, set[_Waiter]] = {}
         self._prefix_lengths: Counter[int] = Counter()
 
@@ -125,10 +130,21 @@ class FeedWaiters:
         catalog = self._catalog
         position = catalog.peek(lambda view: newest_position(view, _same_bucket(view, bucket)))
         group = self._buckets[bucket.bucket_id] = _BucketWaiters(bucket, position)
-        group.watch.enter_context(
-            catalog.feeds.watch(bucket.bucket_id, lambda: self._scan(group), is_urgent=True)
-        )
+        self._update_watch(group)
         return group
+
+    def _update_watch(self, group: _BucketWaiters) -> None:
+        """Start the group's watch, or replace it if its urgency has changed."""
+        is_urgent = group.unmatched_events < _UNMATCHED_EVENTS_MAX
+        if is_urgent is group.is_urgent:
+            return
+        group.is_urgent = is_urgent
+        group.watch.close()
+        group.watch.enter_context(
+            self._catalog.feeds.watch(
+                group.bucket.bucket_id, lambda: self._scan(group), is_urgent=is_urgent
+            )
+        )
 
     def _remove(self, group: _BucketWaiters, waiter: _Waiter) -> bool:
         """Remove a waiter, and end the watch with the last one. Return whether it was present."""
@@ -151,7 +167,10 @@ class FeedWaiters:
         except (NotRecording, CursorExpired, Unavailable):  # Each waiter's own read reports it.
             self._wake(group, [each for same in group.by_prefix.values() for each in same])
             return
-        self._wake(group, group.matching({entry.event.key for entry in page.entries}))
+        matching = group.matching({entry.event.key for entry in page.entries})
+        group.unmatched_events = 0 if matching else group.unmatched_events + len(page.entries)
+        self._update_watch(group)
+        self._wake(group, matching)
         group.position = page.position
         if page.has_more:
             asyncio.get_running_loop().call_soon(self._scan, group)

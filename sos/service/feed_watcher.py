@@ -54,8 +54,7 @@ class FeedWatcher:
         feed = self._feeds.setdefault(bucket_id, _Feed())
         user = on_change, Watch.URGENT if is_urgent else Watch.BATCHED
         feed.users.append(user)
-        if user[1] > feed.watch:
-            self._update(bucket_id)
+        self._update(bucket_id)
         first_call = loop.call_soon(on_change)
         try:
             yield
