@@ -342,6 +342,11 @@ class CatalogStore:
         live = live_bytes(self._environment)
         return Space(live_bytes=live, free_bytes=used_bytes(self._environment) - live)
 
+    @property
+    def preallocated_bytes(self) -> int:
+        """The space that ``keep_room`` has reserved after the last page."""
+        return self._growth.ahead_bytes
+
     def clear_stale_readers(self) -> int:
         """Free the reader slots of dead processes, which would pin old pages until the disk
         fills.

@@ -293,6 +293,11 @@ class Preallocator:
         self._file = file
         self._kept_to = 0
 
+    @property
+    def ahead_bytes(self) -> int:
+        """The preallocated space after the last page."""
+        return max(0, self._kept_to - used_bytes(self._environment))
+
     def keep(self, ahead_bytes: int) -> bool:
         """Reserve ``ahead_bytes`` for the next transaction. Return False if there is no space.
 

@@ -263,6 +263,17 @@ class FileJournal:
         """The last durable index. An acknowledgement never goes beyond it."""
         return self._store.stop - 1
 
+    @property
+    def retained_bytes(self) -> int:
+        """The size of the entries on disk."""
+        return self._store.used_bytes
+
+    @property
+    def preallocated_bytes(self) -> int:
+        """The space of the last segment that holds no entries yet."""
+        last = self._store.last_segment
+        return 0 if last is None else last.free_bytes
+
     def term_at(self, index: int) -> int:
         """Return the term of the existing entry at ``index``, without reading the disk."""
         if index >= self._recent_from:

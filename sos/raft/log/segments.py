@@ -67,6 +67,10 @@ class SegmentStore:
     def failed(self) -> bool:
         return self._failed
 
+    @property
+    def used_bytes(self) -> int:
+        return sum(segment.used_bytes for segment in self._chain.segments)
+
     def removed_path(self) -> str | None:
         return next((one.path for one in self._chain.live if not self._disk.exists(one.path)), None)
 
@@ -241,7 +245,7 @@ class SegmentStore:
         """
         chain = self._chain
         target = min(index, self.stop - 1)
-        total = sum(segment.used_bytes for segment in chain.segments)
+        total = self.used_bytes
         for _ in range(min(_DROPPED_MAX, len(chain.segments) - 1)):
             limit = target
             if hold_from is not None and total <= kept_bytes_max:
