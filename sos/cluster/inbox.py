@@ -85,6 +85,8 @@ class Inbox:
                 self._peers.record_durable_index(peer, report.applied_index)
         elif kind is AppKind.DISK:
             self._peers.take_disk(peer, messages.decode_disk(fields))
+        elif kind is AppKind.STORAGE:
+            self._peers.take_storage(peer, messages.decode_storage(fields))
         elif kind is AppKind.TLS_REPORT:
             self._peers.take_tls(peer, decode_tls_report(fields))
         elif kind is AppKind.CLUSTER_KEY:

@@ -22,6 +22,7 @@ from sos.base.limits import COMMAND_BYTES_MAX
 from sos.base.packing import PackingError, check_request_rows, pack, unpack
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
+from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.partitions import ConnectivityReport
 from sos.cluster.health.status_types import LeaderTable, to_document
 from sos.cluster.leader_transfer import DiskReport
@@ -62,6 +63,7 @@ class AppKind(IntEnum):
     CLUSTER_KEY = 31
     WATCHED_FEEDS = 40
     APPLY_NOW = 41
+    STORAGE = 50
 
 
 class InvalidMessage(ValueError):
@@ -139,6 +141,19 @@ def decode_disk(fields: Sequence[Any]) -> DiskReport:
         takes_rows=takes_rows,
         is_hung=is_hung,
     )
+
+
+def encode_storage(storage: StorageReport) -> bytes:
+    """Encode the node's zone and space, which go to the leader twice a second."""
+    return pack([int(AppKind.STORAGE), msgspec.to_builtins(storage)])
+
+
+def decode_storage(fields: Sequence[Any]) -> StorageReport:
+    """Decode a STORAGE message. Raises: InvalidMessage."""
+    try:
+        return msgspec.convert(fields[0], StorageReport)
+    except msgspec.ValidationError as error:
+        raise InvalidMessage(f"invalid StorageReport: {error}") from error
 
 
 def encode_clock(wall_ms: int) -> bytes:

@@ -10,6 +10,7 @@ from sos.base.errors import MajorityLostWrites
 from sos.base.features import LEVEL
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
+from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.partitions import ConnectivityReport
 from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.leader_transfer import DiskReport
@@ -94,6 +95,7 @@ class PeerState:
         self._clock = clock
         self._reports: dict[NodeId, _ReceivedReport] = {}
         self._disks: _LatestByPeer[DiskReport] = _LatestByPeer(clock)
+        self._storage: _LatestByPeer[StorageReport] = _LatestByPeer(clock)
         self._tls: _LatestByPeer[TlsReport] = _LatestByPeer(clock)
         self._clocks: dict[NodeId, tuple[float, int]] = {}
         self._unreached: _LatestByPeer[ConnectivityReport] = _LatestByPeer(clock)
@@ -189,6 +191,7 @@ class PeerState:
         self._intact.discard(peer)
         self._reports.pop(peer, None)
         self._disks.forget(peer)
+        self._storage.forget(peer)
         self._tls.forget(peer)
         self._clocks.pop(peer, None)
         self._unreached.forget(peer)
@@ -200,6 +203,17 @@ class PeerState:
     def disk(self, peer: NodeId) -> DiskReport | None:
         """Return the peer's disk report, if it is fresh."""
         return self._disks.fresh(peer)
+
+    def take_storage(self, peer: NodeId, storage: StorageReport) -> None:
+        self._storage.take(peer, storage)
+
+    def storage(self, peer: NodeId) -> StorageReport | None:
+        """Return the peer's zone and space, if fresh. Only the leader receives those of others."""
+        return self._storage.fresh(peer)
+
+    def supports(self, peer: NodeId, level: int) -> bool:
+        """Return whether the peer has reported that its release supports the feature level."""
+        return self._levels.get(peer, 0) >= level
 
     def take_tls(self, peer: NodeId, report: TlsReport) -> None:
         self._tls.take(peer, report)

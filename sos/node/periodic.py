@@ -16,6 +16,7 @@ from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
 from sos.cluster.health.member_status import reporting_members
 from sos.cluster.health.partitions import ConnectivityReport
+from sos.cluster.health.storage_report import own_storage
 from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.local_member import LocalMember
 from sos.cluster.messages import NodeReport
@@ -157,7 +158,7 @@ class Reporter:
         member.cluster_clock.check_own_clock(wall_ms)
 
     def _report_to_leader(self) -> None:
-        """Send the leader this node's connectivity and the progress of its snapshot download."""
+        """Send the leader this node's connectivity, space and snapshot download progress."""
         member = self.member
         fit = [
             row
@@ -173,10 +174,14 @@ class Reporter:
             blob_ports=probes.failing_ports(),
             tried=probes.confirmed_members(),
         )
+        storage = own_storage(member, zone="")
+        member.peers.take_storage(member.node, storage)
         if member.raft.is_leader:
             member.peers.take_unreached(member.node, unreached)
         elif (leader := member.raft.leader) is not None:
             member.raft.send_app(leader, messages.encode_connectivity(unreached))
+            if member.peers.supports(NodeId(leader), features.LEVEL_TRANSACTIONS):
+                member.raft.send_app(leader, messages.encode_storage(storage))
             if (progress := member.snapshots.progress()) is not None:
                 member.raft.send_app(leader, messages.encode_snapshot_progress(progress))
 

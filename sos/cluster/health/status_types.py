@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from sos.cluster.health.capacity_types import StorageReport
 from sos.link.snapshot_progress import SnapshotProgress
 
 
@@ -70,6 +71,13 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
     version: str | None = None
     level: int | None = None
     settings: dict[str, str] | None = None
+    role: str | None = None  # "voter", "storage" or "learner". Releases before 0.5.0 omit it.
+    storage: StorageReport | None = None
+
+    @property
+    def is_listed(self) -> bool:
+        """Whether the node is a member, in either role, rather than a learner."""
+        return self.voter or self.role == "storage"
 
     @property
     def is_short_of_space(self) -> bool:
