@@ -1,0 +1,89 @@
+"""The rules for the placement policy. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.view import CatalogView, Decision, PutRow
+from sos.catalog.schema.commands import Position
+from sos.catalog.schema.placement import (
+    FULL_REPLICATION,
+    NodeCapacity,
+    NodePlacement,
+    PlacementPolicy,
+    RecordCapacities,
+    SetAwayTime,
+    SetNodeOut,
+    SetReplicas,
+)
+from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.tables import PLACEMENT
+
+
+def placement_policy(view: CatalogView) -> PlacementPolicy:
+    """Return the cluster's placement policy."""
+    return view.get(PLACEMENT, None) or FULL_REPLICATION
+
+
+@rule_for(SetReplicas)
+def decide_set_replicas(view: CatalogView, command: SetReplicas, position: Position) -> Decision:
+    """Set the number of replicas, unless it exceeds the number of non-leaving members."""
+    policy, replicas = placement_policy(view), command.replicas
+    if replicas == policy.replicas:
+        return Decision(Done(existed=False))
+    if replicas is not None and replicas > sum(not member.leaving for member in view.members()):
+        return Decision(Rejection.MEMBERS_TOO_FEW)
+    nodes = () if replicas is None else _with_capacities(view, policy, command.nodes)
+    return _store(replace(policy, replicas=replicas, nodes=nodes, revision=policy.revision + 1))
+
+
+@rule_for(SetAwayTime)
+def decide_set_away_time(view: CatalogView, command: SetAwayTime, position: Position) -> Decision:
+    """Set how long a member may be away."""
+    policy = placement_policy(view)
+    if command.away_s == policy.away_s:
+        return Decision(Done(existed=False))
+    return _store(replace(policy, away_s=command.away_s))
+
+
+@rule_for(RecordCapacities)
+def decide_record_capacities(
+    view: CatalogView, command: RecordCapacities, position: Position
+) -> Decision:
+    """Record zones and weights, and delete the entries of former members."""
+    policy = placement_policy(view)
+    nodes = _with_capacities(view, policy, command.nodes)
+    if policy.replicas is None or set(nodes) <= set(policy.nodes):
+        return Decision(Done(existed=False))
+    return _store(replace(policy, nodes=nodes, revision=policy.revision + 1))
+
+
+@rule_for(SetNodeOut)
+def decide_set_node_out(view: CatalogView, command: SetNodeOut, position: Position) -> Decision:
+    """Mark a member as out or as back. Only its return calls for rebalancing."""
+    policy = placement_policy(view)
+    entry = policy.node(command.name)
+    is_member = any(member.name == command.name for member in view.members())
+    if policy.replicas is None or not is_member or entry.is_out == command.is_out:
+        return Decision(Done(existed=False))
+    entries = {node.name: node for node in policy.nodes}
+    entries[entry.name] = replace(entry, is_out=command.is_out)
+    nodes = tuple(entries[name] for name in sorted(entries))
+    return _store(replace(policy, nodes=nodes, revision=policy.revision + (not command.is_out)))
+
+
+def _with_capacities(
+    view: CatalogView, policy: PlacementPolicy, reports: tuple[NodeCapacity, ...]
+) -> tuple[NodePlacement, ...]:
+    """Return the entries of the current members, updated from ``reports``."""
+    entries = {node.name: node for node in policy.nodes}
+    for report in reports:
+        entry = policy.node(report.name)
+        entries[report.name] = replace(entry, zone=report.zone, weight=report.capacity_bytes)
+    names = {member.name for member in view.members()}
+    return tuple(entries[name] for name in sorted(entries) if name in names)
+
+
+def _store(policy: PlacementPolicy) -> Decision:
+    return Decision(Done(), [PutRow(PLACEMENT, None, policy)])

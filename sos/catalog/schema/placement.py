@@ -1,0 +1,135 @@
+"""The placement policy, the commands that change it, and the write quorum. Pure.
+
+``sos.catalog.placement`` turns the policy into the nodes that store a blob.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Annotated, Final, Protocol
+
+from sos.base.values import value
+from sos.catalog.schema.fields import Codec, number, refuse, text
+
+AWAY_DEFAULT_S: Final = 600
+AWAY_MAX_S: Final = 365 * 24 * 3600
+ZONE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
+
+
+def _replicas(item: object) -> int | None:
+    if item == 0:
+        raise refuse("number of replicas")
+    return None if item is None else number(item)
+
+
+def _away_s(item: object) -> int:
+    if not 1 <= (away_s := number(item)) <= AWAY_MAX_S:
+        raise refuse("away time")
+    return away_s
+
+
+def _zone(item: object) -> str:
+    if (zone := text(item)) and not ZONE.fullmatch(zone):
+        raise refuse("zone")
+    return zone
+
+
+Replicas = Annotated[int | None, Codec(_replicas)]  # None means every member.
+AwaySeconds = Annotated[int, Codec(_away_s)]
+Zone = Annotated[str, Codec(_zone)]
+
+
+@value()
+class NodePlacement:
+    """What placement knows about one member. A wiped node keeps its name, and so its entry."""
+
+    name: str
+    zone: Zone = ""  # A member without a zone is a zone of its own.
+    weight: int = 0  # The capacity in bytes, or 0 if the member has not reported it.
+    is_out: bool = False  # The member has been away for longer than ``away_s``.
+
+
+@value()
+class PlacementPolicy:
+    """How many replicas each blob has, and where. A catalog without the row has the defaults.
+
+    ``nodes`` is sorted by name, and is empty while ``replicas`` is None. It can lack a new member
+    and still list a removed one. ``revision`` rises with each change that calls for rebalancing:
+    of ``replicas``, of a zone or a weight, a new entry, and a member's return from being out.
+    """
+
+    replicas: Replicas = None
+    away_s: AwaySeconds = AWAY_DEFAULT_S
+    revision: int = 0
+    nodes: tuple[NodePlacement, ...] = ()
+
+    def node(self, name: str) -> NodePlacement:
+        """Return a member's entry, or the defaults if it has none."""
+        return next((node for node in self.nodes if node.name == name), NodePlacement(name=name))
+
+
+FULL_REPLICATION: Final = PlacementPolicy()
+
+
+@value()
+class NodeCapacity:
+    """The zone and the capacity that a member has reported."""
+
+    name: str
+    zone: Zone
+    capacity_bytes: int
+
+
+@value()
+class SetReplicas:
+    """Set the number of replicas. ``nodes`` lets the first placement use the right weights."""
+
+    replicas: Replicas
+    nodes: tuple[NodeCapacity, ...] = ()
+
+
+@value()
+class SetAwayTime:
+    """Set how long a member may be away before its replicas are restored on other members."""
+
+    away_s: AwaySeconds
+
+
+@value()
+class RecordCapacities:
+    """Record the zones and capacities of some members. It does nothing under full replication."""
+
+    nodes: tuple[NodeCapacity, ...]
+
+
+@value()
+class SetNodeOut:
+    """Mark a member as out, or as back. It does nothing under full replication."""
+
+    name: str
+    is_out: bool
+
+
+PlacementCommand = SetReplicas | SetAwayTime | RecordCapacities | SetNodeOut
+
+
+class ListedMember(Protocol):
+    """A member in the catalog's or in Raft's member list."""
+
+    @property
+    def node(self) -> str: ...
+
+    @property
+    def leaving(self) -> bool: ...
+
+
+def write_quorum(members: Sequence[ListedMember], replicas: int | None) -> int:
+    """Return how many non-leaving members must hold a new blob.
+
+    That is a majority of ``replicas``, or all non-leaving members if those are fewer. With None it
+    is a majority of all members, and a leaving member counts toward the size of that majority.
+    """
+    staying = sum(not member.leaving for member in members)
+    majority = (replicas or len(members)) // 2 + 1
+    return max(1, min(majority, staying))
