@@ -292,6 +292,7 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             | Rejection.TOO_OLD_TO_REMEMBER  # possibly applied, but its result has expired
             | Rejection.ACCESS_KEY_EXISTS  # no S3 operation creates keys or accounts
             | Rejection.ACCOUNT_EXISTS
+            | Rejection.MEMBERS_TOO_FEW
             | Rejection.NO_SUCH_ACCOUNT
             | Rejection.USAGE_BEING_COUNTED  # no S3 operation sets a quota
             | Rejection.ALREADY_IMPORTED  # no S3 operation imports a version

@@ -26,6 +26,7 @@ from sos.catalog.rules import (  # noqa: F401
     multipart,
     node_tls,
     object,  # noqa: A004
+    placement,
     quota,
     transaction,
     webhooks,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from itertools import groupby
 
+from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
     AddBlob,
@@ -33,23 +34,12 @@ from sos.catalog.schema.model import (
     BlobRecord,
     Body,
     InlineBody,
-    Member,
     ObjectRecord,
     UploadId,
 )
+from sos.catalog.schema.placement import write_quorum
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.tables import MANIFEST_REFERENCES, ManifestReferences
-
-
-def write_quorum(members: tuple[Member, ...]) -> int:
-    """Return how many non-leaving members must hold a blob.
-
-    That is a majority of all members, or all non-leaving members if those are fewer. A leaving
-    member counts toward the size of the majority until it is removed, but its replicas do not
-    count.
-    """
-    staying = sum(not member.leaving for member in members)
-    return min(len(members) // 2 + 1, staying)
 
 
 def decide_new_blob(view: CatalogView, body: BlobBody) -> Rejection | list[Write]:
@@ -61,12 +51,12 @@ def decide_new_blob(view: CatalogView, body: BlobBody) -> Rejection | list[Write
         return Rejection.BLOB_ALREADY_NAMED
     if first_index_of(body.blob) < view.sweep_floor():
         return Rejection.BLOB_BELOW_FLOOR
-    members = view.members()
+    members, replicas = view.members(), placement_policy(view).replicas
     held = set(body.holders)
     counted = sum(member.node in held for member in members if not member.leaving)
-    if counted < max(1, write_quorum(members)):
+    if counted < write_quorum(members, replicas):
         return Rejection.HOLDERS_TOO_FEW
-    missing = [member.node for member in members if member.node not in held]
+    missing = [member.node for member in members if replicas is None and member.node not in held]
     record = BlobRecord(
         blob=body.blob,
         size_bytes=body.size_bytes,

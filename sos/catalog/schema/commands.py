@@ -101,6 +101,13 @@ from sos.catalog.schema.model import (
     WriteCondition,
 )
 from sos.catalog.schema.node_tls import NodeTlsRecord
+from sos.catalog.schema.placement import (
+    PlacementCommand,
+    RecordCapacities,
+    SetAwayTime,
+    SetNodeOut,
+    SetReplicas,
+)
 from sos.catalog.schema.signers import operator_account, operator_id
 from sos.catalog.schema.transaction import Transact, check_limits
 from sos.catalog.schema.webhooks import PutWebhook, RemoveWebhook
@@ -960,6 +967,12 @@ class RewrapKeys:
 command(120, Version(1, LEVEL_TRANSACTIONS))(PutWebhook)
 command(121, Version(1, LEVEL_TRANSACTIONS))(RemoveWebhook)
 
+# --- placement ------------------------------------------------------------------------------------
+command(84, Version(1, LEVEL_TRANSACTIONS))(SetReplicas)
+command(85, Version(1, LEVEL_TRANSACTIONS))(SetAwayTime)
+command(86, Version(1, LEVEL_TRANSACTIONS))(RecordCapacities)
+command(87, Version(1, LEVEL_TRANSACTIONS))(SetNodeOut)
+
 
 # --- wrappers -------------------------------------------------------------------------------------
 # A wrapper adds a field to several released commands and leaves their own bytes unchanged.
@@ -1155,6 +1168,7 @@ Command = (
     | RewrapKeys
     | PutWebhook
     | RemoveWebhook
+    | PlacementCommand
     | Expire
     | CreateAccount
     | SetVersioning

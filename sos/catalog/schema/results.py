@@ -91,6 +91,7 @@ class Rejection(Enum):
     SOURCE_IN_CLEAR = 113  # A default requires encryption, which sharing a body cannot add.
     TOKEN_REUSED = 114  # The saved result belongs to another request.
     TOTAL_SIZE_EXCEEDED = 115  # See ``TOTAL_BYTES_MAX``.
+    MEMBERS_TOO_FEW = 170  # The cluster has fewer non-leaving members than replicas.
 
 
 @value()

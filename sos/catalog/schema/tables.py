@@ -21,6 +21,7 @@ from sos.catalog.schema.layout import Layout
 from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import AccountRecord, Manifest, PartRecord, UploadId
 from sos.catalog.schema.node_tls import NodeTlsRecord
+from sos.catalog.schema.placement import PlacementPolicy
 from sos.catalog.schema.records import unseal_fields
 from sos.catalog.schema.webhooks import WebhookNames, WebhookRecord
 
@@ -141,6 +142,11 @@ WEBHOOK_NAMES: Final[Table[None, WebhookNames]] = declare_table(
 # The key is the name of a bucket. A bucket without notification rules has no row.
 DELIVERIES: Final[Table[str, BucketDeliveries]] = declare_table(
     0x7C, "deliveries", BucketDeliveries, tag=160, key=str.encode
+)
+
+# This table has one row once the operator has changed the policy.
+PLACEMENT: Final[Table[None, PlacementPolicy]] = declare_table(
+    0x80, "placement", PlacementPolicy, tag=170, key=lambda _: b"policy"
 )
 
 # These two tables have compact released encodings that cannot be derived from the record type.

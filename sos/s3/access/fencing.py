@@ -43,6 +43,7 @@ from sos.catalog.schema.commands import (
     SetKeyLimits,
 )
 from sos.catalog.schema.deliveries import RecordDelivery
+from sos.catalog.schema.placement import RecordCapacities, SetAwayTime, SetNodeOut, SetReplicas
 from sos.catalog.schema.signers import revised_id
 from sos.catalog.schema.webhooks import PutWebhook, RemoveWebhook
 
@@ -82,6 +83,8 @@ def with_token(command: Command, token: FencingToken) -> Command:
         case SetBucketQuota() | SetDefaultEncryption():
             return command
         case SetKeyLimits() | AdoptMasterKey() | RewrapKeys():
+            return command
+        case SetReplicas() | SetAwayTime() | RecordCapacities() | SetNodeOut():
             return command
         case RequireTls() | AdvanceKeyRotation() | PutWebhook() | RemoveWebhook():
             return command

@@ -207,6 +207,7 @@ REJECTED: dict[Rejection, str] = {
     Rejection.NOTHING_TO_BYPASS: "InvalidArgument",
     Rejection.BUCKET_ALREADY_EXISTS: "BucketAlreadyExists",
     Rejection.ACCOUNT_EXISTS: "InternalError",
+    Rejection.MEMBERS_TOO_FEW: "InternalError",
     Rejection.NO_SUCH_ACCOUNT: "InternalError",
     Rejection.CONDITIONS_FAILED: "PreconditionFailed",
     Rejection.KEY_WRITTEN_TWICE: "InvalidRequest",
