@@ -14,6 +14,7 @@ from typing import Final
 from sos.base.errors import Corruption
 from sos.base.features import LEVEL_QUOTAS
 from sos.base.packing import PackingError
+from sos.catalog.integrity.holder_audit import HOLDER_TABLES, HolderAudit
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.change_tables import EVENTS, FEEDS
 from sos.catalog.schema.changes import is_recording
@@ -42,6 +43,7 @@ ReportProblem = Callable[[str, str], None]  # Takes the location and the descrip
 class _Totals:
     """The totals computed from the rows."""
 
+    holders: HolderAudit
     record_sum: int = 0
     buckets: int = 0
     objects: int = 0
@@ -71,12 +73,13 @@ class _Totals:
     part_counters: Counter[bytes] = field(default_factory=Counter)
     owed: Counter[NodeId] = field(default_factory=Counter)
     owed_bytes: Counter[NodeId] = field(default_factory=Counter)
+    discarded_lists: frozenset[NodeId] = frozenset()
     copies: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
 
 
 def audit(transaction: Transaction, report: ReportProblem, on_rows: Callable[[int], None]) -> bool:
     """Report each problem to ``report``, and return whether there was none. Raises: LmdbError."""
-    totals = _Totals()
+    totals = _Totals(holders=HolderAudit(transaction))
     state: CatalogState | None = None
     is_intact = True
     cursor = transaction.cursor()
@@ -137,19 +140,20 @@ def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: byte
         totals.blobs += 1
         totals.blob_bytes += blob.size_bytes
         totals.counts += blob.reference_count * _blob_hash(blob.blob)
+        return totals.holders.take_blob(blob)
+    elif table in HOLDER_TABLES:
+        return totals.holders.take_row(row_key, value)
     elif table == keys.INLINE:
         count, _ = records.decode_inline(row_key, value)
         totals.counts += count * _blob_hash(row_key[keys.PREFIX_BYTES : keys.INLINE_KEY_BYTES])
     elif table == keys.OWED:
-        node = NodeId(row_key[keys.PREFIX_BYTES : -17].decode())
-        totals.owed[node] += 1
-        totals.owed_bytes[node] += records.decode_owed(row_key, value)
-        if transaction.get(keys.blob_key(BlobId(row_key[-16:]))) is None:
-            return "is listed as a missing replica, but the blob has no row"
+        return _take_missing_replica(transaction, totals, row_key, value)
     elif table == keys.MEMBER:
         node = NodeId(row_key[keys.PREFIX_BYTES :].decode())
         copies = records.decode_member(node, row_key, value)
         totals.copies[node] = copies.blobs_owed, copies.bytes_owed
+    elif row_key == keys.DROPPING_KEY:  # This row sorts before the missing replicas.
+        totals.discarded_lists = frozenset(records.decode_nodes(row_key, value))
     elif table == keys.SETTING:
         records.decode_setting(row_key, value)
         totals.settings += 1
@@ -159,6 +163,20 @@ def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: byte
         return "belongs to no table of this version"
     else:
         return _take_upload(transaction, totals, row_key, value)
+    return ""
+
+
+def _take_missing_replica(
+    transaction: Transaction, totals: _Totals, row_key: bytes, value: bytes
+) -> str:
+    node = NodeId(row_key[keys.PREFIX_BYTES : -17].decode())
+    size_bytes = records.decode_owed(row_key, value)
+    if node in totals.discarded_lists:
+        return ""
+    totals.owed[node] += 1
+    totals.owed_bytes[node] += size_bytes
+    if transaction.get(keys.blob_key(BlobId(row_key[-16:]))) is None:
+        return "is listed as a missing replica, but the blob has no row"
     return ""
 
 
@@ -308,4 +326,4 @@ def _compare(totals: _Totals, state: CatalogState) -> list[str]:
             problems.append(
                 f"missing replicas of {node}: the rows give {found_owed}, unlike the counters"
             )
-    return problems
+    return problems + totals.holders.compare()

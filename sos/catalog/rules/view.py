@@ -304,6 +304,17 @@ class RemoveMissingReplica:
     blob: BlobId
 
 
+@value()
+class SetReplicaMode:
+    """Select partial replication (a number of replicas) or full replication, if it is a change.
+
+    Under partial replication, the store indexes blobs by their holders, and ignores
+    ``AddMissingReplica`` and ``RemoveMissingReplica``.
+    """
+
+    is_partial: bool
+
+
 @value(kw_only=False)
 class SetReportSequence:
     node: NodeId
@@ -373,6 +384,7 @@ Write = (
     | ForgetBlob
     | AddMissingReplica
     | RemoveMissingReplica
+    | SetReplicaMode
     | SetReportSequence
     | SetSweepFloor
     | PutAccessKey

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from dataclasses import replace
 from typing import Final
 
 from sos.base.features import LEVEL_PAGED_INLINE
@@ -10,8 +11,10 @@ from sos.catalog.rules import view as writes
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.model import (
     BlobId,
+    BlobRecord,
     NodeId,
 )
+from sos.catalog.store.holder_index import HolderIndex
 from sos.catalog.store.seek import check_absent
 from sos.catalog.store.writer import Handlers, RowWriter
 
@@ -29,8 +32,8 @@ class BlobRowWriter:
 
     def __init__(self, rows: RowWriter) -> None:
         self._rows = rows
-        # The removed nodes whose missing-replica lists are still being deleted.
-        self._dropping = list(rows.read_row(keys.DROPPING_KEY, records.decode_nodes) or ())
+        self._index = HolderIndex(rows)
+        self._dropping = list(rows.discarded_lists())
 
     def handlers(self) -> Handlers:
         """Return the method that performs each kind of write."""
@@ -44,6 +47,7 @@ class BlobRowWriter:
             writes.ForgetBlob: self._forget_blob,
             writes.AddMissingReplica: self._add_owed,
             writes.RemoveMissingReplica: self._remove_owed,
+            writes.SetReplicaMode: self._set_replica_mode,
             writes.SetReportSequence: self._set_report_sequence,
             writes.SetSweepFloor: self._set_sweep_floor,
         }
@@ -88,18 +92,24 @@ class BlobRowWriter:
         self._rows.add(row_key, records.encode_blob(record))
         self._rows.state.blob_count += 1
         self._rows.state.blob_bytes += record.size_bytes
+        self._index.update(added=(record,))
 
     def _replace_blob(self, write: writes.ReplaceBlob) -> None:
-        self._rows.replace(keys.blob_key(write.record.blob), records.encode_blob(write.record))
+        record = write.record
+        before = None if self._index.state is None else self._rows.blob_file(record.blob)
+        self._rows.replace(keys.blob_key(record.blob), records.encode_blob(record))
+        if before is not None and before.holders != record.holders:
+            self._index.update(removed=(before,), added=(record,))
 
     def _add_holder(self, write: writes.AddHolder) -> None:
         """Add a holder to many blobs.
 
-        This builds no records and updates the counters once, because client writes on all members
-        wait while a report is applied.
+        This updates the counters once, and builds no records unless there is a holder index,
+        because client writes on all members wait while a report is applied.
         """
         node, owed = write.node, keys.owed_prefix(write.node)
         settled = settled_bytes = 0
+        changed: list[BlobRecord] = []
         for blob in write.blobs:
             row_key = keys.blob_key(blob)
             before = self._rows.read_value(row_key)
@@ -107,17 +117,37 @@ class BlobRowWriter:
                 continue
             body, size_bytes = held
             self._rows.overwrite(row_key, before, body)
+            if self._index.state is not None:
+                changed.append(records.decode_blob(row_key, before))
             if (value := self._rows.take(owed + blob)) is not None:
                 records.unseal(owed + blob, value)
                 settled += 1
                 settled_bytes += size_bytes
         if settled and node not in self._dropping:
             self._count_owed(node, -settled, -settled_bytes)
+        if changed:
+            self._index_gains(node, changed)
+
+    def _index_gains(self, node: NodeId, before: list[BlobRecord]) -> None:
+        """Move blobs that ``node`` has gained to their new holder sets.
+
+        Removed members are deleted from these rows. Otherwise each removal would multiply the
+        number of holder sets for as long as the blobs exist.
+        """
+        removed = {removal.node for removal in self._rows.removals()}
+        after = []
+        for record in before:
+            holders = tuple(sorted({*record.holders, node} - removed))
+            after.append(replace(record, holders=holders))
+            if len(holders) <= len(record.holders):
+                self._rows.replace(keys.blob_key(record.blob), records.encode_blob(after[-1]))
+        self._index.update(removed=before, added=after)
 
     def _forget_blob(self, write: writes.ForgetBlob) -> None:
         record, state = write.record, self._rows.state
         blob = record.blob
         self._rows.take(keys.blob_key(blob))
+        self._index.update(removed=(record,))
         state.blob_count -= 1
         state.blob_bytes -= record.size_bytes
         state.forgotten_count += 1
@@ -156,7 +186,25 @@ class BlobRowWriter:
         self._rows.trail.append(_FLOOR.pack(write.floor_index))
         self._purge_tombstones(_PURGED_WITH_FLOOR)
 
+    def _set_replica_mode(self, write: writes.SetReplicaMode) -> None:
+        """Discard the members' lists of missing replicas, or start new ones.
+
+        A new list is incomplete until a full inventory comparison of its member.
+        """
+        if write.is_partial == self._index.is_partial:
+            return
+        self._index.set_mode(is_partial=write.is_partial)
+        for member in self._rows.members():
+            copies = self._rows.member_replicas(member.node)
+            if not write.is_partial:
+                self.finish_dropping(member.node)
+            elif copies is not None and copies.blobs_owed:
+                self._count_owed(member.node, -copies.blobs_owed, -copies.bytes_owed)
+                self._discard_list(member.node)
+
     def _add_owed(self, write: writes.AddMissingReplica) -> None:
+        if self._index.is_partial:
+            return
         row_key = keys.owed_key(write.node, write.blob)
         if self._rows.stored(row_key) is not None:
             return
@@ -164,6 +212,8 @@ class BlobRowWriter:
         self._count_owed(write.node, 1, write.size_bytes)
 
     def _remove_owed(self, write: writes.RemoveMissingReplica) -> None:
+        if self._index.is_partial:
+            return
         row_key = keys.owed_key(write.node, write.blob)
         value = self._rows.take(row_key)
         if value is not None:
@@ -190,7 +240,10 @@ class BlobRowWriter:
         Blob rows keep the node as a holder, because rules count only current members.
         """
         self._rows.drop_copies(node)
-        if not self._drop_owed(node, _DROPPED_PER_ENTRY):
+        self._discard_list(node)
+
+    def _discard_list(self, node: NodeId) -> None:
+        if node not in self._dropping and not self._drop_owed(node, _DROPPED_PER_ENTRY):
             self._set_dropping([*self._dropping, node])
 
     def _drop_owed(self, node: NodeId, limit: int | None) -> bool:
@@ -205,7 +258,8 @@ class BlobRowWriter:
         return True
 
     def continue_dropping(self) -> None:
-        """Delete a bounded number of rows per entry. A million at once would stall every node."""
+        """Delete and index a bounded number of rows. A million at once would stall every node."""
+        self._index.continue_backfill()
         if self._dropping and self._drop_owed(self._dropping[0], _DROPPED_PER_ENTRY):
             self._set_dropping(self._dropping[1:])
 

@@ -16,6 +16,7 @@ from sos.catalog.schema.backups import BackupState, LifecyclePause
 from sos.catalog.schema.change_tables import event_position, events_prefix
 from sos.catalog.schema.changes import EventPosition
 from sos.catalog.schema.codec import decode_formation, decode_member_list, decode_result
+from sos.catalog.schema.holder_sets import HOLDER_INDEX, HolderIndexState
 from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
@@ -276,6 +277,19 @@ class RowReader:
         """Return the nodes that hold a replica, sorted by name. Non-members are included."""
         record = self.blob_file(blob)
         return () if record is None else record.holders
+
+    def holder_index(self) -> HolderIndexState | None:
+        """Return the state of the index of blobs by holder set, or None if there is no index."""
+        return self.get(HOLDER_INDEX, None)
+
+    def lists_missing_replicas(self) -> bool:
+        """Return whether members have lists of missing replicas, as under full replication."""
+        state = self.holder_index()
+        return state is None or not state.is_partial
+
+    def discarded_lists(self) -> tuple[NodeId, ...]:
+        """Return the nodes whose missing-replica rows are void and are still being deleted."""
+        return tuple(self.read_row(keys.DROPPING_KEY, records.decode_nodes) or ())
 
     def was_forgotten(self, blob: BlobId) -> bool:
         """Return whether a blob was forgotten. This is known until the GC watermark passes its

@@ -5,6 +5,7 @@ A view must not be held across an await, because it keeps LMDB from reusing old 
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import islice
 from types import TracebackType
@@ -12,6 +13,7 @@ from typing import Final
 
 from sos.base.errors import Corruption
 from sos.catalog.schema import keys, records
+from sos.catalog.schema.holder_sets import HOLDER_SETS, HolderSet, indexed_prefix
 from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
@@ -216,11 +218,12 @@ class View(RowReader):
         if record is None or node in record.holders:
             return True
         is_member = any(member.node == node for member in self.members())
-        return not is_member or self.is_owed(node, blob)
+        return not is_member or self.is_owed(node, blob) or not self.lists_missing_replicas()
 
     def is_owed(self, node: NodeId, blob: BlobId) -> bool:
         """Return whether ``blob`` is among the missing replicas of ``node``."""
-        return self.read_row(keys.owed_key(node, blob), records.decode_owed) is not None
+        is_listed = self.read_row(keys.owed_key(node, blob), records.decode_owed) is not None
+        return is_listed and self.lists_missing_replicas()
 
     def owed(self, node: NodeId, after: bytes = b"", limit: int = 1000) -> list[MissingReplica]:
         """Return the missing replicas of ``node`` with ids above ``after``, in order."""
@@ -231,6 +234,34 @@ class View(RowReader):
                 break
             size_bytes = records.decode_owed(row_key, value)
             page.append(MissingReplica(blob=BlobId(row_key[-_ID_BYTES:]), size_bytes=size_bytes))
+        # After a change to partial replication, later entries delete the remaining rows.
+        return page if page and self.lists_missing_replicas() else []
+
+    def has_holder_index(self) -> bool:
+        """Return whether the index by holder set exists and covers every blob."""
+        state = self.holder_index()
+        return state is not None and state.position is None
+
+    def holder_sets(self, after: Sequence[NodeId] | None = None) -> Iterator[HolderSet]:
+        """Yield the holder sets that follow the set ``after``, in a fixed but arbitrary order.
+
+        The sets cover every blob only if ``has_holder_index``. There can be one for each
+        combination of nodes, so a caller on the event loop reads them in slices.
+        """
+        start = HOLDER_SETS.prefix if after is None else HOLDER_SETS.row_key(after) + b"\x00"
+        for row in self.scan_rows(HOLDER_SETS.prefix, start):
+            yield HOLDER_SETS.decode(*row)
+
+    def blobs_held_by(
+        self, holders: Sequence[NodeId], after: bytes = b"", limit: int = 1000
+    ) -> list[BlobRecord]:
+        """Return the blobs of one holder set with ids above ``after``, in order."""
+        table = indexed_prefix(holders)
+        page: list[BlobRecord] = []
+        for row_key, value in islice(self.scan_rows(table, table + _past(after)), limit):
+            unseal(row_key, value)
+            blob = BlobId(row_key[-_ID_BYTES:])
+            page.append(self.require_row(keys.blob_key(blob), records.decode_blob))
         return page
 
     def forgotten(

@@ -28,6 +28,7 @@ from sos.catalog.schema.codec import (
     encode_members,
 )
 from sos.catalog.schema.commands import Position
+from sos.catalog.schema.holder_sets import BLOBS_BY_HOLDERS, HOLDER_INDEX, HOLDER_SETS
 from sos.catalog.schema.model import (
     BucketSetting,
     FormationRecord,
@@ -71,6 +72,7 @@ _DROPPED_TABLES: Final = frozenset(
     {
         *(keys.MEMBER, keys.OWED, keys.FORGOTTEN, keys.TOMBSTONE, keys.DIGEST),
         *(keys.REQUEST, keys.REQUESTS_OF, keys.INVOCATION, keys.INVOCATION_EXPIRY),
+        *(HOLDER_INDEX.prefix, HOLDER_SETS.prefix, BLOBS_BY_HOLDERS),
         BACKUPS.prefix,
         NODE_TLS.prefix,
         # A restored copy must not call the webhooks of a cluster that may still run.

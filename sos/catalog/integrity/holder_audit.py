@@ -1,0 +1,75 @@
+"""Audits the index of blobs by holder set against the blob rows."""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import suppress
+from typing import Final
+
+from sos.base.errors import Corruption
+from sos.catalog.schema.holder_sets import (
+    BLOBS_BY_HOLDERS,
+    HOLDER_INDEX,
+    HOLDER_SETS,
+    HolderIndexState,
+    indexed_prefix,
+)
+from sos.catalog.schema.model import BlobRecord, NodeId
+from sos.catalog.store.environment import Transaction
+
+HOLDER_TABLES: Final = frozenset({HOLDER_INDEX.prefix, HOLDER_SETS.prefix, BLOBS_BY_HOLDERS})
+
+
+class HolderAudit:
+    """Collects the totals of one scan. Its memory follows the number of holder sets."""
+
+    def __init__(self, transaction: Transaction) -> None:
+        self._transaction = transaction
+        self._state: HolderIndexState | None = None
+        row_key = HOLDER_INDEX.row_key(None)
+        with suppress(Corruption):  # The scan reports the row when it gets there.
+            if (stored := transaction.get(row_key)) is not None:
+                self._state = HOLDER_INDEX.decode(row_key, stored)
+        self._blobs: Counter[tuple[NodeId, ...]] = Counter()
+        self._bytes: Counter[tuple[NodeId, ...]] = Counter()
+        self._counters: dict[tuple[NodeId, ...], tuple[int, int]] = {}
+        self._index_rows = 0
+
+    def take_blob(self, blob: BlobRecord) -> str:
+        """Count a blob. Return a description of what is wrong with its index row, or ""."""
+        if self._state is None or not self._state.covers(blob.blob):
+            return ""
+        self._blobs[blob.holders] += 1
+        self._bytes[blob.holders] += blob.size_bytes
+        if self._transaction.get(indexed_prefix(blob.holders) + blob.blob) is None:
+            return "is not indexed under its holders"
+        return ""
+
+    def take_row(self, row_key: bytes, value: bytes) -> str:
+        """Count a row of ``HOLDER_TABLES``. Return a description of any problem, or ""."""
+        if row_key.startswith(BLOBS_BY_HOLDERS):
+            self._index_rows += 1
+        elif row_key.startswith(HOLDER_SETS.prefix):
+            counter = HOLDER_SETS.decode(row_key, value)
+            self._counters[counter.holders] = counter.blob_count, counter.size_bytes
+            if row_key != HOLDER_SETS.row_key(counter.holders):
+                return "is not stored under its holders"
+        else:
+            HOLDER_INDEX.decode(row_key, value)
+        return ""
+
+    def compare(self) -> list[str]:
+        """Return the differences between the blob rows and the index."""
+        problems = []
+        if self._index_rows != self._blobs.total():
+            problems.append(
+                f"holder index: it has {self._index_rows} rows for {self._blobs.total()} blobs"
+            )
+        for holders in sorted(self._blobs.keys() | self._counters.keys()):
+            found = self._blobs[holders], self._bytes[holders]
+            if found != self._counters.get(holders):
+                problems.append(
+                    f"blobs held by {', '.join(holders) or 'no node'}: the rows give {found}, "
+                    f"but the counter gives {self._counters.get(holders)}"
+                )
+        return problems
