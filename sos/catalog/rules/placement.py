@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from sos.catalog.rules.registry import rule_for
-from sos.catalog.rules.view import CatalogView, Decision, PutRow
+from sos.catalog.rules.view import CatalogView, Decision, PutRow, SetReplicaMode
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.placement import (
     FULL_REPLICATION,
@@ -35,7 +35,9 @@ def decide_set_replicas(view: CatalogView, command: SetReplicas, position: Posit
     if replicas is not None and replicas > sum(not member.leaving for member in view.members()):
         return Decision(Rejection.MEMBERS_TOO_FEW)
     nodes = () if replicas is None else _with_capacities(view, policy, command.nodes)
-    return _store(replace(policy, replicas=replicas, nodes=nodes, revision=policy.revision + 1))
+    policy = replace(policy, replicas=replicas, nodes=nodes, revision=policy.revision + 1)
+    mode = SetReplicaMode(is_partial=replicas is not None)
+    return Decision(Done(), [PutRow(PLACEMENT, None, policy), mode])
 
 
 @rule_for(SetAwayTime)

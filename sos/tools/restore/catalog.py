@@ -42,6 +42,7 @@ from sos.catalog.schema.tables import (
     BACKUPS,
     LIFECYCLE_PAUSES,
     NODE_TLS,
+    PLACEMENT,
     WEBHOOK_NAMES,
     WEBHOOKS,
     WHOLE_CLUSTER,
@@ -72,7 +73,8 @@ _DROPPED_TABLES: Final = frozenset(
     {
         *(keys.MEMBER, keys.OWED, keys.FORGOTTEN, keys.TOMBSTONE, keys.DIGEST),
         *(keys.REQUEST, keys.REQUESTS_OF, keys.INVOCATION, keys.INVOCATION_EXPIRY),
-        *(HOLDER_INDEX.prefix, HOLDER_SETS.prefix, BLOBS_BY_HOLDERS),
+        # One member holds every blob, so the new cluster starts with full replication.
+        *(PLACEMENT.prefix, HOLDER_INDEX.prefix, HOLDER_SETS.prefix, BLOBS_BY_HOLDERS),
         BACKUPS.prefix,
         NODE_TLS.prefix,
         # A restored copy must not call the webhooks of a cluster that may still run.
