@@ -19,6 +19,7 @@ def to_raft_list(members: Sequence[model.Member], *, epoch: int = 0) -> MemberLi
             blob_address=member.blob_address,
             s3_address=member.s3_address,
             leaving=member.leaving,
+            role=member.role,
         )
         for member in members
     ]
@@ -37,7 +38,8 @@ def member_states(
             blob_address=member.blob_address,
             s3_address=member.s3_address,
             is_reachable=member.node == own or member.node in connected,
-            is_voter=not member.leaving,
+            is_voter=member.is_voter,
+            is_leaving=member.leaving,
         )
         for member in members.members
     )

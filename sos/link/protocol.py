@@ -105,7 +105,8 @@ class MemberState:
     blob_address: str
     s3_address: str
     is_reachable: bool
-    is_voter: bool
+    is_voter: bool  # False for a storage node, and for a node outside the list.
+    is_leaving: bool = False
 
 
 @value()
@@ -318,11 +319,12 @@ def _member_fields(member: MemberState) -> list[object]:
         member.s3_address,
         member.is_reachable,
         member.is_voter,
+        member.is_leaving,
     ]
 
 
 def _member_from(row: Sequence[Any]) -> MemberState:
-    node, name, address, blob_address, s3_address, reachable, voter = row
+    node, name, address, blob_address, s3_address, reachable, voter, leaving = row
     return MemberState(
         node=NodeId(node),
         name=name,
@@ -331,4 +333,5 @@ def _member_from(row: Sequence[Any]) -> MemberState:
         s3_address=s3_address,
         is_reachable=reachable,
         is_voter=voter,
+        is_leaving=leaving,
     )

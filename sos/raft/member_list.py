@@ -1,8 +1,8 @@
 """The member list, the rules for changing it, and the history that tells which list applies. Pure.
 
 A member list entry holds the whole list, takes effect when it is appended, and differs from its
-predecessor by exactly one member (Raft dissertation 4.1). Members are identified by
-``name@incarnation``, never by name alone.
+predecessor in exactly one member, and so by at most one voter (Raft dissertation 4.1). Members are
+identified by ``name@incarnation``, never by name alone.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Final
 
+from sos.base.roles import Role
 from sos.base.values import value
 
 NODE_ID: Final = re.compile(r"[a-z0-9-]{1,32}@[0-9a-f]{16}")
@@ -20,13 +21,18 @@ NODE_ID: Final = re.compile(r"[a-z0-9-]{1,32}@[0-9a-f]{16}")
 
 @value()
 class RaftMember:
-    """A voter. A member that is ``leaving`` no longer counts toward blob write quorums."""
+    """A member. One that is ``leaving`` no longer counts toward blob write quorums."""
 
     node: str
     address: str
     blob_address: str = ""
     s3_address: str = ""
     leaving: bool = False
+    role: Role = Role.VOTER
+
+    @property
+    def is_voter(self) -> bool:
+        return self.role is not Role.STORAGE
 
     @property
     def name(self) -> str:
@@ -35,7 +41,7 @@ class RaftMember:
 
 @value()
 class MemberList:
-    """All voters, sorted by node id. ``epoch`` is from the last `sos recover`, or 0."""
+    """All members, sorted by node id. ``epoch`` is from the last `sos recover`, or 0."""
 
     members: tuple[RaftMember, ...]
     epoch: int = 0
@@ -48,15 +54,26 @@ class MemberList:
 
     @property
     def nodes(self) -> frozenset[str]:
+        """All members, including the storage nodes."""
         return frozenset(member.node for member in self.members)
 
     @property
+    def voters(self) -> frozenset[str]:
+        return frozenset(member.node for member in self.members if member.is_voter)
+
+    @property
     def majority(self) -> int:
-        return len(self.members) // 2 + 1
+        """The number of voters in a Raft quorum."""
+        return len(self.voters) // 2 + 1
 
     def is_majority(self, nodes: Iterable[str]) -> bool:
-        """Whether ``nodes`` includes a majority of the members."""
-        return len(self.nodes.intersection(nodes)) >= self.majority
+        """Whether ``nodes`` includes a majority of the voters."""
+        return len(self.voters.intersection(nodes)) >= self.majority
+
+    @property
+    def blob_majority(self) -> int:
+        """A majority of all members, because storage nodes count for blobs."""
+        return len(self.members) // 2 + 1
 
     @property
     def blob_quorum(self) -> int:
@@ -64,11 +81,15 @@ class MemberList:
         rules.
         """
         staying = sum(not member.leaving for member in self.members)
-        return max(1, min(self.majority, staying))
+        return max(1, min(self.blob_majority, staying))
 
     def without(self, node: str) -> MemberList:
         """Return the list without ``node``."""
         return replace(self, members=tuple(m for m in self.members if m.node != node))
+
+    def with_role(self, member: RaftMember, role: Role) -> MemberList:
+        """Return the list in which ``member`` has ``role``."""
+        return self.with_member(replace(member, role=role))
 
     def with_member(self, member: RaftMember) -> MemberList:
         """Return the list with ``member`` added, or replacing the member with the same node id."""
@@ -110,8 +131,9 @@ def check_change(
         return ChangeRefusal.LAST_LIST_NOT_COMMITTED
     if not proposed.members:
         return ChangeRefusal.WOULD_BE_EMPTY
-    if leader not in proposed.nodes:
-        # PySyncObj always counts the local node, so a leader must transfer leadership first.
+    if leader not in proposed.voters:
+        # PySyncObj always counts the local node, so a leader must transfer leadership before it is
+        # removed or demoted.
         return ChangeRefusal.REMOVES_LEADER
     if must_record:
         return None if proposed == current else ChangeRefusal.RECOVERY_NOT_RECORDED

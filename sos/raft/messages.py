@@ -8,12 +8,14 @@ field positions are never reused.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Any, Final, TypeAlias
 
 from sos.base.errors import SosError
 from sos.base.features import check_version
 from sos.base.limits import ENTRY_BYTES_MAX, FRAME_BYTES_MAX
 from sos.base.packing import PackingError, pack, unpack
+from sos.base.roles import Role
 from sos.base.values import value
 from sos.raft.member_list import NODE_ID, MemberList, RaftMember
 
@@ -22,6 +24,7 @@ MEMBERS_BYTE: Final = b"\x02"
 MEMBERS_TAG: Final = 1
 MEMBERS_VERSION: Final = 1
 MEMBERS_VERSION_EPOCH: Final = 2
+MEMBERS_VERSION_ROLES: Final = 3
 MEMBERS_MAX: Final = 64
 ADDRESS_CHARS_MAX: Final = 300
 COMMAND_BYTES_MAX: Final = ENTRY_BYTES_MAX + 1  # PySyncObj's type byte precedes the payload.
@@ -288,12 +291,16 @@ def encode_members(members: MemberList) -> bytes:
 
     The payload is 0x02 followed by ``[tag, 1, [[node, name, address, blob, s3, leaving]...]]``.
     After a `sos recover` it is ``[tag, 2, epoch, [...]]``; until then version 1 is written, which
-    older releases can read. The catalog decodes the same bytes when it applies the entry.
+    older releases can read. While the cluster has a storage node, the payload has version 3, and
+    each row ends with the role. The catalog decodes the same bytes when it applies the entry.
     """
     rows = [
         [m.node, m.name, m.address, m.blob_address, m.s3_address, m.leaving]
         for m in members.members
     ]
+    if any(m.role is not Role.VOTER for m in members.members):
+        rows = [[*row, m.role.value] for row, m in zip(rows, members.members, strict=True)]
+        return MEMBERS_BYTE + pack([MEMBERS_TAG, MEMBERS_VERSION_ROLES, members.epoch, rows])
     if members.epoch:
         return MEMBERS_BYTE + pack([MEMBERS_TAG, MEMBERS_VERSION_EPOCH, members.epoch, rows])
     return MEMBERS_BYTE + pack([MEMBERS_TAG, MEMBERS_VERSION, rows])
@@ -313,17 +320,26 @@ def decode_members(payload: bytes) -> MemberList:
             epoch = 0
         case [tag, version, epoch, rows] if (tag, version) == (MEMBERS_TAG, MEMBERS_VERSION_EPOCH):
             _check_numbers((epoch,))
+        case [tag, version, epoch, rows] if (tag, version) == (MEMBERS_TAG, MEMBERS_VERSION_ROLES):
+            _check_numbers((epoch,))
         case _:
             if len(fields) > 1 and fields[0] == MEMBERS_TAG:
-                check_version("the member list", fields[1], MEMBERS_VERSION_EPOCH)
+                check_version("the member list", fields[1], MEMBERS_VERSION_ROLES)
             raise MessageRefused("unknown form of member list")
     if type(rows) is not list or len(rows) > MEMBERS_MAX:
         raise MessageRefused("not a list of members")
-    members = tuple(_decode_member(row) for row in rows)
+    decode_row = _decode_member_with_role if version == MEMBERS_VERSION_ROLES else _decode_member
+    members = tuple(decode_row(row) for row in rows)
     names = [member.node for member in members]
     if names != sorted(names) or len({member.name for member in members}) != len(members):
         raise MessageRefused("members are unsorted or duplicated")
     return MemberList(members=members, epoch=epoch)
+
+
+def _decode_member_with_role(row: object) -> RaftMember:
+    if type(row) is not list or not row or row[-1] not in [role.value for role in Role]:
+        raise MessageRefused("not a member")
+    return replace(_decode_member(row[:-1]), role=Role(row[-1]))
 
 
 def _decode_member(row: object) -> RaftMember:

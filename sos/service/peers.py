@@ -35,7 +35,7 @@ class MemberAddresses:
         if state is not self._state:
             self._state = state
             self._addresses = self._of_states(state.members)
-            self._staying = self._of_states(one for one in state.members if one.is_voter)
+            self._staying = self._of_states(one for one in state.members if not one.is_leaving)
             self._others = self._of_states(state.others)
         return self._addresses
 

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from sos.base.features import LEVEL_BASE, LEVEL_UNKNOWN
 from sos.base.packing import PackingError, check_request_rows, pack, unpack
+from sos.base.roles import Role
 from sos.catalog.schema.commands import (
     BYPASS_TAG,
     COMMAND_REGISTRY,
@@ -334,9 +335,13 @@ def encode_members(members: Sequence[Member], *, epoch: int = 0) -> bytes:
     """Return the payload of a log entry that sets the whole member list.
 
     ``sos.raft`` parses the same bytes. Version 2 adds the recovery epoch. A cluster that was never
-    recovered writes version 1, which older releases can read.
+    recovered writes version 1, which older releases can read. Version 3 adds the roles, and is
+    written only while the cluster has a storage node.
     """
     rows = [(*_member_fields(member), member.leaving) for member in members]
+    if any(member.role is not Role.VOTER for member in members):
+        with_roles = [(*row, member.role.value) for row, member in zip(rows, members, strict=True)]
+        return _MEMBERS_PREFIX + pack((1, 3, epoch, with_roles))
     return _MEMBERS_PREFIX + pack((1, 2, epoch, rows) if epoch else (1, 1, rows))
 
 
@@ -361,17 +366,31 @@ def _members_of_epoch(fields: list[Any]) -> tuple[int, tuple[Member, ...]]:
     return number(epoch), tuple(_listed_member(member) for member in items(members))
 
 
+def _members_with_roles(fields: list[Any]) -> tuple[int, tuple[Member, ...]]:
+    epoch, members = fields
+    return number(epoch), tuple(_member_with_role(member) for member in items(members))
+
+
 _MEMBER_LISTS: Final[
     dict[tuple[int, int], Callable[[list[Any]], tuple[int, tuple[Member, ...]]]]
 ] = {
     (1, 1): _members_fields,
     (1, 2): _members_of_epoch,
+    (1, 3): _members_with_roles,
 }
 
 
 def _listed_member(value: object) -> Member:
     *plain, leaving = items(value)
     return replace(_member(plain), leaving=flag(leaving))
+
+
+def _member_with_role(value: object) -> Member:
+    *listed, name = items(value)
+    role = next((role for role in Role if role.value == name), None)
+    if role is None:
+        raise refuse("role")
+    return replace(_listed_member(listed), role=role)
 
 
 def encode_formation(record: FormationRecord) -> bytes:

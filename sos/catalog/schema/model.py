@@ -7,6 +7,7 @@ from enum import Enum
 from typing import Final, NamedTuple, NewType
 
 from sos.base.key_wrapping import WrappedKey
+from sos.base.roles import Role
 from sos.base.values import value
 
 # 16 bytes: the applied index when the upload began (8, big-endian), then 8 more. See
@@ -386,7 +387,7 @@ def account_number(account: AccountId) -> str:
 
 @value()
 class Member:
-    """A voter in the member list. ``address`` is the HOST:PORT of its Raft port."""
+    """A node in the member list. ``address`` is the HOST:PORT of its Raft port."""
 
     node: NodeId
     name: str
@@ -394,6 +395,12 @@ class Member:
     blob_address: str
     s3_address: str
     leaving: bool = False  # A leaving member's replicas do not count toward a write quorum.
+    role: Role = Role.VOTER
+
+    @property
+    def is_voter(self) -> bool:
+        """Whether the member counts toward Raft's quorums. Every member counts for blobs."""
+        return self.role is not Role.STORAGE
 
 
 @value()
@@ -407,6 +414,7 @@ class Removal:
 
     node: NodeId
     leaving: bool
+    role: Role = Role.VOTER  # A member that rejoins automatically gets this role again.
 
 
 @value()

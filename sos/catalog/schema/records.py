@@ -20,6 +20,7 @@ from sos.base.errors import Corruption, CorruptRow
 from sos.base.features import check_version
 from sos.base.key_wrapping import WrappedKey
 from sos.base.packing import PackingError, pack, unpack, unpack_each
+from sos.base.roles import Role
 from sos.catalog.schema.encryption import encryption_fields, encryption_from
 from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
@@ -586,12 +587,20 @@ def decode_state(row_key: bytes, value: bytes) -> CatalogState:
 
 
 def encode_removals(removals: Sequence[Removal]) -> bytes:
-    return pack((49, 1, [(removal.node, removal.leaving) for removal in removals]))
+    """Only the row of a storage node has a role, so clusters of voters keep the released bytes."""
+    rows = [
+        (one.node, one.leaving, *(() if one.role is Role.VOTER else (one.role.value,)))
+        for one in removals
+    ]
+    return pack((49, 1, rows))
 
 
 def decode_removals(row_key: bytes, value: bytes) -> tuple[Removal, ...]:
     rows = unseal_fields(row_key, value, 49, 1)[2]
-    return tuple(Removal(node=NodeId(node), leaving=leaving) for node, leaving in rows)
+    return tuple(
+        Removal(node=NodeId(node), leaving=leaving, role=Role(role[0]) if role else Role.VOTER)
+        for node, leaving, *role in rows
+    )
 
 
 def encode_nodes(nodes: Sequence[NodeId]) -> bytes:

@@ -12,8 +12,15 @@ from collections.abc import Sequence
 from typing import Final, Protocol
 
 from sos.base.failpoints import hit
-from sos.base.features import LEVEL_QUOTAS, LEVEL_RECOVERY_EPOCH, LEVEL_UNKNOWN, check_level
+from sos.base.features import (
+    LEVEL_QUOTAS,
+    LEVEL_RECOVERY_EPOCH,
+    LEVEL_TRANSACTIONS,
+    LEVEL_UNKNOWN,
+    check_level,
+)
 from sos.base.packing import PackingError
+from sos.base.roles import Role
 from sos.catalog.rules import decide
 from sos.catalog.rules.view import PutAccessKey, SetMasterKeys
 from sos.catalog.schema import keys, records
@@ -244,6 +251,9 @@ class Batch:
         Only a full inventory comparison finds the older blobs that a new member lacks
         (``MemberReplicas.since_index``).
         """
+        has_roles = any(member.role is not Role.VOTER for member in members)
+        if has_roles and self._rows.feature_level < LEVEL_TRANSACTIONS:
+            self._raise_level(LEVEL_TRANSACTIONS, index)
         before = {member.node for member in self._rows.members()}
         now = {member.node for member in members}
         for member in members:
@@ -267,5 +277,8 @@ class Batch:
         dropped.
         """
         removals = list(self._rows.removals())
-        removals += [Removal(node=member.node, leaving=member.leaving) for member in members]
+        removals += [
+            Removal(node=member.node, leaving=member.leaving, role=member.role.permanent)
+            for member in members
+        ]
         self._rows.replace(keys.REMOVED_KEY, records.encode_removals(removals[-REMOVALS_KEPT:]))

@@ -46,7 +46,7 @@ class ShortfallCache:
         if rest != self._cached_for or began >= self._until:
             self._complete = scan()
             now = self._clock.monotonic()
-            self._cached_for = rest if len(self._complete) < rest.majority else None
+            self._cached_for = rest if len(self._complete) < rest.blob_majority else None
             self._until = now + _CACHE_FACTOR * (now - began)
         return self._complete
 

@@ -202,7 +202,7 @@ class MembershipReconciler:
             view.node for view in views if view.is_connected or view.node not in staying
         )
         compared = [one for one in views if one.node in staying and self._resync.is_compared(one)]
-        quorum = Quorum(frozenset(one.node for one in compared), rest.majority)
+        quorum = Quorum(frozenset(one.node for one in compared), rest.blob_majority)
         with self._store.view() as catalog:
             index = catalog.member_list().index
             return frozenset(

@@ -223,7 +223,7 @@ def _mark(member: RaftMember, rest: MemberList, lost: int, situation: LeaderView
         return kept
     marked = situation.members.with_member(replace(member, leaving=True))
     copying = [NodeId(m.node) for m in rest.members if _may_miss_blobs(NodeId(m.node), situation)]
-    if situation.stops_writes(marked) and len(rest.members) - len(copying) < rest.majority:
+    if situation.stops_writes(marked) and len(rest.members) - len(copying) < rest.blob_majority:
         text = (
             f"{name} leaves once more of the others hold every blob: writes would stop until "
             "then, because "
@@ -353,7 +353,7 @@ def _finish_removal(
     if len(rest.members) == 1 and (checking := _check_verdict(member, rest, situation)) is not None:
         return checking
     holding = situation.whole & rest.nodes
-    if len(holding) >= rest.majority:
+    if len(holding) >= rest.blob_majority:
         text = f"{member.name} is to be removed"
         return _working(text, ProposeList(members=rest, why=text))
     kept = _sole_holder_verdict(member, lost, situation)
