@@ -5,11 +5,13 @@ continue.
 from __future__ import annotations
 
 import os
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from sos.base.errors import is_shortage
 from sos.config.disk_sizes import DiskSizes
 from sos.host.disk import free_bytes
+from sos.host.disk_usage import DiskState, DiskUsage, one_per_file_system
 
 # Hysteresis: the disk stays low until it is clearly above the reserve.
 _RELEASE_FACTOR: Final = 1.25
@@ -17,10 +19,23 @@ _TIGHT_FACTOR: Final = 2.0
 
 
 class DiskSpaceMonitor:
-    """Tracks the free space of the data directory's file system against its reserve."""
+    """Tracks the free space of the data directory's file system and of the blob disks.
 
-    def __init__(self, path: str, *, sizes: DiskSizes) -> None:
+    ``is_low`` means that the node takes no blobs: the data directory is down to its reserve, or no
+    blob disk has room. ``free_bytes`` and ``total_bytes`` describe the data directory.
+    """
+
+    def __init__(
+        self,
+        path: str,
+        *,
+        sizes: DiskSizes,
+        blob_disks: Callable[[], Sequence[DiskUsage]] = tuple,
+    ) -> None:
+        """``blob_disks`` returns nothing for a node that has only its data directory."""
         self._path = path
+        self._blob_disks = blob_disks
+        self._is_data_low = False
         self.reserve_bytes: Final = sizes.reserve
         self.floor_bytes: Final = sizes.floor
         self.is_low = False
@@ -35,8 +50,41 @@ class DiskSpaceMonitor:
         except OSError as error:
             _raise_unless_shortage(error)
         factor = _RELEASE_FACTOR if self.is_low else 1.0
-        was_low, self.is_low = self.is_low, self.room_bytes() < self.reserve_bytes * factor
+        data_factor = _RELEASE_FACTOR if self._is_data_low else 1.0
+        self._is_data_low = self.room_bytes() < self.reserve_bytes * data_factor
+        disks = self._blob_disks()
+        has_room = not disks or any(
+            disk.room_bytes > disk.reserve_bytes * (factor - 1) for disk in disks
+        )
+        was_low, self.is_low = self.is_low, self._is_data_low or not has_room
         return was_low != self.is_low
+
+    def disks(self) -> Sequence[DiskUsage]:
+        """Return every blob directory of this node, as last measured."""
+        return self._blob_disks() or (
+            DiskUsage(
+                path=os.path.join(self._path, "blobs"),
+                state=DiskState.ACTIVE,
+                total_bytes=self.total_bytes,
+                free_bytes=self.free_bytes,
+                reserve_bytes=self.reserve_bytes,
+            ),
+        )
+
+    @property
+    def capacity_bytes(self) -> int:
+        """The size of the disks that take blobs, which is the node's weight in placement.
+
+        A lost disk counts until it is removed, so that its loss moves no other blobs.
+        """
+        counted = (d for d in self.disks() if d.state is DiskState.ACTIVE or d.state.is_lost)
+        return sum(disk.total_bytes for disk in one_per_file_system(counted))
+
+    @property
+    def blob_room_bytes(self) -> int:
+        """The space for new blobs on all disks, without their reserves."""
+        with_room = (disk for disk in self.disks() if disk.room_bytes)
+        return sum(disk.room_bytes for disk in one_per_file_system(with_room))
 
     @property
     def is_tight(self) -> bool:
@@ -50,7 +98,7 @@ class DiskSpaceMonitor:
         """Return whether freeing ``more_bytes`` is worthwhile and would end ``is_low`` or
         ``is_tight``.
         """
-        if not self.is_low:  # Small writes still succeed, and a compaction would delay them.
+        if not self._is_data_low:  # Small writes still succeed, and a compaction would delay them.
             return more_bytes >= self.reserve_bytes * _TIGHT_FACTOR
         is_enough = self.free_bytes + more_bytes >= self.reserve_bytes * _RELEASE_FACTOR
         return is_enough and self._is_significant(more_bytes)
@@ -60,6 +108,8 @@ class DiskSpaceMonitor:
 
         That requires free pages in the catalog and some space for the journal.
         """
+        if self.is_low and not self._is_data_low:  # Only the blob disks are full.
+            return True
         return (
             self._is_significant(catalog_free_bytes) and self.free_bytes >= self.reserve_bytes // 2
         )
