@@ -28,6 +28,7 @@ from sos.catalog.rules import (  # noqa: F401
     object,  # noqa: A004
     placement,
     quota,
+    rebalancing,
     transaction,
     webhooks,
 )

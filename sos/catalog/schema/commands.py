@@ -108,6 +108,7 @@ from sos.catalog.schema.placement import (
     SetNodeOut,
     SetReplicas,
 )
+from sos.catalog.schema.rebalancing import RecordRebalance
 from sos.catalog.schema.signers import operator_account, operator_id
 from sos.catalog.schema.transaction import Transact, check_limits
 from sos.catalog.schema.webhooks import PutWebhook, RemoveWebhook
@@ -972,6 +973,7 @@ command(84, Version(1, LEVEL_TRANSACTIONS))(SetReplicas)
 command(85, Version(1, LEVEL_TRANSACTIONS))(SetAwayTime)
 command(86, Version(1, LEVEL_TRANSACTIONS))(RecordCapacities)
 command(87, Version(1, LEVEL_TRANSACTIONS))(SetNodeOut)
+command(95, Version(1, LEVEL_TRANSACTIONS))(RecordRebalance)
 
 
 # --- wrappers -------------------------------------------------------------------------------------
@@ -1169,6 +1171,7 @@ Command = (
     | PutWebhook
     | RemoveWebhook
     | PlacementCommand
+    | RecordRebalance
     | Expire
     | CreateAccount
     | SetVersioning

@@ -22,6 +22,7 @@ from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import AccountRecord, Manifest, PartRecord, UploadId
 from sos.catalog.schema.node_tls import NodeTlsRecord
 from sos.catalog.schema.placement import PlacementPolicy
+from sos.catalog.schema.rebalancing import RebalancePass
 from sos.catalog.schema.records import unseal_fields
 from sos.catalog.schema.webhooks import WebhookNames, WebhookRecord
 
@@ -147,6 +148,10 @@ DELIVERIES: Final[Table[str, BucketDeliveries]] = declare_table(
 # This table has one row once the operator has changed the policy.
 PLACEMENT: Final[Table[None, PlacementPolicy]] = declare_table(
     0x80, "placement", PlacementPolicy, tag=170, key=lambda _: b"policy"
+)
+# This table has one row once the first rebalancing pass has begun.
+REBALANCE_PASS: Final[Table[None, RebalancePass]] = declare_table(
+    0x8C, "rebalance_pass", RebalancePass, tag=200, key=lambda _: b"state"
 )
 
 # These two tables have compact released encodings that cannot be derived from the record type.

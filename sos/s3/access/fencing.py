@@ -44,6 +44,7 @@ from sos.catalog.schema.commands import (
 )
 from sos.catalog.schema.deliveries import RecordDelivery
 from sos.catalog.schema.placement import RecordCapacities, SetAwayTime, SetNodeOut, SetReplicas
+from sos.catalog.schema.rebalancing import RecordRebalance
 from sos.catalog.schema.signers import revised_id
 from sos.catalog.schema.webhooks import PutWebhook, RemoveWebhook
 
@@ -84,7 +85,7 @@ def with_token(command: Command, token: FencingToken) -> Command:
             return command
         case SetKeyLimits() | AdoptMasterKey() | RewrapKeys():
             return command
-        case SetReplicas() | SetAwayTime() | RecordCapacities() | SetNodeOut():
+        case SetReplicas() | SetAwayTime() | RecordCapacities() | SetNodeOut() | RecordRebalance():
             return command
         case RequireTls() | AdvanceKeyRotation() | PutWebhook() | RemoveWebhook():
             return command

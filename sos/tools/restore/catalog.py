@@ -43,6 +43,7 @@ from sos.catalog.schema.tables import (
     LIFECYCLE_PAUSES,
     NODE_TLS,
     PLACEMENT,
+    REBALANCE_PASS,
     WEBHOOK_NAMES,
     WEBHOOKS,
     WHOLE_CLUSTER,
@@ -75,6 +76,7 @@ _DROPPED_TABLES: Final = frozenset(
         *(keys.REQUEST, keys.REQUESTS_OF, keys.INVOCATION, keys.INVOCATION_EXPIRY),
         # One member holds every blob, so the new cluster starts with full replication.
         *(PLACEMENT.prefix, HOLDER_INDEX.prefix, HOLDER_SETS.prefix, BLOBS_BY_HOLDERS),
+        REBALANCE_PASS.prefix,
         BACKUPS.prefix,
         NODE_TLS.prefix,
         # A restored copy must not call the webhooks of a cluster that may still run.
