@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from sos.base import features
 from sos.base.clock import Clock
@@ -23,6 +23,8 @@ from sos.cluster.schedulers.resync import MemberView
 from sos.raft.epochs import count_of
 from sos.raft.messages import encode_members
 
+_Proposal = RaiseLevel | RaiseSweepFloor | EndHold
+
 
 class LeaderTasks:
     """Drives membership, resync, lifecycle, the GC watermark, expiries and leader transfer.
@@ -38,6 +40,7 @@ class LeaderTasks:
         self._clock = clock
         self._downgrade_window_s = downgrade_window_s
         self._upgraded_at_s: float | None = None  # Since when all members have supported level 8.
+        self._mode_index = 0  # The last seen change between full and partial replication.
         self._transfer_policy = LeaderTransferPolicy(clock)
         self._gc_samples = WatermarkSamples(clock=clock, age_s=gc_age_s)
         self._hold_leases = HoldLeases(clock)
@@ -74,6 +77,7 @@ class LeaderTasks:
         if (level := member.feature_gate.level_to_adopt()) is not None:
             self._propose(RaiseLevel(level=level))
         self._activate_part_counters()
+        self._follow_holder_index()
         member.reconciler.update(member_views(member))
         views = member_views(member)  # Read again, because the reconciler may have added learners.
         self._transfer_if_disk_is_bad(own_disk, views)
@@ -156,6 +160,22 @@ class LeaderTasks:
                 if view.has_uploads():
                     self._propose(RaiseLevel(level=features.LEVEL_QUOTAS))
 
+    def _follow_holder_index(self) -> None:
+        """Drive the backfill of the holder index, and compare all members after a change of mode.
+
+        Partial replication keeps no lists of missing replicas, so earlier comparisons say nothing
+        about what a member lacks under full replication.
+        """
+        with self._member.store.view() as view:
+            if (state := view.holder_index()) is None:
+                return
+            if state.position is not None or view.discarded_lists():
+                no_op = RaiseSweepFloor(floor_index=view.sweep_floor())
+                self._propose(no_op, then=self._follow_holder_index)
+            if state.since_index != self._mode_index:
+                self._mode_index = state.since_index
+                self._member.resync_scheduler.compare_again({row.node for row in view.members()})
+
     def _transfer_if_disk_is_bad(self, own: DiskReport, views: list[MemberView]) -> None:
         """Transfer leadership if the local disk is slow, full or rolled back."""
         target = self._transfer_policy.choose(own, self._successors(views))
@@ -232,22 +252,25 @@ class LeaderTasks:
         log.warning("core.recovered", members=nodes, epoch=count_of(survivors.epoch))
         raft.propose(encode_members(survivors), lambda _: None)
 
-    def _propose(self, command: RaiseLevel | RaiseSweepFloor | EndHold) -> bool:
+    def _propose(self, command: _Proposal, then: Callable[[], None] | None = None) -> bool:
         """Propose in the background, unless one of this type is in flight or disks are full.
 
         Return whether the command was proposed. A skipped or failed proposal is not retried here,
-        because the next run repeats it.
+        because the next run repeats it. ``then`` is called after the commit, on the leader.
         """
         kind = type(command)
         if kind in self._proposals or self._member.proposer.is_blocked_by_full_disks:
             return False
-        self._proposals[kind] = self._loop.create_task(self._commit(command))
+        self._proposals[kind] = self._loop.create_task(self._commit(command, then))
         return True
 
-    async def _commit(self, command: RaiseLevel | RaiseSweepFloor | EndHold) -> None:
+    async def _commit(self, command: _Proposal, then: Callable[[], None] | None) -> None:
         try:
             await self._member.propose(command)
         except (Unavailable, OutcomeUnknown) as error:
             log.info("core.propose.later", command=type(command).__name__, why=str(error))
+            return
         finally:
             del self._proposals[type(command)]
+        if then is not None and self._member.raft.is_leader:
+            then()

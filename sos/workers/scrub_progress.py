@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from sos.workers.scrub_state import ScrubStateFile
 
 _SAVE_S: Final = 10.0  # A restart repeats at most this much of the paced pass.
+_RECOUNT_S: Final = 10.0
 
 
 class ScrubProgress:
@@ -28,6 +29,7 @@ class ScrubProgress:
         self._access = access
         self._self_id = self_id
         self._clock = clock
+        self._indexed: tuple[float, int] | None = None  # The time and result of the last sum.
         self._memory = memory
         # ``position`` belongs to the paced pass, ``manual`` to a running manual pass.
         self.position, self.last_pass_ms, unreadable = memory.load()
@@ -102,11 +104,21 @@ class ScrubProgress:
         """Return the size of all replicas that the catalog lists on this node."""
 
         def query(view: View) -> int:
+            if not view.lists_missing_replicas():
+                return self._indexed_bytes(view)
             copies = view.member_replicas(self._self_id)
             owed = 0 if copies is None else copies.bytes_owed
             return max(view.counters().blob_bytes - owed, 0)
 
         return self._access.peek(query)
+
+    def _indexed_bytes(self, view: View) -> int:
+        """Sum this node's holder sets. The sum is cached, because a large cluster has many sets."""
+        now = self._clock.monotonic()
+        if self._indexed is None or now - self._indexed[0] >= _RECOUNT_S:
+            held = (one for one in view.holder_sets() if self._self_id in one.holders)
+            self._indexed = now, sum(one.size_bytes for one in held)
+        return self._indexed[1]
 
     def _phase(self, position: Position) -> str:
         if self.mode == "now" and self.manual is None:  # The manual pass is waiting for repairs.

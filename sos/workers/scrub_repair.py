@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence, Set
 from contextlib import aclosing, suppress
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import Unavailable
 from sos.base.failpoints import hit
@@ -15,6 +17,7 @@ from sos.base.limits import (
 )
 from sos.base.telemetry import log
 from sos.blob.store.verify import Checked, Expected, ReplicaState
+from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord
 from sos.workers.lost_blobs import LostBlobs, VersionId
 
@@ -23,7 +26,6 @@ if TYPE_CHECKING:
     from sos.blob.store.files import BlobFiles
     from sos.blob.store.verify import ReplicaChecker
     from sos.catalog.schema.model import NodeId
-    from sos.catalog.schema.results import MissingReplica
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
@@ -35,6 +37,13 @@ REPAIR_POLL_S: Final = 0.25
 # The leader asks every member at once to rebuild a blob from quarantined replicas, two at a time.
 _REBUILD_START_S: Final = 5.0
 _REBUILD_BYTES_S: Final = 10 * MIB
+
+
+class _ScanPosition(NamedTuple):
+    """Where the scan for lost blobs continues. The default is the start."""
+
+    holders: tuple[NodeId, ...] | None = None  # The last holder set, under partial replication.
+    after: bytes = b""  # The last blob of a list or holder set that has more.
 
 
 class ScrubRepairer:
@@ -69,12 +78,12 @@ class ScrubRepairer:
             BlobId, Expected
         ] = {}  # Bad local replicas that are not replaced yet.
         self.lost_blobs = LostBlobs(access, members, version_id)
-        self._missing_after = b""
+        self._scanned = _ScanPosition()
 
     @property
     def has_scanned_missing(self) -> bool:
-        """Whether ``scan_missing`` has reached the end of this node's missing replicas."""
-        return not self._missing_after
+        """Whether ``scan_missing`` has reached the end of the blobs that may be lost."""
+        return self._scanned == _ScanPosition()
 
     async def report_bad(self, checked: Checked) -> bool:
         """Quarantine a bad replica and report it. Return False if nothing is newly lost."""
@@ -157,21 +166,41 @@ class ScrubRepairer:
             elif self._self_id in record.holders:
                 (checked,) = await self._checker.check([expected])
                 await self._recheck_listed(checked)
+            elif self._access.peek(partial(_has_enough_replicas, record)):
+                self._count_repaired(blob)
 
     async def scan_missing(self) -> None:
-        """Check the next page of this node's missing replicas for lost blobs.
+        """Check the next page of the blobs that may be lost.
 
         The scan continues while it finds new ones, so the count is complete soon after a restart.
         """
         while True:
             before = len(self.lost_blobs)
-            page = self._access.peek(_missing_page(self._self_id, self._missing_after))
-            for owed in page:
-                self.lost_blobs.note(owed.blob, self._record(owed.blob))
-            self._missing_after = page[-1].blob if len(page) == PAGE_ROWS else b""
-            if not self._missing_after or len(self.lost_blobs) <= before:
+            page, self._scanned = self._access.peek(self._next_candidates)
+            for blob in page:
+                self.lost_blobs.note(blob, self._record(blob))
+            if self.has_scanned_missing or len(self.lost_blobs) <= before:
                 return
             await asyncio.sleep(0)  # Yield to client requests.
+
+    def _next_candidates(self, view: View) -> tuple[list[BlobId], _ScanPosition]:
+        """Return the next blobs that may be lost, and the position after them.
+
+        Under full replication they are this node's missing replicas. Otherwise they are the blobs
+        of the holder sets without a member.
+        """
+        holders, after = self._scanned
+        if view.lists_missing_replicas():
+            holders, page = None, [one.blob for one in view.owed(self._self_id, after, PAGE_ROWS)]
+        else:
+            if holders is None or not after:
+                sets = [one.holders for one in islice(view.holder_sets(holders), PAGE_ROWS)]
+                holders = next((one for one in sets if not self._members.has_any(one)), None)
+                after = b""
+                if holders is None:
+                    return [], _ScanPosition(sets[-1] if len(sets) == PAGE_ROWS else None)
+            page = [one.blob for one in view.blobs_held_by(holders, after, PAGE_ROWS)]
+        return page, _ScanPosition(holders, page[-1] if len(page) == PAGE_ROWS else b"")
 
     async def _quarantine(self, checked: Checked) -> bool:
         """Quarantine a corrupt replica, and return whether the blob's file is now absent."""
@@ -216,12 +245,19 @@ class ScrubRepairer:
         """
         blob = checked.expected.blob_id
         if checked.state is ReplicaState.SOUND:
-            if self.unrepaired.pop(blob, None) is not None:  # Both jobs may check the same blob.
-                self._progress.repaired += 1
-                log.info("scrub.replica.repaired", blob=blob.hex())
+            self._count_repaired(blob)
         elif checked.state is not ReplicaState.UNREADABLE and await self._quarantine(checked):
             self._on_lost(blob)
 
+    def _count_repaired(self, blob: BlobId) -> None:
+        if self.unrepaired.pop(blob, None) is not None:  # Both jobs may check the same blob.
+            self._progress.repaired += 1
+            log.info("scrub.replica.repaired", blob=blob.hex())
 
-def _missing_page(node: NodeId, after: bytes) -> Callable[[View], list[MissingReplica]]:
-    return lambda view: view.owed(node, after, PAGE_ROWS)
+
+def _has_enough_replicas(record: BlobRecord, view: View) -> bool:
+    """Return whether a blob needs no further replica. Partial replication can repair elsewhere."""
+    replicas = placement_policy(view).replicas
+    if replicas is None:
+        return False
+    return sum(member.node in record.holders for member in view.members()) >= replicas

@@ -117,7 +117,7 @@ class Batch:
         state.index, state.term = index, entry.term
         self._rows.trail.clear()
         self._forget_requests(index - self._dedupe_entries - 1)
-        self._blobs.continue_dropping()
+        self._blobs.continue_deferred_work()
         self._uploads.continue_releasing()
         self._part_counter.continue_backfill()
         payload = entry.payload

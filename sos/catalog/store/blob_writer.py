@@ -257,7 +257,7 @@ class BlobRowWriter:
             count += 1
         return True
 
-    def continue_dropping(self) -> None:
+    def continue_deferred_work(self) -> None:
         """Delete and index a bounded number of rows. A million at once would stall every node."""
         self._index.continue_backfill()
         if self._dropping and self._drop_owed(self._dropping[0], _DROPPED_PER_ENTRY):

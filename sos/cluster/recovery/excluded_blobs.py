@@ -40,8 +40,11 @@ def _is_excluded(holders: Collection[NodeId], kept: Set[str]) -> bool:
 def _has_all(view: View, node: NodeId) -> bool:
     """Return whether ``node`` certainly holds every blob.
 
-    The list of missing replicas is known to be complete only for a founding member.
+    The list of missing replicas is known to be complete only for a founding member, and only
+    if the cluster has always used full replication.
     """
+    if view.holder_index() is not None:
+        return False
     copies = view.member_replicas(node)
     return copies is not None and copies.since_index <= 1 and not copies.blobs_owed
 
