@@ -319,6 +319,30 @@ class WebhookStore(Protocol):
         """Remove a webhook, and return the buckets that name it. Raises: NotFound, Conflict."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CompactionRow:
+    """A member's compaction. The last three fields describe the last one that ended."""
+
+    name: str
+    obstacle: str | None  # Why the member cannot be asked to compact.
+    phase: str
+    requests: tuple[str, ...]
+    copied_bytes: int
+    before_bytes: int | None
+    after_bytes: int | None
+    error: str | None
+
+
+class CompactionControl(Protocol):
+    """Starts and reports the compactions of the members' catalogs."""
+
+    def rows(self) -> list[CompactionRow]:
+        """Return one row for each member, ordered by name."""
+
+    def start(self, name: str, request: str) -> None:
+        """Ask the member ``name`` to compact its catalog. Raises: NotFound, Conflict."""
+
+
 class AdminBackend(Protocol):
     """The core process, as the routes see it."""
 
@@ -358,6 +382,9 @@ class AdminBackend(Protocol):
 
         Returns None until the node belongs to a cluster. Raises: Conflict.
         """
+
+    def compactions(self) -> CompactionControl | None:
+        """Return the members' compactions, or None until the node belongs to a cluster."""
 
     def scrub_states(self) -> list[JsonObject]:
         """Return each member's scrub progress, or nothing until the node belongs to a cluster."""

@@ -15,6 +15,7 @@ from sos.admin.authentication import ROOT_KEY_ONLY, AuthPolicy, Caller
 from sos.admin.backend import (
     AdminBackend,
     BucketStore,
+    CompactionControl,
     HoldStore,
     KeyStore,
     PauseStore,
@@ -51,6 +52,11 @@ class Call:
     def buckets(self) -> BucketStore:
         """The bucket store. Raises: NotInCluster."""
         return _formed(self.backend.buckets())
+
+    @property
+    def compactions(self) -> CompactionControl:
+        """The members' compactions. Raises: NotInCluster."""
+        return _formed(self.backend.compactions())
 
     @property
     def holds(self) -> HoldStore:

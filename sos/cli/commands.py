@@ -32,6 +32,9 @@ _LAZY: Final = {
         "bucket", "bucket", "Show, create, delete and configure the buckets of every account."
     ),
     "cluster": _Lazy("cluster", "cluster", "Manage what all nodes share."),
+    "compact": _Lazy(
+        "compact", "compact", "Return the space of deleted small objects to the file system."
+    ),
     "demo": _Lazy("demo", "demo", "Run a whole cluster on this machine until Ctrl-C."),
     "doctor": _Lazy("doctor", "doctor", "Say what is wrong, and what to do about it."),
     "encryption": _Lazy(

@@ -16,6 +16,7 @@ from sos.cluster.node_tls.coordinator import TlsCoordinator
 from sos.cluster.node_tls.messages import decode_cluster_key, decode_tls_report
 from sos.cluster.peer_state import PeerState, check_leader
 from sos.cluster.proposer import Proposer, RemoteOrigin
+from sos.cluster.schedulers.compaction_turns import CompactionTurns
 from sos.cluster.schedulers.log_holds import LogHolds
 from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch, encode_point
@@ -40,6 +41,7 @@ class Inbox:
         log_holds: LogHolds,
         node_tls: TlsCoordinator,
         feeds: FeedNotifier,
+        compaction_turns: CompactionTurns,
     ) -> None:
         self._raft = raft
         self._proposer = proposer
@@ -51,6 +53,7 @@ class Inbox:
         self._log_holds = log_holds
         self._node_tls = node_tls
         self._feeds = feeds
+        self._compaction_turns = compaction_turns
         self._origins: dict[NodeId, RemoteOrigin] = {}
 
     def receive(self, peer: str, payload: bytes) -> None:
@@ -114,6 +117,10 @@ class Inbox:
             self._scrubs.take_request(fields[0])
         elif kind is AppKind.SCRUB_STATE and type(fields[0]) is dict:
             self._scrubs.take_state(peer, fields[0])
+        elif kind is AppKind.COMPACTION_REQUEST and type(fields[0]) is str:
+            self._compaction_turns.take_request(fields[0])
+        elif kind is AppKind.COMPACTION_STATE:
+            self._compaction_turns.take_state(peer, fields)
         elif kind is AppKind.JOIN:
             self._discovery.take_join(messages.decode_join(peer, fields))
         elif kind is AppKind.MEMBERS:

@@ -38,6 +38,7 @@ from sos.cluster.peer_state import PeerState
 from sos.cluster.proposer import CoreProposals, Proposer
 from sos.cluster.read_barrier import Barriers
 from sos.cluster.schedulers.compaction import Compaction
+from sos.cluster.schedulers.compaction_turns import CompactionTurns
 from sos.cluster.schedulers.lifecycle import LifecycleScheduler
 from sos.cluster.schedulers.log_holds import LogHolds
 from sos.cluster.schedulers.replica_reports import ReplicaReportQueue
@@ -143,6 +144,7 @@ class LocalMember:
     snapshots: SnapshotFetch
     log_holds: LogHolds
     compaction: Compaction
+    compaction_turns: CompactionTurns
 
     @property
     def leader(self) -> str | None:

@@ -63,6 +63,8 @@ class AppKind(IntEnum):
     CLUSTER_KEY = 31
     WATCHED_FEEDS = 40
     APPLY_NOW = 41
+    COMPACTION_STATE = 70
+    COMPACTION_REQUEST = 71
     STORAGE = 50
 
 

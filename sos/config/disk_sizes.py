@@ -36,10 +36,12 @@ class DiskSizes:
 def disk_sizes(config: Config) -> DiskSizes:
     """The sizes for the disk of the data directory, which must exist."""
     space = os.statvfs(config.node.data)
-    return sizes_for(space.f_blocks * space.f_frsize, config.test)
+    return sizes_for(space.f_blocks * space.f_frsize, config.test, config.node.journal_bytes)
 
 
-def sizes_for(total_bytes: int, test: TestConfig) -> DiskSizes:
+def sizes_for(
+    total_bytes: int, test: TestConfig, journal_bytes: int = JOURNAL_KEPT_BYTES_MIN
+) -> DiskSizes:
     """The sizes for a disk of ``total_bytes``. Values that a test has set are not scaled.
 
     The defaults apply from 8 GiB. On a smaller disk, the reserve must still hold one journal
@@ -53,7 +55,7 @@ def sizes_for(total_bytes: int, test: TestConfig) -> DiskSizes:
         segment = min(segment, total_bytes // 64)
     kept = test.journal_kept_bytes
     if kept == JOURNAL_KEPT_BYTES_MIN:
-        kept = min(kept, total_bytes // 8)
+        kept = min(journal_bytes, total_bytes // 8)
     return DiskSizes(
         reserve=reserve,
         # Below this even a delete may not fit, because it may start a journal segment.

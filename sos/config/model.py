@@ -102,6 +102,15 @@ class NodeConfig:
             default_text="the machine's or cgroup's limit",
         ),
     ] = 4 * limits.GIB
+    journal_bytes: Annotated[
+        int,
+        Option(
+            "--journal-bytes",
+            parsers.JOURNAL_SIZE,
+            "How much of the Raft log the node retains, from 64MiB to 8GiB and at most an eighth "
+            "of its disk. A member that has missed more needs a catalog snapshot.",
+        ),
+    ] = limits.JOURNAL_KEPT_BYTES_MIN
     scrub_bytes_s: Annotated[
         int,
         Option(
@@ -452,6 +461,14 @@ class TestConfig:
             "How long the leader keeps the old feature level after an upgrade.",
         ),
     ] = limits.DOWNGRADE_WINDOW_S
+    compaction_settle_s: Annotated[
+        float,
+        Option(
+            "--test-compaction-settle-s",
+            parsers.SECONDS,
+            "How long the catalog's size must be steady before an automatic compaction.",
+        ),
+    ] = 60.0
     journal_kept_bytes: Annotated[
         int,
         Option("--test-journal-kept-bytes", parsers.SIZE, "How much of the log compaction keeps."),

@@ -12,7 +12,7 @@ from fractions import Fraction
 from typing import Final
 
 from sos.base.bucket_names import check_bucket_name
-from sos.base.limits import MIB
+from sos.base.limits import JOURNAL_KEPT_BYTES_MAX, JOURNAL_SEGMENT_BYTES, MIB
 from sos.base.text_input import BYTE_ORDER_MARK, split_list, trim
 from sos.base.values import value
 from sos.net.address import (
@@ -213,6 +213,12 @@ def _parse_resync_rate(text: str) -> int:
     return rate
 
 
+def _parse_journal_size(text: str) -> int:
+    if not JOURNAL_SEGMENT_BYTES <= (size := _parse_size(text)) <= JOURNAL_KEPT_BYTES_MAX:
+        raise ValueError("expected a size from 64MiB to 8GiB")
+    return size
+
+
 def _parse_seconds(text: str) -> float:
     seconds = float(text)
     if not 0 < seconds < 1e9:
@@ -241,6 +247,7 @@ SECONDS: Final = Format("SECONDS", _parse_seconds)
 SIZE: Final = Format("SIZE", _parse_size, is_size=True)
 RATE: Final = Format("SIZE", _parse_rate, is_size=True)
 RESYNC_RATE: Final = Format("SIZE", _parse_resync_rate, is_size=True)
+JOURNAL_SIZE: Final = Format("SIZE", _parse_journal_size, is_size=True)
 FILE: Final = Format("FILE", str, is_path=True)
 DIRECTORY: Final = Format("DIR", str, is_path=True)
 LISTENER: Final = Format("HOST:PORT", parse_listener)

@@ -13,6 +13,7 @@ from sos.cluster.backups import GcHolds, LifecyclePauses
 from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.identity import DataDirectory, Empty
 from sos.cluster.buckets.store import Buckets
+from sos.cluster.compactions import Compactions
 from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.health.status import formed_status, waiting_status
 from sos.cluster.recovery import rebuild
@@ -96,6 +97,10 @@ class CoreAdminBackend:
             return None
         is_open = self._config.s3.new_bucket_acl == "open"
         return Buckets(member, keys, clock=self._clock, opens_new_buckets=is_open)
+
+    def compactions(self) -> Compactions | None:
+        member = self._state.member
+        return None if member is None else Compactions(member)
 
     def holds(self) -> GcHolds | None:
         member = self._state.member

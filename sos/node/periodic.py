@@ -51,7 +51,7 @@ def periodic_tasks(
 
     def housekeeping() -> None:
         _check_disk_space(member, gateway_state)
-        member.compaction.update(leader_tasks.transfer_before_compaction)
+        _compact_catalog(member, leader_tasks)
         _compact_log(member)
         _evict_stuck_readers(member, watchdog)
         leader_tasks.continue_deferred_releases()
@@ -190,6 +190,12 @@ def _check_disk_space(member: LocalMember, gateway_state: GatewayState) -> None:
     if member.disk.look():
         log.warning("core.disk", is_low=member.disk.is_low, free_bytes=member.disk.free_bytes)
         gateway_state.publish()
+
+
+def _compact_catalog(member: LocalMember, leader_tasks: LeaderTasks) -> None:
+    hand_over = leader_tasks.transfer_before_compaction
+    member.compaction.update(hand_over)
+    member.compaction_turns.update(hand_over, has_leader=member.leader is not None)
 
 
 def _compact_log(member: LocalMember) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from sos.base.clock import Clock, IdSource
+from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
 from sos.catalog.schema.codec import decode_formation, has_long_report
 from sos.catalog.schema.model import BlobId, NodeId
@@ -46,6 +47,7 @@ from sos.cluster.read_barrier import Barriers
 from sos.cluster.recovery.epoch_fencing import EpochFence
 from sos.cluster.root_key_sync import RootKeySync
 from sos.cluster.schedulers.compaction import Compaction
+from sos.cluster.schedulers.compaction_turns import CompactionTurns
 from sos.cluster.schedulers.lifecycle import LifecycleScheduler
 from sos.cluster.schedulers.log_holds import LogHolds
 from sos.cluster.schedulers.replica_reports import ReplicaReportQueue
@@ -203,6 +205,16 @@ def build_replica(
         clock=clock,
         on_swapped=lambda: gateway_state.switch_generation(keep_old_s=0.0),
     )
+    compaction_turns = CompactionTurns(
+        node=node,
+        compaction=compaction,
+        store=store,
+        disk=disk_space,
+        clock=clock,
+        settle_s=config.test.compaction_settle_s,
+        peers=partial(_peers_taking_turns, transport, peers),
+        send=raft.send_app,
+    )
     log_holds = LogHolds(raft=raft, store=store, clock=clock)
 
     # Membership.
@@ -277,6 +289,7 @@ def build_replica(
             log_holds=log_holds,
             node_tls=node_tls,
             feeds=feeds,
+            compaction_turns=compaction_turns,
         ),
         peers=peers,
         cluster_clock=cluster_clock,
@@ -305,6 +318,7 @@ def build_replica(
         snapshots=snapshots,
         log_holds=log_holds,
         compaction=compaction,
+        compaction_turns=compaction_turns,
     )
 
     # The parts that drive the components.
@@ -428,6 +442,15 @@ def _last_report_sequence(store: CatalogStore, node: NodeId) -> int:
 def _broadcast(raft: RaftNode, transport: NodeTransport, payload: bytes) -> None:
     for peer in transport.connected():
         raft.send_app(peer, payload)
+
+
+def _peers_taking_turns(transport: NodeTransport, peers: PeerState) -> list[NodeId]:
+    """Return the connected peers whose release takes turns to compact."""
+    return [
+        peer
+        for peer in map(NodeId, transport.connected())
+        if (report := peers.report(peer)) and report.level >= LEVEL_TRANSACTIONS
+    ]
 
 
 def _reachable_members(member: LocalMember) -> MemberList:

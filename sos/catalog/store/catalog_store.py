@@ -337,6 +337,11 @@ class CatalogStore:
         with self.view() as view:
             return view.member_list()
 
+    def last_transaction(self) -> int:
+        """Return a number that rises with each commit to this generation, even of a repair."""
+        number: int = self._environment.info()["last_txnid"]
+        return number
+
     def space(self) -> Space:
         """Return the space usage as of the last commit."""
         live = live_bytes(self._environment)

@@ -33,7 +33,7 @@ class DiskAdmission:
 
         The space is reserved, so the answer holds even if another process fills the disk.
         """
-        if self._compaction.is_running:
+        if self._compaction.pauses_apply:
             return False
         needed = self._disk.floor_bytes // 4
         return self._disk.room_bytes() >= needed and self._store.keep_room(needed)

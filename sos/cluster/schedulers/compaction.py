@@ -1,7 +1,7 @@
-"""Compacts a catalog file that is mostly free pages when the disk is low on space, or nearly so.
+"""Compacts the catalog's file, at once if the disk is low on space or nearly so.
 
 LMDB reuses the pages of deleted rows, but never returns them to the file system, where blobs need
-the space.
+the space. ``compaction_turns`` starts the compactions that can wait.
 """
 
 from __future__ import annotations
@@ -12,23 +12,39 @@ from math import inf
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
 from sos.base.clock import Clock
 from sos.base.errors import EXIT_DISK, Corruption, FatalStop, Shortage
 from sos.base.failpoints import hit
 from sos.base.telemetry import log
-from sos.catalog.store.catalog_store import CatalogStore
+from sos.catalog.store.catalog_store import CatalogStore, Space
 from sos.catalog.store.environment import LmdbError
 from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.schedulers.snapshot_install import encode_point, installed_at
 from sos.host.io_errors import is_disk_fault
 
 _RETRY_S: Final = 60.0  # Each attempt delays deletes and reads.
+_RETRY_FACTOR: Final = 100  # Failed automatic attempts take at most 1% of the time.
+
+
+class Outcome(msgspec.Struct, frozen=True, kw_only=True):
+    """The size of the catalog's pages around a compaction, and the reason if it failed."""
+
+    before_bytes: int
+    after_bytes: int
+    error: str | None = None
+
+    @classmethod
+    def unchanged(cls, space: Space, error: str | None) -> Outcome:
+        return cls(before_bytes=sum(space), after_bytes=sum(space), error=error)
 
 
 class Compaction:
     """Replaces the catalog with a compacted copy.
 
-    No entry may be applied while ``is_running`` is true, because the copy would not contain it.
+    No entry may be applied while ``pauses_apply`` is true. The copy would not contain the entry,
+    so an entry that is applied after the pause has ended makes the compaction fail.
     """
 
     def __init__(
@@ -44,7 +60,10 @@ class Compaction:
         self._clock = clock
         self._on_swapped = on_swapped
         self._task: asyncio.Task[None] | None = None
+        self._pause_ends_s = -inf
         self._failed_at = -inf
+        self._attempt_s = 0.0  # The duration of the last failed attempt.
+        self.outcome: Outcome | None = None  # Of the last compaction.
         self._live_bytes = 0  # As of the previous check.
         self._has_handed_over = False
 
@@ -52,8 +71,32 @@ class Compaction:
     def is_running(self) -> bool:
         return self._task is not None
 
+    @property
+    def pauses_apply(self) -> bool:
+        return self.is_running and self._clock.monotonic() < self._pause_ends_s
+
+    @property
+    def may_retry(self) -> bool:
+        """Whether the last failure is old enough for a compaction that is not urgent."""
+        wait_s = max(_RETRY_S, _RETRY_FACTOR * self._attempt_s)
+        return self._clock.monotonic() - self._failed_at >= wait_s
+
+    def copied_bytes(self) -> int:
+        """Return the progress of the running compaction, or 0."""
+        try:
+            return self._store.compacted_file.stat().st_size if self.is_running else 0
+        except OSError:
+            return 0
+
+    def start(self, *, pause_s_max: float = inf) -> None:
+        """Start a compaction that pauses apply for at most ``pause_s_max``."""
+        assert not self.is_running
+        self._pause_ends_s = self._clock.monotonic() + pause_s_max
+        self._task = asyncio.get_running_loop().create_task(self._run())
+        self._task.add_done_callback(self._ended)
+
     def update(self, hand_over: Callable[[], bool]) -> None:
-        """Start a compaction if one is due. This is called once a second.
+        """Start a compaction if the disk needs one. This is called once a second.
 
         ``hand_over`` starts a leadership transfer if this node is the leader, and returns whether
         it did.
@@ -63,8 +106,7 @@ class Compaction:
         elif not self._has_handed_over and hand_over():
             self._has_handed_over = True
         else:
-            self._task = asyncio.get_running_loop().create_task(self._run())
-            self._task.add_done_callback(self._ended)
+            self.start()
 
     def _is_due(self) -> bool:
         """Return whether to compact now.
@@ -97,9 +139,13 @@ class Compaction:
         store = self._store
         store.commit()
         file, generation, space = store.compacted_file, store.generation, store.space()
+        transaction, began_s = store.last_transaction(), self._clock.monotonic()
         why = await self._copy(file)
+        store.commit()
         if store.generation != generation:
             why = "a snapshot from another member was installed meanwhile"
+        elif store.last_transaction() != transaction:
+            why = "the catalog changed during the copy; run `sos compact`"
         elif self._disk.room_bytes() < self._disk.floor_bytes // 2:
             why = "the disk has filled meanwhile"
         if why is None:
@@ -108,9 +154,12 @@ class Compaction:
         if why is not None:
             log.warning("core.catalog.not_compacted", why=why)
             self._failed_at = self._clock.monotonic()
+            self._attempt_s = self._failed_at - began_s
+            self.outcome = Outcome.unchanged(space, why)
             await asyncio.to_thread(file.unlink, missing_ok=True)
             return
         log.info("core.catalog.compacted", bytes=space.live_bytes, freed_bytes=space.free_bytes)
+        self.outcome = Outcome(before_bytes=sum(space), after_bytes=sum(store.space()))
         self._on_swapped()
 
     async def _copy(self, file: Path) -> str | None:
