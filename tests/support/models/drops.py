@@ -1,0 +1,257 @@
+"""Models the dropping of one blob's replicas, over every interleaving.
+
+The log is a single sequence here, because ``raft`` covers its safety. Every command is in flight
+for any length of time before it is applied, so two batches stand for those of two leaders. The
+index counts only drops, because the rules compare it with nothing else. See
+docs/internals/blob-lifecycle.md, "Dropping a replica".
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+TOO_FEW: Final = "a drop left fewer than R replicas"
+PHANTOM: Final = "a listed replica has no file, although its disk lost nothing"
+READ_FAILED: Final = "a read failed, although no disk lost anything"
+NOBODY: Final = frozenset()
+
+
+@dataclass(frozen=True, kw_only=True)
+class Rules:
+    """The bounds of a search, and a switch for each safety rule."""
+
+    nodes: int = 3
+    replicas: int = 2
+    batches: int = 2
+    gains: int = 0  # Pulls, late replicas and comparisons. Each ends in a report.
+    losses: int = 0  # A file vanishes unreported, as in a wipe.
+    removals: int = 0
+    restarts: int = 0  # The collector forgets its work, or gives up waiting for its command.
+    new_replicas: tuple[int, ...] = ()  # The values that R takes, in order.
+    # A "pinning" reader's object is deleted meanwhile. A "stale" reader's pins do not arrive.
+    reader: str = ""
+
+    verifies: bool = True  # The holders that stay read their files first.
+    counts_at_apply: bool = True  # Only holders that are still listed count.
+    skips_leaving: bool = True
+    uses_current_replicas: bool = True
+    fences: bool = True  # Apply ignores a gain while the node's dropped row exists.
+    skips_fenced: bool = True  # A node reports no gain for a file that it has to unlink.
+    ignores_old_gains: bool = True  # Apply ignores a gain checked before a cleared drop.
+    ends_round: bool = True  # The collector invalidates its unanswered command before it unlinks.
+    obeys_pins: bool = True
+    looks_up_again: bool = True
+
+
+class Batch(NamedTuple):
+    node: int
+    replicas: int
+    unasked: frozenset
+    verified: frozenset = NOBODY
+    failed_since: frozenset = NOBODY  # No protocol can know of these losses.
+
+
+class Node(NamedTuple):
+    has_file: bool = True
+    has_failed: bool = False
+    dropped_at: int = 0  # The index in the dropped row, or 0.
+    cleared_through: int = 0
+    round: int = 0
+    collector: str = "idle"  # Or "unlinking", "clearing", "waiting" and "unsure".
+
+
+class World(NamedTuple):
+    nodes: tuple[Node, ...]
+    holders: frozenset
+    staying: frozenset
+    replicas: int
+    left: Left  # What remains of each bound.
+    index: int = 0
+    batches: frozenset = NOBODY
+    gains: frozenset = NOBODY  # Of (node, index at the check).
+    clears: frozenset = NOBODY  # Of (node, round).
+    looked_up: frozenset | None = None
+    untried: frozenset = NOBODY
+    has_read_failed: bool = False
+    is_short: bool = False
+
+    def changed(self, at: int, **fields) -> World:
+        nodes = (*self.nodes[:at], self.nodes[at]._replace(**fields), *self.nodes[at + 1 :])
+        return self._replace(nodes=nodes)
+
+    def spent(self, bound: str) -> World:
+        return self._replace(left=self.left._replace(**{bound: getattr(self.left, bound) - 1}))
+
+
+class Left(NamedTuple):
+    batches: int
+    gains: int
+    losses: int
+    removals: int
+    restarts: int
+    changes: int
+
+
+class Found(NamedTuple):
+    """The first violation with its shortest path, or "" after a complete search."""
+
+    wrong: str
+    path: tuple[str, ...]
+    states: int
+    has_unlinked: bool
+
+
+Steps = Iterator[tuple[str, World]]
+
+
+def _leader_steps(rules: Rules, world: World) -> Steps:
+    for at in world.holders if world.left.batches else ():
+        batch = Batch(at, world.replicas, world.holders - {at})
+        if not rules.verifies:
+            batch = batch._replace(unasked=NOBODY, verified=batch.unasked)
+        planned = world.spent("batches")._replace(batches=world.batches | {batch})
+        yield f"a leader plans to drop n{at}", planned
+    for batch in world.batches:
+        rest = world._replace(batches=world.batches - {batch})
+        if not batch.unasked:
+            yield f"the drop of n{batch.node} is applied", _apply_drop(rules, rest, batch)
+            continue
+        at = min(batch.unasked)
+        verified = batch.verified | {at} if world.nodes[at].has_file else batch.verified
+        asked = batch._replace(unasked=batch.unasked - {at}, verified=verified)
+        yield f"n{at} verifies its file", rest._replace(batches=rest.batches | {asked})
+
+
+def _apply_drop(rules: Rules, world: World, batch: Batch) -> World:
+    counted = batch.verified
+    if rules.counts_at_apply:
+        counted &= world.holders
+    if rules.skips_leaving:
+        counted &= world.staying
+    needed = world.replicas if rules.uses_current_replicas else batch.replicas
+    if batch.node not in world.holders or len(counted) < needed:
+        return world
+    holders, index = world.holders - {batch.node}, world.index + 1
+    real = {at for at in holders & world.staying if world.nodes[at].has_file}
+    is_short = len(real | batch.failed_since) < world.replicas
+    dropped = world._replace(holders=holders, index=index, is_short=is_short)
+    return dropped.changed(batch.node, dropped_at=index)
+
+
+def _report_steps(rules: Rules, world: World) -> Steps:
+    for at, node in enumerate(world.nodes):
+        if world.left.gains and not node.has_file:
+            # A download that began before the drop can end at any time.
+            yield f"n{at} pulls the blob", world.changed(at, has_file=True)
+        if world.left.gains and node.has_file and not (node.dropped_at and rules.skips_fenced):
+            sent = world.spent("gains")._replace(gains=world.gains | {(at, world.index)})
+            yield f"n{at} finds its file and reports it", sent
+        if node.has_failed and not node.has_file and at in world.holders:
+            yield f"n{at} reports its loss", world._replace(holders=world.holders - {at})
+    for at, checked_index in world.gains:
+        node, after = world.nodes[at], world._replace(gains=world.gains - {(at, checked_index)})
+        is_fenced = rules.fences and node.dropped_at
+        is_old = rules.ignores_old_gains and checked_index < node.cleared_through
+        if not is_fenced and not is_old:
+            after = after._replace(holders=after.holders | {at})
+        yield f"the gain of n{at} is applied", after
+
+
+def _collector_steps(rules: Rules, world: World) -> Steps:
+    for at, node in enumerate(world.nodes):
+        match node.collector:
+            case "idle" if node.dropped_at:
+                yield f"n{at} reads its dropped row", world.changed(at, collector="unlinking")
+            case "unlinking":
+                yield f"n{at} keeps its file", world.changed(at, collector="clearing")
+                is_pinned = rules.reader == "pinning" and at in (world.looked_up or ())
+                if not (is_pinned and rules.obeys_pins):
+                    yield f"n{at} unlinks", world.changed(at, collector="clearing", has_file=False)
+            case "clearing":
+                sent = world._replace(clears=world.clears | {(at, node.round)})
+                yield f"n{at} proposes to clear its row", sent.changed(at, collector="waiting")
+            case "waiting" if (at, node.round) not in world.clears:
+                yield f"n{at} gets its answer", world.changed(at, collector="idle")
+            case "unsure":
+                ended = world.changed(at, collector="idle", round=node.round + rules.ends_round)
+                yield f"n{at} resumes", ended
+        if world.left.restarts and node.collector not in ("idle", "unsure"):
+            yield f"n{at} restarts", world.spent("restarts").changed(at, collector="unsure")
+    for at, round_number in world.clears:
+        node, after = world.nodes[at], world._replace(clears=world.clears - {(at, round_number)})
+        if round_number == node.round:
+            through = max(node.cleared_through, node.dropped_at)
+            after = after.changed(at, dropped_at=0, cleared_through=through, round=node.round + 1)
+        yield f"the clear of n{at} is applied", after
+
+
+def _fault_steps(rules: Rules, world: World) -> Steps:
+    for at, node in enumerate(world.nodes):
+        if world.left.losses and node.has_file:
+            batches = frozenset(
+                batch._replace(failed_since=batch.failed_since | (batch.verified & {at}))
+                for batch in world.batches
+            )
+            lost = world.spent("losses").changed(at, has_file=False, has_failed=True)
+            yield f"n{at} loses its file", lost._replace(batches=batches)
+        if world.left.removals and at in world.staying:
+            yield f"n{at} leaves", world.spent("removals")._replace(staying=world.staying - {at})
+    if world.left.changes:
+        replicas = rules.new_replicas[-world.left.changes]
+        yield f"R becomes {replicas}", world.spent("changes")._replace(replicas=replicas)
+
+
+def _reader_steps(rules: Rules, world: World) -> Steps:
+    looked_up = world._replace(looked_up=world.holders, untried=world.holders)
+    if world.looked_up is None:
+        yield "a reader looks up the holders", looked_up
+    elif world.untried:
+        at = min(world.untried)
+        if not world.nodes[at].has_file:
+            yield f"the reader finds nothing at n{at}", world._replace(untried=world.untried - {at})
+    elif rules.reader == "stale" and rules.looks_up_again and world.holders != world.looked_up:
+        yield "the reader looks up the holders again", looked_up
+    else:
+        yield "the reader gives up", world._replace(has_read_failed=True)
+
+
+def _steps(rules: Rules, world: World) -> Steps:
+    for steps in (_leader_steps, _report_steps, _collector_steps, _fault_steps):
+        yield from steps(rules, world)
+    if rules.reader:
+        yield from _reader_steps(rules, world)
+
+
+def _violation(world: World) -> str:
+    if world.is_short:
+        return TOO_FEW
+    if any(not (world.nodes[at].has_file or world.nodes[at].has_failed) for at in world.holders):
+        return PHANTOM
+    return READ_FAILED if world.has_read_failed else ""
+
+
+def search(rules: Rules) -> Found:
+    """Search breadth first, from a state in which every node holds the blob."""
+    everyone = frozenset(range(rules.nodes))
+    bounds = (rules.batches, rules.gains, rules.losses, rules.removals, rules.restarts)
+    left = Left(*bounds, len(rules.new_replicas))
+    start = World((Node(),) * rules.nodes, everyone, everyone, rules.replicas, left)
+    came: dict[World, tuple[World, str] | None] = {start: None}
+    queue, has_unlinked = deque([start]), False
+    while queue:
+        world = queue.popleft()
+        if wrong := _violation(world):
+            path = []
+            while (step := came[world]) is not None:
+                world = step[0]
+                path.append(step[1])
+            return Found(wrong, tuple(reversed(path)), len(came), has_unlinked)
+        for name, after in _steps(rules, world):
+            has_unlinked |= name.endswith("unlinks")
+            if after not in came:
+                came[after] = (world, name)
+                queue.append(after)
+    return Found("", (), len(came), has_unlinked)
