@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import ExitStack, aclosing, asynccontextmanager, suppress
 from typing import Final
 
@@ -24,6 +24,7 @@ from sos.blob.store.format import block_count, block_size
 from sos.catalog.schema.model import BlobId, NodeId
 
 Blocks = AsyncGenerator[memoryview, None]
+Locate = Callable[[BlobId], Awaitable[Sequence[PeerAddress]]]
 # The most streams that may wait for their first block from the local disk, equal to the number of
 # disk threads. Further streams would only hold a block in memory while they wait for the event
 # loop.
@@ -84,12 +85,16 @@ class BlockFetcher:
         self_id: NodeId,
         members: Callable[[], Sequence[PeerAddress]],
         on_lost: Callable[[BlobId], None],
+        locate: Locate | None = None,
     ) -> None:
         """``members`` returns every member, since any of them may have a quarantined replica.
 
         ``on_lost`` is called when the catalog lists this node as a holder but the local replica is
         missing or corrupt. The callback reports the loss to the catalog.
+
+        ``locate`` returns the current holders of a blob that may have moved, and otherwise none.
         """
+        self._locate = locate
         self._files = files
         self._peers = peers
         self._self_id = self_id
@@ -132,8 +137,8 @@ class BlockFetcher:
     async def fetch(self, wanted: BlobRead, index: int, stop: int, *, local: bool) -> Blocks:
         """Yield blocks ``[index, stop)``, cycling through the sources while any makes progress.
 
-        If no source can supply a block, the block may still be intact in a replica that was
-        quarantined because of another block.
+        If no source can supply a block, the blob may have moved to other holders. The block may
+        also be intact in a replica that was quarantined because of another block.
         """
         while index < stop:
             before, unreachable = index, False
@@ -153,6 +158,12 @@ class BlockFetcher:
                     last_error = last_error or error
                 if index == stop:
                     return
+            if index == before:
+                try:
+                    if await self._follow_move(wanted):
+                        continue
+                except Unavailable as error:
+                    unreachable, last_error = True, error
             if index == before and wanted.allow_quarantined:
                 async with aclosing(self._from_quarantine(wanted, index, stop)) as blocks:
                     async for block in blocks:
@@ -163,6 +174,15 @@ class BlockFetcher:
                     f"blob {wanted.blob_id.hex()}: no valid replica of block {index}: {last_error}"
                 )
                 raise ReplicasUnreachable(message) if unreachable else Corruption(message)
+
+    async def _follow_move(self, wanted: BlobRead) -> bool:
+        """Look up the holders again, and return whether one is new. Raises: Unavailable."""
+        holders = () if self._locate is None else await self._locate(wanted.blob_id)
+        known = {self._self_id} if wanted.is_resync else set()
+        if known.union(one.node for one in wanted.holders) >= {one.node for one in holders}:
+            return False
+        wanted.holders = holders
+        return True
 
     def _sources(self, wanted: BlobRead, *, local: bool) -> list[PeerAddress | None]:
         """Return the sources in order of preference; ``None`` is the local disk.

@@ -12,7 +12,7 @@ from typing import Final, Self
 
 from sos.base.errors import Corruption, ReplicasUnreachable, Unavailable
 from sos.base.limits import BLOCK_BYTES
-from sos.blob.block_fetch import BlobRead, BlockFetcher, Blocks
+from sos.blob.block_fetch import BlobRead, BlockFetcher, Blocks, Locate
 from sos.blob.rate_limit import unthrottled
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerAddress
@@ -80,13 +80,14 @@ class BlobReader:
         self_id: NodeId,
         members: Callable[[], Sequence[PeerAddress]],
         on_lost: Callable[[BlobId], None],
+        locate: Locate | None = None,
     ) -> None:
-        """``members`` and ``on_lost`` are described at ``BlockFetcher``."""
+        """``members``, ``on_lost`` and ``locate`` are described at ``BlockFetcher``."""
         self._files = files
         self._peers = peers
         self._self_id = self_id
         self.blocks: Final = BlockFetcher(
-            files, peers, self_id=self_id, members=members, on_lost=on_lost
+            files, peers, self_id=self_id, members=members, on_lost=on_lost, locate=locate
         )
 
     async def open(
@@ -123,7 +124,7 @@ class BlobReader:
         return BlobStream(
             first,
             bytes_of_range,
-            self.pin([(blob_id, holders)]),
+            self.pin([(blob_id, wanted.holders)]),
             read_from=lambda position: self._read_range(wanted, start + position, stop),
         )
 

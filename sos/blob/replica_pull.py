@@ -72,6 +72,21 @@ class ReplicaPuller:
         finally:
             self._pulling -= asked
 
+    async def verify(
+        self, *, blob_id: BlobId, size_bytes: int, crc64: bytes, throttle: Throttle
+    ) -> bool:
+        """Read the local replica and return whether it is valid. A corrupt one is quarantined.
+
+        Raises: Unavailable if the file cannot be read now.
+        """
+        wanted = BlobRead(blob_id, size_bytes, crc64, (), is_resync=True)
+        if await self._blocks.has_valid_local_replica(wanted, throttle, lambda _: None):
+            return True
+        if await self._files.quarantine(blob_id, size_bytes=size_bytes, crc64=crc64):
+            return False
+        # The quarantine leaves a file in place only if its second reading finds it valid.
+        return await self._files.exists(blob_id)
+
     async def _copy(
         self,
         wanted: BlobRead,

@@ -182,11 +182,15 @@ class CoreLink:
                 raise NoMajority("too few members have reported since this node started") from error
         return self._other_domains
 
-    async def report_holders(self, gained: Sequence[BlobId], lost: Sequence[BlobId]) -> None:
+    async def report_holders(
+        self, gained: Sequence[BlobId], lost: Sequence[BlobId], checked_index: int = 0
+    ) -> None:
         """Report the replicas that this node gained or lost, and wait until that is committed.
 
         The report is never resent, because a late report could undo a newer one. The full inventory
-        comparison corrects any loss. Raises: Unavailable.
+        comparison corrects any loss. ``ReportHolders`` describes ``checked_index``.
+
+        Raises: Unavailable.
         """
         if self._transport is None:
             raise Unavailable("the core is not connected")
@@ -194,7 +198,7 @@ class CoreLink:
         report = self._report_count  # Other reports change the counter while this one waits.
         answer: asyncio.Future[None] = self._loop.create_future()
         self._reports[report] = answer
-        frame = encode_frame(Kind.HOLDERS, report, list(gained), list(lost))
+        frame = encode_frame(Kind.HOLDERS, report, list(gained), list(lost), checked_index)
         self._transport.write(frame)
         try:
             async with asyncio.timeout(COMMIT_S_MAX):

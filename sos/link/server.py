@@ -53,6 +53,7 @@ class LinkHandler(Protocol):
         report: int,
         gained: tuple[BlobId, ...],
         lost: tuple[BlobId, ...],
+        checked_index: int,
     ) -> None: ...
 
     def on_job_progress(
@@ -163,9 +164,9 @@ class GatewayConnection(asyncio.Protocol):
             self._handler.on_barrier(self, fields[1])
         elif kind == Kind.WATCH_FEED and count == 3:
             self._handler.on_watch(self, *check_watch(fields[1], fields[2]))
-        elif kind == Kind.HOLDERS and count == 4 and type(fields[1]) is int:
+        elif kind == Kind.HOLDERS and count == 5 and type(fields[1]) is type(fields[4]) is int:
             gained, lost = check_blob_ids(fields[2]), check_blob_ids(fields[3])
-            self._handler.on_holders(self, fields[1], gained, lost)
+            self._handler.on_holders(self, fields[1], gained, lost, fields[4])
         elif kind == Kind.JOB_PROGRESS and count == 3 and type(fields[2]) is dict:
             self._handler.on_job_progress(self, fields[1], fields[2])
         elif kind == Kind.JOB_DONE and count == 4 and type(fields[3]) is dict:

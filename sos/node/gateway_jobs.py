@@ -24,6 +24,7 @@ from sos.node.gateway_services import Gateway
 from sos.s3.protocol.version_ids import version_id
 from sos.service.ingest.uploads import abort_idle_uploads
 from sos.workers.delivery import WebhookDelivery
+from sos.workers.dropped_replicas import DroppedReplicaCollector
 from sos.workers.gc import GarbageCollector
 from sos.workers.inline_repair import restore_inline_bodies
 from sos.workers.lifecycle import LifecycleScan
@@ -106,7 +107,20 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
     gateway.link.on_job(run_job)
     stack.push_async_callback(gateway.link.end_jobs)
     run_in_background(collector.run, stack)
+    dropped = _open_dropped_collector(gateway)
+    run_in_background(lambda: dropped.run(collector.poll_interval_s), stack)
     run_in_background(lambda: restore_inline_bodies(gateway.access, catalog), stack)
+
+
+def _open_dropped_collector(gateway: Gateway) -> DroppedReplicaCollector:
+    return DroppedReplicaCollector(
+        access=gateway.access,
+        files=gateway.files,
+        clock=gateway.clock,
+        self_id=gateway.self_id,
+        unlink_delay_s=gateway.config.test.unlink_delay_s,
+        on_kept=lambda blob: gateway.notices.late(blob, gateway.self_id),
+    )
 
 
 def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -25,12 +26,14 @@ from sos.blob.reader import BlobReader
 from sos.blob.replica_pull import ReplicaPuller
 from sos.blob.rpc.batch_fetch import BatchReader, BatchServer
 from sos.blob.rpc.client import PeerClient
-from sos.blob.rpc.handshake import PeerIdentity
+from sos.blob.rpc.handshake import PeerAddress, PeerIdentity
 from sos.blob.rpc.server import PeerServer
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import FAN_OUT
 from sos.blob.upload_memory import UploadMemory
-from sos.catalog.schema.model import NodeId
+from sos.catalog.rules.drops import may_have_drops
+from sos.catalog.schema.model import BlobId, NodeId
+from sos.catalog.store.drops import read_fences
 from sos.catalog.store.reader import CatalogReader
 from sos.config.disk_sizes import disk_sizes
 from sos.config.master_key import MasterKeys
@@ -163,10 +166,16 @@ async def open_gateway(
         files=files,
         metrics=metrics,
         holders_of=lambda blob: access.peek(lambda view: view.holders(blob)),
+        fences_of=lambda blobs: access.peek(lambda view: read_fences(view, state.node, blobs)),
     )
     stack.push_async_callback(notices.close)
     blob_reader = BlobReader(
-        files, peers, self_id=state.node, members=members.all, on_lost=notices.lost
+        files,
+        peers,
+        self_id=state.node,
+        members=members.all,
+        on_lost=notices.lost,
+        locate=partial(_locate, access, members),
     )
     stack.push_async_callback(blob_reader.close)
     peer_server = PeerServer(
@@ -231,6 +240,15 @@ async def open_gateway(
         snapshots=snapshots,
         self_id=state.node,
     )
+
+
+async def _locate(
+    access: CatalogClient, members: MemberAddresses, blob: BlobId
+) -> tuple[PeerAddress, ...]:
+    """Return a blob's current holders, unless blobs never move. Raises: Unavailable."""
+    if not access.peek(may_have_drops):
+        return ()
+    return members.of(frozenset(await access.read(lambda view: view.holders(blob))))
 
 
 def _open_reader(directory: Path, link: CoreLink, platform: GatewayPlatform) -> CatalogReader:

@@ -83,12 +83,16 @@ class CoreLinkHandler:
         report: int,
         gained: tuple[BlobId, ...],
         lost: tuple[BlobId, ...],
+        checked_index: int,
     ) -> None:
         if (member := self._state.member) is None:
             connection.answer_holders(report, False)
         else:
             member.replica_reports.add(
-                gained, lost, lambda is_done: connection.answer_holders(report, is_done)
+                gained,
+                lost,
+                lambda is_done: connection.answer_holders(report, is_done),
+                checked_index,
             )
 
     def on_job_progress(

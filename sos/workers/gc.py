@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import DiskFull, Unavailable
 from sos.base.telemetry import log
+from sos.catalog.rules.drops import has_enough_replicas
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.results import ForgottenBlob
 
@@ -206,8 +207,10 @@ class GarbageCollector:
         """Return the blobs whose replacement fits on the disk beside the quarantined file.
 
         Those files are kept, because only a completed repair proves that the other replicas are
-        valid.
+        valid. While R is a number, the replacement may go to any node, and ``_needless`` waits.
         """
+        if not self._access.peek(lambda view: view.lists_missing_replicas()):
+            return set()
         records = self._access.peek(lambda view: [view.blob_file(blob) for blob in absent])
         sizes = {record.blob: record.size_bytes for record in records if record is not None}
         return set(await self._files.repairable(sizes))
@@ -228,7 +231,10 @@ class GarbageCollector:
                 holders = staying.intersection(record.holders)
                 if copy.blob in absent:  # The loss may not have reached the catalog yet.
                     holders.discard(state.node)
-                is_needed = len(holders) < state.write_quorum
+                if view.lists_missing_replicas():
+                    is_needed = len(holders) < state.write_quorum
+                else:
+                    is_needed = not has_enough_replicas(view, holders)
             if not is_needed:
                 found.append(copy)
         return found

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from sos.blob.rpc.handshake import PeerAddress
     from sos.blob.rpc.server import PeerServer
     from sos.blob.store.files import BlobFiles
+    from sos.catalog.rules.drops import Fences
     from sos.catalog.schema.model import NodeId
     from sos.service.peers import MemberAddresses
 
@@ -47,7 +48,9 @@ _KEPT_MAX: Final = 200_000  # This is about 25 MB. The hourly inventory comparis
 class ReportingLink(Protocol):
     """The part of ``sos.link.CoreLink`` that sends replica reports."""
 
-    async def report_holders(self, gained: Sequence[BlobId], lost: Sequence[BlobId]) -> None: ...
+    async def report_holders(
+        self, gained: Sequence[BlobId], lost: Sequence[BlobId], checked_index: int = 0
+    ) -> None: ...
 
 
 class ReplicaReporter:
@@ -63,8 +66,10 @@ class ReplicaReporter:
         files: BlobFiles,
         metrics: Metrics,
         holders_of: Callable[[BlobId], Collection[NodeId]],
+        fences_of: Callable[[Collection[BlobId]], Fences],
     ) -> None:
-        """``holders_of`` returns a blob's holders from the catalog, and may raise Unavailable."""
+        """``holders_of`` and ``fences_of`` read the local catalog, and may raise Unavailable."""
+        self._fences_of = fences_of
         self._holders_of = holders_of
         self._link = link
         self._self_id = self_id
@@ -145,10 +150,13 @@ class ReplicaReporter:
     async def _report(self, own: dict[BlobId, bool]) -> None:
         """Report local replicas. Failed entries are retried unless a newer event replaces them."""
         try:
+            fences = self._fences_of(own)
+            for blob in fences.blobs:  # The replica is not listed, and its file will be unlinked.
+                del own[blob]
             gained, lost = await self._split_by_presence(own)
             for start in range(0, max(len(gained), len(lost)), _IDS_MAX):
                 now_gained, now_lost = gained[start:][:_IDS_MAX], lost[start:][:_IDS_MAX]
-                await self._link.report_holders(now_gained, now_lost)
+                await self._link.report_holders(now_gained, now_lost, fences.index)
                 for blob in (*now_gained, *now_lost):
                     del own[blob]
         except Unavailable as error:

@@ -1,8 +1,9 @@
 """The leader's side of resync: finds the replicas that a member lacks and asks it to pull them.
 
 ``resync_pull`` is the member's side. A full comparison of the catalog's blob ids with the member's
-inventory is authoritative. The catalog's list of missing ("owed") replicas is only a shortcut. See
-docs/internals/blob-lifecycle.md, "Resync".
+inventory is authoritative. The catalog's list of missing ("owed") replicas is only a shortcut.
+While R is a number, a comparison only corrects the lists of holders, and the cluster-wide repair
+does the copying. See docs/internals/blob-lifecycle.md, "Resync".
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 from sos.base.errors import Unavailable, first_error
 from sos.base.limits import RESYNC_BATCH_BLOBS, RESYNC_BATCH_BYTES
 from sos.catalog.schema.model import BlobId, NodeId
-from sos.workers.resync_pull import ROUTE, ROWS, Outcomes, Pulled, Puller, parse_outcomes
+from sos.workers.resync_pull import ROWS, Pulled, Puller, request_outcomes
 
 if TYPE_CHECKING:
     from sos.base.clock import IdSource
@@ -144,7 +145,7 @@ class _Unheld:
 
 
 class Resync:
-    """Runs the leader's resync jobs. Each job gives one member all referenced blobs."""
+    """Runs the leader's resync jobs. Each job brings one member and the catalog into agreement."""
 
     def __init__(
         self,
@@ -161,7 +162,7 @@ class Resync:
         self._members = members
         self._files = files
         self._peers = peers
-        self._puller = puller
+        self._request = partial(request_outcomes, peers=peers, puller=puller, self_id=self_id)
         self._self_id = self_id
         self._ids = ids
         # The blobs without a holder that each member's last complete pass has seen.
@@ -181,22 +182,31 @@ class Resync:
             raise Unavailable(f"{node} is not a member")
         # Use a read barrier. A stale view would overlook blobs that the member is listed for but
         # has lost.
-        copies, counters, last = await self._access.read(
-            lambda view: (view.member_replicas(node), view.counters(), view.last_blob())
+        copies, counters, last, needs_all = await self._access.read(
+            lambda view: (
+                view.member_replicas(node),
+                view.counters(),
+                view.last_blob(),
+                view.lists_missing_replicas(),
+            )
         )
         owed = (0, 0) if copies is None else (copies.blobs_owed, copies.bytes_owed)
         rows, row_bytes = (counters.blob_count, counters.blob_bytes) if full else owed
         progress = _Progress(report, rows=rows, row_bytes=row_bytes, owed=owed if full else (0, 0))
         unheld = _Unheld(self._unheld.get(node, frozenset()))
         missing = (
-            self._compare(found[0], last, progress) if full else self._owed(node, progress, unheld)
+            self._compare(found[0], last, progress, needs_all=needs_all)
+            if full
+            else self._owed(node, progress, unheld)
         )
         try:
             async with asyncio.TaskGroup() as group, aclosing(_batches(missing)) as batches:
                 slots = asyncio.Semaphore(_BATCHES_MAX)
                 async for batch in batches:
                     await slots.acquire()
-                    request = group.create_task(self._request_pull(found[0], batch, progress))
+                    request = group.create_task(
+                        self._request_pull(found[0], batch, progress, download=needs_all)
+                    )
                     request.add_done_callback(lambda _: slots.release())
         except ExceptionGroup as group_error:
             raise first_error(group_error) from group_error
@@ -218,33 +228,20 @@ class Resync:
         self._unheld[node] = set() if any(map(self._members.has_any, holders)) else unheld.tried
 
     async def _request_pull(
-        self, member: PeerAddress, sizes: dict[BlobId, int], progress: _Progress
+        self, member: PeerAddress, sizes: dict[BlobId, int], progress: _Progress, *, download: bool
     ) -> None:
         begun_bytes = 0
-        async with aclosing(self._pulled(member, list(sizes))) as pages:
+        async with aclosing(self._request(member, list(sizes), download=download)) as pages:
             async for page in pages:
                 for blob in self._access.peek(partial(_forgotten, page.pulled)):
                     if blob in sizes:
                         progress.forget(sizes.pop(blob))
-                progress.count(sizes, page.pulled, page.begun_bytes - begun_bytes)
+                # Without a download, a reported loss settles the blob as well as a gain does.
+                settled = [Pulled(blob, is_here or not download) for blob, is_here in page.pulled]
+                progress.count(sizes, settled, page.begun_bytes - begun_bytes)
                 begun_bytes = page.begun_bytes
         if sizes:
             raise Unavailable(f"{member.node} returned no result for {len(sizes)} blobs")
-
-    async def _pulled(
-        self, member: PeerAddress, blobs: list[BlobId]
-    ) -> AsyncGenerator[Outcomes, None]:
-        if member.node == self._self_id:
-            async with aclosing(self._puller.pull(blobs)) as pages:
-                async for outcomes in pages:
-                    yield outcomes
-            return
-        async with (
-            self._peers.call(member, "POST", ROUTE, body=b"".join(blobs)) as answer,
-            aclosing(answer.body()) as body,
-        ):
-            async for piece, _ in body:
-                yield parse_outcomes(piece)
 
     # --- finding missing replicas -----------------------------------------------------------------
     async def _owed(
@@ -272,11 +269,12 @@ class Resync:
         return [(owed, self._members.has_any(view.holders(owed.blob))) for owed in page]
 
     async def _compare(
-        self, member: PeerAddress, last: bytes, progress: _Progress
+        self, member: PeerAddress, last: bytes, progress: _Progress, *, needs_all: bool
     ) -> AsyncGenerator[tuple[BlobId, int], None]:
         """Yield the blobs up to ``last`` that the member lacks, or has without being listed.
 
         Newer blobs may be absent from the inventory. The list of missing replicas covers them.
+        Unless the member ``needs_all``, it lacks only the blobs for which it is listed.
         """
         present = self._inventory(member)
         current = await anext(present, None)
@@ -287,7 +285,8 @@ class Resync:
                 while current is not None and current < record.blob:
                     # Garbage collection handles unreferenced files.
                     current = await anext(present, None)
-                is_missing = current != record.blob or member.node not in record.holders
+                is_present, is_listed = current == record.blob, member.node in record.holders
+                is_missing = is_present != is_listed or (needs_all and not is_present)
                 progress.saw(record.size_bytes, is_missing=is_missing)
                 if is_missing:
                     yield record.blob, record.size_bytes

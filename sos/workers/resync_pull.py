@@ -2,6 +2,9 @@
 
 Failures are reported too, so the list of missing replicas is exact after a full comparison. Data
 that is already on the disk is not pulled again, and a large blob resumes where it stopped.
+
+The same requests can be made without downloads. The member then only verifies the files that it
+has, and corrects the catalog.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from sos.base.checksum import crc64nvme
@@ -31,12 +35,14 @@ from sos.blob.rpc.batch_fetch import WantedBlob
 from sos.blob.rpc.server import receive_ids, split_ids
 from sos.blob.store.format import BLOB_ID_BYTES
 from sos.catalog.schema.model import BlobId, NodeId
+from sos.catalog.store.drops import read_fences
 
 if TYPE_CHECKING:
     from sos.base.metrics import Metrics
     from sos.blob.rate_limit import Throttle
     from sos.blob.replica_pull import ReplicaPuller
     from sos.blob.rpc.batch_fetch import BatchReader
+    from sos.blob.rpc.client import PeerClient
     from sos.blob.rpc.exchange import PeerExchange
     from sos.blob.rpc.handshake import PeerAddress
     from sos.blob.rpc.server import PeerServer
@@ -47,6 +53,7 @@ if TYPE_CHECKING:
     from sos.service.peers import MemberAddresses
 
 ROUTE: Final = "/pull"
+VERIFY_ROUTE: Final = "/verify"
 # Catalog rows per page. A page blocks the gateway for about a millisecond.
 ROWS: Final = 256
 _PROGRESS_S: Final = 1.0  # A large blob takes longer than an operator or a peer waits for progress.
@@ -58,7 +65,9 @@ GATHER_S: Final = 0.1
 class ReportingLink(Protocol):
     """The part of ``sos.link.CoreLink`` that sends replica reports."""
 
-    async def report_holders(self, gained: Sequence[BlobId], lost: Sequence[BlobId]) -> None: ...
+    async def report_holders(
+        self, gained: Sequence[BlobId], lost: Sequence[BlobId], checked_index: int = 0
+    ) -> None: ...
 
 
 class Pulled(NamedTuple):
@@ -130,7 +139,7 @@ class Puller:
         self_id: NodeId,
         on_missed: Callable[[BlobId], None],
     ) -> None:
-        """``on_missed`` is called after pulling a replica that the catalog already listed here."""
+        """``on_missed`` is called for a replica that the catalog listed here, but was not here."""
         self._self_id = self_id
         self._on_missed = on_missed
         self._access = access
@@ -152,13 +161,18 @@ class Puller:
 
     def serve(self, server: PeerServer) -> None:
         """Accept pull requests from the leader's gateway on the blob port."""
-        server.add_route("POST", ROUTE, self._pull_route)
+        server.add_route("POST", ROUTE, partial(self._pull_route, download=True))
+        server.add_route("POST", VERIFY_ROUTE, partial(self._pull_route, download=False))
 
-    async def pull(self, blobs: Sequence[BlobId]) -> AsyncGenerator[Outcomes, None]:
+    async def pull(
+        self, blobs: Sequence[BlobId], *, download: bool = True
+    ) -> AsyncGenerator[Outcomes, None]:
         """Pull ``blobs``, yielding results as they commit and progress at least once a second.
 
         The iteration ends early if a report fails to commit. The state of the remaining blobs is
-        then unknown. Raises: Unavailable.
+        then unknown. Without ``download``, only the files that are present are verified.
+
+        Raises: Unavailable.
         """
         # The read barrier ensures that this view has everything that the leader saw.
         wanted = await self._access.read(lambda view: _referenced(view, blobs[:ROWS]))
@@ -167,12 +181,13 @@ class Puller:
             wanted += self._access.peek(_referenced_among(blobs[start : start + ROWS]))
         named = {record.blob for record, _ in wanted}
         yield Outcomes([Pulled(blob, is_here=True) for blob in blobs if blob not in named])
-        nowhere = await self._unrecoverable(wanted)
+        nowhere = await self._unrecoverable(wanted) if download else frozenset()
         pulling = _PullState(
             iter(self._groups([w for w in wanted if w.record.blob not in nowhere]))
         )
         pulling.add(*(Pulled(blob, is_here=False) for blob in sorted(nowhere)))
-        workers = [asyncio.create_task(self._work(pulling)) for _ in range(RESYNC_PARALLEL)]
+        work = self._work if download else self._verify_all
+        workers = [asyncio.create_task(work(pulling)) for _ in range(RESYNC_PARALLEL)]
         try:
             while workers or pulling.done:
                 if not pulling.done:
@@ -181,7 +196,7 @@ class Puller:
                     await asyncio.wait(workers, timeout=GATHER_S)
                 workers = _running(workers)
                 finished = pulling.take()
-                reported = await self._report(finished) if finished else finished
+                reported = await self._report(finished, download=download) if finished else finished
                 if reported is None:
                     return
                 yield Outcomes(reported, pulling.begun.total())
@@ -235,6 +250,28 @@ class Puller:
         finally:
             pulling.changed.set()
 
+    async def _verify_all(self, pulling: _PullState) -> None:
+        """Verify local replicas. A file that cannot be read now gets no result."""
+        try:
+            for record, _ in (named for group in pulling.queue for named in group.blobs):
+                try:
+                    async with self._slots_for(record):
+                        is_valid = await self._replicas.verify(
+                            blob_id=record.blob,
+                            size_bytes=record.size_bytes,
+                            crc64=record.crc64,
+                            throttle=self._throttle,
+                        )
+                except (Unavailable, DiskFull) as error:
+                    log.warning("resync.blob.unverified", blob=record.blob.hex(), why=str(error))
+                else:
+                    pulling.add(Pulled(record.blob, is_valid))
+        finally:
+            pulling.changed.set()
+
+    def _slots_for(self, record: BlobRecord) -> asyncio.Semaphore:
+        return self._slots if record.size_bytes <= RESYNC_LARGE_BYTES else self._large_slots
+
     async def _pull_on_full_disk(self, group: _Group, pulling: _PullState) -> None:
         """Handle ``group`` on a full disk, without downloading data that cannot be stored.
 
@@ -267,8 +304,7 @@ class Puller:
         def came(size_bytes: int) -> None:
             pulling.begun[record.blob] = size_bytes
 
-        slots = self._slots if record.size_bytes <= RESYNC_LARGE_BYTES else self._large_slots
-        async with slots:
+        async with self._slots_for(record):
             await self._throttle(RESYNC_BLOB_BYTES)
             try:
                 copied = await self._replicas.pull(
@@ -295,18 +331,19 @@ class Puller:
             if self._self_id in holders:
                 self._on_missed(record.blob)
 
-    async def _report(self, finished: list[Pulled]) -> list[Pulled] | None:
+    async def _report(self, finished: list[Pulled], *, download: bool) -> list[Pulled] | None:
         """Report the current state of ``finished``. Return None if the report did not commit."""
         gained = [pulled.blob for pulled in finished if pulled.is_here]
         # Garbage collection may have handled a deleted blob before its file arrived, so drop the
         # file here. During a hold, a backup may need the file, so the collector gets it later.
         named = self._access.peek(lambda view: {b for b in gained if view.has_blob_file(b)})
-        for blob in gained:
+        for blob in gained if download else ():
             if blob not in named and self._access.peek(lambda view: view.hold_index()) is None:
                 await self._files.drop(blob)
         # While earlier reports waited for a leader, a read may have quarantined a new replica and
         # reported the loss.
-        gone = set(await self._files.absent([blob for blob in gained if blob in named]))
+        fences = self._access.peek(lambda view: read_fences(view, self._self_id, named))
+        gone = fences.blobs.union(await self._files.absent([b for b in gained if b in named]))
         reported = [Pulled(blob, is_here and blob not in gone) for blob, is_here in finished]
         lost = [blob for blob, is_here in reported if not is_here]
         # On a full disk the same blobs fail every time, and repeated log entries would use up the
@@ -314,23 +351,58 @@ class Puller:
         if lost and not self._files.has_room():
             node = self._access.link.state.node
             lost = self._access.peek(lambda view: [b for b in lost if not view.is_owed(node, b)])
+        gained = [blob for blob, is_here in reported if is_here and blob in named]
+        if not download:
+            # Most verifications confirm the catalog, and need no log entry.
+            listed = self._access.peek(partial(_listed_on, self._self_id, gained + lost))
+            gained, lost = [b for b in gained if b not in listed], [b for b in lost if b in listed]
+            for blob in lost:
+                self._on_missed(blob)
+            if not gained and not lost:
+                return reported
         hit("resync.before_report")
         try:
-            await self._link.report_holders(
-                [blob for blob, is_here in reported if is_here and blob in named],
-                lost,
-            )
+            await self._link.report_holders(gained, lost, fences.index)
         except Unavailable as error:
             log.warning("resync.unreported", blobs=len(finished), why=str(error))
             return None
         return reported
 
-    async def _pull_route(self, exchange: PeerExchange) -> None:
+    async def _pull_route(self, exchange: PeerExchange, *, download: bool) -> None:
         received = await receive_ids(exchange, RESYNC_BATCH_BLOBS)
         if received is None:
             return
-        async with aclosing(as_pieces(self.pull(split_ids(received)))) as pieces:
+        pages = self.pull(split_ids(received), download=download)
+        async with aclosing(as_pieces(pages)) as pieces:
             await exchange.answer_body(pieces)
+
+
+async def request_outcomes(
+    member: PeerAddress,
+    blobs: Sequence[BlobId],
+    *,
+    peers: PeerClient,
+    puller: Puller,
+    self_id: NodeId,
+    download: bool = True,
+) -> AsyncGenerator[Outcomes, None]:
+    """Run ``Puller.pull`` on ``member``, which may be this node. Raises: Unavailable."""
+    if member.node == self_id:
+        async with aclosing(puller.pull(blobs, download=download)) as pages:
+            async for outcomes in pages:
+                yield outcomes
+        return
+    route = ROUTE if download else VERIFY_ROUTE
+    async with (
+        peers.call(member, "POST", route, body=b"".join(blobs)) as answer,
+        aclosing(answer.body()) as body,
+    ):
+        async for piece, _ in body:
+            yield parse_outcomes(piece)
+
+
+def _listed_on(node: NodeId, blobs: Sequence[BlobId], view: View) -> set[BlobId]:
+    return {blob for blob in blobs if node in view.holders(blob)}
 
 
 def _referenced_among(blobs: Sequence[BlobId]) -> Callable[[View], list[_Referenced]]:

@@ -18,6 +18,7 @@ from sos.catalog.rules import (  # noqa: F401
     bucket,
     changes,
     deliveries,
+    drops,
     encryption_default,
     imports,
     invocation,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from itertools import groupby
 
+from sos.catalog.rules.drops import refused_gains
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
@@ -178,7 +179,13 @@ def decide_report_holders(
         return Decision(Done(existed=False))
     is_member = any(member.node == node for member in view.members())
     writes: list[Write] = [SetReportSequence(node, command.sequence)]
+    owes_lost = command.owes_lost or command.checked_index > 0
     holds = dict.fromkeys(command.gained, True)
+    for blob in refused_gains(view, command):
+        if (record := view.blob_file(blob)) is not None and node not in record.holders:
+            holds[blob] = False
+        else:
+            del holds[blob]
     holds.update(dict.fromkeys(command.lost, False))
     # Keep the command's order, because the chain digest of every release depends on it.
     for has_copy, blobs in groupby(holds, holds.__getitem__):
@@ -193,7 +200,7 @@ def decide_report_holders(
             if was_held:
                 others = tuple(holder for holder in record.holders if holder != node)
                 writes.append(ReplaceBlob(replace(record, holders=others)))
-            if is_member and (was_held or command.owes_lost):
+            if is_member and (was_held or owes_lost):
                 writes.append(AddMissingReplica(node, blob, record.size_bytes))
     return Decision(Done(), writes)
 

@@ -43,6 +43,7 @@ from sos.catalog.schema.change_commands import (
     TrimFeed,
 )
 from sos.catalog.schema.deliveries import RecordDelivery
+from sos.catalog.schema.drops import ClearDropped, DropCommand, DropReplicas
 from sos.catalog.schema.encryption import SALT_BYTES, encryption_fields, encryption_from
 from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
@@ -732,7 +733,8 @@ class DeleteImported:
     REPORT_HOLDERS_TAG,
     Version(1, LEVEL_BASE),
     Version(2, LEVEL_MULTIPART, implies=("owes_lost", True)),
-    layout="node sequence gained lost",
+    Version(3, LEVEL_TRANSACTIONS),
+    layout="node sequence gained lost v3: checked_index",
 )
 @value()
 class ReportHolders:
@@ -748,6 +750,9 @@ class ReportHolders:
     # Record a lost blob as missing even if the node never held it. A new member reports in this
     # way the blobs that it could not fetch.
     owes_lost: bool = False
+    # The index that the node had applied before it checked the gained files, or 0 in a cluster that
+    # never had a placement policy. A report with an index acts as if ``owes_lost`` were set.
+    checked_index: int = 0
 
 
 @command(8, Version(1, LEVEL_BASE))
@@ -973,6 +978,8 @@ command(84, Version(1, LEVEL_TRANSACTIONS))(SetReplicas)
 command(85, Version(1, LEVEL_TRANSACTIONS))(SetAwayTime)
 command(86, Version(1, LEVEL_TRANSACTIONS))(RecordCapacities)
 command(87, Version(1, LEVEL_TRANSACTIONS))(SetNodeOut)
+command(91, Version(1, LEVEL_TRANSACTIONS))(DropReplicas)
+command(92, Version(1, LEVEL_TRANSACTIONS))(ClearDropped)
 command(95, Version(1, LEVEL_TRANSACTIONS))(RecordRebalance)
 
 
@@ -1171,6 +1178,7 @@ Command = (
     | PutWebhook
     | RemoveWebhook
     | PlacementCommand
+    | DropCommand
     | RecordRebalance
     | Expire
     | CreateAccount

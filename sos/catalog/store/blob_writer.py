@@ -9,6 +9,7 @@ from typing import Final
 from sos.base.features import LEVEL_PAGED_INLINE
 from sos.catalog.rules import view as writes
 from sos.catalog.schema import keys, records
+from sos.catalog.schema.drop_tables import DROP_PROGRESS, dropped_prefix
 from sos.catalog.schema.model import (
     BlobId,
     BlobRecord,
@@ -240,6 +241,7 @@ class BlobRowWriter:
         Blob rows keep the node as a holder, because rules count only current members.
         """
         self._rows.drop_copies(node)
+        self._rows.take(DROP_PROGRESS.row_key(node))
         self._discard_list(node)
 
     def _discard_list(self, node: NodeId) -> None:
@@ -247,14 +249,17 @@ class BlobRowWriter:
             self._set_dropping([*self._dropping, node])
 
     def _drop_owed(self, node: NodeId, limit: int | None) -> bool:
-        """Delete up to ``limit`` missing-replica rows of ``node``. Return whether none is left."""
-        table = keys.owed_prefix(node)
+        """Delete up to ``limit`` missing-replica and dropped rows of ``node``.
+
+        Returns whether none is left.
+        """
         count = 0
-        while (row_key := self._rows.first_key(table)) is not None:
-            if count == limit:
-                return False
-            self._rows.take(row_key)
-            count += 1
+        for table in (keys.owed_prefix(node), dropped_prefix(node)):
+            while (row_key := self._rows.first_key(table)) is not None:
+                if count == limit:
+                    return False
+                self._rows.take(row_key)
+                count += 1
         return True
 
     def continue_deferred_work(self) -> None:

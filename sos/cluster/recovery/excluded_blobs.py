@@ -11,6 +11,7 @@ from contextlib import suppress
 from sos.base.packing import PackingError
 from sos.catalog.schema.codec import decode_command, decode_entry
 from sos.catalog.schema.commands import Command, CopyObject, PutObject, ReportHolders, UploadPart
+from sos.catalog.schema.drops import DropReplicas
 from sos.catalog.schema.model import BlobBody, BlobId, Body, NodeId
 from sos.catalog.store.views import View
 
@@ -62,6 +63,11 @@ def _holders_after(view: View, payloads: Iterable[bytes]) -> dict[BlobId, set[No
                     holders[blob] = set(record.holders)
                 if blob in holders:
                     (holders[blob].add if is_there else holders[blob].discard)(command.node)
+        elif isinstance(command, DropReplicas):  # Assume the worst: that apply accepts each drop.
+            for surplus in command.replicas:
+                if (record := view.blob_file(surplus.blob)) is not None:
+                    holders.setdefault(surplus.blob, set(record.holders))
+                holders.get(surplus.blob, set()).discard(surplus.node)
     return holders
 
 

@@ -56,12 +56,18 @@ class ReplicaReportQueue:
         self._are_counted = are_counted
         self._on_doubt = on_overflow
         self._last_sequence = last_sequence
-        # Whether this node now holds each blob. The latest report wins.
-        self._pending: dict[BlobId, bool] = {}
+        # The index at which each blob's file was found, or None if lost. The latest report wins.
+        self._pending: dict[BlobId, int | None] = {}
         self._answers: list[Answered] = []
         self._task: asyncio.Task[None] | None = None
 
-    def add(self, gained: Sequence[BlobId], lost: Sequence[BlobId], answered: Answered) -> None:
+    def add(
+        self,
+        gained: Sequence[BlobId],
+        lost: Sequence[BlobId],
+        answered: Answered,
+        checked_index: int = 0,
+    ) -> None:
         """Queue a report.
 
         ``answered`` is called with True once the report is committed, or with False if the first
@@ -72,9 +78,9 @@ class ReplicaReportQueue:
             answered(False)
             return
         for blob in gained:
-            self._pending[blob] = True
+            self._pending[blob] = checked_index
         for blob in lost:
-            self._pending[blob] = False
+            self._pending[blob] = None
         self._answers.append(answered)
         if self._task is None:
             self._task = asyncio.get_running_loop().create_task(self._send_all())
@@ -102,7 +108,7 @@ class ReplicaReportQueue:
                 waiting = []
         self._task = None
 
-    async def _send(self, batch: dict[BlobId, bool]) -> str | None:
+    async def _send(self, batch: dict[BlobId, int | None]) -> str | None:
         """Propose one report. Return None if it was committed, or else the reason.
 
         A batch that may not have been committed is queued again.
@@ -130,22 +136,25 @@ class ReplicaReportQueue:
                 if isinstance(result, Rejection)
                 else "a report from a later boot was applied first"
             )
-        for blob, has in batch.items():
-            self._pending.setdefault(blob, has)
+        for blob, index in batch.items():
+            self._pending.setdefault(blob, index)
         return why
 
-    def _command(self, batch: dict[BlobId, bool]) -> ReportHolders:
+    def _command(self, batch: dict[BlobId, int | None]) -> ReportHolders:
         """Build the next report. Raises: Unavailable."""
         if (last := self._last_sequence()) > self._sequence:
             # A directory restored from a backup reuses boot numbers. Continue as if this were the
             # boot after the one that reported last.
             self._sequence = ((last >> _COUNTER_BITS) + 1) << _COUNTER_BITS
         self._sequence += 1
-        lost = tuple(blob for blob, has in batch.items() if not has)
+        gained = {blob: index for blob, index in batch.items() if index is not None}
+        lost = tuple(blob for blob in batch if blob not in gained)
+        checked_index = min(gained.values(), default=0)
         return ReportHolders(
             node=self._node,
             sequence=self._sequence,
-            gained=tuple(blob for blob, has in batch.items() if has),
+            gained=tuple(gained),
             lost=lost,
-            owes_lost=not self._are_counted(lost),
+            owes_lost=not checked_index and not self._are_counted(lost),
+            checked_index=checked_index,
         )

@@ -43,6 +43,7 @@ from sos.catalog.schema.commands import (
     SetKeyLimits,
 )
 from sos.catalog.schema.deliveries import RecordDelivery
+from sos.catalog.schema.drops import ClearDropped, DropReplicas
 from sos.catalog.schema.placement import RecordCapacities, SetAwayTime, SetNodeOut, SetReplicas
 from sos.catalog.schema.rebalancing import RecordRebalance
 from sos.catalog.schema.signers import revised_id
@@ -81,7 +82,7 @@ def with_token(command: Command, token: FencingToken) -> Command:
             return command
         case ReportHolders() | RaiseSweepFloor() | RaiseLevel() | Expire() | RotateRootKey():
             return command
-        case SetBucketQuota() | SetDefaultEncryption():
+        case SetBucketQuota() | SetDefaultEncryption() | DropReplicas() | ClearDropped():
             return command
         case SetKeyLimits() | AdoptMasterKey() | RewrapKeys():
             return command

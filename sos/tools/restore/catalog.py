@@ -28,6 +28,7 @@ from sos.catalog.schema.codec import (
     encode_members,
 )
 from sos.catalog.schema.commands import Position
+from sos.catalog.schema.drop_tables import DROP_PROGRESS, DROPPED
 from sos.catalog.schema.holder_sets import BLOBS_BY_HOLDERS, HOLDER_INDEX, HOLDER_SETS
 from sos.catalog.schema.model import (
     BucketSetting,
@@ -75,6 +76,7 @@ _DROPPED_TABLES: Final = frozenset(
         *(keys.MEMBER, keys.OWED, keys.FORGOTTEN, keys.TOMBSTONE, keys.DIGEST),
         *(keys.REQUEST, keys.REQUESTS_OF, keys.INVOCATION, keys.INVOCATION_EXPIRY),
         # One member holds every blob, so the new cluster starts with full replication.
+        *(DROPPED.prefix, DROP_PROGRESS.prefix),
         *(PLACEMENT.prefix, HOLDER_INDEX.prefix, HOLDER_SETS.prefix, BLOBS_BY_HOLDERS),
         REBALANCE_PASS.prefix,
         BACKUPS.prefix,

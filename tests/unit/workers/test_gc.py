@@ -61,6 +61,9 @@ class FakeCatalog:
     def applied_index(self) -> int:
         return max((row.index for row in self.forgotten_rows), default=0)
 
+    def lists_missing_replicas(self) -> bool:
+        return True
+
     def hold_index(self) -> int | None:
         return self.hold
 

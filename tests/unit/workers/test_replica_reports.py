@@ -14,6 +14,7 @@ from sos.base.errors import Unavailable
 from sos.base.metrics import Metrics
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.rpc.messages import Status
+from sos.catalog.rules.drops import Fences
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.link.protocol import NodeState
 from sos.service.peers import MemberAddresses
@@ -38,7 +39,9 @@ class Link:
     failures: int = 0  # How many of the next reports fail.
     on_failure: Callable[[], None] = lambda: None
 
-    async def report_holders(self, gained: Sequence[BlobId], lost: Sequence[BlobId]) -> None:
+    async def report_holders(
+        self, gained: Sequence[BlobId], lost: Sequence[BlobId], checked_index: int = 0
+    ) -> None:
         if self.failures:
             self.failures -= 1
             self.on_failure()
@@ -120,6 +123,7 @@ def notices(
         files=cast("Any", files or Files()),
         metrics=metrics or Metrics(),
         holders_of=lambda blob: () if any(blob in lost for _, lost in link.reports) else (SELF,),
+        fences_of=lambda blobs: Fences(),
     )
 
 

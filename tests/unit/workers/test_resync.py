@@ -90,6 +90,12 @@ class FakeCatalog:
     def holders(self, name: BlobId) -> tuple[NodeId, ...]:
         return self.rows[name].holders if name in self.rows else ()
 
+    def get(self, table: object, key: object) -> None:
+        return None
+
+    def lists_missing_replicas(self) -> bool:
+        return True
+
     def hold_index(self) -> int | None:
         return None
 
@@ -120,7 +126,9 @@ class FakeCatalog:
         )
 
     # The interface of the member's link.
-    async def report_holders(self, gained: Sequence[BlobId], lost: Sequence[BlobId]) -> None:
+    async def report_holders(
+        self, gained: Sequence[BlobId], lost: Sequence[BlobId], checked_index: int = 0
+    ) -> None:
         if self.refuses_reports:
             raise Unavailable("no leader")
         self.reports.append((list(gained), list(lost)))

@@ -1,0 +1,134 @@
+"""The member's side of dropping surplus replicas: unlinks the files and clears their rows.
+
+The rows are the only state, so the work survives a restart and a catalog snapshot. See
+docs/internals/blob-lifecycle.md, "Dropping a replica".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
+from sos.base.telemetry import log
+from sos.catalog.rules.drops import drop_progress, has_enough_replicas
+from sos.catalog.schema.drop_tables import DROPPED
+from sos.catalog.schema.drops import DROPS_MAX, ClearDropped
+from sos.catalog.schema.results import Rejection
+from sos.catalog.store.drops import list_dropped
+
+if TYPE_CHECKING:
+    from sos.base.clock import Clock
+    from sos.blob.store.files import BlobFiles
+    from sos.catalog.schema.model import BlobId, NodeId
+    from sos.catalog.store.views import View
+    from sos.service.catalog_client import CatalogClient
+
+_PAGE_PAUSE_S: Final = 0.01  # A long backup can leave millions of rows to step over.
+
+
+class _Plan(NamedTuple):
+    """What to do with some dropped replicas. A replica in neither list has to wait."""
+
+    round: int
+    unlink: list[BlobId]
+    keep: list[BlobId]  # The blob needs this replica again.
+
+
+class DroppedReplicaCollector:
+    """Unlinks this node's dropped replicas. Only gateway 0 runs it."""
+
+    def __init__(
+        self,
+        *,
+        access: CatalogClient,
+        files: BlobFiles,
+        clock: Clock,
+        self_id: NodeId,
+        unlink_delay_s: float,
+        on_kept: Callable[[BlobId], None],
+    ) -> None:
+        """``on_kept`` reports a replica that is needed again as gained."""
+        self._access = access
+        self._files = files
+        self._clock = clock
+        self._self_id = self_id
+        self._unlink_delay_s = unlink_delay_s
+        self._on_kept = on_kept
+        self._seen: tuple[float, int] | None = None  # When the drops up to an index are due.
+        # Whether a ClearDropped may still be in flight, perhaps from an earlier process.
+        self._is_unsure = True
+
+    async def run(self, poll_interval_s: float) -> None:
+        """Collect until cancelled."""
+        while True:
+            await asyncio.sleep(poll_interval_s)
+            try:
+                await self.collect()
+            except (Unavailable, OutcomeUnknown, DiskFull, OSError) as error:
+                log.warning("drop.paused", why=str(error))
+
+    async def collect(self) -> None:
+        """Handle the drops that this node applied at least ``unlink_delay_s`` ago.
+
+        The delay lets reads in progress finish or pin the blob.
+        """
+        if self._seen is not None and self._clock.monotonic() >= self._seen[0]:
+            index, self._seen = self._seen[1], None
+            await self._collect_up_to(index)
+        if self._seen is None and self._page(b"", limit=1):
+            index = self._access.peek(lambda view: view.applied_index)
+            self._seen = (self._clock.monotonic() + self._unlink_delay_s, index)
+
+    def _page(self, after: bytes, *, limit: int = DROPS_MAX) -> dict[BlobId, int]:
+        return self._access.peek(
+            lambda view: list_dropped(view, self._self_id, after=after, limit=limit)
+        )
+
+    async def _collect_up_to(self, index: int) -> None:
+        after = b""
+        while page := self._page(after):
+            query = partial(self._plan, list(page), index)
+            guess = self._access.peek(query)
+            if guess.unlink or guess.keep:
+                await self._carry_out(query)
+            after = max(page)
+            await asyncio.sleep(_PAGE_PAUSE_S)
+
+    def _plan(self, blobs: Sequence[BlobId], index: int, view: View) -> _Plan:
+        plan = _Plan(drop_progress(view, self._self_id).round, [], [])
+        held_index = view.hold_index()
+        for blob in blobs:
+            row, record = view.get(DROPPED, (self._self_id, blob)), view.blob_file(blob)
+            if row is None or row.index > index:
+                continue
+            if record is not None and not has_enough_replicas(view, record.holders):
+                plan.keep.append(blob)
+            elif held_index is None or row.index < held_index:
+                plan.unlink.append(blob)
+        return plan
+
+    async def _carry_out(self, query: Callable[[View], _Plan]) -> None:
+        # A command in flight could lift a fence, and the file could be listed before its unlinking.
+        if self._is_unsure:
+            await self._clear((await self._access.read(query)).round, [])
+        # After the read barrier, only this task can clear the rows that it sees.
+        plan = await self._access.read(query)
+        gone = [blob for blob in plan.unlink if await self._files.drop(blob)]
+        if gone or plan.keep:
+            await self._clear(plan.round, gone + plan.keep)
+        if plan.keep:
+            await self._access.read(lambda _: None)  # The report must see that the rows are gone.
+            absent = set(await self._files.absent(plan.keep))
+            for blob in plan.keep:
+                if blob not in absent:
+                    self._on_kept(blob)
+
+    async def _clear(self, round_number: int, blobs: list[BlobId]) -> None:
+        self._is_unsure = True
+        command = ClearDropped(node=self._self_id, round=round_number, blobs=tuple(blobs))
+        self._is_unsure = isinstance(await self._access.propose(command), Rejection)
+        if self._is_unsure:
+            raise Unavailable("the catalog did not accept the clearing of dropped replicas")
