@@ -22,10 +22,13 @@ from rich.table import Table
 from sos.admin.client import AdminUnreachable, send_request, send_signed
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import JsonObject
+from sos.base.features import LEVEL_TRANSACTIONS
+from sos.base.roles import Role
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.options import TRIMMED, CommandFailed, admin_option, fail
 from sos.cli.progress import LiveLine
 from sos.cli.status import fetch, s3_address
+from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
 from sos.net.address import Address
 
 _POLL_INTERVAL_S: Final = 0.5
@@ -33,7 +36,7 @@ _RESPONSE_S_MAX: Final = 10.0
 _UNREACHABLE_S_MAX: Final = 20.0  # enough for the contacted node to restart
 _LEADERLESS_S_MAX: Final = 60.0  # an election takes about a second, and a node's start a few
 _WAIT_S: Final = 15  # enough for a node that was just started to connect
-_ACTIONS_WITH_WAIT: Final = ("add", "replace")
+_ACTIONS_WITH_WAIT: Final = ("add", "replace", "promote")
 _RESUMES: Final = "the same command goes on from where it is"
 _INTERRUPTED: Final = (
     "interrupted: completed steps stay in effect, and a member that `sos member list` shows as "
@@ -76,11 +79,12 @@ wait_option = click.option(
     metavar="SECONDS",
     help="How long to wait for a new node that is not running or cannot be added yet.",
 )
+json_option = click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 
 
 @click.group()
 def member() -> None:
-    """List, add, remove, replace or move members."""
+    """List, add, remove, replace, move, promote or demote members."""
 
 
 @member.command("list")
@@ -121,6 +125,10 @@ def list_members(admin: Address, data: str | None, as_json: bool) -> None:
 def _state(row: JsonObject, leader: str) -> str:
     if row.get("leaving"):
         return "leaving"
+    if row.get("role") == Role.STORAGE.value:
+        return "storage"
+    if row.get("role") == Role.TEMPORARY_VOTER.value:
+        return "temporary voter"
     if not row["voter"]:
         return "waits to be admitted"
     return "leader" if row["name"] == leader else "member"
@@ -130,11 +138,24 @@ def _state(row: JsonObject, leader: str) -> str:
 @admin_option
 @data_option
 @wait_option
+@click.option(
+    "--role",
+    type=click.Choice([Role.VOTER.value, Role.STORAGE.value]),
+    help="The role of the new member.  [default: the node's own --role]",
+)
+@json_option
 @click.argument("node", metavar="NAME=HOST:PORT", type=TRIMMED)
-def add(admin: Address, data: str | None, wait_s: int, node: str) -> None:
+def add(
+    admin: Address, data: str | None, wait_s: int, role: str | None, as_json: bool, node: str
+) -> None:
     """Add a node that was started with --join, or cancel its removal."""
     name, address = _named_address(node)
-    _change(admin, data, {"action": "add", "name": name, "address": address}, wait_s)
+    change: JsonObject = {"action": "add", "name": name, "address": address}
+    if role is not None:
+        change["role"] = role
+    if role == Role.STORAGE.value:
+        _require_roles(admin)
+    _change(admin, data, change, wait_s, as_json=as_json)
 
 
 @member.command()
@@ -155,7 +176,7 @@ def remove(admin: Address, data: str | None, lost: int, name: str) -> None:
 @click.argument("old", metavar="OLD", type=TRIMMED)
 @click.argument("node", metavar="NEW=HOST:PORT", type=TRIMMED)
 def replace(admin: Address, data: str | None, lost: int, wait_s: int, old: str, node: str) -> None:
-    """Add NEW, then remove OLD."""
+    """Add NEW with the role of OLD, then remove OLD."""
     new, address = _named_address(node)
     change = {"action": "replace", "name": old, "new": new, "address": address, "lost": lost}
     _change(admin, data, change, wait_s)
@@ -171,6 +192,34 @@ def move(admin: Address, data: str | None, name: str, address: str) -> None:
     _change(admin, data, {"action": "move", "name": name, "address": address})
 
 
+@member.command()
+@admin_option
+@data_option
+@wait_option
+@json_option
+@click.argument("name", metavar="NAME", type=TRIMMED)
+def promote(admin: Address, data: str | None, wait_s: int, as_json: bool, name: str) -> None:
+    """Make a storage node a voter, once it has caught up with the log."""
+    _change(admin, data, {"action": "promote", "name": name}, wait_s, as_json=as_json)
+
+
+@member.command()
+@admin_option
+@data_option
+@json_option
+@click.argument("name", metavar="NAME", type=TRIMMED)
+def demote(admin: Address, data: str | None, as_json: bool, name: str) -> None:
+    """Make a voter a storage node, which keeps its data and still serves S3."""
+    _change(admin, data, {"action": "demote", "name": name}, as_json=as_json)
+
+
+def _require_roles(admin: Address) -> None:
+    """Fail if a member is too old for roles. Such a node would ignore the role, and add a voter."""
+    levels = (row.get("level") for row in fetch(admin).get("members") or ())
+    if any(level is not None and level < LEVEL_TRANSACTIONS for level in levels):
+        fail(ROLES_NEED_UPGRADE)
+
+
 def _named_address(text: str) -> tuple[str, str]:
     name, equals, address = text.partition("=")
     if not equals:
@@ -178,21 +227,28 @@ def _named_address(text: str) -> tuple[str, str]:
     return name, address
 
 
-def _change(admin: Address, data: str | None, change: JsonObject, wait_s: int = _WAIT_S) -> None:
+def _change(
+    admin: Address,
+    data: str | None,
+    change: JsonObject,
+    wait_s: int = _WAIT_S,
+    *,
+    as_json: bool = False,
+) -> None:
     """Request a change until it is done, and print the result. Raises: CommandFailed."""
     secret = root_secret(data)
     try:
         with LiveLine(Console(stderr=True)) as line:
-            result = _poll(admin, secret, data, change, wait_s, line)
+            state, reason = _poll(admin, secret, data, change, wait_s, line)
     except KeyboardInterrupt:
         raise CommandFailed(_INTERRUPTED, 130) from None
-    click.echo(result)
+    click.echo(json.dumps({"state": state, "reason": reason}) if as_json else f"{state}: {reason}")
 
 
 def _poll(
     admin: Address, secret: str, data: str | None, change: JsonObject, wait_s: int, line: LiveLine
-) -> str:
-    """Repeat the request until the change is done, and return the line that reports it.
+) -> tuple[str, str]:
+    """Repeat the request until the change is done, and return its final state and the reason.
 
     Raises: CommandFailed, if the change is refused, the node stays unreachable or without a leader,
     or the change has needed an operator for ``wait_s``.
@@ -211,7 +267,7 @@ def _poll(
             continue
         now = reached_at = time.monotonic()
         if progress.state in ("done", "already"):
-            return f"{'done' if has_started else progress.state}: {progress.reason}"
+            return "done" if has_started else progress.state, progress.reason
         if progress.state == "refused":
             fail(progress.reason)
         if progress.state != "unknown":

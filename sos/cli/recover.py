@@ -12,6 +12,7 @@ import click
 
 from sos.base.clock import SystemClock
 from sos.base.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
+from sos.base.roles import Role
 from sos.base.text_input import split_list
 from sos.cli.options import DIRECTORY, UserPath, confirm, fail
 from sos.cluster.recovery.force_recover import RecoveryPlan, Survey
@@ -182,6 +183,7 @@ def describe_plan(survey: Survey, plan: RecoveryPlan) -> list[str]:
         lines += [f"found damaged: {salvage.damage}", f"what is left: {salvage.use.value}"]
     if plan.is_apart:
         lines.append("this node was not admitted yet: any member's directory may have newer data")
+    lines += _describe_roles(survey, plan)
     losses = []
     if plan.may_lose:
         losses.append(
@@ -221,6 +223,20 @@ def describe_plan(survey: Survey, plan: RecoveryPlan) -> list[str]:
     if plan.blobs_left_out is None:
         sound += " and their nodes were in sync"
     return [*lines, *(losses or [sound])]
+
+
+def _describe_roles(survey: Survey, plan: RecoveryPlan) -> list[str]:
+    """Describe what happens to the surviving storage nodes."""
+    storage = {one.node for one in survey.members.members if one.role is not Role.VOTER}
+    kept = [one for one in plan.survivors.members if one.node in storage]
+    lines = [
+        f"no voter is left, so {one.name} becomes one: `sos member promote` two more afterwards"
+        for one in kept
+        if one.role is Role.VOTER
+    ]
+    if temporary := [one.name for one in kept if one.role is not Role.VOTER]:
+        lines.append(f"storage nodes that vote until there is a leader: {', '.join(temporary)}")
+    return lines
 
 
 def next_steps(survey: Survey, plan: RecoveryPlan) -> list[str]:

@@ -78,6 +78,7 @@ def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool
         clock=clock,
         name=name,
         listed=None if members is None else set(map(NodeId, members.nodes)),
+        voters=None if members is None else set(map(NodeId, members.voters)),
         is_served=lambda name: members is not None and is_served_by(members, name),
         is_forced=force,
     )

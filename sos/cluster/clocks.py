@@ -1,4 +1,4 @@
-"""Compares the wall clocks of the members. Pure."""
+"""Compares the wall clocks of the voters. Pure."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class ClusterClock:
         members: Callable[[], MemberList],
         clocks_ms: Callable[[MemberList], Mapping[NodeId, int]],
     ) -> None:
-        """``clocks_ms`` returns the recently reported clocks, including this node's own."""
+        """``clocks_ms`` returns the recently reported clocks of the voters."""
         self._members = members
         self._clocks_ms = clocks_ms
         self.is_own_clock_off = False
@@ -66,5 +66,5 @@ def unchecked_clocks(
     if now_ms is None:
         return []
     far_ms = now_ms + CLOCK_SKEW_S_MAX * 1000
-    ahead = [node for node, ms in clocks_ms.items() if node in rest.nodes and ms > far_ms]
+    ahead = [node for node, ms in clocks_ms.items() if node in rest.voters and ms > far_ms]
     return ahead if len(ahead) >= rest.majority else []

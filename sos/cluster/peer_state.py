@@ -248,8 +248,8 @@ class PeerState:
         return wall_ms + int(passed_s * 1000) if wall_ms and passed_s <= _FRESH_S else None
 
     def clocks_ms(self, members: MemberList) -> dict[NodeId, int]:
-        """Return ``clock_ms`` for each member for which it is known."""
-        nodes = (NodeId(member.node) for member in members.members)
+        """Return ``clock_ms`` for each voter for which it is known."""
+        nodes = (NodeId(member.node) for member in members.members if member.is_voter)
         return {node: ms for node in nodes if (ms := self.clock_ms(node)) is not None}
 
     def _fresh(self, peer: NodeId, seconds: float) -> _ReceivedReport | None:

@@ -114,6 +114,11 @@ def _assemble_node(draft: Draft, *, cores: int) -> NodeConfig | None:
     listen: Address | None = given.get("listen")
     if join and not seeds:
         _check_join(listen, join, problems)
+    if given.get("role") == "storage" and not join:
+        problems.append(
+            "--role storage needs --join, because the founding members of a cluster are voters. "
+            "`sos member demote` makes a member a storage node, and it stays one without this flag"
+        )
     if len(problems) > before:
         return None
     address = listen or Address(host="127.0.0.1", port=NODE_PORT_DEFAULT)

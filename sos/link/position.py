@@ -30,7 +30,7 @@ class Position(NamedTuple):
     epoch: int
     term: int
     is_leader: bool
-    members: bytes  # The ``members_digest`` of the effective member list.
+    members: bytes  # The ``members_digest`` of the voters in the effective member list.
     last_index: int
     applied_index: int  # Views of the catalog's ``generation`` show this index.
     generation: int

@@ -197,7 +197,7 @@ class LeaderTasks:
             for row in member.raft.members.members
             if row.name != member.changes.member_to_remove
         )
-        staying = {row.node for row in rows if not row.leaving} - {member.node}
+        staying = {row.node for row in rows if row.is_voter and not row.leaving} - {member.node}
         return [
             Successor(node=view.node, disk=disk)
             for view in views

@@ -58,13 +58,13 @@ class MemberListWatcher:
         self._gateway_state.publish()
 
     def _update_only_member_marker(self) -> None:
-        """Record on disk whether this node is the only member.
+        """Record on disk whether this node is the only voter, which no other node could rebuild.
 
-        Other members count only once the list that names them is applied, because only then do
+        Other voters count only once the list that names them is applied, because only then do
         they hold every entry.
         """
         raft = self._member.raft
-        is_only = raft.members.nodes == {self._member.node}
+        is_only = raft.members.voters == {self._member.node}
         if is_only or raft.is_list_applied:
             self._only_member.mark(is_only=is_only)
 

@@ -63,7 +63,7 @@ class PositionPublisher:
         members = raft.members
         if members is not self._members:
             self._members = members
-            self._digest = members_digest(members.nodes) if member.node in members.nodes else None
+            self._digest = members_digest(members.voters) if member.node in members.nodes else None
         if self._digest is None:
             return None
         expires_s = self._clock.monotonic() + _VALID_S

@@ -246,6 +246,7 @@ def build_replica(
         away_s_min=config.test.wiped_away_s,
         # A learner must support every command that is in the catalog or on its way there.
         level=lambda: max(feature_gate.applied_level(), proposer.level),
+        supported_level=feature_gate.supported_level,
     )
     change_requests = ChangeRequests(
         raft,
@@ -257,6 +258,7 @@ def build_replica(
         running=lambda: _reachable_members(member),
         probe_identity=transport.probe_identity,
         is_valid_root=lambda access_key: root_key.is_valid(access_key),
+        reported_level=lambda: peers.lowest_reported_level(raft.members.nodes),
     )
 
     member: LocalMember = LocalMember(

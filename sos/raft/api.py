@@ -243,6 +243,8 @@ class RaftSettings:
     append_pause_s: float = 0.003
     # The same pause for a learner, which needs about this long to apply one append.
     learner_pause_s: float = 0.02
+    # The pause between two batches for a storage node, unless one of its readers waits.
+    storage_batch_s: float = 0.05
     proposals_max: int = PROPOSALS_QUEUED_MAX
     # The most entries applied in one tick. More would delay heartbeats.
     apply_entries_max: int = 1024

@@ -34,7 +34,8 @@ class Membership:
         self._learners: frozenset[NodeId] = frozenset()
         # Maps each removed member to the index of the list that removed it.
         self._departing: dict[NodeId, int] = {}
-        self.voters: frozenset[NodeId] = self._lists.effective.nodes
+        self.voters: frozenset[NodeId] = frozenset()
+        self.storage_nodes: frozenset[NodeId] = frozenset()
         self._propagate()
 
     @property
@@ -71,6 +72,9 @@ class Membership:
         voters = self.voters - {self.self_id}
         return sorted(node for node in voters if self._engine.is_connected(node))
 
+    def connected_storage_nodes(self) -> list[NodeId]:
+        return [node for node in self.storage_nodes if self._engine.is_connected(node)]
+
     def can_spare(self, peer: NodeId) -> bool:
         """Whether a quorum is connected without ``peer``."""
         present = {self.self_id, *self.connected_voters()} & self.voters - {peer}
@@ -78,13 +82,13 @@ class Membership:
 
     def is_replication_target(self, peer: NodeId) -> bool:
         """Whether a leader replicates to ``peer`` and accepts its replies."""
-        if peer in self._learners or peer in self._departing:
+        if peer in self._learners or peer in self._departing or peer in self.storage_nodes:
             return True
         return peer != self.self_id and peer in self.voters
 
     def replication_targets(self) -> list[NodeId]:
-        """Return the connected replication targets, sorted."""
-        peers = self.voters | self._learners | self._departing.keys()
+        """Return the connected replication targets except the storage nodes, sorted."""
+        peers = self.voters | (self._learners - self.storage_nodes) | self._departing.keys()
         return sorted(n for n in peers if n != self.self_id and self._engine.is_connected(n))
 
     # --- the log ----------------------------------------------------------------------------------
@@ -130,7 +134,7 @@ class Membership:
         )
         if refusal is not None:
             return False
-        for node in self.voters - proposed.nodes:
+        for node in lists.effective.nodes - proposed.nodes:
             self._departing[node] = index
         lists.append(index, proposed)
         self._propagate()
@@ -173,8 +177,10 @@ class Membership:
         return (heard + 1) * 2 > len(voters) + 1
 
     def _propagate(self) -> None:
-        self.voters = self._lists.effective.nodes
-        for node in [node for node in self._departing if node in self.voters]:
+        members = self._lists.effective
+        self.voters, self.storage_nodes = members.voters, members.nodes - members.voters
+        for node in members.nodes.intersection(self._departing):
             del self._departing[node]  # The node is a member again.
-        self._engine.set_peers(self.voters, self._learners | frozenset(self._departing))
+        non_voters = self.storage_nodes | self._learners | frozenset(self._departing)
+        self._engine.set_peers(self.voters, non_voters)
         self._replicator.set_limits({node: index - 1 for node, index in self._departing.items()})

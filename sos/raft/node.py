@@ -10,6 +10,8 @@ One thread makes all calls. Each ``tick`` runs these steps:
 
 4. Sync the rest of the log.
 
+5. Send committed entries to the storage nodes that are due.
+
 Followers therefore write while the leader writes, and one sync covers everything that arrived since
 the last tick.
 """
@@ -52,6 +54,7 @@ from sos.raft.snapshot import (
     decide_install,
     must_finish_install,
 )
+from sos.raft.storage_feed import StorageFeed
 
 SWEEP_S: Final = 0.1  # The interval between checks for expired proposals and barriers.
 
@@ -127,6 +130,10 @@ class RaftNode:
             settings=settings,
             can_spare=lambda peer: self._membership.can_spare(peer),
             is_learner=lambda peer: peer in self._membership.learners,
+            is_storage=lambda peer: peer in self._membership.storage_nodes,
+        )
+        self._storage_feed = StorageFeed(
+            replicator=self._replicator, clock=clock, settings=settings
         )
         self._membership = membership = Membership(
             self_id=self.self_id,
@@ -172,7 +179,7 @@ class RaftNode:
         self._read_index = ReadIndex(
             engine=engine,
             membership=membership,
-            send=self._send,
+            send=self._send_for_reads,
             clock=clock,
             settings=settings,
             # A random start keeps a reply to a request from before a restart from matching a new
@@ -320,7 +327,7 @@ class RaftNode:
                 match_index=engine.match_index(node) if leads else None,
                 heard_s_ago=engine.heard_s_ago(node) if leads else None,
             )
-            for node in sorted((membership.voters | membership.learners) - {self.self_id})
+            for node in sorted((membership.effective.nodes | membership.learners) - {self.self_id})
         )
 
     # --- calls from the owner ---------------------------------------------------------------------
@@ -499,6 +506,9 @@ class RaftNode:
         self._read_index.tick()
         log.sync()  # The leader syncs its log while the followers write theirs.
         self._follower.flush_replies()
+        if self._membership.storage_nodes and engine.is_leader():
+            nodes = self._membership.connected_storage_nodes()
+            self._schedule_tick(self._storage_feed.send_due(nodes))
         now = self._clock.monotonic()
         if now >= self._sweep_at_s:
             self._sweep_at_s = now + SWEEP_S
@@ -530,22 +540,25 @@ class RaftNode:
     def before_leading(self) -> None:
         """Discard the state left from an earlier term as leader."""
         self._replicator.reset()
+        self._storage_feed.reset()
         self._membership.before_leading()
 
     def send_appends(self) -> None:
-        """Send entries or a heartbeat to every connected replication target."""
+        """Send entries or a heartbeat to every connected target that is not a storage node."""
         self._engine.next_heartbeat_in(self._settings.heartbeat_s)
         for peer in self._membership.replication_targets():
             self._schedule_replication(self._replicator.send_to(peer))
 
     def _schedule_replication(self, due_in_s: float | None) -> None:
         """Schedule a tick for when the next append is due."""
-        if due_in_s is None:
-            return
-        self._replication_due = True
-        if due_in_s:
-            self.listener.schedule_tick_after(due_in_s)
-        else:
+        if due_in_s is not None:
+            self._replication_due = True
+            self._schedule_tick(due_in_s)
+
+    def _schedule_tick(self, delay_s: float | None) -> None:
+        if delay_s:
+            self.listener.schedule_tick_after(delay_s)
+        elif delay_s is not None:
             self._wake()
 
     def apply_committed(self) -> bool:
@@ -659,13 +672,17 @@ class RaftNode:
             and engine.is_leader()
             and self._membership.is_replication_target(peer)
         ):
-            self._replication_due |= self._replicator.replied(peer, reply)
+            can_send = self._replicator.replied(peer, reply)
+            self._replication_due |= can_send and peer not in self._membership.storage_nodes
 
     def _is_redundant(self, peer: NodeId, reply: m.AppendReply) -> bool:
         """Whether a handled reply leaves no work for a tick: a voter has only committed entries.
 
-        This is the reply to a heartbeat, or the reply that arrives after those of a quorum.
+        This is the reply to a heartbeat, or the reply that arrives after those of a quorum. A
+        storage node's reply never needs a tick, because ``StorageFeed`` has its own schedule.
         """
+        if peer in self._membership.storage_nodes:
+            return self._engine.is_leader()
         return (
             reply.success
             and reply.next_index <= self._engine.commit_index() + 1
@@ -716,6 +733,18 @@ class RaftNode:
 
     def _send(self, peer: NodeId, message: m.Message) -> None:
         self._links.send(peer, m.encode(message))
+
+    def _send_for_reads(self, peer: NodeId, message: m.Message) -> None:
+        """Send a read index message. The entries that a storage node needs follow at once."""
+        self._send(peer, message)
+        if (
+            peer in self._membership.storage_nodes
+            and isinstance(message, m.ReadIndexReply)
+            and self._engine.is_leader()
+            and self._replicator.lacks_committed(peer)
+        ):
+            self._storage_feed.hurry(peer)
+            self._wake()
 
 
 def _finish_install(log: Log, point: SnapshotPoint) -> None:

@@ -56,6 +56,7 @@ class Replicator:
         settings: RaftSettings,
         can_spare: Callable[[NodeId], bool],
         is_learner: Callable[[NodeId], bool],
+        is_storage: Callable[[NodeId], bool],
     ) -> None:
         """``can_spare`` returns whether a quorum exists without a peer, which can then be paced."""
         self._engine = engine
@@ -65,6 +66,7 @@ class Replicator:
         self._settings = settings
         self._can_spare = can_spare
         self._is_learner = is_learner
+        self._is_storage = is_storage
         self._peers: dict[NodeId, _Peer] = {}
         self._limits: dict[NodeId, int] = {}
         self._frame_key: tuple[int, ...] = ()
@@ -128,6 +130,12 @@ class Replicator:
             return False  # The peer needs a snapshot, and the heartbeats report that to it.
         return state.probing or next_index <= self._log.last_index
 
+    def lacks_committed(self, peer: NodeId) -> bool:
+        """Whether ``peer`` is being probed, or a committed entry has not been sent to it yet."""
+        state = self._peers.get(peer)
+        is_probing = state is not None and state.probing
+        return is_probing or self._engine.next_index(peer) <= self._engine.commit_index()
+
     def catch_up(self, peer: NodeId) -> float | None:
         """Like ``send_to``, but send nothing to a peer that is up to date and not being probed."""
         is_behind = self._engine.next_index(peer) <= self._log.last_index
@@ -152,6 +160,10 @@ class Replicator:
             self._send(peer, encode(NeedSnapshot(engine.term(), self._snapshot_only_index)))
             return None
         stop = min(log.last_index, self._limits.get(peer, log.last_index)) + 1
+        if self._is_storage(peer):
+            # A demoted voter with uncommitted entries could have the longest log. It would refuse
+            # its vote to the nodes that still count it, and never campaign itself.
+            stop = engine.commit_index() + 1
         entries: list[Entry] = []
         room = settings.unacked_bytes_max - state.unacked_bytes
         pause_s = self._pause_s(state)

@@ -21,7 +21,7 @@ from sos.admin.routing import Call, NotInCluster
     body=JsonObject,
     audit=Audit(
         "member.change",
-        arguments=("action", "name", "address", "new", "lost"),
+        arguments=("action", "name", "address", "new", "role", "lost"),
         result=("state",),
         is_polled=True,
     ),
@@ -35,10 +35,11 @@ async def change_members(call: Call, change: JsonObject) -> Response:
     Repeat the request while the `state` of the response is `working` or `unknown`. The final states
     are `done`, `already` and `refused`. The body has these fields:
 
-    - `action`: `add`, `remove`, `replace` or `move`.
-    - `name`: the node to add, remove, replace or move.
+    - `action`: `add`, `remove`, `replace`, `move`, `promote` or `demote`.
+    - `name`: the node that the action applies to.
     - `new`: for `replace`, the name of the new node.
     - `address`: the node address of the new or moved node.
+    - `role`: for `add`, `voter` or `storage` (default: the node's `--role`).
     - `lost`: how many blobs may be lost because only the removed member stored them (default 0).
     """
     progress = await call.backend.change_members(change, call.caller.access_key or DIRECTORY_SIGNER)

@@ -36,7 +36,8 @@ class DigestMonitor:
         self._own = own
         others = [NodeId(row.node) for row in members.members if row.node != self._node]
         reports = {node: self._peers.report(node) for node in others}
-        fresh = [report for report in reports.values() if report is not None]
+        voters = members.voters
+        fresh = [one for node, one in reports.items() if one is not None and node in voters]
         check_digests(own, fresh, majority=members.majority)
         before, self.diverged = self.diverged, diverged_members(own, reports, self.diverged)
         for node, index in self.diverged.items():
@@ -45,7 +46,7 @@ class DigestMonitor:
 
 
 def check_digests(own: Mapping[int, bytes], others: Sequence[NodeReport], *, majority: int) -> None:
-    """Raise FatalStop if a majority of the members agrees on a digest that differs from ``own``.
+    """Raise FatalStop if a majority of the voters agrees on a digest that differs from ``own``.
 
     The leader's digest counts no more than any other, or a corrupt leader would stop all healthy
     members. Without a majority, no node stops until a further report settles the matter.

@@ -17,6 +17,7 @@ from sos.raft.member_list import RaftMember
 # A shorter partition is not reported, because a restarted member connects to the leader slightly
 # before the others, and reports can be seconds old.
 _PARTITION_S_MIN: Final = 10.0
+_ELECTION_RISK: Final = ", and an election may need it (with three members, the next one does)"
 
 
 @value()
@@ -77,9 +78,10 @@ class PartitionDetector:
         self._partitioned_since = {
             pair: self._partitioned_since.get(pair, now) for pair in sorted(partitioned)
         }
+        voters = {one.name for one in running if one.is_voter}
         self.warnings = [
-            f"{one} and {other} have had no connection for {now - since:.0f} s, though both run, "
-            "and an election may need it (with three members, the next one does): restore the "
+            f"{one} and {other} have had no connection for {now - since:.0f} s, though both run"
+            f"{_ELECTION_RISK if {one, other} <= voters else ''}: restore the "
             "connection between their node ports; `sos status` on either shows the error"
             for (one, other), since in self._partitioned_since.items()
             if now - since >= _PARTITION_S_MIN

@@ -8,10 +8,14 @@ from enum import Enum
 from typing import Final
 
 from sos.base.limits import EPHEMERAL_PORTS
+from sos.base.roles import Role
 from sos.config.parsers import NAME_PATTERN
 from sos.net.address import ANY_HOSTS, parse_address
 
 _TEXT_CHARS_MAX: Final = 300
+ROLES_NEED_UPGRADE: Final = (
+    "roles need feature level 9: upgrade every member to sos 0.5.0 or later, and start it"
+)
 
 
 class Action(Enum):
@@ -21,6 +25,8 @@ class Action(Enum):
     REMOVE = "remove"
     REPLACE = "replace"
     MOVE = "move"
+    PROMOTE = "promote"
+    DEMOTE = "demote"
 
 
 class ChangeState(Enum):
@@ -43,6 +49,7 @@ class Change:
 
     - ``address``: the address of the node that is added or moved.
     - ``new``: the name of the node that replaces ``name``.
+    - ``role``: the role of an added node. None means the role that the node was started with.
     - ``lost``: how many blobs the operator agrees to lose because only ``name`` holds them and its
       disk is gone. Requests that differ only in this field are the same change.
     """
@@ -51,7 +58,13 @@ class Change:
     name: str
     address: str = ""
     new: str = ""
+    role: Role | None = None
     lost: int = field(default=0, compare=False)
+
+    @property
+    def needs_roles(self) -> bool:
+        """Whether a release without roles would misunderstand this change."""
+        return self.action in (Action.PROMOTE, Action.DEMOTE) or self.role is Role.STORAGE
 
     def __str__(self) -> str:
         added = f"{self.new}=" if self.new else ""
@@ -91,8 +104,9 @@ def parse_change(document: object) -> Change:
     try:
         action = Action(texts["action"])
     except ValueError as error:
-        raise BadChange("action is add, remove, replace or move") from error
-    needs_new, needs_address = action is Action.REPLACE, action is not Action.REMOVE
+        raise BadChange("action is add, remove, replace, move, promote or demote") from error
+    needs_new = action is Action.REPLACE
+    needs_address = action in (Action.ADD, Action.REPLACE, Action.MOVE)
     for name in (texts["name"], *((texts["new"],) if needs_new else ())):
         if not NAME_PATTERN.match(name):
             raise BadChange(f"{name!r} is no node name: 1 to 32 characters of a-z, 0-9 and -")
@@ -103,8 +117,19 @@ def parse_change(document: object) -> Change:
         name=texts["name"],
         address=_node_address(texts["address"]) if needs_address else "",
         new=texts["new"] if needs_new else "",
+        role=_role(fields.get("role"), action),
         lost=lost,
     )
+
+
+def _role(name: object, action: Action) -> Role | None:
+    if name is None:
+        return None
+    if name not in (Role.VOTER.value, Role.STORAGE.value):
+        raise BadChange("role is voter or storage")
+    if action is not Action.ADD:
+        raise BadChange("only add takes a role: promote and demote change the role of a member")
+    return Role(name)
 
 
 def _node_address(text: str) -> str:

@@ -16,6 +16,7 @@ from sos.base import features
 from sos.base.clock import Clock
 from sos.base.errors import EXIT_DAMAGE, EXIT_REMOVED, FatalStop, MajorityLostWrites, NodeRemoved
 from sos.base.limits import LEADER_SILENT_S_MAX
+from sos.base.roles import Role
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
@@ -92,6 +93,7 @@ class PeerDiscovery:
         self._node = node
         self._own = OwnAddress(config.node)
         self._config = config
+        self._role = Role(config.node.role)
         self._raft = raft
         self._store = store
         self._transport = transport
@@ -133,8 +135,9 @@ class PeerDiscovery:
                 exit_code=EXIT_DAMAGE,
             )
         self._check_later_members(names)
-        self._check_rolled_back_majority(names)
+        self._check_rolled_back_majority(self._voter_names())
         self._check_duplicate(names)
+        self._log_role()
         known = [member.node for member in self._known_members()]
         self._transport.set_membership(members=known, removed=self.removed)
         self._transport.is_serving = self.is_listed and self._follows_majority()
@@ -147,7 +150,7 @@ class PeerDiscovery:
         return sorted(known.intersection(self._transport.connected()))
 
     def are_enough(self, peers: Collection[str]) -> bool:
-        """Return whether this node is a member and forms a majority with ``peers``."""
+        """Return whether this node is a member, and it and ``peers`` include a majority."""
         members = self._raft.members
         return self.is_listed and members.is_majority({*peers, self._node})
 
@@ -162,6 +165,21 @@ class PeerDiscovery:
         if not self.rollback.has_all and self._accusers() & {one.name for one in members.members}:
             return False  # The next call of ``update`` stops this node.
         return not self._peers.have_applied_more(members.nodes, index=index, term=term)
+
+    def _voter_names(self) -> set[str]:
+        return {member.name for member in self._raft.members.members if member.is_voter}
+
+    def _log_role(self) -> None:
+        """Log each new role of this node. The member list decides it, whatever --role says."""
+        members, given = self._raft.members.members, Role(self._config.node.role)
+        role = next((member.role for member in members if member.node == self._node), self._role)
+        if role is not self._role and role is not given:
+            log.info(
+                "core.role.differs",
+                role=role.value,
+                why=f"--role {given.value} applies only to the first join",
+            )
+        self._role = role
 
     def _accusers(self, code: RefusalCode = RefusalCode.OLD_BOOT) -> set[str]:
         """Return the peers that refuse this node with ``code``, by default as rolled back."""
@@ -190,7 +208,7 @@ class PeerDiscovery:
             if raft.is_leader
             else table.acknowledged_index,
             rows=table.members or (),
-            others=frozenset((sound | accusers) & names),
+            others=frozenset((sound | accusers) & self._voter_names()),
             majority=raft.members.majority,
         )
 
@@ -373,6 +391,7 @@ class PeerDiscovery:
             asks=bool(config.node.join) and config.membership.admit == "auto",
             version=__version__,
             level=features.LEVEL,
+            role=Role(config.node.role),
         )
         if listed is not None and is_member:
             if len(members) > 1:

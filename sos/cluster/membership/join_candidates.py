@@ -11,6 +11,7 @@ from typing import Final
 
 from sos.base.clock import Clock
 from sos.base.features import LEVEL_BASE
+from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 
@@ -29,6 +30,7 @@ class JoinCandidate:
     asks: bool
     version: str
     level: int = LEVEL_BASE  # The feature level that its build supports.
+    role: Role = Role.VOTER  # The role that it was started with.
 
     @property
     def name(self) -> str:

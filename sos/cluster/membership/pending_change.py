@@ -15,6 +15,7 @@ from sos.catalog.schema.model import NodeId
 from sos.cluster.membership.addresses import follow
 from sos.cluster.membership.change_types import Action, Change, ChangeResponse, ChangeState
 from sos.cluster.membership.promotion import LeaderView, ProposeList, Step, Wait
+from sos.cluster.membership.role_change import demote_temporary_voter
 from sos.cluster.membership.rules import evaluate_change, leaving_of, member_of
 
 _EXPIRY_S: Final = 15.0  # Longer than an election plus a few lost requests.
@@ -51,7 +52,7 @@ class PendingChange:
         """Return the leader's next step, or None if there is nothing to do.
 
         An address correction takes priority over waiting, because the change may be waiting for
-        blobs from a member whose listed ports are wrong.
+        blobs from a member whose listed ports are wrong. So does the demotion of a temporary voter.
         """
         change = self._desired(situation)
         verdict = None if change is None else evaluate_change(change, situation)
@@ -66,7 +67,9 @@ class PendingChange:
         ):
             # The client may have been interrupted, and a marked member would be removed without it.
             step = None
-        return (follow(situation) or step) if step is None or isinstance(step, Wait) else step
+        if step is None or isinstance(step, Wait):
+            return follow(situation) or demote_temporary_voter(situation) or step
+        return step
 
     def learners(self, situation: LeaderView) -> frozenset[NodeId]:
         """Return the candidate that is being added, which receives the log before it votes."""

@@ -16,14 +16,17 @@ from collections.abc import Iterator, Mapping
 from dataclasses import field
 from typing import Final
 
-from sos.base.features import LEVEL_BASE
+from sos.base.features import LEVEL, LEVEL_BASE, LEVEL_TRANSACTIONS
 from sos.base.key_wrapping import MASTER_KEY_SETTING
+from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId, Removal
+from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
 from sos.cluster.membership.join_candidates import JoinCandidate
 from sos.link.snapshot_progress import SnapshotProgress
 from sos.net.address import ANY_HOSTS, is_loopback, parse_address
 from sos.raft.member_list import MemberList, RaftMember
+from sos.raft.messages import MEMBERS_MAX
 
 _NEAR_ENTRIES: Final = 1000
 # A learner is promoted when it is at most this many entries behind. The log is ordered, so it
@@ -109,16 +112,17 @@ class LeaderView:
     # Nodes that the leader dials without success, by name.
     absent: Mapping[str, Absent] = field(default_factory=dict)
     level: int = LEVEL_BASE  # The feature level that a candidate must support.
+    supported_level: int = LEVEL  # The highest feature level that every member supports.
     # The master keys in use that each node lacks. None if the node has not reported its keys yet.
     missing_master_keys: Mapping[NodeId, tuple[str, ...] | None] = field(default_factory=dict)
     disk_low: frozenset[NodeId] = frozenset()  # Nodes that accept no blobs.
     disk_full: frozenset[NodeId] = frozenset()  # Nodes that accept no log entries either.
-    # The wall clock of each member that has reported it.
+    # The wall clock of each voter that has reported it.
     clocks_ms: Mapping[NodeId, int] = field(default_factory=dict)
     look: RemovalCheckState = field(default_factory=RemovalCheckState)
 
     def can_commit(self, members: MemberList) -> bool:
-        """Return whether a majority of ``members`` is connected and accepts log entries."""
+        """Return whether a majority of the voters is connected and accepts log entries."""
         return members.is_majority(self.connected - self.disk_full)
 
     def stops_writes(self, members: MemberList) -> bool:
@@ -130,6 +134,12 @@ class LeaderView:
         staying = {member.node for member in members.members if not member.leaving}
         able = self.connected - self.disk_low - self.disk_full
         return len(staying & able) >= members.blob_quorum
+
+    def describe_voters(self, members: MemberList) -> str:
+        """Describe why the voters of ``members`` cannot commit."""
+        voters = MemberList(members=tuple(one for one in members.members if one.is_voter))
+        needed = f"{voters.majority} of {len(voters.members)}"
+        return f"{self.describe_obstacles(voters)}, and {needed} are needed"
 
     def describe_obstacles(self, members: MemberList) -> str:
         """Describe which of ``members`` cannot accept blobs and why, or return "" if all can."""
@@ -154,7 +164,7 @@ class ProposeList:
 
 @value()
 class TransferLeadership:
-    """Step: transfer leadership, because the leader itself is being removed."""
+    """Step: transfer leadership, because the leader itself is being removed or demoted."""
 
     why: str
 
@@ -250,8 +260,13 @@ def may_join(candidate: JoinCandidate, situation: LeaderView) -> bool:
 
 def was_wiped(name: str, situation: LeaderView) -> bool:
     """Return whether ``name`` was last removed because of a wipe, and not by an operator."""
+    return returning_role(name, situation) is not None
+
+
+def returning_role(name: str, situation: LeaderView) -> Role | None:
+    """Return the role that ``name`` had before a wipe, or None if it was not wiped."""
     last = next((one for one in reversed(situation.removals) if _name(one.node) == name), None)
-    return last is not None and not last.leaving
+    return None if last is None or last.leaving else last.role
 
 
 def remove_old_incarnation(
@@ -287,7 +302,7 @@ def remove_old_incarnation(
             ),
         )
     rest = situation.members.without(old.node)
-    if not rest.members or not situation.can_commit(rest):
+    if not rest.voters or not situation.can_commit(rest):
         return Wait(
             reason=(
                 f"quorum_impossible: {name} came back without its data and cannot be admitted "
@@ -300,12 +315,26 @@ def remove_old_incarnation(
     return ProposeList(members=rest, why=f"{node} lost its data and came back as {candidate.node}")
 
 
-def promote(candidate: JoinCandidate, situation: LeaderView) -> Step:
-    """Decide the entry that promotes a learner. For a wiped member, this is the second entry."""
+def promote(candidate: JoinCandidate, situation: LeaderView, role: Role | None = None) -> Step:
+    """Decide the entry that makes a learner a member. For a wiped member, it is the second entry.
+
+    A wiped member keeps its role. Any other node gets ``role``, or else the one that it announces.
+    """
     name, node = candidate.name, candidate.node
     members = situation.members
     if candidate.level < situation.level:
         return _too_old(candidate)
+    role = returning_role(name, situation) or role or candidate.role
+    if (
+        role is Role.STORAGE
+        and min(situation.supported_level, candidate.level) < LEVEL_TRANSACTIONS
+    ):
+        return Wait(reason=f"{name} is not admitted: {ROLES_NEED_UPGRADE}", needs_person=True)
+    if len(members.members) >= MEMBERS_MAX:
+        return Wait(
+            reason=f"{name} is not admitted: a cluster has at most {MEMBERS_MAX} members",
+            needs_person=True,
+        )
     taken = next((m.name for m in members.members if m.address == candidate.address), None)
     if taken is not None:
         return Wait(
@@ -341,8 +370,9 @@ def promote(candidate: JoinCandidate, situation: LeaderView) -> Step:
         copy, is_full = situation.snapshot_transfers.get(node), node in situation.disk_full
         entries = f"{max(match, 0)} of {situation.commit_index} log entries"
         but = f", but the disk of {name} is full" if is_full else ""
+        verb = "joins" if role is Role.STORAGE else "votes"
         return Wait(
-            reason=f"{name} gets the catalog before it votes: {copy or entries}{but}",
+            reason=f"{name} gets the catalog before it {verb}: {copy or entries}{but}",
             needs_person=is_full or (copy is not None and copy.lacks_space),
             is_near=node in situation.learners and behind <= _NEAR_ENTRIES,
         )
@@ -352,6 +382,7 @@ def promote(candidate: JoinCandidate, situation: LeaderView) -> Step:
             address=candidate.address,
             blob_address=candidate.blob_address,
             s3_address=candidate.s3_address,
+            role=role,
         )
     )
     # A rebuilt member only restores the previous list, and every removal waits for it, so it skips

@@ -12,7 +12,8 @@ from typing import Final, Protocol
 
 from sos.base.clock import Clock
 from sos.base.failpoints import hit
-from sos.base.features import LEVEL_BASE
+from sos.base.features import LEVEL, LEVEL_BASE
+from sos.base.roles import Role
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId, Removal
 from sos.catalog.store.catalog_store import CatalogStore
@@ -81,11 +82,13 @@ class MembershipReconciler:
         removal_check: RemovalCheck,
         away_s_min: float,
         level: Callable[[], int] = lambda: LEVEL_BASE,
+        supported_level: Callable[[], int] = lambda: LEVEL,
     ) -> None:
         """Create the reconciler.
 
         ``views`` returns the replica state of the members and learners. ``level`` returns the
-        feature level that a candidate must support.
+        feature level that a candidate must support, and ``supported_level`` the highest one that
+        every member supports.
         """
         self._node = node
         self._raft = raft
@@ -101,6 +104,7 @@ class MembershipReconciler:
         self._is_proposing = False
         self._away_s_min = away_s_min
         self._level = level
+        self._supported_level = supported_level
         self._is_near = False
         self._logged_reason = ""
         self._clock = clock
@@ -173,6 +177,7 @@ class MembershipReconciler:
             relocated=self._discovery.relocated.known(),
             absent=self._discovery.absent(),
             level=self._level(),
+            supported_level=self._supported_level(),
             missing_master_keys=self._missing_master_keys(),
             disk_low=frozenset(view.node for view in views if view.is_disk_low),
             disk_full=frozenset(node for node, one in disks.items() if one and one.is_full),
@@ -278,17 +283,20 @@ class MembershipReconciler:
                 self._removal_check.begin(step.members_to_check)
 
     def _transfer_leadership(self, step: TransferLeadership, situation: LeaderView) -> None:
-        """Transfer leadership, trying the other members in turn.
+        """Transfer leadership, trying the other voters in turn.
 
         The attempts are spaced out because each one blocks writes, and the target may be unable to
         lead.
         """
         now = self._clock.monotonic()
-        targets = sorted(
-            member.node
+        others = situation.connected - {self._node}
+        voters = [
+            member
             for member in situation.members.members
-            if member.node in situation.connected - {self._node} and not member.leaving
-        )
+            if member.is_voter and member.node in others and not member.leaving
+        ]
+        # A temporary voter would soon have to transfer leadership again.
+        targets = [one.node for one in [one for one in voters if one.role is Role.VOTER] or voters]
         if not targets or now < self._next_transfer_at_s:
             return
         self._next_transfer_at_s = now + _TRANSFER_INTERVAL_S

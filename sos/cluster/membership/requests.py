@@ -6,9 +6,11 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, Protocol
 
+from sos.base.features import LEVEL, LEVEL_TRANSACTIONS
 from sos.base.packing import pack
 from sos.catalog.schema.model import NodeId
 from sos.cluster.membership.change_types import (
+    ROLES_NEED_UPGRADE,
     Action,
     BadChange,
     Change,
@@ -71,6 +73,7 @@ class ChangeRequests:
         running: Callable[[], MemberList],
         probe_identity: Callable[[Resolved], Awaitable[str | None]],
         is_valid_root: Callable[[str], bool] = lambda _: True,
+        reported_level: Callable[[], int] = lambda: LEVEL,
     ) -> None:
         """Create the handler.
 
@@ -79,6 +82,7 @@ class ChangeRequests:
           receives no log.
         - ``running``: the members that are connected to this node.
         - ``probe_identity``: see ``NodeTransport.probe_identity``.
+        - ``reported_level``: the lowest feature level that a member has reported.
         """
         self._raft = raft
         self._changes = changes
@@ -87,6 +91,7 @@ class ChangeRequests:
         self._removed = removed
         self._claimed_leader = claimed_leader
         self._running = running
+        self._reported_level = reported_level
         self._who_answers = probe_identity
         self._waiting: dict[int, Answered] = {}
         self._count = 0
@@ -101,7 +106,7 @@ class ChangeRequests:
         """
         change = parse_change(document)
         answer = self._own_removal(change) or await self._check_move_target(change)
-        answer = answer or await self._ask_leader(change, access_key)
+        answer = answer or self._check_level(change) or await self._ask_leader(change, access_key)
         # This node may have been removed meanwhile, which closes every connection.
         answer = self._own_removal(change) or answer
         return {
@@ -126,6 +131,12 @@ class ChangeRequests:
         if change.action not in (Action.REMOVE, Action.REPLACE):
             return None
         return ChangeResponse(state=ChangeState.DONE, reason=f"{change.name} is not a member")
+
+    def _check_level(self, change: Change) -> ChangeResponse | None:
+        """Refuse a change of roles here, because an older leader would drop it or add a voter."""
+        if change.needs_roles and self._reported_level() < LEVEL_TRANSACTIONS:
+            return ChangeResponse(state=ChangeState.REFUSED, reason=ROLES_NEED_UPGRADE)
+        return None
 
     async def _check_move_target(self, change: Change) -> ChangeResponse | None:
         """Return a refusal if ``change`` moves a member to an unusable address.
@@ -240,7 +251,8 @@ class ChangeRequests:
 def _encode_request(number: int, change: Change, access_key: str) -> bytes:
     fields = [number, change.action.value, change.name, change.address, change.new]
     added = [change.lost, access_key]  # Older releases ignore these fields.
-    return pack([int(AppKind.MEMBER_REQUEST), *fields, *added])
+    role = [] if change.role is None else [change.role.value]
+    return pack([int(AppKind.MEMBER_REQUEST), *fields, *added, *role])
 
 
 def _decode_request(fields: Sequence[Any]) -> tuple[int, Change, str]:
@@ -253,6 +265,7 @@ def _decode_request(fields: Sequence[Any]) -> tuple[int, Change, str]:
     if not isinstance(access_key, str):
         raise InvalidMessage("invalid member change: the access key is not a string")
     document = {"action": action, "name": name, "address": address, "new": new, "lost": lost}
+    document["role"] = added[2] if len(added) > 2 else None
     try:
         return number, parse_change(document), access_key
     except BadChange as error:

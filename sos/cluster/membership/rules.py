@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
+from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.clocks import unchecked_clocks
@@ -27,12 +28,14 @@ from sos.cluster.membership.promotion import (
     remove_old_incarnation,
     was_wiped,
 )
+from sos.cluster.membership.role_change import Refusal, change_role
 from sos.raft.member_list import MemberList, RaftMember
 
 _NEAR_ENTRIES: Final = 1000
 MEMBER_GONE_S: Final = 60.0  # A member that is unreachable for this long is not merely restarting.
 _IF_STUCK: Final = "; if `sos doctor` shows that it cannot be admitted, fix that, or stop it"
 _BEING_APPLIED: Final = "the last change of members is being applied"
+_ROLE_NAMES: Final = {Role.VOTER: "a voter", Role.STORAGE: "a storage node"}
 _REJOINS: Final = "lost its disk, and started again it comes back by itself"
 
 
@@ -55,7 +58,11 @@ def evaluate_change(change: Change, situation: LeaderView) -> Verdict:
 
 def _judge(change: Change, situation: LeaderView) -> Verdict:
     if change.action is Action.ADD:
-        return _judge_add(change.name, change.address, situation)
+        return _judge_add(change.name, change.address, change.role, situation)
+    if change.action is Action.PROMOTE:
+        return _judge_role(change.name, Role.VOTER, situation)
+    if change.action is Action.DEMOTE:
+        return _judge_role(change.name, Role.STORAGE, situation)
     if change.action is Action.REMOVE:
         return _judge_removal(change, situation)
     if change.action is Action.MOVE:
@@ -63,13 +70,40 @@ def _judge(change: Change, situation: LeaderView) -> Verdict:
     return _judge_replace(change, situation)
 
 
-def _judge_add(name: str, address: str, situation: LeaderView) -> Verdict:
+def _judge_role(name: str, role: Role, situation: LeaderView) -> Verdict:
+    """Evaluate a promotion to a voter, or a demotion to a storage node."""
+    member = member_of(situation, name)
+    if member is None:
+        if was_wiped(name, situation) and _candidate_of(situation, name) is not None:
+            return _stuck(f"{name} is being admitted again; its role changes after that")
+        return _unlisted(name, situation)
+    if member.role is role:
+        if not situation.may_change:
+            return _working(_BEING_APPLIED)
+        voters = len(situation.members.voters)
+        count = "1 voter" if voters == 1 else f"{voters} voters"
+        return _done(f"{name} is {_ROLE_NAMES[role]}; the cluster has {count}{_margin(voters)}")
+    step = change_role(member, role, situation)
+    if isinstance(step, Refusal):
+        return _refused(step.reason) if situation.may_change else _working(_BEING_APPLIED)
+    if isinstance(step, Wait):
+        return _stuck(step.reason, step) if step.needs_person else _working(step.reason, step)
+    return _working(step.why, step)
+
+
+def _judge_add(name: str, address: str, role: Role | None, situation: LeaderView) -> Verdict:
     owner = _owner_of(address, situation, other_than=name)
     if owner is not None:
         return _refused(
             f"{address} is the address of {owner}: every member has an address of its own"
         )
     member = member_of(situation, name)
+    if member is not None and role not in (None, member.role.permanent):
+        command = "promote" if role is Role.VOTER else "demote"
+        return _refused(
+            f"{name} is already a member, as {_ROLE_NAMES[member.role.permanent]}: "
+            f"`sos member {command} {name}` changes its role"
+        )
     if member is not None:
         return _judge_listed(member, address, situation)
     candidate = _candidate_of(situation, name)
@@ -77,7 +111,7 @@ def _judge_add(name: str, address: str, situation: LeaderView) -> Verdict:
         return _judge_absent(name, address, situation)
     if candidate.address != address:
         return _refused(f"{name} says that its address is {candidate.address}, not {address}")
-    step = promote(candidate, situation)
+    step = promote(candidate, situation, role)
     if isinstance(step, ProposeList):
         return _working(f"{name} is to become a member", step)
     assert isinstance(step, Wait)
@@ -175,6 +209,8 @@ def _judge_remove(change: Change, situation: LeaderView) -> Verdict:
     rest = situation.members.without(member.node)
     if not rest.members:
         return _refused(f"{name} is the last member: stop it, and the cluster is gone")
+    if not rest.voters:
+        return _refused(f"{name} is the last voter: `sos member promote` another node first")
     obstacle = _no_majority(rest, situation)
     if obstacle is not None and not member.leaving:
         return _refused(f"without {name} no majority would work: {obstacle}")
@@ -328,7 +364,7 @@ def _transfer_leadership(leader: RaftMember, rest: MemberList, situation: Leader
     Writes are blocked during the transfer, so it must be short.
     """
     near = situation.commit_index - _NEAR_ENTRIES
-    if any(situation.match_index.get(NodeId(node), -1) >= near for node in rest.nodes):
+    if any(situation.match_index.get(NodeId(node), -1) >= near for node in rest.voters):
         return _working(
             f"{leader.name} is the leader and transfers leadership first",
             TransferLeadership(why=f"{leader.name} is removed"),
@@ -445,7 +481,7 @@ def _unlisted(name: str, situation: LeaderView) -> Verdict:
 
 
 def _judge_replace(change: Change, situation: LeaderView) -> Verdict:
-    """Evaluate a replacement, which adds the new member and then removes the old one.
+    """Evaluate a replacement, which adds the new member in the old one's role, and removes that.
 
     An old member that is gone for good is removed as soon as the new one votes. Otherwise a cluster
     of three would need three of four members during the whole resync, and one more failure would
@@ -472,9 +508,13 @@ def _judge_replace(change: Change, situation: LeaderView) -> Verdict:
             f"new node as {old.name} with "
             "an empty directory, and it takes that place by itself"
         )
-    added = _judge_add(change.new, change.address, situation)
+    role = None if old is None else old.role.permanent
+    added = _judge_add(change.new, change.address, role if new is None else None, situation)
     if added.answer.state is ChangeState.REFUSED:
         return added
+    # The new node may have joined by itself, with another role.
+    if old and new and role and not old.leaving and new.role.permanent is not role:
+        return _judge_role(new.name, role, situation)
     if added.answer.state is ChangeState.WORKING:
         is_gone = old is not None and (old.leaving or _is_gone(old, change.lost, situation))
         if is_gone and new is not None and removal.step is not None:
@@ -570,9 +610,11 @@ def _no_majority(rest: MemberList, situation: LeaderView) -> str | None:
     """Return why ``rest`` could not commit or would lose the write quorum, or None if it works."""
     if situation.can_commit(rest) and not situation.stops_writes(rest):
         return None
+    if not situation.can_commit(rest) and rest.voters != rest.nodes:
+        return situation.describe_voters(rest)
     return (
-        f"{situation.describe_obstacles(rest)}, and {rest.majority} of {len(rest.members)} are "
-        "needed"
+        f"{situation.describe_obstacles(rest)}, and {rest.blob_majority} of {len(rest.members)} "
+        "are needed"
     )
 
 
@@ -583,9 +625,17 @@ def _obstacle_suffix(members: MemberList, situation: LeaderView) -> str:
 
 
 def _two_left(situation: LeaderView) -> str:
-    if len(situation.members.members) != 2:
+    members = situation.members
+    if len(members.voters) != 2:
         return ""
-    return ". Two members are left: if either fails, nothing is read or written any more"
+    noun = "members" if members.voters == members.nodes else "voters"
+    return f". Two {noun} are left: if either fails, nothing is read or written any more"
+
+
+def _margin(voters: int) -> str:
+    """Return a message suffix that says how many of ``voters`` may fail."""
+    spare = (voters - 1) // 2
+    return f", of which {spare} may fail" if spare else ", and stops if a voter fails"
 
 
 def _count(members: int) -> str:

@@ -6,6 +6,7 @@ The command runs on a stopped node, and follows these rules (see docs/internals/
   different lists never connect.
 - Until the log holds the survivors' list, an election needs the votes of all survivors. An
   acknowledged entry is on a majority of the old members, but perhaps on only one survivor.
+- A storage node votes until the new leader demotes it, because its log may be the longest.
 - The leader of the new epoch appends the survivors' list before any other list.
 - A learner that was never promoted can only recover alone.
 """
@@ -22,6 +23,7 @@ from typing import Final
 from sos.base.advice import without_advice
 from sos.base.clock import Clock
 from sos.base.errors import EXIT_DAMAGE, Corruption, FatalStop, StartRefused
+from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.model import NodeId
@@ -254,7 +256,7 @@ def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> RecoveryPl
             "begin on one of those, and run "
             "here what it prints there; if none is, start the nodes, and they go on"
         )
-    survivors = MemberList(members=tuple(sorted(chosen.values(), key=lambda member: member.node)))
+    survivors = _all_voting(chosen.values())
     if is_done:
         epoch, lost = survey.epoch, ()
     else:
@@ -268,9 +270,24 @@ def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> RecoveryPl
         is_apart=kept.isdisjoint(members.nodes),
         is_done=is_done,
         may_lose=any(
-            len(kept & one.nodes) < len(one.members) - one.majority + 1 for one in survey.counted
+            len(kept & one.voters) < len(one.voters) - one.majority + 1 for one in survey.counted
         ),
     )
+
+
+def _all_voting(survivors: Collection[RaftMember]) -> MemberList:
+    """Return the list of ``survivors``, in which each storage node is a temporary voter.
+
+    All nodes thus agree on the voters, even if their logs give different roles. If no voter has
+    survived, the first storage node becomes a voter for good.
+    """
+    rows = [
+        member if member.is_voter else replace(member, role=Role.TEMPORARY_VOTER)
+        for member in sorted(survivors, key=lambda member: member.node)
+    ]
+    if all(member.role is not Role.VOTER for member in rows):
+        rows[0] = replace(rows[0], role=Role.VOTER)
+    return MemberList(members=tuple(rows))
 
 
 def _resolve_survivor(text: str, members: MemberList, *, may_be_new: bool) -> RaftMember:

@@ -1,6 +1,6 @@
 """The marker file of a node that is the only member of its cluster.
 
-    DIR/only-member     exists while the effective member list has no other member
+    DIR/only-member     exists while the effective member list has no other voter
 
 A damaged node may be emptied only if other members can rebuild it. The seed list and the formation
 record show only past members, and the catalog, which has the current ones, may be the damaged part.

@@ -194,6 +194,7 @@ def rejoin_empty(
     clock: Clock,
     listed: Set[NodeId] | None,
     is_served: Callable[[str], bool],
+    voters: Set[NodeId] | None = None,
     name: str | None = None,
     is_forced: bool = False,
 ) -> str:
@@ -202,6 +203,7 @@ def rejoin_empty(
     Return one line that says what was done. Raises: StartRefused, FatalStop.
 
     - ``listed``: the members, if the directory still records them.
+    - ``voters``: those of ``listed`` that vote. None means all of them.
     - ``is_served``: whether the other members serve requests now, without the named node.
     - ``name``: the node's name, which is required if the identity file is unreadable.
     - ``is_forced``: proceed even if the others may not be a majority.
@@ -233,7 +235,7 @@ def rejoin_empty(
                     "others serve without this node, because there are more of them or a `sos "
                     "recover` left it out"
                 )
-            other = _only_other(name, listed or frozenset())
+            other = _only_other(name, voters or listed or frozenset())
         if other is not None and not is_forced:
             raise StartRefused(
                 f"{path} belongs to one of two members, and {other} alone is no majority, so it "

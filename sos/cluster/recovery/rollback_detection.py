@@ -29,8 +29,8 @@ class ClusterObservation:
     - ``acknowledged_index``: the highest acknowledged index according to the leader, which may be
       this node. It is None until that leader has committed an entry.
     - ``rows``: the member table that the leader sent, if the leader is another node.
-    - ``others``: the running members that are not accused themselves, including the accusers.
-    - ``majority``: the number of members that form a majority.
+    - ``others``: the running voters that are not accused themselves, including the accusers.
+    - ``majority``: the number of voters that form a majority.
     """
 
     accusers: frozenset[str]

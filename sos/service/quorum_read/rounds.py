@@ -1,13 +1,14 @@
 """Decides in batched rounds whether the local catalog shows every acknowledged write.
 
-A committed entry is in the published logs of a majority. If no log of some majority goes beyond the
-local catalog, the catalog is therefore current. In every other case the read takes the core's read
-index, which also makes the core apply and commit what the read needs.
+A committed entry is in the published logs of a majority of the voters. If no log of some such
+majority goes beyond the local catalog, the catalog is therefore current. In every other case the
+read takes the core's read index, which also makes the core apply and commit what the read needs.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Set
 from enum import Enum
 from typing import Final
 
@@ -55,8 +56,13 @@ def judge(own: Position, replies: list[Reply]) -> Fallback | None:
     return Fallback.WRITES if highest > own.applied_index else None
 
 
+def replies_needed(voters: Set[str], own: str) -> int:
+    """Return how many other voters must reply. A storage node's own position does not count."""
+    return len(voters) // 2 + (own not in voters)
+
+
 def agrees(own: Position, reply: Reply) -> bool:
-    """Whether both nodes are in the same epoch and term, and have the same member list."""
+    """Whether both nodes are in the same epoch and term, and have the same voters."""
     return reply.term == own.term and reply.members == own.members and reply.epoch == own.epoch
 
 
@@ -147,9 +153,10 @@ class QuorumReads:
     def _follow_members(self) -> None:
         """Adopt the core's member list. No round may be in flight."""
         state = self._state = self._link.state
-        addresses = self._members.all()
-        self._digest = members_digest(address.node for address in addresses)
-        self._replies_needed = len(addresses) // 2
+        voters = {member.node for member in state.members if member.is_voter}
+        addresses = [address for address in self._members.all() if address.node in voters]
+        self._digest = members_digest(voters)
+        self._replies_needed = replies_needed(voters, state.node)
         for peer in self._peers:
             if peer.address not in addresses:
                 peer.close()

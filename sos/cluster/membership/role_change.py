@@ -1,0 +1,117 @@
+"""Decides the next step in promoting a storage node or demoting a voter. Pure.
+
+One entry changes one role, so Raft sees one voter added or removed. Blobs are not affected, because
+every member stores them. See docs/internals/membership.md, "Roles".
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sos.base.features import LEVEL_TRANSACTIONS
+from sos.base.roles import Role
+from sos.base.values import value
+from sos.catalog.schema.model import NodeId
+from sos.cluster.clocks import unchecked_clocks
+from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
+from sos.cluster.membership.promotion import (
+    LeaderView,
+    ProposeList,
+    Step,
+    TransferLeadership,
+    Wait,
+    returning_role,
+)
+from sos.raft.member_list import MemberList, RaftMember
+
+# A node that is further behind would stall the commits that need it.
+_NEAR_ENTRIES: Final = 1000
+
+
+@value()
+class Refusal:
+    """The role change is not safe now, and waiting is unlikely to help."""
+
+    reason: str
+
+
+def change_role(member: RaftMember, role: Role, situation: LeaderView) -> Step | Refusal:
+    """Return the next step that gives ``member`` a ``role`` that it does not have yet."""
+    if member.leaving:
+        return Refusal(
+            reason=f"{member.name} is leaving: `sos member add {member.name}={member.address}` "
+            "cancels that"
+        )
+    proposed = situation.members.with_role(member, role)
+    if role is Role.STORAGE:
+        return _demote(member, proposed, situation)
+    return _promote(member, proposed, situation)
+
+
+def demote_temporary_voter(situation: LeaderView) -> Step | None:
+    """Return the step that ends one vote that `sos recover` has lent, if a safe step exists.
+
+    Unreachable nodes come first, because they only enlarge the quorum. The leader comes last.
+    """
+    temporary = [one for one in situation.members.members if one.role is Role.TEMPORARY_VOTER]
+    temporary.sort(key=lambda one: (one.node in situation.connected, one.node == situation.leader))
+    steps = (change_role(one, Role.STORAGE, situation) for one in temporary)
+    actions = (step for step in steps if isinstance(step, ProposeList | TransferLeadership))
+    return next(actions, None) if situation.may_change else None
+
+
+def _promote(member: RaftMember, proposed: MemberList, situation: LeaderView) -> Step | Refusal:
+    name, node = member.name, NodeId(member.node)
+    if node not in situation.connected:
+        return Wait(reason=f"{name} cannot be reached, so it could not vote", needs_person=True)
+    if node in situation.disk_full:
+        return Refusal(reason=f"the disk of {name} is full, so it could not store log entries")
+    if not situation.can_commit(proposed):
+        return _no_quorum(f"with {name} as a voter", proposed, situation)
+    if node != situation.leader and not _is_near(node, situation):
+        copy = situation.snapshot_transfers.get(node)
+        entries = f"{situation.match_index.get(node, 0)} of {situation.commit_index} log entries"
+        return Wait(reason=f"{name} catches up before it votes: {copy or entries}")
+    return ProposeList(members=proposed, why=f"{name} is to become a voter")
+
+
+def _demote(member: RaftMember, proposed: MemberList, situation: LeaderView) -> Step | Refusal:
+    name = member.name
+    if not proposed.voters:
+        return Refusal(reason=f"{name} is the last voter: `sos member promote` another node first")
+    if situation.supported_level < LEVEL_TRANSACTIONS:
+        return Refusal(reason=ROLES_NEED_UPGRADE)
+    if not situation.can_commit(proposed):
+        return _no_quorum(f"without the vote of {name}", proposed, situation)
+    if ahead := unchecked_clocks(situation.clocks_ms, situation.members, proposed):
+        return Refusal(
+            reason=f"the clock of {', '.join(node.partition('@')[0] for node in ahead)} is more "
+            f"than 15 minutes ahead: without the vote of {name}, lifecycle rules and locks would "
+            "go by the later time; set the clock that is wrong"
+        )
+    # A rebuilding voter is in no list, so this demotion could leave fewer voters than intended.
+    listed = {one.name for one in situation.members.members}
+    for candidate in situation.candidates.values():
+        if candidate.name not in listed and returning_role(candidate.name, situation) is Role.VOTER:
+            return Wait(
+                reason=f"{candidate.name} lost its disk and is being admitted again; {name} is "
+                "demoted after that"
+            )
+    if member.node != situation.leader:
+        return ProposeList(members=proposed, why=f"{name} is to become a storage node")
+    if any(_is_near(NodeId(node), situation) for node in proposed.voters):
+        return TransferLeadership(why=f"{name} is the leader and transfers leadership first")
+    return Wait(
+        reason=f"{name} is the leader and transfers leadership once another voter has caught up"
+    )
+
+
+def _is_near(node: NodeId, situation: LeaderView) -> bool:
+    match = situation.match_index.get(node, 0)
+    return match > 0 and situation.commit_index - match <= _NEAR_ENTRIES
+
+
+def _no_quorum(condition: str, proposed: MemberList, situation: LeaderView) -> Refusal:
+    return Refusal(
+        reason=f"{condition} no majority would work: {situation.describe_voters(proposed)}"
+    )
