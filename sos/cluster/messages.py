@@ -20,6 +20,7 @@ import msgspec
 from sos.base.features import LEVEL_BASE
 from sos.base.limits import COMMAND_BYTES_MAX
 from sos.base.packing import PackingError, check_request_rows, pack, unpack
+from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.capacity_types import StorageReport
@@ -307,16 +308,22 @@ def encode_hold_log(fetch: int) -> bytes:
 
 
 def encode_join(candidate: JoinCandidate) -> bytes:
-    """Encode the announcement that a node outside the member list sends twice a second."""
+    """Encode the announcement that a node outside the member list sends twice a second.
+
+    A storage node appends its role and its request for automatic promotion. It leaves the older
+    field for that request False, because an older leader would add it as a voter.
+    """
+    is_voter = candidate.role is Role.VOTER
+    with_role = (candidate.level, candidate.role.value, candidate.asks)
     return pack(
         [
             int(AppKind.JOIN),
             candidate.address,
             candidate.blob_address,
             candidate.s3_address,
-            candidate.asks,
+            candidate.asks and is_voter,
             candidate.version,
-            *_encode_level(candidate.level),
+            *(_encode_level(candidate.level) if is_voter else with_role),
         ]
     )
 
@@ -449,6 +456,9 @@ def decode_join(peer: NodeId, fields: Sequence[Any]) -> JoinCandidate:
     address, blob_address, s3_address, asks, version = known
     if max(map(len, (address, blob_address, s3_address, version))) > _ADDRESS_CHARS_MAX:
         raise InvalidMessage("invalid join announcement: an address is too long")
+    role = Role.VOTER
+    if (added := fields[len(kinds) + 1 :]) and added[0] == Role.STORAGE.value:
+        role, asks = Role.STORAGE, known_fields(added, (str, bool), "join announcement")[1]
     return JoinCandidate(
         node=peer,
         address=address,
@@ -457,6 +467,7 @@ def decode_join(peer: NodeId, fields: Sequence[Any]) -> JoinCandidate:
         asks=asks,
         version=version,
         level=_decode_level(fields, len(kinds)),
+        role=role,
     )
 
 

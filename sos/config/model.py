@@ -63,6 +63,15 @@ class NodeConfig:
         tuple[Address, ...],
         Option("--join", parsers.JOIN_LIST, "Node addresses of an existing cluster to join."),
     ] = ()
+    role: Annotated[
+        str,
+        Option(
+            "--role",
+            one_of("voter", "storage"),
+            "The role with which a new node joins. A `storage` node serves S3 and stores blobs, "
+            "but does not vote. Later, only `sos member promote` and `demote` change the role.",
+        ),
+    ] = "voter"
     listen: Annotated[
         Address,
         Option(

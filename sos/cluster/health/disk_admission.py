@@ -44,10 +44,11 @@ class DiskAdmission:
 
     def accepts_blobs(self, members: MemberList) -> bool:
         """Return whether this node and a majority of ``members`` have space for new blobs."""
-        return not self._disk.is_low and _leaves_majority(members, self._low_members(members))
+        with_space = len(members.members) - len(self._low_members(members))
+        return not self._disk.is_low and with_space >= members.blob_majority
 
     def accepts_rows(self, members: MemberList) -> bool:
-        """Return whether this node and a majority have space for writes that need no blob."""
+        """Return whether this node and most voters have space for writes that need no blob."""
         if self._disk.is_low and not self.is_low_but_accepts_rows():
             return False
         refusing = [
@@ -55,7 +56,7 @@ class DiskAdmission:
             for node in self._low_members(members)
             if not ((disk := self._peers.disk(node)) and disk.takes_rows)
         ]
-        return _leaves_majority(members, refusing)
+        return members.is_majority(members.voters.difference(refusing))
 
     def do_full_disks_block_commits(self, members: MemberList, reachable: Set[str]) -> bool:
         """Return whether ``reachable`` is a majority only if members with a full disk count."""
@@ -69,7 +70,3 @@ class DiskAdmission:
         return [
             node for node in nodes if (report := self._peers.report(node)) and report.is_disk_low
         ]
-
-
-def _leaves_majority(members: MemberList, excluded: list[NodeId]) -> bool:
-    return len(members.members) - len(excluded) >= members.majority
