@@ -178,12 +178,16 @@ async def open_gateway(
         locate=partial(_locate, access, members),
     )
     stack.push_async_callback(blob_reader.close)
+    sent = metrics.counter(
+        "sos_resync_sent_bytes", "Bytes that other members pulled from this node"
+    )
     peer_server = PeerServer(
         files,
         identity,
         is_named=access.is_named,
         on_lost=notices.lost,
         throttle=throttle,
+        on_sent=sent.add,
         held_bytes_max=memory_sizes(config).uploads,
         ids=platform.ids,
         clock=platform.clock,
@@ -216,7 +220,7 @@ async def open_gateway(
         self_id=state.node,
         on_missed=notices.missed,
     )
-    BatchServer(files, throttle=throttle).serve(peer_server)
+    BatchServer(files, throttle=throttle, on_sent=sent.add).serve(peer_server)
     puller.serve(peer_server)
     await peer_server.start(inheritance.sockets["blob"])
     stack.push_async_callback(peer_server.close)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import aclosing
 from functools import partial
 from typing import Final, NamedTuple
@@ -63,8 +63,15 @@ class BatchServer:
     even in quarantine.
     """
 
-    def __init__(self, files: BlobFiles, *, throttle: Throttle = unthrottled) -> None:
+    def __init__(
+        self,
+        files: BlobFiles,
+        *,
+        throttle: Throttle = unthrottled,
+        on_sent: Callable[[int], None] = lambda _: None,
+    ) -> None:
         self._files = files
+        self._on_sent = on_sent
         self._throttle = throttle
 
     def serve(self, server: PeerServer) -> None:
@@ -96,6 +103,7 @@ class BatchServer:
         for blobs in _by_piece(found):
             piece = _joined([part for blob in blobs for part in (blob.blob_id, blob.data)])
             await self._throttle(len(piece) + len(blobs) * RESYNC_BLOB_BYTES)
+            self._on_sent(sum(len(blob.data) for blob in blobs))
             yield piece, crc64nvme(piece)
             # The socket can absorb the whole batch without blocking, so yield to client requests.
             await asyncio.sleep(0)

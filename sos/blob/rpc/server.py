@@ -75,6 +75,7 @@ class PeerServer:
         on_lost: Callable[[BlobId], None],
         admit: Admit = lambda _: None,
         throttle: Throttle = unthrottled,
+        on_sent: Callable[[int], None] = lambda _: None,
         held_bytes_max: int = GIB,
         ids: IdSource | None = None,
         clock: Clock | None = None,
@@ -85,12 +86,14 @@ class PeerServer:
         - ``on_lost`` is called when a local replica is missing or was quarantined.
         - ``admit`` returns a reason to reject an authenticated node, such as a removed incarnation,
           or None.
-        - ``throttle`` rate-limits the blocks that another member's resync reads.
+        - ``throttle`` rate-limits the blocks that another member's resync reads, and ``on_sent``
+          receives their sizes.
         - ``held_bytes_max`` limits all buffered bodies in this process. Above it, replicas are
           rejected while the disk is behind.
         """
         self.held_bytes_max = held_bytes_max
         self._throttle = throttle
+        self._on_sent = on_sent
         self._files = files
         self._identity = identity
         self._is_named = is_named
@@ -294,6 +297,7 @@ class PeerServer:
                     async for block in blocks:
                         if is_resync:
                             await self._throttle(len(block))
+                            self._on_sent(len(block))
                         yield block, file.block_crc(index)
                         index += 1
 
