@@ -57,7 +57,7 @@ def main() -> int:
         progress.report(lambda: f"{runs} runs, {virtual_s:.0f} virtual seconds, {len(bad)} bad")  # noqa: B023
     wall_s, cpu_s = time.monotonic() - started, time.process_time()
     is_of_nodes = not (arguments.engines or arguments.catalog or arguments.members)
-    never = missing(counts, runs) if is_of_nodes else []
+    never = missing(counts, runs, is_partial=bool(arguments.replicas)) if is_of_nodes else []
     summary = {
         "seeds": f"{first}:{int(first) + runs}",
         "runs": runs,
@@ -97,6 +97,7 @@ def _run(seed: int, arguments: argparse.Namespace) -> engines.Report | nodes.Rep
         nodes=arguments.nodes,
         seconds=arguments.virtual_seconds,
         has_transactions=arguments.transactions,
+        replicas=arguments.replicas,
     )
 
 
@@ -126,6 +127,12 @@ def _parser() -> argparse.ArgumentParser:
         "--transactions",
         action="store_true",
         help="add bank transfers and consumers of the change feed",
+    )
+    parser.add_argument(
+        "--replicas",
+        type=int,
+        choices=(2, 3),
+        help="keep this many replicas, and change the number and the members during the run",
     )
     parser.add_argument("--engines", action="store_true", help="Raft alone, over a small map")
     parser.add_argument("--catalog", action="store_true", help="Raft alone, over the real catalog")

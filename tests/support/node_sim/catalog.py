@@ -25,6 +25,7 @@ from sos.catalog.store.environment import (
     read_pointer,
 )
 from sos.catalog.store.reader import CatalogReader
+from sos.catalog.store.row_reader import RowReader
 from tests.support.faults.simdisk import PlannedFault
 
 _PAGE_BYTES: Final = 4096
@@ -130,6 +131,10 @@ class ObservedStore:
         if not hold:
             self.commit()
         return results
+
+    def open_rows(self) -> RowReader:
+        """Return the rows of the open transaction, for an observer of the entry just applied."""
+        return self.inner._batch._rows
 
     def commit(self) -> None:
         if self.inner._batch is None:

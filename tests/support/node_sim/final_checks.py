@@ -9,7 +9,7 @@ from sos.base.errors import Corruption
 from sos.blob.store.layout import BEGUN, blob_id_of_name
 from sos.blob.store.verify import Expected, ReplicaState, check_replica
 from sos.catalog.integrity.audit import audit
-from sos.catalog.schema.model import BlobId
+from sos.catalog.schema.model import BlobId, BlobRecord
 from sos.catalog.store.catalog_store import verify_snapshot
 from sos.catalog.store.views import View
 from tests.support.node_sim.checks import has_file
@@ -114,7 +114,7 @@ def _bad(cluster: Cluster, damaged: set[str]) -> list[str]:
         with store.view() as view:
             for name in sorted(damaged):
                 record = view.blob(BlobId(bytes.fromhex(name)))
-                if record is None:
+                if record is None or not _should_hold(machine, view, record):
                     continue
                 expected = Expected(
                     blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64
@@ -123,6 +123,10 @@ def _bad(cluster: Cluster, damaged: set[str]) -> list[str]:
                 if checked.state is not ReplicaState.SOUND:
                     bad.append(f"{name} at {machine.name}: {checked.why}")
     return bad
+
+
+def _should_hold(machine: Machine, view: View, record: BlobRecord) -> bool:
+    return machine.node_id in record.holders or view.lists_missing_replicas()
 
 
 def _wait_clean(cluster: Cluster, seconds: float, *, step_s: float, with_begun: bool) -> None:
@@ -144,7 +148,8 @@ def _garbage_of(machine: Machine, *, with_begun: bool) -> str:
     if store is None:
         return f"{machine.name} is down"
     with store.view() as view:
-        named = {bytes(record.blob) for record in view.blobs(limit=100_000)}
+        records = view.blobs(limit=100_000)
+        named = {bytes(one.blob) for one in records if _should_hold(machine, view, one)}
     names = [path for path in machine.disk.names if path.startswith(f"{machine.blobs}/")]
     if not with_begun:
         names = [path for path in names if not path.startswith(f"{machine.blobs}/{BEGUN}/")]
@@ -154,7 +159,7 @@ def _garbage_of(machine: Machine, *, with_begun: bool) -> str:
     if named - files:
         problems.append(f"{len(named - files)} referenced blobs have no file")
     if files - named:
-        problems.append(f"{len(files - named)} files are unreferenced")
+        problems.append(f"{len(files - named)} files are unreferenced or unlisted")
     temporary = [n for n in names if "/tmp/" in n and n.count("/") > machine.blobs.count("/") + 2]
     if temporary:
         problems.append(f"temporary files {temporary[:2]}")

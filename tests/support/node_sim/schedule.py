@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final
 from unittest import mock
 from unittest.mock import patch
@@ -24,7 +25,8 @@ from sos.catalog.rules import multipart
 from sos.catalog.schema.change_commands import SetFeed
 from sos.catalog.schema.changes import KEEP_MAX_S
 from sos.catalog.schema.commands import SetVersioning
-from sos.catalog.schema.model import AccessKeyId, Versioning
+from sos.catalog.schema.model import AccessKeyId, Stored, Versioning
+from sos.catalog.schema.placement import SetAwayTime
 from sos.catalog.schema.results import Done, Transacted
 from sos.service.services import Services
 from tests.support.checkers.judging import check_history
@@ -32,11 +34,18 @@ from tests.support.node_sim.bank import BANK, Bank, Turn
 from tests.support.node_sim.barriers import checking_barriers, read_often
 from tests.support.node_sim.clients import BUCKET, Clients
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
+from tests.support.node_sim.cold_objects import COLD, SIZES, ColdReader, put_cold
 from tests.support.node_sim.faults import Fault, Injector
 from tests.support.node_sim.feed_consumer import FeedConsumer
 from tests.support.node_sim.final_checks import check_at_rest, check_repaired, read_all, run_checks
 from tests.support.node_sim.loop import SimLoop
 from tests.support.node_sim.multi_key_clients import MultiKeyClients
+from tests.support.node_sim.placement_faults import (
+    OPERATOR_KINDS,
+    PlacedCluster,
+    PlacementInjector,
+    draw_changes,
+)
 from tests.support.raft_sim.checks import Violation
 from tests.support.raft_sim.world import START_S
 
@@ -97,11 +106,13 @@ class Report:
     counts: Counter[str] = field(default_factory=Counter)
     violations: tuple[Violation, ...] = ()
     has_transactions: bool = False
+    replicas: int | None = None
 
     @property
     def replay(self) -> str:
         seeds = f"--seeds {self.seed}:{self.seed + 1} --nodes {self.nodes}"
         load = " --transactions" if self.has_transactions else ""
+        load += f" --replicas {self.replicas}" if self.replicas else ""
         return f"scripts/simulate.py {seeds} --virtual-seconds {self.seconds:g}{load}"
 
 
@@ -134,6 +145,7 @@ def run_seed(
     clients: int | None = None,
     reads_every_s: float | None = None,
     has_transactions: bool = False,
+    replicas: int | None = None,
 ) -> Report:
     """Run ``seed``, and return its violations in the report instead of raising them.
 
@@ -142,20 +154,29 @@ def run_seed(
     seed, the cluster has a master key and most writes use SSE-S3. ``reads_every_s`` adds reads at
     that mean interval during the faults. ``has_transactions`` adds bank transfers, and a
     consumer of each bucket's change feed.
+
+    ``replicas`` selects partial replication, by default on five nodes. The run starts and ends with
+    that number, and adds changes of the number and of the members. Every fourth seed has only those
+    changes and no faults.
     """
     draw = random.Random(f"{seed}/shape")
     # Draw even if ``nodes`` is given, so that the later draws stay the same.
     drawn = draw.choice([3, 3, 3, 5])
-    count = nodes or drawn
+    count = nodes or (5 if replicas else drawn)
     if faults is None:
-        faults = draw_faults(seed, count, seconds)
+        faults = (_draw_placed_faults if replicas else draw_faults)(seed, count, seconds)
     gc.collect()
     gc.disable()  # Collect the garbage of dead processes between runs, never in the middle of one.
-    cluster = Cluster(
+    cluster = (PlacedCluster if replicas else Cluster)(
         seed, nodes=count, gateways=draw.choice([1, 1, 2]), has_master_key=seed % 2 == 1
     )
     watch = cluster.watch
-    watch.is_static = draw.random() < 0.7 if loses_disks is None else not loses_disks
+    if replicas:
+        drawn_loss = draw.choice(["disks", "disks", "replicas", "nothing"])
+        injector = PlacementInjector(cluster, "disks" if loses_disks else drawn_loss)
+    else:
+        watch.is_static = draw.random() < 0.7 if loses_disks is None else not loses_disks
+        injector = Injector(cluster)
     load: Clients | None = None
     try:
         with (
@@ -164,9 +185,11 @@ def run_seed(
             mock.patch.object(multipart, "PART_BYTES_MIN", 0),
         ):
             load, checks = _begin(cluster, clients, has_transactions=has_transactions)
+            if replicas:
+                checks.append(_begin_placement(cluster, load, replicas, faults, seconds))
             if reads_every_s is not None:
                 read_often(cluster, seed, every_s=reads_every_s, for_s=seconds)
-            _phases(cluster, load, faults, seconds, checks)
+            _phases(cluster, load, injector, faults, seconds, checks)
     except Violation:
         assert watch.violations
     finally:
@@ -183,7 +206,16 @@ def run_seed(
         counts=cluster.world.counts + Counter(lost_elections=watch.elections_without_winner()),
         violations=tuple(watch.violations),
         has_transactions=has_transactions,
+        replicas=replicas,
     )
+
+
+def _draw_placed_faults(seed: int, nodes: int, seconds: float) -> list[Fault]:
+    changes = draw_changes(seed, nodes, seconds)
+    if seed % 4 == 0:
+        return [change for change in changes if change.kind in OPERATOR_KINDS]
+    # The full rate of faults would leave repair and rebalancing no time to run.
+    return sorted([*changes, *draw_faults(seed, nodes, seconds)[::2]], key=lambda fault: fault.at)
 
 
 @contextmanager
@@ -246,6 +278,24 @@ def _begin(
     return begun, [bank.check, *(consumer.check for consumer in consumers)]
 
 
+def _begin_placement(
+    cluster: PlacedCluster, clients: Clients, replicas: int, faults: Sequence[Fault], seconds: float
+) -> Turn:
+    """Write the cold objects, before or after setting ``replicas``, and return their check."""
+    world, key = cluster.world, AccessKeyId(ACCESS_KEY)
+    away = SetAwayTime(away_s=world.load.choice([2, 5]))
+    _make(cluster, lambda cases: cases.sessions.internal().propose(away))
+    _make(cluster, lambda cases: cases.buckets.create(cases.sessions.internal(), key, COLD))
+    if world.load.random() < 0.5:
+        cluster.set_replicas(replicas)
+    for number in range(len(SIZES)):
+        _make(cluster, partial(put_cold, number))
+    cluster.set_replicas(replicas)
+    world.at(seconds, lambda: cluster.set_replicas(replicas))
+    is_calm = all(fault.kind in OPERATOR_KINDS for fault in faults)
+    return ColdReader(cluster, clients, is_calm=is_calm).check
+
+
 def _open_bank(cluster: Cluster) -> Bank:
     """Enable the feed of both buckets, and open the bank. Half of the seeds keep its versions."""
     key = AccessKeyId(ACCESS_KEY)
@@ -267,9 +317,9 @@ def _make(cluster: Cluster, ask: Callable[[Services], Coroutine[Any, Any, Any]])
 
     def is_made() -> bool:
         nonlocal answers
-        if answers and not isinstance(answers[0], Done | Transacted):
+        if answers and not isinstance(answers[0], Done | Stored | Transacted):
             answers = cluster.call(ask)
-        return bool(answers) and isinstance(answers[0], Done | Transacted)
+        return bool(answers) and isinstance(answers[0], Done | Stored | Transacted)
 
     if not cluster.world.wait_for(is_made, _START_S, step_s=0.05):
         cluster.watch.fail("P17", f"could not set up the buckets: {answers}")
@@ -279,11 +329,12 @@ def _make(cluster: Cluster, ask: Callable[[Services], Coroutine[Any, Any, Any]])
 def _phases(
     cluster: Cluster,
     clients: Clients,
+    injector: Injector,
     faults: Sequence[Fault],
     seconds: float,
     checks: Sequence[Turn],
 ) -> None:
-    world, injector = cluster.world, Injector(cluster)
+    world = cluster.world
     begin = world.now
     for fault in faults:
         world.at(fault.at, lambda fault=fault: injector.inject(fault))
@@ -341,7 +392,7 @@ def _majority(cluster: Cluster) -> list[str]:
             newest = leader.member
         else:
             newest = max(members, key=lambda member: member.raft._election.log_end())
-        members_now = newest.raft.members.members
+        members_now = [member for member in newest.raft.members.members if member.is_voter]
         staying = {member.node for member in members_now if not member.leaving}
         sound = [m for m in cluster.machines.values() if not m.may_be_damaged]
         voters = [machine.name for machine in sound if machine.node_id in staying]

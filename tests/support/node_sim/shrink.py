@@ -64,6 +64,7 @@ def shrink_report(report: Report, *, seconds: float) -> list[Fault]:
             seconds=report.seconds,
             faults=faults,
             has_transactions=report.has_transactions,
+            replicas=report.replicas,
         )
         return any(violation.promise == promise for violation in again.violations)
 
@@ -80,7 +81,8 @@ def write_test(report: Report, faults: Sequence[Fault], directory: Path) -> Path
             seed=report.seed,
             nodes=report.nodes,
             seconds=report.seconds,
-            load=", has_transactions=True" if report.has_transactions else "",
+            load=(", has_transactions=True" if report.has_transactions else "")
+            + (f", replicas={report.replicas}" if report.replicas else ""),
             promise=violation.promise,
             what=what.replace("\\", "/"),
             faults="\n".join(f"    {fault!r}," for fault in faults),

@@ -29,10 +29,19 @@ _SOMETIMES: Final[tuple[str, ...]] = (
 )
 _RARE_SEEDS: Final = 60
 _RARELY: Final[tuple[str, ...]] = ("lost_elections", "blob_damaged")  # in about one seed of eight
+_PARTIAL: Final[tuple[str, ...]] = (
+    "replica_added",
+    "replica_dropped",
+    "surplus_unlinked",
+    "read_across_drop",
+    "member_drained",
+    "joins_storage",
+    "done_add",
+)
 
 
-def missing(counts: Mapping[str, int], seeds: int) -> list[str]:
+def missing(counts: Mapping[str, int], seeds: int, *, is_partial: bool = False) -> list[str]:
     """Return the events that should have occurred in this many seeds, but did not."""
-    expected = _SOMETIMES if seeds >= _SOME_SEEDS else ()
+    expected = (_PARTIAL if is_partial else _SOMETIMES) if seeds >= _SOME_SEEDS else ()
     expected += _RARELY if seeds >= _RARE_SEEDS else ()
     return [name for name in expected if not counts.get(name)]
