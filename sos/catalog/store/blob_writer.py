@@ -249,12 +249,16 @@ class BlobRowWriter:
             self._set_dropping([*self._dropping, node])
 
     def _drop_owed(self, node: NodeId, limit: int | None) -> bool:
-        """Delete up to ``limit`` missing-replica and dropped rows of ``node``.
+        """Delete up to ``limit`` missing-replica rows of ``node``. Return whether none is left.
 
-        Returns whether none is left.
+        A removed node also loses its dropped rows. Those of a member are fences, and must stay.
         """
+        # The member list changes after ``remove_member``, which deletes the counters first.
+        is_member = self._rows.member_replicas(node) is not None and any(
+            member.node == node for member in self._rows.members()
+        )
         count = 0
-        for table in (keys.owed_prefix(node), dropped_prefix(node)):
+        for table in (keys.owed_prefix(node), *([] if is_member else [dropped_prefix(node)])):
             while (row_key := self._rows.first_key(table)) is not None:
                 if count == limit:
                     return False

@@ -75,8 +75,8 @@ _DROPPED_TABLES: Final = frozenset(
     {
         *(keys.MEMBER, keys.OWED, keys.FORGOTTEN, keys.TOMBSTONE, keys.DIGEST),
         *(keys.REQUEST, keys.REQUESTS_OF, keys.INVOCATION, keys.INVOCATION_EXPIRY),
-        # One member holds every blob, so the new cluster starts with full replication.
         *(DROPPED.prefix, DROP_PROGRESS.prefix),
+        # One member holds every blob, so the new cluster starts with full replication.
         *(PLACEMENT.prefix, HOLDER_INDEX.prefix, HOLDER_SETS.prefix, BLOBS_BY_HOLDERS),
         REBALANCE_PASS.prefix,
         BACKUPS.prefix,

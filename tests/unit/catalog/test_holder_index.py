@@ -11,6 +11,8 @@ from sos.catalog.integrity.audit import audit
 from sos.catalog.schema import keys
 from sos.catalog.schema.codec import encode_members
 from sos.catalog.schema.commands import RaiseSweepFloor, ReportHolders
+from sos.catalog.schema.drop_tables import DROPPED
+from sos.catalog.schema.drops import DropReplicas, Surplus
 from sos.catalog.schema.holder_sets import (
     HOLDER_SETS,
     BlobTotal,
@@ -150,6 +152,22 @@ def test_return_to_all_starts_with_empty_lists(catalog):
     with catalog.store.view() as view:
         assert [missing.blob for missing in view.owed(C)] == [blob_id(1000)]
         assert view.member_replicas(C).blobs_owed == 1
+
+
+def test_discarded_list_keeps_the_dropped_rows_of_its_member(catalog):
+    """Without its row, the member could be listed again for a file that it is unlinking."""
+    catalog.do(SetReplicas(replicas=2))
+    store(catalog, [0], (A, B, C))
+    catalog.do(DropReplicas(replicas=(Surplus(blob=blob_id(0), node=C, keep=(A, B)),)))
+    catalog.do(SetReplicas(replicas=None))
+    store(catalog, range(1, 300), (A, B))
+
+    catalog.do(SetReplicas(replicas=2))
+    catalog.do(NO_OP)
+
+    with catalog.store.view() as view:
+        assert view.discarded_lists() == ()
+        assert view.get(DROPPED, (C, blob_id(0))) is not None
 
 
 def test_repair_deletes_a_removed_member_from_the_holders(catalog):
