@@ -343,6 +343,40 @@ class CompactionControl(Protocol):
         """Ask the member ``name`` to compact its catalog. Raises: NotFound, Conflict."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Replication:
+    """The replication settings, and the losses that they survive on the current members."""
+
+    replicas: int | Literal["all"]
+    previous: int | Literal["all"]  # ``replicas`` before the request
+    raises: bool = False  # whether the request adds replicas to existing blobs
+    lowers: bool = False  # whether it deletes some
+    repair_after_s: int
+    members: int  # without those that are leaving
+    voters: int
+    zones: list[str]
+    write_quorum: int
+    survives_at_once: int  # lost nodes, from the moment that a write is acknowledged
+    survives_when_replicated: int  # lost nodes, for a blob that has all its replicas
+    survives_voters: int  # lost voters, for the catalog
+    survives_zone: bool  # whether blobs and catalog survive the loss of any one zone
+
+
+class ReplicationStore(Protocol):
+    """The replication settings. Methods raise Unavailable or OutcomeUnknown."""
+
+    async def show(self) -> Replication:
+        """Return the current settings."""
+
+    async def set_replicas(
+        self, replicas: int | None, *, may_lower: bool, is_dry_run: bool
+    ) -> Replication:
+        """Set the number of replicas. None means every member. Raises: Conflict."""
+
+    async def set_repair_delay(self, delay_s: int) -> Replication:
+        """Set how long a member may be away before its replicas are restored."""
+
+
 class AdminBackend(Protocol):
     """The core process, as the routes see it."""
 
@@ -366,6 +400,9 @@ class AdminBackend(Protocol):
 
     def pauses(self) -> PauseStore | None:
         """Return the lifecycle pauses, or None until the node belongs to a cluster."""
+
+    def replication(self) -> ReplicationStore | None:
+        """Return the replication settings, or None until the node belongs to a cluster."""
 
     def webhooks(self) -> WebhookStore | None:
         """Return the webhooks, or None until the node belongs to a cluster."""

@@ -19,6 +19,7 @@ from sos.admin.backend import (
     HoldStore,
     KeyStore,
     PauseStore,
+    ReplicationStore,
     WebhookStore,
 )
 from sos.admin.messages import READ_METHODS, JsonObject, Response, error_response
@@ -67,6 +68,11 @@ class Call:
     def pauses(self) -> PauseStore:
         """The lifecycle pauses. Raises: NotInCluster."""
         return _formed(self.backend.pauses())
+
+    @property
+    def replication(self) -> ReplicationStore:
+        """The replication settings. Raises: NotInCluster."""
+        return _formed(self.backend.replication())
 
     @property
     def webhooks(self) -> WebhookStore:

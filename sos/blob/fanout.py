@@ -28,26 +28,30 @@ _STALL_S: Final = 10.0  # The write fails if the quorum accepts no data for this
 
 @value()
 class WrittenBlob:
-    """A blob that is durable on ``holders``, which are at least a write quorum.
+    """A blob that is durable on ``holders``, which are at least a write quorum unless some failed.
 
-    ``crc64`` is the CRC64NVME of the whole blob, as 8 raw bytes.
+    ``crc64`` is the CRC64NVME of the whole blob, as 8 raw bytes. ``failed`` are the members that
+    refused the blob or broke off, if the write had substitutes for them.
     """
 
     blob_id: BlobId
     size_bytes: int
     crc64: bytes
     holders: tuple[NodeId, ...]
+    failed: tuple[NodeId, ...] = ()
 
 
 class FanOut:
     """One write in progress, with a replica stream for each member."""
 
-    def __init__(self, *, blob_id: BlobId, quorum: int, clock: Clock) -> None:
+    def __init__(self, *, blob_id: BlobId, quorum: int, clock: Clock, substitutes: int = 0) -> None:
         self.blob_id = blob_id
         self.streams: list[ReplicaStream] = []
         self._has_moved = False
         self._waiter: asyncio.Future[None] | None = None
-        self._quorum = quorum
+        self._quorum = self._full_quorum = quorum
+        self._has_substitutes = substitutes > 0
+        self._quorum_min = max(quorum - substitutes, 1)
         self._clock = clock
         self._started = clock.monotonic()
         self._held_s = 0.0  # Time spent waiting only for members beyond the quorum.
@@ -159,7 +163,20 @@ class FanOut:
             size_bytes=self._size_bytes,
             crc64=self._crc64.to_bytes(8, "big"),
             holders=tuple(stream.node for stream in self.streams if self.holds(stream)),
+            failed=tuple(self._failed()) if self._has_substitutes else (),
         )
+
+    def _failed(self) -> list[NodeId]:
+        """Return the members without a replica, except those that were only slow.
+
+        A slow member counts too if the quorum is incomplete without it.
+        """
+        has_quorum = self._quorum == self._full_quorum
+        return [
+            stream.node
+            for stream in self.streams
+            if not (stream.is_alive or self.holds(stream) or (stream.was_dropped and has_quorum))
+        ]
 
     async def _wait(self, seconds: float) -> bool:
         """Wait until a stream makes progress. Return False on timeout."""
@@ -175,15 +192,16 @@ class FanOut:
                 # After a disk error, this process must not acknowledge any write.
                 raise stream.error
             possible += stream.is_alive or self.holds(stream)
-        if possible < self._quorum:
+        if possible < self._quorum_min:
             raise self._unavailable()
+        self._quorum = min(self._quorum, possible)
 
     def _unavailable(self) -> Unavailable:
         errors = [stream.error for stream in self.streams if stream.error is not None]
         reasons = "; ".join(
             f"{stream.node}: {stream.error}" for stream in self.streams if stream.error
         )
-        message = f"no write quorum of {self._quorum}: {reasons or 'too few members answer'}"
+        message = f"no write quorum of {self._full_quorum}: {reasons or 'too few members answer'}"
         if any(isinstance(error, DiskFull | PeerFull) for error in errors):
             return StorageFull(message)
         return NoMajority(message)

@@ -1,4 +1,4 @@
-"""Writes a blob to all members in parallel, in bounded memory, until a quorum has stored it.
+"""Writes a blob to several members in parallel, in bounded memory, until a quorum has stored it.
 
 ``fanout`` decides which members a write waits for.
 """
@@ -85,17 +85,21 @@ class BlobWriter:
         blob_id: BlobId,
         members: Sequence[PeerAddress],
         quorum: int,
+        substitutes: int = 0,
     ) -> WrittenBlob:
         """Store the data from ``chunks`` on ``members``.
 
         Chunks may have any size and must not be modified afterwards. If ``chunks`` raises, all
         replicas are discarded and the error propagates.
 
+        ``substitutes`` is the number of other members to which the caller can copy the blob
+        afterwards. The result may fall short of the quorum by that many, but has a holder.
+
         Raises: NoMajority (no write quorum), StorageFull (no quorum because disks are full),
         QueueFull (no memory for another upload), FatalStop.
         """
         assert quorum >= 1
-        upload = FanOut(quorum=quorum, clock=self._clock, blob_id=blob_id)
+        upload = FanOut(quorum=quorum, clock=self._clock, blob_id=blob_id, substitutes=substitutes)
         with self._room.upload(), self._slow_peers.watching(upload):
             return await self._write(upload, chunks, members, quorum)
 
@@ -138,12 +142,20 @@ class BlobWriter:
         """
         await asyncio.gather(*(self._drop_at(member, blob_id) for member in members))
 
+    def drop_later(self, blob_id: BlobId, members: Sequence[PeerAddress]) -> None:
+        """Run ``drop`` in the background."""
+        self._spawn(self.drop(blob_id, members))
+
     async def close(self) -> None:
         """Wait for late replicas and for the cleanup of failed writes."""
         if self._background:
             await asyncio.wait(tuple(self._background))
 
     # --- members ----------------------------------------------------------------------------------
+    def is_impaired(self, member: PeerAddress) -> bool:
+        """Return whether ``member`` is down or backlogged, so that a write should pass it over."""
+        return self._peers.is_down(member) or self._slow_peers.has_backlog(member.node)
+
     def _choose_members(self, members: Sequence[PeerAddress], quorum: int) -> list[PeerAddress]:
         """Choose the members to write to.
 

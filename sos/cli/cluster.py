@@ -14,6 +14,7 @@ from sos.admin.client import AdminRefused, AdminUnreachable, for_terminal
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.messages import JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret
+from sos.cli.cluster_settings import set_setting, show
 from sos.cli.credentials import data_option, request_as_root, root_secret
 from sos.cli.options import UserPath, admin_option, fail
 from sos.config.assembly import read_cluster_key
@@ -34,6 +35,10 @@ _PHASES: Final = {
 @click.group()
 def cluster() -> None:
     """Manage what all nodes share."""
+
+
+cluster.add_command(set_setting)
+cluster.add_command(show)
 
 
 @cluster.command("rotate-key", short_help="Change the cluster key without downtime.")

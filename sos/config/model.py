@@ -126,6 +126,16 @@ class NodeConfig:
             "--scrub-bytes-s", parsers.RATE, "Bytes per second that the background scrub reads."
         ),
     ] = limits.SCRUB_BYTES_S
+    zone: Annotated[
+        str,
+        Option(
+            "--zone",
+            parsers.ZONE,
+            "The node's failure domain, such as a rack or a site. With a number of replicas, a "
+            "blob's replicas go to different zones where possible.",
+            default_text="a zone of its own",
+        ),
+    ] = ""
     resync_bytes_s: Annotated[
         int,
         Option(

@@ -25,6 +25,7 @@ from sos.net.address import (
 
 NAME_PATTERN: Final = re.compile(r"[a-z0-9-]{1,32}\Z")
 _REGION: Final = re.compile(r"[a-z0-9-]{1,32}")  # Part of every SigV4 scope.
+ZONE_PATTERN: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 _DOMAIN: Final = re.compile(r"[A-Za-z0-9-]{1,63}(\.[A-Za-z0-9-]{1,63})*")
 _PUBLIC_URL: Final = re.compile(
     rf"https?://({_DOMAIN.pattern}|\[(?P<ipv6>[0-9a-f:.]+)\])(:(?P<port>[0-9]{{1,5}}))?"
@@ -119,6 +120,14 @@ def _parse_level(text: str) -> object:
 def _parse_name(text: str) -> str:
     if not NAME_PATTERN.match(text):
         raise ValueError("a node name has 1 to 32 characters of a-z, 0-9 and -")
+    return text
+
+
+def _parse_zone(text: str) -> str:
+    if text and not ZONE_PATTERN.fullmatch(text):
+        raise ValueError(
+            "a zone has 1 to 63 of A-Z, a-z, 0-9, . _ - and starts with a letter or digit"
+        )
     return text
 
 
@@ -255,6 +264,7 @@ HTTP_LISTENER: Final = Format("HOST:PORT", parse_http_listener)
 ADMIN_LISTENER: Final = Format("HOST:PORT", _parse_admin_listener)
 TOKEN: Final = Format("SECRET", parse_token)
 NODE_NAME: Final = Format("NAME", _parse_name)
+ZONE: Final = Format("NAME", _parse_zone)
 REGION: Final = Format("NAME", _parse_region)
 DOMAIN: Final = Format("DOMAIN", _parse_domain)
 PUBLIC_URL: Final = Format("URL", _parse_public_url)

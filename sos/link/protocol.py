@@ -16,7 +16,9 @@ from sos.base.features import LEVEL
 from sos.base.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
 from sos.base.packing import PackingError, check_request_rows, pack, unpack
 from sos.base.values import value
+from sos.catalog.schema.layout import Layout
 from sos.catalog.schema.model import BlobId, NodeId
+from sos.catalog.schema.placement import FULL_REPLICATION, PlacementPolicy
 from sos.net.tls_state import Certificates, TlsState
 
 _LENGTH: Final = struct.Struct(">I")
@@ -137,6 +139,9 @@ class NodeState:
     # The lowest feature level among the members that have reported theirs.
     reported_level: int = LEVEL
     tls: TlsState = field(default_factory=lambda: TlsState(keys=()))
+    # The policy can trail the catalog's by half a second. Apply checks the quorum again.
+    policy: PlacementPolicy = field(default_factory=lambda: FULL_REPLICATION)
+    without_room: tuple[NodeId, ...] = ()  # The members that have no space for new blobs.
 
 
 @value()
@@ -245,6 +250,10 @@ def check_watch(bucket_id: object, watch: object) -> tuple[int, Watch]:
     return bucket_id, Watch(watch)
 
 
+_POLICY: Final = Layout(PlacementPolicy)
+_encode_policy: Final = _POLICY.encoder(1)
+
+
 def encode_state(state: NodeState) -> bytes:
     """Encode a STATE frame."""
     certificates = state.tls.certificates and list(state.tls.certificates)
@@ -267,6 +276,8 @@ def encode_state(state: NodeState) -> bytes:
         state.is_clock_off,
         state.other_domains,
         state.reported_level,
+        _encode_policy(state.policy),
+        state.without_room,
         [state.tls.keys, state.tls.is_enabled, state.tls.is_required, certificates],
     )
 
@@ -274,7 +285,9 @@ def encode_state(state: NodeState) -> bytes:
 def decode_state(fields: Sequence[Any]) -> NodeState:
     """Decode the fields after the kind of a STATE frame. Raises: ProtocolError."""
     try:
-        node, cluster, formed, generation, applied, leader, leads, *rest, tls = fields
+        node, cluster, formed, generation, applied, leader, leads, *rest, policy, no_room, tls = (
+            fields
+        )
         members, quorum, low, others, removed, full, takes_rows, is_clock_off, domains, level = rest
         return NodeState(
             node=NodeId(node),
@@ -295,9 +308,11 @@ def decode_state(fields: Sequence[Any]) -> NodeState:
             other_domains=None if domains is None else tuple(domains),
             reported_level=level,
             tls=_tls_from(tls),
+            policy=PlacementPolicy(**_POLICY.decode(policy)),
+            without_room=tuple(no_room),
         )
     except (TypeError, ValueError) as error:
-        raise ProtocolError("invalid state frame: expected 18 fields") from error
+        raise ProtocolError("invalid state frame: expected 20 fields") from error
 
 
 def _tls_from(fields: Sequence[Any]) -> TlsState:

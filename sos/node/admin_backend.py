@@ -17,6 +17,7 @@ from sos.cluster.compactions import Compactions
 from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.health.status import formed_status, waiting_status
 from sos.cluster.recovery import rebuild
+from sos.cluster.replication_settings import ReplicationSettings
 from sos.cluster.webhooks import Webhooks
 from sos.config.model import Config
 from sos.host.disk_interface import Disk
@@ -109,6 +110,10 @@ class CoreAdminBackend:
     def pauses(self) -> LifecyclePauses | None:
         member = self._state.member
         return None if member is None else LifecyclePauses(member, self._clock)
+
+    def replication(self) -> ReplicationSettings | None:
+        member = self._state.member
+        return None if member is None else ReplicationSettings(member)
 
     def webhooks(self) -> Webhooks | None:
         member = self._state.member

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import Final
 
+from sos.base.errors import Corruption
 from sos.base.telemetry import log
+from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.placement import PlacementPolicy, write_quorum
 from sos.cluster.local_member import LocalMember
 from sos.cluster.member_list import member_states
 from sos.config.model import DOMAIN_FLAG
@@ -32,6 +36,7 @@ class GatewayState:
         """Send the current state, unless it equals the last one sent."""
         member = self._member
         members, leader = member.raft.members, member.raft.leader
+        policy, admission = self._policy(), member.disk_admission
         state = NodeState(
             node=member.node,
             cluster_id=member.record.cluster_id,
@@ -43,9 +48,9 @@ class GatewayState:
             members=member.discovery.with_current_addresses(
                 member_states(members, own=member.node, connected=member.connected())
             ),
-            write_quorum=members.blob_quorum,
-            is_disk_low=not member.disk_admission.accepts_blobs(members),
-            takes_rows=member.disk_admission.accepts_rows(members),
+            write_quorum=write_quorum(members.members, policy.replicas),
+            is_disk_low=not admission.accepts_blobs(members, policy.replicas),
+            takes_rows=admission.accepts_rows(members, policy.replicas),
             others=member.discovery.others(member.reconciler.learners),
             is_removed=self._is_removed,
             is_disk_full=member.disk.is_full,
@@ -53,6 +58,8 @@ class GatewayState:
             other_domains=self._other_domains(),
             reported_level=member.peers.lowest_reported_level(members.nodes),
             tls=member.node_tls.local.credentials.state,
+            policy=policy,
+            without_room=tuple(admission.low_members(members)),
         )
         if state != self._published:
             self._published = state
@@ -67,6 +74,12 @@ class GatewayState:
         """Announce a new catalog generation, and delete the older ones after ``keep_old_s``."""
         self.publish()
         self._loop.call_later(keep_old_s, self._remove_old_generations)
+
+    def _policy(self) -> PlacementPolicy:
+        # The last policy is a safe hint, and apply or the scrub deals with a corrupt row.
+        with suppress(Corruption), self._member.store.view() as view:
+            return placement_policy(view)
+        return self._published.policy
 
     def _other_domains(self) -> tuple[str, ...] | None:
         """Return the S3 domains of other members that differ from this node's.

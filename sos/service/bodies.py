@@ -20,8 +20,10 @@ from sos.base.errors import (
 )
 from sos.base.limits import INLINE_BYTES_MAX
 from sos.blob.ids import BlobIds
+from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobBody, BlobId, InlineBody
 from sos.catalog.schema.results import Rejection
+from sos.service.placed_writer import PlacedWriter, as_bytes
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable
@@ -29,8 +31,9 @@ if TYPE_CHECKING:
     from sos.base.clock import IdSource
     from sos.blob.fanout import WrittenBlob
     from sos.blob.quorum_writer import BlobWriter
-    from sos.blob.reader import BlobReader, BlobStream
+    from sos.blob.reader import BlobReader
     from sos.catalog.schema.commands import Command
+    from sos.catalog.schema.placement import PlacementPolicy
     from sos.catalog.schema.results import Result
     from sos.service.catalog_client import CatalogLink
     from sos.service.invocations import Attempt
@@ -42,7 +45,9 @@ if TYPE_CHECKING:
 
 # After the first rejection the blob is needed for the retry. After the second, an object uses it.
 _KEEP_BLOB: Final = frozenset({Rejection.HOLDERS_TOO_FEW, Rejection.BLOB_ALREADY_NAMED})
-_ATTEMPTS_MAX: Final = 4  # the membership rarely changes more than once during a write
+_ATTEMPTS_MAX: Final = (
+    4  # the membership or the policy rarely changes more than once during a write
+)
 
 
 class StagedInline:
@@ -71,6 +76,7 @@ class StagedBlob:
     def __init__(self, store: BodyStore, written: WrittenBlob, digests: UploadDigests) -> None:
         self._store = store
         self._attempts_left = _ATTEMPTS_MAX
+        self._policy: PlacementPolicy | None = None  # The policy that rejected the holders.
         self.written = written
         self.digests = digests
 
@@ -94,6 +100,8 @@ class StagedBlob:
         """
         try:
             result = await session.propose(command, attempt)
+            if result is Rejection.HOLDERS_TOO_FEW:
+                self._policy = session.peek(placement_policy)
         except (Unavailable, NotAllowed):
             await self._store.drop(self.written)
             raise
@@ -111,7 +119,7 @@ class StagedBlob:
         try:
             if not self._attempts_left:
                 return False
-            self.written = await self._store.rewrite(rejected)
+            self.written = await self._store.rewrite(rejected, self._policy)
             return True
         finally:
             await self._store.drop(rejected)
@@ -132,7 +140,7 @@ class BodyStore:
         self._link = link
         self._members = members
         self._writer = writer
-        self._reader = reader
+        self._placed = PlacedWriter(members, writer, reader)
         self._ids = BlobIds(ids)
 
     def check_space(self, *, for_blob: bool = False) -> None:
@@ -166,27 +174,25 @@ class BodyStore:
                     return await self._stage_blob(blob, upload, _chain(head, chunks))
             return StagedInline(blob, b"".join(head), upload.digests())
 
-    async def rewrite(self, written: WrittenBlob) -> WrittenBlob:
+    async def rewrite(self, written: WrittenBlob, policy: PlacementPolicy | None) -> WrittenBlob:
         """Write the same bytes as a new blob to a write quorum of the current members.
 
         The new id ensures that no member that has left in the meantime holds the blob.
-        Raises: Unavailable.
+        ``policy`` is the catalog's, which the link's may still trail. Raises: Unavailable.
         """
         try:
-            stream = await self._reader.open(
-                blob_id=written.blob_id,
-                size_bytes=written.size_bytes,
-                crc64=written.crc64,
-                holders=self._members.of(frozenset(written.holders)),
-            )
-            async with stream:
-                return await self._write_blob(self._new_blob_id(), _as_bytes(stream))
+            async with await self._placed.open(written) as stream:
+                return await self._write_blob(self._new_blob_id(), as_bytes(stream), policy)
         except Corruption as error:
             raise MembersChanged("the members that held the bytes are gone") from error
 
     async def drop(self, written: WrittenBlob) -> None:
         """Delete the replicas of a blob that no command can ever reference."""
-        await self._writer.drop(written.blob_id, self._members.all())
+        members, policy = self._members.all(), self._link.state.policy
+        if policy.replicas is not None:
+            targets = self._members.placement(policy).targets(written.blob_id)
+            members = self._members.of(frozenset((*written.holders, *targets)))
+        await self._writer.drop(written.blob_id, members)
 
     async def _stage_blob(
         self, blob: BlobId, upload: UploadBody, chunks: AsyncIterator[Buffer]
@@ -195,9 +201,16 @@ class BodyStore:
         written = await self._write_blob(blob, chunks)
         return StagedBlob(self, written, upload.digests())
 
-    async def _write_blob(self, blob: BlobId, chunks: AsyncIterator[Buffer]) -> WrittenBlob:
-        members, quorum = self._members.staying(), self._link.state.write_quorum
+    async def _write_blob(
+        self, blob: BlobId, chunks: AsyncIterator[Buffer], policy: PlacementPolicy | None = None
+    ) -> WrittenBlob:
+        state, members = self._link.state, self._members.staying()
+        policy = policy or state.policy
         try:
+            if policy.replicas is not None:
+                return await self._placed.write(blob, chunks, self._members.placement(policy))
+            is_current = state.policy.replicas is None
+            quorum = (state if is_current else self._members.placement(policy)).write_quorum
             return await self._writer.write(chunks, blob_id=blob, members=members, quorum=quorum)
         except NoMajority as error:
             if self._members.staying() != members:
@@ -206,11 +219,6 @@ class BodyStore:
 
     def _new_blob_id(self) -> BlobId:
         return self._ids.of_file(self._link.applied_index)
-
-
-async def _as_bytes(stream: BlobStream) -> AsyncIterator[bytes]:
-    async for view in stream:
-        yield bytes(view)
 
 
 async def _chain(head: list[Buffer], rest: AsyncIterator[Buffer]) -> AsyncIterator[Buffer]:

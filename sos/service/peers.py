@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.blob.rpc.handshake import PeerAddress
+from sos.catalog.placement import Placement
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from sos.catalog.schema.model import NodeId
+    from sos.catalog.schema.placement import PlacementPolicy
     from sos.link import NodeState
     from sos.link.protocol import MemberState
     from sos.service.catalog_client import CatalogLink
+
+_GOLDEN_RATIO: Final = 0.6180339887
+
+
+class _Listed(NamedTuple):
+    node: str
+    leaving: bool
 
 
 class MemberAddresses:
@@ -28,12 +37,14 @@ class MemberAddresses:
         self._addresses: tuple[PeerAddress, ...] = ()
         self._staying: tuple[PeerAddress, ...] = ()
         self._others: tuple[PeerAddress, ...] = ()
+        self._placement: Placement | None = None
+        self._turn = 0.0
 
     def all(self) -> tuple[PeerAddress, ...]:
         """Return every member of the current configuration, including this node."""
         state = self._link.state
         if state is not self._state:
-            self._state = state
+            self._state, self._placement = state, None
             self._addresses = self._of_states(state.members)
             self._staying = self._of_states(one for one in state.members if not one.is_leaving)
             self._others = self._of_states(state.others)
@@ -47,6 +58,19 @@ class MemberAddresses:
         self.all()
         return self._staying
 
+    def placement(self, policy: PlacementPolicy) -> Placement:
+        """Return the placement of ``policy`` on the current members."""
+        self.all()
+        if self._placement is None or self._placement.policy is not policy:
+            members = [_Listed(one.node, one.is_leaving) for one in self._link.state.members]
+            self._placement = Placement(policy, members)
+        return self._placement
+
+    def down_or_full(self) -> set[NodeId]:
+        """Return the members that the core cannot reach, or that have no space for blobs."""
+        state = self._link.state
+        return {one.node for one in state.members if not one.is_reachable}.union(state.without_room)
+
     def _of_states(self, states: Iterable[MemberState]) -> tuple[PeerAddress, ...]:
         return tuple(self.at(member.node, member.blob_address) for member in states)
 
@@ -55,9 +79,30 @@ class MemberAddresses:
         return PeerAddress(node=node, address=self._overrides.get(node.partition("@")[0], address))
 
     def of(self, nodes: frozenset[NodeId]) -> tuple[PeerAddress, ...]:
-        """Return the addresses of the ``nodes`` that can serve reads: members and learners."""
-        return tuple(address for address in (*self.all(), *self._others) if address.node in nodes)
+        """Return the addresses of the ``nodes`` that can serve reads, in the order to ask them.
+
+        Under partial replication most reads are remote. Holders then take turns, with reachable
+        ones first, and among those the ones in this node's zone.
+        """
+        found = self._serving(nodes)
+        state = self._link.state
+        if state.policy.replicas is None or len(found) < 2:
+            return found
+        # The golden ratio keeps a periodic pattern of reads from always meeting the same holder.
+        self._turn = (self._turn + _GOLDEN_RATIO) % 1
+        first = int(self._turn * len(found))
+        down = {one.node for one in state.members if not one.is_reachable}
+        zone = state.policy.node(state.node.partition("@")[0]).zone
+
+        def distance(holder: PeerAddress) -> tuple[bool, bool]:
+            is_far = bool(zone) and state.policy.node(holder.node.partition("@")[0]).zone != zone
+            return holder.node in down, is_far
+
+        return tuple(sorted((*found[first:], *found[:first]), key=distance))
 
     def has_any(self, holders: Iterable[NodeId]) -> bool:
         """Whether any of a blob's ``holders`` is a member or a learner."""
-        return bool(self.of(frozenset(holders)))
+        return bool(self._serving(frozenset(holders)))
+
+    def _serving(self, nodes: frozenset[NodeId]) -> tuple[PeerAddress, ...]:
+        return tuple(address for address in (*self.all(), *self._others) if address.node in nodes)

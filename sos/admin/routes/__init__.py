@@ -22,6 +22,7 @@ from sos.admin.routes import (
     master_keys,
     members,
     monitoring,
+    replication,
     scrub,
     webhooks,
 )
@@ -41,6 +42,7 @@ __all__ = [
     "master_keys",
     "members",
     "monitoring",
+    "replication",
     "scrub",
     "webhooks",
 ]

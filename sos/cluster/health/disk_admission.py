@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Set
 
 from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.placement import write_quorum
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.peer_state import PeerState
@@ -42,21 +43,34 @@ class DiskAdmission:
         """Return whether the local disk is low but still accepts writes that need no blob."""
         return self._disk.is_low and self._disk.takes_rows(self._store.space().free_bytes)
 
-    def accepts_blobs(self, members: MemberList) -> bool:
-        """Return whether this node and a majority of ``members`` have space for new blobs."""
-        with_space = len(members.members) - len(self._low_members(members))
-        return not self._disk.is_low and with_space >= members.blob_majority
+    def accepts_blobs(self, members: MemberList, replicas: int | None) -> bool:
+        """Return whether a write quorum has space for a new blob, and the catalog for its rows.
 
-    def accepts_rows(self, members: MemberList) -> bool:
-        """Return whether this node and most voters have space for writes that need no blob."""
-        if self._disk.is_low and not self.is_low_but_accepts_rows():
+        Under full replication this node needs space too. Otherwise it can pass the blob on.
+        """
+        if (replicas is None and self._disk.is_low) or not self.accepts_rows(members, replicas):
             return False
-        refusing = [
+        low = self.low_members(members)
+        with_room = sum(not row.leaving and row.node not in low for row in members.members)
+        return with_room >= write_quorum(members.members, replicas)
+
+    def accepts_rows(self, members: MemberList, replicas: int | None) -> bool:
+        """Return whether this node and a majority of the voters have space for new rows.
+
+        Under partial replication this node only has to apply entries, which it does until its
+        reserve is used up.
+        """
+        if replicas is None:
+            if self._disk.is_low and not self.is_low_but_accepts_rows():
+                return False
+        elif self._disk.is_full:
+            return False
+        refusing = {
             node
-            for node in self._low_members(members)
+            for node in self.low_members(members)
             if not ((disk := self._peers.disk(node)) and disk.takes_rows)
-        ]
-        return members.is_majority(members.voters.difference(refusing))
+        }
+        return members.is_majority(members.nodes - refusing)
 
     def do_full_disks_block_commits(self, members: MemberList, reachable: Set[str]) -> bool:
         """Return whether ``reachable`` is a majority only if members with a full disk count."""
@@ -65,7 +79,8 @@ class DiskAdmission:
         }
         return members.is_majority(reachable) and not members.is_majority(reachable - full)
 
-    def _low_members(self, members: MemberList) -> list[NodeId]:
+    def low_members(self, members: MemberList) -> list[NodeId]:
+        """Return the members that report no space for new blobs."""
         nodes = [NodeId(row.node) for row in members.members]
         return [
             node for node in nodes if (report := self._peers.report(node)) and report.is_disk_low

@@ -1,0 +1,137 @@
+"""Shows, checks and changes the number of replicas and the repair delay, for `sos cluster`."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+
+from sos.admin.backend import Replication
+from sos.admin.messages import Conflict
+from sos.catalog.rules.placement import placement_policy
+from sos.catalog.schema.holder_sets import summarize
+from sos.catalog.schema.model import Member, NodeId
+from sos.catalog.schema.placement import PlacementPolicy, SetAwayTime, SetReplicas, write_quorum
+from sos.catalog.schema.results import Rejection
+from sos.catalog.store.views import View
+from sos.cluster.buckets.catalog import OperatorCatalog
+from sos.cluster.health.capacity_types import StorageReport
+from sos.cluster.health.status import leader_rows
+from sos.cluster.local_member import LocalMember
+from sos.cluster.schedulers.capacities import changed_capacities
+
+
+class ReplicationSettings:
+    """Implements ``ReplicationStore``, which documents the methods."""
+
+    def __init__(self, member: LocalMember) -> None:
+        self._member = member
+        self._catalog = OperatorCatalog(member)
+
+    async def show(self) -> Replication:
+        with await self._catalog.view() as view:
+            return self._describe(placement_policy(view), view.members())
+
+    async def set_replicas(
+        self, replicas: int | None, *, may_lower: bool, is_dry_run: bool
+    ) -> Replication:
+        with await self._catalog.view() as view:
+            policy, members = placement_policy(view), view.members()
+            staying = [member for member in members if not member.leaving]
+            before, after = policy.replicas or len(staying), replicas or len(staying)
+            if replicas != policy.replicas and after > len(staying):
+                raise _too_few_members(after, len(staying))
+            if after > before:
+                self._check_room(view, staying, after)
+        is_lower = after < min(before, len(staying))
+        if is_lower and not (may_lower or is_dry_run):
+            raise Conflict(
+                f"this lowers the number of replicas from {before} to {after}, which deletes "
+                "replicas: set `confirm` to do it"
+            )
+        if replicas != policy.replicas and not is_dry_run:
+            nodes = changed_capacities(policy, members, self._storage().get)
+            command = SetReplicas(replicas=replicas, nodes=nodes)
+            if await self._catalog.propose("the replicas", command) is Rejection.MEMBERS_TOO_FEW:
+                raise Conflict("a member began to leave during the request: try again")
+        described = self._describe(replace(policy, replicas=replicas), members)
+        return replace(
+            described, previous=policy.replicas or "all", lowers=is_lower, raises=after > before
+        )
+
+    async def set_repair_delay(self, delay_s: int) -> Replication:
+        current = await self.show()
+        if delay_s != current.repair_after_s:
+            await self._catalog.propose("the repair delay", SetAwayTime(away_s=delay_s))
+        return replace(current, repair_after_s=delay_s)
+
+    def _check_room(self, view: View, staying: Sequence[Member], replicas: int) -> None:
+        """Raise Conflict unless ``replicas`` of all blobs fit, with at most one on each member."""
+        blob_bytes = view.counters().blob_bytes
+        held = _held_bytes(view, [member.node for member in staying], blob_bytes)
+        storage = self._storage()
+        reports = {member: storage.get(member.node) for member in staying}
+        usable_bytes = sum(
+            min(held[member.node] + (0 if report is None else report.room_bytes), blob_bytes)
+            for member, report in reports.items()
+        )
+        if usable_bytes >= replicas * blob_bytes:
+            return
+        silent = ", ".join(member.name for member, report in reports.items() if report is None)
+        raise Conflict(
+            f"{replicas} replicas of {_size(blob_bytes)} do not fit: the members lack "
+            f"{_size(replicas * blob_bytes - usable_bytes)}. "
+            + (
+                f"The free space of {silent} is unknown: start or remove what is down"
+                if silent
+                else "Add a node or a disk, or delete objects"
+            )
+        )
+
+    def _describe(self, policy: PlacementPolicy, members: Sequence[Member]) -> Replication:
+        staying = [member for member in members if not member.leaving]
+        copies = min(policy.replicas or len(staying), len(staying))
+        quorum = write_quorum(members, policy.replicas)
+        reported = {node: report.zone for node, report in self._storage().items()}
+        zones = {one: reported.get(one.node, policy.node(one.name).zone) for one in members}
+        voters = Counter(zone or one.node for one, zone in zones.items() if one.is_voter)
+        voter_losses = (voters.total() - 1) // 2
+        has_zones = any(zones.values()) and len({zones[one] or one.node for one in staying}) > 1
+        return Replication(
+            replicas=policy.replicas or "all",
+            previous=policy.replicas or "all",
+            repair_after_s=policy.away_s,
+            members=len(staying),
+            voters=voters.total(),
+            zones=sorted({zone for zone in zones.values() if zone}),
+            write_quorum=quorum,
+            survives_at_once=quorum - 1,
+            survives_when_replicated=copies - 1,
+            survives_voters=voter_losses,
+            survives_zone=has_zones and copies > 1 and max(voters.values()) <= voter_losses,
+        )
+
+    def _storage(self) -> dict[NodeId, StorageReport]:
+        """Return the zone and the space of each member that reports to the leader."""
+        rows = leader_rows(self._member) or ()
+        return {NodeId(row.node): row.storage for row in rows if row.storage is not None}
+
+
+def _held_bytes(view: View, nodes: Sequence[NodeId], blob_bytes: int) -> dict[NodeId, int]:
+    """Return the bytes of each node's replicas."""
+    if not view.has_holder_index():
+        # The cluster left full replication a moment ago, so no replica has been dropped yet.
+        return dict.fromkeys(nodes, blob_bytes)
+    by_node = summarize(view.holder_sets(), frozenset(nodes)).by_node
+    return {node: by_node[node].size_bytes if node in by_node else 0 for node in nodes}
+
+
+def _too_few_members(replicas: int, count: int) -> Conflict:
+    return Conflict(
+        f"{replicas} replicas need {replicas} members that are not leaving, and the cluster has "
+        f"{count}: add nodes first, or choose at most {count}"
+    )
+
+
+def _size(size_bytes: int) -> str:
+    return f"{-(-size_bytes // (1 << 20)):,} MiB"

@@ -1,0 +1,36 @@
+"""Decides which reports of zone and capacity the leader records in the placement policy. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from sos.catalog.schema.model import Member, NodeId
+from sos.catalog.schema.placement import NodeCapacity, PlacementPolicy
+from sos.cluster.health.capacity_types import StorageReport
+
+# Each recorded change starts a rebalancing pass, and some file systems report a size that drifts.
+_TOLERATED_SHARE: Final = 0.1
+
+
+def changed_capacities(
+    policy: PlacementPolicy,
+    members: Sequence[Member],
+    report_of: Callable[[NodeId], StorageReport | None],
+) -> tuple[NodeCapacity, ...]:
+    """Return the reports that differ from the policy by enough to move replicas.
+
+    A member with a broken disk keeps its weight, so that only that disk's replicas are restored.
+    """
+    changed = []
+    for member in members:
+        if (report := report_of(member.node)) is None:
+            continue
+        entry = policy.node(member.name)
+        weight = max(report.capacity_bytes, 1)
+        is_similar = abs(weight - entry.weight) <= entry.weight * _TOLERATED_SHARE
+        if is_similar or (entry.weight and any(disk.is_broken for disk in report.disks)):
+            weight = entry.weight
+        if (report.zone, weight) != (entry.zone, entry.weight):
+            changed.append(NodeCapacity(name=member.name, zone=report.zone, capacity_bytes=weight))
+    return tuple(changed)
