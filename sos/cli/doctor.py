@@ -23,7 +23,10 @@ from sos.net.address import Address
 @data_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON list.")
 def doctor(admin: Address, data: str | None, as_json: bool) -> None:
-    """Say what is wrong and what to do. The exit code is 1 if anything is broken or at risk."""
+    """Say what is wrong, what to do, and how many more failures the data can survive.
+
+    The exit code is 1 if anything is broken or at risk.
+    """
     status = None
     try:
         document = fetch(admin)
@@ -49,11 +52,18 @@ def doctor(admin: Address, data: str | None, as_json: bool) -> None:
         click.echo(json.dumps([finding.as_json() for finding in findings], indent=2))
     else:
         _show(findings)
-        tls = status.node_tls if isinstance(status, ClusterStatus) else None
-        if tls is not None and all(finding.what != tls.describe() for finding in findings):
-            click.echo(tls.describe())
+        if isinstance(status, ClusterStatus):
+            _show_facts(status, findings)
     if any(finding.severity is not Severity.NOTE for finding in findings):
         raise SystemExit(1)
+
+
+def _show_facts(status: ClusterStatus, findings: list[Finding]) -> None:
+    if status.tolerance is not None and status.is_member:
+        click.echo(status.tolerance.describe())
+    tls = status.node_tls
+    if tls is not None and all(finding.what != tls.describe() for finding in findings):
+        click.echo(tls.describe())
 
 
 def _show(findings: list[Finding]) -> None:

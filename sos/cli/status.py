@@ -18,6 +18,7 @@ from sos.admin.client import RESPONSE_S_MAX, AdminUnreachable, request_json
 from sos.cli.credentials import data_option
 from sos.cli.options import admin_option
 from sos.cli.progress import keep_cursor
+from sos.cli.status_capacity import capacity_parts
 from sos.cluster.health.status_types import (
     ClusterStatus,
     MemberStatus,
@@ -48,7 +49,8 @@ def status(admin: Address, data: str | None, as_json: bool, watch: bool, every: 
     """Show the cluster as one node sees it.
 
     The first word is healthy, degraded (`sos doctor` says why) or unavailable. Usable space is how
-    much more fits on the fullest member.
+    much more fits, given the number of replicas and the zones. Balance compares a member's replicas
+    with its share by capacity.
     """
     if watch and as_json:
         raise click.UsageError("--watch and --json exclude each other: call --json in a loop")
@@ -134,6 +136,7 @@ def render(body: dict[str, Any], *, is_narrow: bool = False) -> RenderableType:
         parts.append(_member_table(rows, is_narrow=is_narrow))
         if is_narrow:
             parts.append(Text(_version_line(rows)))
+    parts += capacity_parts(state)
     parts += [
         Text(f"{row.name}: {row.catalog_copy.describe()}") for row in rows if row.catalog_copy
     ]
@@ -215,6 +218,8 @@ def _dialable(s3_listener: str, node_address: str) -> str:
 def _role_suffix(row: MemberStatus) -> str:
     if row.leaving:
         return " (leaving)"
+    if row.role == "storage":
+        return " (storage)"
     return "" if row.voter else " (no vote)"
 
 

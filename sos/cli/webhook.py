@@ -11,7 +11,7 @@ import click
 from sos.base.text_input import decode_text, trim
 from sos.cli.credentials import data_option, request_as_root
 from sos.cli.options import TRIMMED, UserPath, admin_option, fail
-from sos.cluster.health.status_types import describe_lag
+from sos.cluster.health.capacity_types import describe_duration
 from sos.host.user_files import read_file
 from sos.net.address import Address
 
@@ -103,7 +103,7 @@ def _cells(row: dict[str, Any]) -> tuple[str, ...]:
         row["name"],
         row["arn"],
         row["origin"],
-        describe_lag(row["lag_s"]),
+        describe_duration(row["lag_s"]),
         str(row["gaps"]),
         ",".join(row["buckets"]) or "-",
         row["last_error"] or "-",

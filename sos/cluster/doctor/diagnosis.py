@@ -9,6 +9,7 @@ from typing import Any, Final
 from sos import __version__
 from sos.admin.authentication import ROOT_REVOKED_WORDS
 from sos.base.advice import DAMAGED_BLOBS_TEXT, STALLED_LEADER_TEXT
+from sos.cluster.doctor.capacity import check_capacity
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.master_keys import check_master_keys
 from sos.cluster.doctor.members import check_cluster_size, check_members, own_name
@@ -68,6 +69,7 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
         *check_members(status),
         *check_cluster_size(status),
         *_check_replicas(status),
+        *check_capacity(status),
         *_check_versions(status),
         *_check_settings(status),
         *check_master_keys(status.master_key),
@@ -241,11 +243,12 @@ def _check_replicas(status: ClusterStatus) -> Iterator[Finding]:
     if at_risk > 0:
         full = [row.name for row in status.members if not row.in_sync and row.is_short_of_space]
         first = f"make room on {', '.join(full)}, then wait" if full else "wait"
+        is_partial = status.replica_number is not None
         yield Finding(
             severity=Severity.AT_RISK,
-            runbook=Runbook.NOT_IN_SYNC,
+            runbook=Runbook.UNDER_REPLICATED if is_partial else Runbook.NOT_IN_SYNC,
             what=f"{at_risk} blobs have fewer copies than a write quorum",
-            do=f"{first} for the resync; stop no node meanwhile",
+            do=f"{first} for the {'repair' if is_partial else 'resync'}; stop no node meanwhile",
         )
 
 

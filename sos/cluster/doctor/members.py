@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from sos.base.limits import DISK_RESERVE_BYTES
+from sos.catalog.schema.placement import write_quorum
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.status_types import (
@@ -25,21 +26,16 @@ def own_name(status: ClusterStatus | UnformedStatus) -> str:
 
 
 def check_members(status: ClusterStatus) -> Iterator[Finding]:
-    rows = status.members
-    voters = sum(row.voter for row in rows)
-    failed = sum(not row.reachable or row.is_short_of_space for row in rows)
-    spare = (voters - 1) // 2 - failed
-    for row in rows:
+    for row in status.members:
         if not row.reachable:
-            margin = "no further node may fail" if spare <= 0 else f"{spare} more may fail"
             state = "runs without its data" if _directory_state(row, status) else "is not reachable"
             yield Finding(
                 severity=Severity.AT_RISK,
                 runbook=Runbook.MEMBER_UNREACHABLE,
-                what=f"{row.name} at {row.address} {state} ({margin})",
+                what=f"{row.name} at {row.address} {state} ({_margin(status)})",
                 do=_unreachable_advice(row, status),
             )
-        elif row.leaving and status.ready and _is_needed_for_blobs(row, rows):
+        elif row.leaving and status.ready and _writable_members(status) < _write_quorum(status):
             yield Finding(
                 severity=Severity.BROKEN,
                 runbook=Runbook.LEAVING,
@@ -67,6 +63,18 @@ def check_members(status: ClusterStatus) -> Iterator[Finding]:
         yield from _check_disk_space(row, status)
 
 
+def _margin(status: ClusterStatus) -> str:
+    """Say how many more nodes may fail before requests do, whichever nodes those are."""
+    voters = [row for row in status.members if row.voter]
+    spare = (len(voters) - 1) // 2 - sum(not r.reachable or r.is_short_of_space for r in voters)
+    blobs = None if status.tolerance is None else status.tolerance.blobs
+    if blobs is not None:
+        spare = min(spare, blobs, _writable_members(status) - _write_quorum(status))
+    elif status.replica_number is not None:
+        spare = 0  # The other members may hold the last replicas of some blobs.
+    return "no further node may fail" if spare <= 0 else f"{spare} more may fail"
+
+
 def check_cluster_size(status: ClusterStatus) -> Iterator[Finding]:
     rows = status.members
     voters = sum(row.voter for row in rows)
@@ -75,7 +83,17 @@ def check_cluster_size(status: ClusterStatus) -> Iterator[Finding]:
         f"start {absent} again, if it went down during a rebuild: it is admitted automatically; "
         "if it is gone for good, or `sos recover` left it out, "
     )
-    if voters == len(rows) == 2 and all(row.reachable for row in rows):
+    is_settled = all(row.is_listed and row.reachable for row in rows)
+    if is_settled and voters <= 2 and voters < len(rows):
+        storage_node = next(row.name for row in rows if not row.voter)
+        yield Finding(
+            severity=Severity.AT_RISK,
+            runbook=Runbook.TOO_FEW_MEMBERS,
+            what=f"{voters} of the {len(rows)} members can vote: if a voter fails, all reads and "
+            "writes stop",
+            do=f"have three voters, by `sos member promote {storage_node}` or by adding a node",
+        )
+    elif is_settled and voters == 2:
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.TOO_FEW_MEMBERS,
@@ -91,16 +109,14 @@ def check_cluster_size(status: ClusterStatus) -> Iterator[Finding]:
         )
 
 
-def _is_needed_for_blobs(leaving: MemberStatus, rows: list[MemberStatus]) -> bool:
-    """Return whether the other members cannot form a write quorum for blobs.
+def _writable_members(status: ClusterStatus) -> int:
+    """Return how many members accept new blobs. A leaving member does not."""
+    staying = [row for row in status.members if row.is_listed and not row.leaving]
+    return sum(row.reachable and not row.is_short_of_space for row in staying)
 
-    A leaving member counts towards the size of the quorum, but receives no new blobs (see
-    ``MemberList.blob_quorum``).
-    """
-    staying = [row for row in rows if row.voter and row is not leaving]
-    able = sum(row.reachable and not row.is_short_of_space for row in staying)
-    majority = (len(staying) + 1) // 2 + 1
-    return able < min(majority, len(staying))
+
+def _write_quorum(status: ClusterStatus) -> int:
+    return write_quorum([row for row in status.members if row.is_listed], status.replica_number)
 
 
 def _directory_state(row: MemberStatus, status: ClusterStatus) -> str | None:
@@ -139,6 +155,11 @@ def _unreachable_advice(row: MemberStatus, status: ClusterStatus) -> str:
         return (
             f"{start}, never with an empty one: too many of the others are full to rebuild or "
             "replace it"
+        )
+    if status.unreachable_blobs == 0 and row.out:
+        return (
+            f"{start}; its replicas are restored on the other members meanwhile; if the machine "
+            f"is gone for good: `sos member remove {name}`, or {replace}"
         )
     if status.unreachable_blobs == 0:
         # The other members' replicas count as intact until they are read, but may be corrupt.
@@ -204,9 +225,14 @@ def _check_disk_health(row: MemberStatus) -> Iterator[Finding]:
         )
 
 
+def _do_others_take_writes(status: ClusterStatus) -> bool:
+    replicas = status.replica_number
+    return replicas is not None and _writable_members(status) >= replicas
+
+
 def _check_disk_space(row: MemberStatus, status: ClusterStatus) -> Iterator[Finding]:
     own_disk = status.disk if row.name == own_name(status) else None
-    if not row.voter and row.is_short_of_space:
+    if not row.is_listed and row.is_short_of_space:
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.DISK_LOW,
@@ -222,6 +248,13 @@ def _check_disk_space(row: MemberStatus, status: ClusterStatus) -> Iterator[Find
             what=f"{row.name} has no room left: it accepts no log entries until there is space",
             do="free space on that file system by hand, or enlarge it; the node then continues by "
             "itself. Deletes do not reach it. If all files there are its own, see the runbook",
+        )
+    elif row.disk_low and _do_others_take_writes(status):
+        yield Finding(
+            severity=Severity.AT_RISK,
+            runbook=Runbook.DISK_LOW,
+            what=f"{row.name} is below its disk reserve: other members take the new replicas",
+            do="delete objects, add a disk to it, or add a node",
         )
     elif row.disk_low:
         yield Finding(

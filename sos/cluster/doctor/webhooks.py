@@ -7,7 +7,8 @@ from typing import Final
 
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook
-from sos.cluster.health.status_types import WebhookStatus, describe_lag
+from sos.cluster.health.capacity_types import describe_duration
+from sos.cluster.health.status_types import WebhookStatus
 
 _LAG_S_MAX: Final = 300  # The threshold of the alert SosWebhookBehind.
 _GAP_SHOWN_S: Final = 86_400  # The alert SosWebhookMissedEvents fires for as long.
@@ -19,7 +20,7 @@ def check_webhooks(webhooks: list[WebhookStatus]) -> Iterator[Finding]:
     These are only notes, because none of them makes it unsafe to restart a node.
     """
     for webhook in webhooks:
-        behind = f"webhook {webhook.name} is {describe_lag(webhook.lag_s)} behind"
+        behind = f"webhook {webhook.name} is {describe_duration(webhook.lag_s)} behind"
         if not webhook.is_registered:
             yield Finding(
                 severity=Severity.NOTE,

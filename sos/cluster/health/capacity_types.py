@@ -6,19 +6,23 @@ defaults.
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec import Struct
+
+_MIB: Final = 1 << 20
 
 
 class BlobDisk(Struct, frozen=True, kw_only=True):
     """One directory in which a node stores blobs, and the space of its file system."""
 
     path: str
-    state: str = "ok"  # Or "draining", "drained", "failed" or "missing".
+    state: str = "active"  # A value of ``sos.host.disk_usage.DiskState``.
     total_bytes: int = 0
     used_bytes: int = 0
     free_bytes: int = 0
     reserve_bytes: int = 0  # The part of the free space that takes no blobs.
-    device: int = 0  # Equal for the directories of a node that share a file system.
+    device: int = 0  # Equal for the directories of a node that share a file system, or 0.
     error: str = ""
 
     @property
@@ -35,6 +39,7 @@ class StorageReport(Struct, frozen=True, kw_only=True):
 
     zone: str = ""
     disks: list[BlobDisk] = []
+    capacity_bytes: int = 0  # The node's weight. A broken disk counts until it is removed.
     catalog_bytes: int = 0
     journal_bytes: int = 0  # The retained log entries.
     preallocated_bytes: int = 0  # Reserves: files that are allocated but hold no data yet.
@@ -42,11 +47,8 @@ class StorageReport(Struct, frozen=True, kw_only=True):
     @property
     def file_systems(self) -> list[BlobDisk]:
         """One disk for each file system that accepts new blobs."""
-        return list({disk.device: disk for disk in self.disks if disk.state == "ok"}.values())
-
-    @property
-    def capacity_bytes(self) -> int:
-        return sum(disk.total_bytes for disk in self.file_systems)
+        active = (disk for disk in self.disks if disk.state == "active")
+        return list({disk.device or disk.path: disk for disk in active}.values())
 
     @property
     def room_bytes(self) -> int:
@@ -66,3 +68,74 @@ class MoveProgress(Struct, frozen=True, kw_only=True):
     eta_s: float | None = None
     stalled_s: float = 0.0  # The time since the work last advanced.
     last_error: str = ""
+
+    def describe(self) -> str:
+        """Return the progress in one line, with the remaining time if it is known."""
+        name = "rebalancing" if self.phase == "rebalance" else self.phase
+        facts = [
+            f"{self.blobs_done:,} of {self.blobs_total:,} blobs",
+            f"{self.bytes_done / _MIB:,.1f} MiB at {self.bytes_s / _MIB:.1f} MiB/s",
+        ]
+        if self.eta_s is not None:
+            facts.append(f"about {describe_duration(round(self.eta_s))} left")
+        return f"{name}: {', '.join(facts)}" + (f" ({self.last_error})" if self.last_error else "")
+
+
+class ReplicationStatus(Struct, frozen=True, kw_only=True):
+    """The number of replicas, and how far the blobs are from it. None means not known yet.
+
+    Only the replicas on reachable members that are not leaving count.
+    """
+
+    replicas: int | str = "all"
+    write_quorum: int = 1
+    repair_after_s: int | None = None  # None under full replication.
+    is_indexing: bool = False  # The counts wait for the index of blobs by holder set.
+    under_replicated_blobs: int | None = None
+    # False if only the writes of the last seconds lack replicas, which is normal under load.
+    needs_repair: bool = False
+    surplus_blobs: int | None = None
+    # The least replicated blob has at least this many replicas, in this many zones.
+    fewest_replicas: int | None = None
+    fewest_zones: int | None = None
+    progress: MoveProgress | None = None
+
+    @property
+    def number(self) -> int | None:
+        """The number of replicas, or None under full replication."""
+        return self.replicas if isinstance(self.replicas, int) else None
+
+
+class FailureTolerance(Struct, frozen=True, kw_only=True):
+    """How many more failures the cluster survives, whichever nodes they hit. None is unknown."""
+
+    blobs: int | None = None  # Nodes that can fail while every blob keeps a replica.
+    catalog: int | None = None  # Voters that can fail while a majority remains.
+    zones: int | None = None  # Whole zones that can fail with both intact. None without zones.
+
+    def describe(self) -> str:
+        """Return the tolerance as a sentence."""
+        if self.catalog is None:
+            return "without a leader, it is not known how many failures the data can survive"
+        if self.blobs is None:
+            return (
+                f"the catalog survives {_failures(self.catalog, 'voter')}; the replicas of the "
+                "blobs are still being counted"
+            )
+        zones = "" if self.zones is None else f" or {_failures(self.zones, 'zone')}"
+        return (
+            f"the data survives {_failures(min(self.blobs, self.catalog), 'node')}{zones} "
+            f"(blobs: {self.blobs}, catalog: {self.catalog})"
+        )
+
+
+def _failures(count: int, noun: str) -> str:
+    return f"{count or 'no'} more {noun} failure{'s' if count > 1 else ''}"
+
+
+def describe_duration(duration_s: int) -> str:
+    """Return a time span in one unit, such as "3 min"."""
+    for unit_s, unit in ((86_400, "d"), (3600, "h"), (60, "min")):
+        if duration_s >= 2 * unit_s:
+            return f"{duration_s // unit_s} {unit}"
+    return f"{duration_s} s"

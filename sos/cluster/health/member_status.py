@@ -4,8 +4,16 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec.structs import replace
+
+from sos.base.roles import Role
+from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.placement import PlacementPolicy
+from sos.catalog.schema.results import Counters
+from sos.cluster.health.capacity import balance_ratios
+from sos.cluster.health.replication import counted_replication, zone_of
 from sos.cluster.health.stalls import leader_warnings
 from sos.cluster.health.status_types import (
     LeaderTable,
@@ -82,6 +90,7 @@ def leader_table(member: LocalMember, views: list[MemberView]) -> LeaderTable:
         waiting=waiting_nodes(member),
         warnings=leader_warnings(member),
         risk=list(member.under_replication.shown),
+        replication=counted_replication(member),
     )
 
 
@@ -89,16 +98,38 @@ def member_rows(member: LocalMember, views: list[MemberView]) -> list[MemberStat
     """Return one status row for each of ``views``."""
     by_node: dict[NodeId, JoinCandidate | RaftMember] = {**member.reconciler.learners}
     by_node |= {NodeId(listed.node): listed for listed in member.raft.members.members}
-    return [_member_row(member, view, by_node[view.node]) for view in views]
+    with member.store.view() as catalog:
+        policy = placement_policy(catalog)
+        # Without an index, a member holds all blobs except its missing replicas.
+        totals = catalog.counters() if catalog.holder_index() is None else None
+    rows = [
+        _with_replicas(_member_row(member, view, by_node[view.node], policy), member, totals)
+        for view in views
+    ]
+    ratios = balance_ratios(rows)
+    return [replace(row, balance=ratios.get(row.name)) if row.is_listed else row for row in rows]
+
+
+def _with_replicas(row: MemberStatus, member: LocalMember, totals: Counters | None) -> MemberStatus:
+    """Add the number and the size of the replicas that the member holds, if they are known."""
+    if (census := member.under_replication.census) is not None:
+        node = NodeId(row.node)
+        count, size_bytes = census.replica_counts[node], census.replica_bytes[node]
+    elif totals is not None and row.blobs_owed is not None and row.bytes_owed is not None:
+        count, size_bytes = totals.blob_count - row.blobs_owed, totals.blob_bytes - row.bytes_owed
+    else:
+        return row
+    return replace(row, replica_count=count, replica_bytes=size_bytes)
 
 
 def _member_row(
-    member: LocalMember, view: MemberView, listed: JoinCandidate | RaftMember
+    member: LocalMember, view: MemberView, listed: JoinCandidate | RaftMember, policy: PlacementPolicy
 ) -> MemberStatus:
     report = member.peers.report(view.node)
     disk = member.peers.disk(view.node)
     snapshot = member.peers.catalog_copy(view.node)
     is_compared = member.resync_scheduler.is_compared(view)
+    role = listed.role if view.is_listed and isinstance(listed, RaftMember) else None
     return MemberStatus(
         name=listed.name,
         node=view.node,
@@ -106,7 +137,7 @@ def _member_row(
         s3=listed.s3_address,
         reachable=view.is_connected,
         untried=member.partitions.untried.get(view.node),
-        voter=view.is_listed,
+        voter=role not in (None, Role.STORAGE),
         leaving=isinstance(listed, RaftMember) and listed.leaving,
         applied_index=None if report is None else report.applied_index,
         in_sync=member.resync_scheduler.is_in_sync(view),
@@ -123,6 +154,10 @@ def _member_row(
         version=None if report is None else report.version,
         level=None if report is None else report.level,
         settings=None if report is None else dict(report.settings),
+        role="learner" if role is None else role.value,
+        zone=zone_of(member, policy, view.node),
+        out=policy.node(listed.name).is_out,
+        storage=member.peers.storage(view.node),
     )
 
 

@@ -14,6 +14,7 @@ from sos import __version__
 from sos.base.metrics import Metrics, render
 from sos.cluster.health.backup_metrics import observe_backups
 from sos.cluster.health.bucket_metrics import BucketMetrics
+from sos.cluster.health.capacity_metrics import CapacityMetrics
 from sos.cluster.health.feed_metrics import FeedMetrics
 from sos.cluster.health.master_key_metrics import observe_master_keys
 from sos.cluster.health.status import all_warnings, leader_rows, under_replication
@@ -37,6 +38,7 @@ class CoreMetrics:
             "Gateways that exited while the core was running, dropping their requests",
         )
         self._buckets: BucketMetrics | None = None
+        self._capacity: CapacityMetrics | None = None
         self._feeds: FeedMetrics | None = None
         self._webhooks: WebhookMonitor | None = None
         self._count = 0
@@ -63,6 +65,7 @@ class CoreMetrics:
         self._buckets = BucketMetrics(self._metrics, member.store.view)
         self._webhooks = member.webhooks
         self._webhooks.observe(self._metrics)
+        self._capacity = CapacityMetrics(self._metrics, member)
         self._feeds = FeedMetrics(self._metrics, member.store.view)
         self._metrics.gauges(
             "sos_build_info",
@@ -138,8 +141,8 @@ class CoreMetrics:
         def rows() -> list[MemberStatus]:
             nonlocal cached
             if cached[0] != self._count:  # All columns of one scrape use the same table.
-                # A name can have two incarnations but only one series, so the voter is kept.
-                ordered = sorted(leader_rows(member) or [], key=lambda row: row.voter)
+                # A name can have two incarnations but only one series, so the member is kept.
+                ordered = sorted(leader_rows(member) or [], key=lambda row: row.is_listed)
                 cached = (self._count, list({row.name: row for row in ordered}.values()))
             return cached[1]
 
@@ -246,9 +249,9 @@ class CoreMetrics:
             gateway.request_metrics(scrape)
         if asked:
             await asyncio.wait(asked.values(), timeout=_GATEWAY_S_MAX)
-        for per_bucket in (self._buckets, self._feeds, self._webhooks):
-            if per_bucket is not None:
-                per_bucket.refresh()
+        for group in (self._buckets, self._capacity, self._feeds, self._webhooks):
+            if group is not None:
+                group.refresh()
         processes = {"core": self._metrics.samples()}
         for gateway, answer in asked.items():
             self._waiting.pop((scrape, gateway), None)
@@ -313,6 +316,18 @@ _MEMBER_GAUGES: Final[tuple[tuple[str, str, _Column], ...]] = (
         lambda r: None if r.free_bytes is None else r.disk_full,
     ),
     ("sos_member_disk_free_bytes", "Free bytes on the member's data disk", lambda r: r.free_bytes),
+    ("sos_member_voter", "1 for a voter, 0 for a storage node or a learner", lambda r: r.voter),
+    ("sos_member_replica_bytes", "Bytes of the member's replicas", lambda r: r.replica_bytes),
+    (
+        "sos_member_capacity_bytes",
+        "Size of the member's blob disks",
+        lambda r: None if r.storage is None else r.storage.capacity_bytes,
+    ),
+    (
+        "sos_member_balance_ratio",
+        "The member's replica bytes over its share by capacity",
+        lambda r: r.balance,
+    ),
 )
 
 

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from sos import __version__
 from sos.base.advice import DAMAGED_BLOBS_TEXT, OTHER_REPLICAS_ADVICE
+from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.backups import CompletedBackup
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
+from sos.cluster.health.capacity import raw_space, usable_bytes
+from sos.cluster.health.capacity_types import FailureTolerance, ReplicationStatus
 from sos.cluster.health.member_status import member_rows, member_views, waiting_nodes
+from sos.cluster.health.replication import configured_replication, counted_replication
 from sos.cluster.health.stalls import leader_warnings
 from sos.cluster.health.status_types import (
     BackupStatus,
@@ -25,13 +29,24 @@ from sos.cluster.health.status_types import (
     WaitingNode,
     to_document,
 )
-from sos.cluster.health.summary import health_of, usable_bytes
+from sos.cluster.health.summary import health_of
+from sos.cluster.health.tolerance import failure_tolerance, with_missing_replica_counts
 from sos.cluster.health.under_replication import UnderReplication
 from sos.cluster.local_member import LocalMember
 from sos.cluster.master_keys.status import master_key_status
 from sos.host.disk import name_exists
 
 _PAUSES_COUNTED_MAX: Final = 500  # The status is built on Raft's event loop.
+
+
+class CapacitySummary(NamedTuple):
+    """The figures that the status and the metrics share. See ``ClusterStatus``."""
+
+    raw_bytes: int | None
+    raw_used_bytes: int | None
+    usable_bytes: int | None
+    replication: ReplicationStatus
+    tolerance: FailureTolerance
 
 
 def formed_status(
@@ -48,7 +63,7 @@ def formed_status(
     unreachable = [row.name for row in voters if not row.reachable]
     is_member = member.discovery.is_listed
     # After `sos recover`, an election needs all survivors until their list is in the log.
-    needed = len(raft.members.members) if raft.is_recovering else raft.members.majority
+    needed = len(raft.members.voters) if raft.is_recovering else raft.members.majority
     lacks_quorum = is_member and len(voters) - len(unreachable) < needed
     with member.store.view() as view:
         counters = view.counters()
@@ -60,6 +75,7 @@ def formed_status(
     if waiting is None:
         waiting = waiting_nodes(member)
     risk = under_replication(member)
+    capacity = capacity_summary(member, rows)
     status = ClusterStatus(
         cluster_id=member.record.cluster_id.hex(),
         node=member.node,
@@ -95,7 +111,7 @@ def formed_status(
         damaged_blobs=member.scrubs.damaged_blobs,
         warnings=all_warnings(member, warnings),
         used_bytes=counters.size_bytes,
-        usable_bytes=usable_bytes(rows, reserve_bytes=member.disk.reserve_bytes),
+        usable_bytes=capacity.usable_bytes,
         last_backup=None if backups.last is None else _backup_status(backups.last, now_ms),
         backups_running=len(backups.holds),
         lifecycle_paused=is_paused,
@@ -103,6 +119,11 @@ def formed_status(
         node_tls=member.node_tls.status(),
         master_key=master_key_status(member),
         webhooks=member.webhooks.refresh(),
+        raw_bytes=capacity.raw_bytes,
+        raw_used_bytes=capacity.raw_used_bytes,
+        replication=capacity.replication,
+        tolerance=capacity.tolerance,
+        storage=member.peers.storage(member.node),
     )
     return to_document(replace(status, health=health_of(status)))
 
@@ -130,12 +151,51 @@ def leader_rows(member: LocalMember) -> list[MemberStatus] | None:
 
 def under_replication(member: LocalMember) -> UnderReplication:
     """Return the leader's counts of under-replicated blobs. Without a leader they are unknown."""
+    if _are_counts_outdated(member):
+        return UnderReplication(None, None)
     if member.leader == member.node:
         return member.under_replication.shown
     match _table(member).risk:
         case [at_risk, unreachable]:
             return UnderReplication(at_risk, unreachable)
     return UnderReplication(None, None)
+
+
+def capacity_summary(member: LocalMember, rows: list[MemberStatus]) -> CapacitySummary:
+    """Return the capacity and the replication of the members in ``rows``."""
+    has_leader = member.leader == member.node or _table(member).members is not None
+    replication = configured_replication(member)
+    if has_leader and not _are_counts_outdated(member):
+        with member.store.view() as view:
+            blobs = view.counters().blob_count
+        replication = _leader_replication(member) or with_missing_replica_counts(
+            replication, rows, under_replication(member), blobs=blobs
+        )
+    raw_bytes, raw_used_bytes = raw_space(rows)
+    reserve_bytes = member.disk.reserve_bytes
+    return CapacitySummary(
+        raw_bytes=raw_bytes,
+        raw_used_bytes=raw_used_bytes,
+        usable_bytes=usable_bytes(rows, reserve_bytes=reserve_bytes, replicas=replication.number),
+        replication=replication,
+        tolerance=failure_tolerance(rows, replication) if has_leader else FailureTolerance(),
+    )
+
+
+def _leader_replication(member: LocalMember) -> ReplicationStatus | None:
+    if member.leader == member.node:
+        return counted_replication(member)
+    return _table(member).replication
+
+
+def _are_counts_outdated(member: LocalMember) -> bool:
+    """Return whether the leader's last counts are for another number of replicas."""
+    with member.store.view() as view:
+        replicas = placement_policy(view).replicas
+    if member.leader == member.node:
+        return member.under_replication.counted_for != replicas
+    counted = _table(member).replication
+    return (None if counted is None else counted.number) != replicas
 
 
 def all_warnings(member: LocalMember, process_warnings: list[str]) -> list[str]:

@@ -8,13 +8,28 @@ and every field that a release may omit has a default.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 from msgspec import Struct
 
-from sos.cluster.health.capacity_types import StorageReport
+from sos.cluster.health.capacity_types import (
+    BlobDisk,
+    FailureTolerance,
+    ReplicationStatus,
+    StorageReport,
+)
 from sos.link.snapshot_progress import SnapshotProgress
+
+_ROW_FIELDS_SINCE_0_5_0: Final = (
+    "role",
+    "zone",
+    "out",
+    "replica_count",
+    "replica_bytes",
+    "balance",
+    "storage",
+)
 
 
 class ResyncProgress(Struct, frozen=True, kw_only=True):
@@ -71,13 +86,27 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
     version: str | None = None
     level: int | None = None
     settings: dict[str, str] | None = None
-    role: str | None = None  # "voter", "storage" or "learner". Releases before 0.5.0 omit it.
+    role: str | None = None  # A value of ``sos.base.roles.Role``, or "learner".
+    zone: str = ""
+    out: bool = False  # Away for so long that its replicas are restored on other members.
+    replica_count: int | None = None
+    replica_bytes: int | None = None
+    balance: float | None = None  # ``replica_bytes`` over the member's share by capacity.
     storage: StorageReport | None = None
 
     @property
     def is_listed(self) -> bool:
         """Whether the node is a member, in either role, rather than a learner."""
         return self.voter or self.role == "storage"
+
+    @property
+    def failure_zone(self) -> str:
+        """The zone. A member without one is a zone of its own, which no zone's name can equal."""
+        return self.zone or f"@{self.name}"
+
+    @property
+    def broken_disks(self) -> list[BlobDisk]:
+        return [] if self.storage is None else [d for d in self.storage.disks if d.is_broken]
 
     @property
     def is_short_of_space(self) -> bool:
@@ -109,6 +138,7 @@ class LeaderTable(Struct, frozen=True, kw_only=True):
     waiting: list[WaitingNode] | None = None
     warnings: list[str] | None = None
     risk: list[int | None] | None = None  # The pair (blobs at risk, unreachable blobs).
+    replication: ReplicationStatus | None = None  # Only once blobs are indexed by holder set.
 
 
 class DiskStatus(Struct, frozen=True, kw_only=True):
@@ -222,14 +252,6 @@ class WebhookStatus(Struct, frozen=True, kw_only=True):
     last_gap_age_s: int | None = None
 
 
-def describe_lag(lag_s: int) -> str:
-    """Return a webhook's lag in one unit, such as "3 min"."""
-    for unit_s, unit in ((86_400, "d"), (3600, "h"), (60, "min")):
-        if lag_s >= 2 * unit_s:
-            return f"{lag_s // unit_s} {unit}"
-    return f"{lag_s} s"
-
-
 class ClusterStatus(Struct, frozen=True, kw_only=True):
     """The status of a node that knows its cluster."""
 
@@ -264,7 +286,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     warnings: list[str] = []
     health: str = ""  # See ``sos.cluster.health.summary``.
     used_bytes: int | None = None  # The size of all objects and their old versions, counted once.
-    usable_bytes: int | None = None  # How many more bytes fit on the fullest member.
+    usable_bytes: int | None = None  # How many more bytes of objects fit.
     last_backup: BackupStatus | None = None
     backups_running: int = 0
     lifecycle_paused: bool = False  # The pause of the whole cluster.
@@ -272,6 +294,16 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     master_key: MasterKeyStatus | None = None
     node_tls: NodeTlsStatus | None = None  # Releases before 0.4.0 have no TLS between nodes.
     webhooks: list[WebhookStatus] = []
+    raw_bytes: int | None = None  # The size of the reachable members' disks.
+    raw_used_bytes: int | None = None
+    replication: ReplicationStatus | None = None
+    tolerance: FailureTolerance | None = None
+    storage: StorageReport | None = None  # Of the node that answered.
+
+    @property
+    def replica_number(self) -> int | None:
+        """The number of replicas of each blob, or None under full replication."""
+        return None if self.replication is None else self.replication.number
 
     def describe_pauses(self) -> str:
         """Return a sentence that says where lifecycle rules are paused, or "" if nowhere."""
@@ -312,6 +344,16 @@ class UnformedStatus(Struct, frozen=True, kw_only=True):
 def to_document(value: ClusterStatus | UnformedStatus | LeaderTable) -> dict[str, Any]:
     """Convert a status or a table to plain dictionaries and lists."""
     document: dict[str, Any] = msgspec.to_builtins(value)
+    return document
+
+
+def to_released_document(table: LeaderTable) -> dict[str, Any]:
+    """Convert a table for a peer before 0.5.0, without the fields that the peer would ignore."""
+    document = to_document(table)
+    del document["replication"]
+    for row in document["members"] or ():
+        for name in _ROW_FIELDS_SINCE_0_5_0:
+            del row[name]
     return document
 
 

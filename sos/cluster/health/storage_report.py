@@ -3,20 +3,33 @@
 from __future__ import annotations
 
 from sos.cluster.health.capacity_types import BlobDisk, StorageReport
+from sos.cluster.health.space_usage import measure_space
 from sos.cluster.local_member import LocalMember
+from sos.host.disk_usage import DiskUsage
 
 
 def own_storage(member: LocalMember, zone: str) -> StorageReport:
     """Return this node's report. It runs twice a second on Raft's event loop."""
-    disk = member.disk
-    data_disk = BlobDisk(
-        path=str(member.data),
-        total_bytes=disk.total_bytes,
-        used_bytes=max(disk.total_bytes - disk.free_bytes, 0),
-        free_bytes=disk.free_bytes,
-        reserve_bytes=disk.reserve_bytes,
-    )
+    space = measure_space(member.store, member.journal)
     return StorageReport(
         zone=zone,
-        disks=[data_disk],
+        disks=[_blob_disk(disk) for disk in member.disk.disks()],
+        capacity_bytes=member.disk.capacity_bytes,
+        catalog_bytes=space.catalog_file_bytes,
+        journal_bytes=space.journal_bytes,
+        preallocated_bytes=space.preallocated_bytes,
+    )
+
+
+def _blob_disk(disk: DiskUsage) -> BlobDisk:
+    # A path need not be valid UTF-8, but a message must be.
+    return BlobDisk(
+        path=disk.path.encode(errors="backslashreplace").decode(),
+        state=disk.state.value,
+        total_bytes=disk.total_bytes,
+        used_bytes=disk.used_bytes,
+        free_bytes=disk.free_bytes,
+        reserve_bytes=disk.reserve_bytes,
+        device=disk.device,
+        error=disk.reason.encode(errors="backslashreplace").decode(),
     )

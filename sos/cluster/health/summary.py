@@ -1,11 +1,10 @@
-"""Sums up a cluster's status: one word of health, and the usable space. Pure."""
+"""Sums up a cluster's status in one word of health. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Literal
 
-from sos.cluster.health.status_types import ClusterStatus, MemberStatus
+from sos.cluster.health.status_types import ClusterStatus
 
 Health = Literal["healthy", "degraded", "unavailable"]
 
@@ -18,6 +17,8 @@ def health_of(status: ClusterStatus) -> Health:
     is_behind = len(status.members) > 1 and not all(row.in_sync for row in status.members)
     problems = (
         is_behind,
+        _may_lack_replicas(status),
+        any(row.broken_disks for row in status.members),
         any(not row.reachable or row.is_short_of_space for row in status.members),
         status.blobs_at_risk,
         status.unreachable_blobs,
@@ -29,10 +30,10 @@ def health_of(status: ClusterStatus) -> Health:
     return "degraded" if any(problems) else "healthy"
 
 
-def usable_bytes(members: Sequence[MemberStatus], *, reserve_bytes: int) -> int | None:
-    """How many more bytes fit, or None if no member has reported its free space.
-
-    Every member stores all data, so the fullest disk decides.
-    """
-    free = [row.free_bytes for row in members if row.free_bytes is not None]
-    return max(min(free) - reserve_bytes, 0) if free else None
+def _may_lack_replicas(status: ClusterStatus) -> bool:
+    """With a number of replicas, all members can be in sync while blobs lack replicas."""
+    replication = status.replication
+    if replication is None:
+        return False
+    is_unknown = replication.number is not None and replication.under_replicated_blobs is None
+    return is_unknown or replication.needs_repair

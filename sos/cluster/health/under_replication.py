@@ -1,8 +1,9 @@
 """Counts the blobs that have too few reachable replicas.
 
-The members' missing-replica counters often give the answer. Otherwise the leader's gateway counts
-in a background job, for which no request waits. The leader sends the result in its table, so that
-every node shows the same.
+The index of blobs by holder set gives the answer. A cluster that has always been fully replicated
+has no index. There, the members' missing-replica counters often suffice, and otherwise the leader's
+gateway counts in a background job, for which no request waits. The leader sends the result in its
+table, so that every node shows the same.
 """
 
 from __future__ import annotations
@@ -13,6 +14,8 @@ from typing import Any, Final, NamedTuple
 from sos.base.clock import Clock
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
+from sos.catalog.store.views import View
+from sos.cluster.health.holder_census import Census, CensusScope, CensusTaker
 
 _RECOUNT_S_MIN: Final = 2.0
 # A count is discarded as stale if none was needed for this long.
@@ -76,12 +79,32 @@ class UnderReplicationMonitor:
         self._counted: tuple[object, UnderReplication, UnreachableBlobs | None] | None = None
         self.shown = UnderReplication(None, None)
         self.beyond: UnreachableBlobs | None = None  # None while unknown.
+        self._census_taker = CensusTaker(clock)
+        self.census: Census | None = None
+        self.counted_for: int | None = None  # The number of replicas at the last update.
 
     def reset(self) -> None:
-        """Discard all results when this node gains or loses leadership."""
+        """Discard all results, as when this node gains or loses leadership."""
         self._counted = None
-        self.shown = UnderReplication(None, None)
-        self.beyond = None
+        self._census_taker.reset()
+        self._show(None)
+
+    def expect(self, replicas: int | None) -> None:
+        """Discard the results if the number of replicas has changed. None means all members."""
+        if replicas != self.counted_for:
+            self.reset()
+            self.counted_for = replicas
+
+    def update_from_index(self, view: View, scope: CensusScope, *, applied_index: int) -> None:
+        """Update the counts from a complete index of blobs by holder set."""
+        self._show(self._census_taker.update(view, scope, applied_index=applied_index))
+
+    def _show(self, census: Census | None) -> None:
+        self.census, self.shown, self.beyond = census, UnderReplication(None, None), None
+        if census is not None:
+            self.shown = UnderReplication(census.at_risk, census.unreachable)
+            if census.unreachable is not None:
+                self.beyond = UnreachableBlobs(census.lost, census.held)
 
     def update(
         self, copies: Sequence[ReplicaSummary], *, away: Sequence[NodeId], quorum: int, blobs: int

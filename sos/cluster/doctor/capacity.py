@@ -1,0 +1,148 @@
+"""Findings about the number of replicas, repair, balance, zones and blob disks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from sos.cluster.doctor.findings import Finding, Severity
+from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.health.capacity import fill_levels
+from sos.cluster.health.capacity_types import ReplicationStatus, describe_duration
+from sos.cluster.health.status_types import ClusterStatus
+
+_STALLED_S: Final = 300.0  # The threshold of the alert SosRepairStalled.
+# Members are out of balance if their fill levels differ by this share of their capacity.
+_FILL_SPREAD_MAX: Final = 0.2
+
+
+def check_capacity(status: ClusterStatus) -> Iterator[Finding]:
+    yield from _check_blob_disks(status)
+    replication = status.replication
+    if replication is None or status.leader is None:
+        return
+    yield from _check_repair(status, replication)
+    yield from _check_progress(replication)
+    yield from _check_zones(status, replication)
+    if replication.number is not None:
+        yield from _check_number(status, replication.number)
+        if replication.progress is None:
+            yield from _check_balance(status)
+
+
+def _check_blob_disks(status: ClusterStatus) -> Iterator[Finding]:
+    for row in status.members:
+        for disk in row.broken_disks:
+            state = "is missing" if disk.state == "missing" else "has failed"
+            yield Finding(
+                severity=Severity.AT_RISK,
+                runbook=Runbook.BLOB_DISK_FAILED,
+                what=f"the disk {disk.path} of {row.name} {state}"
+                + (f": {disk.error}" if disk.error else ""),
+                do="the node goes on without it, and its replicas are restored from other "
+                "members; check the mount and dmesg, then mount or replace the disk",
+            )
+
+
+def _check_repair(status: ClusterStatus, replication: ReplicationStatus) -> Iterator[Finding]:
+    blobs, progress = replication.under_replicated_blobs, replication.progress
+    if replication.number is None:
+        # Each member that lacks replicas has a finding, except right after a return to `all`.
+        if not (replication.needs_repair and all(row.in_sync for row in status.members)):
+            return
+        wanted, do = "a replica on every member", "wait for the resync"
+    else:
+        wanted, do = f"{replication.number} reachable replicas", _repair_advice(status, replication)
+    if replication.needs_repair and blobs:
+        running = "" if progress is None else f"; {progress.describe()}"
+        yield Finding(
+            severity=Severity.AT_RISK,
+            runbook=Runbook.UNDER_REPLICATED,
+            what=f"{blobs} blobs do not have {wanted}{running}",
+            do=f"{do}; stop no node meanwhile",
+        )
+    elif blobs is None:
+        why = "the blobs are being indexed" if replication.is_indexing else "members are checked"
+        yield Finding(
+            severity=Severity.AT_RISK,
+            runbook=Runbook.CHECKS_PENDING,
+            what=f"it is not known yet whether every blob has {wanted}: {why} first",
+            do="ask again later; stop no node meanwhile",
+        )
+
+
+def _repair_advice(status: ClusterStatus, replication: ReplicationStatus) -> str:
+    staying = [row for row in status.members if row.is_listed and not row.leaving]
+    able = [row for row in staying if row.reachable and not row.is_short_of_space]
+    if len(able) < (replication.number or 0):
+        return (
+            f"only {len(able)} members are reachable and have room: start the others, make room, "
+            "or add a node"
+        )
+    if awaited := [row.name for row in staying if not row.reachable and not row.out]:
+        after = describe_duration(replication.repair_after_s or 0)
+        return f"start {', '.join(awaited)}, or wait: repair begins after an absence of {after}"
+    return "wait for the repair, which `sos status --watch` shows"
+
+
+def _check_progress(replication: ReplicationStatus) -> Iterator[Finding]:
+    progress = replication.progress
+    if progress is None or progress.stalled_s < _STALLED_S:
+        return
+    is_repair = progress.phase == "repair"
+    yield Finding(
+        severity=Severity.AT_RISK if is_repair else Severity.NOTE,
+        runbook=Runbook.REPAIR_STALLED,
+        what=f"{'repair' if is_repair else 'rebalancing'} has made no progress for "
+        f"{describe_duration(round(progress.stalled_s))}"
+        + (f": {progress.last_error}" if progress.last_error else ""),
+        do="start the members that are down, and make room on those that are full; the leader's "
+        "log names the blobs that fail",
+    )
+
+
+def _check_number(status: ClusterStatus, replicas: int) -> Iterator[Finding]:
+    members = sum(row.is_listed and not row.leaving for row in status.members)
+    if replicas == 1 < members:
+        yield Finding(
+            severity=Severity.AT_RISK,
+            runbook=Runbook.TOO_FEW_REPLICAS,
+            what="each blob has one replica: while any node is down, some objects cannot be read, "
+            "and a lost disk loses them",
+            do=f"raise the number before you stop a node: `sos cluster set replicas "
+            f"{min(members, 3)}`",
+        )
+
+
+def _check_zones(status: ClusterStatus, replication: ReplicationStatus) -> Iterator[Finding]:
+    """Report zones that give no protection. Failed nodes and repairs have their own findings."""
+    rows = [row for row in status.members if row.is_listed]
+    is_settled = replication.progress is None and all(row.in_sync for row in rows)
+    if status.tolerance is None or status.tolerance.zones != 0 or not is_settled:
+        return
+    if replication.under_replicated_blobs == 0 and len({row.failure_zone for row in rows}) > 1:
+        cause = (
+            "some blobs have all their replicas in one zone"
+            if replication.fewest_zones == 1
+            else "no majority of the voters is left without the zone that has the most"
+        )
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.ZONES,
+            what=f"the cluster does not survive the failure of a zone: {cause}",
+            do="spread the voters over three zones, and give the zones similar capacity",
+        )
+
+
+def _check_balance(status: ClusterStatus) -> Iterator[Finding]:
+    levels = sorted((level, name) for name, level in fill_levels(status.members).items())
+    if levels and levels[-1][0] - levels[0][0] > _FILL_SPREAD_MAX:
+        (low, emptiest), (high, fullest) = levels[0], levels[-1]
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.IMBALANCE,
+            what=f"the members are out of balance: replicas fill {high:.0%} of {fullest}, and "
+            f"{low:.0%} of {emptiest}",
+            do=f"add capacity to {fullest} or its zone: a node holds one replica of a blob at "
+            "most, and every zone gets an equal share, so the smallest fill first",
+        )

@@ -1,0 +1,59 @@
+"""Computes how many more failures the data survives. Pure, and never an overestimate."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from itertools import accumulate
+
+from msgspec.structs import replace
+
+from sos.cluster.health.capacity_types import FailureTolerance, ReplicationStatus
+from sos.cluster.health.status_types import MemberStatus
+from sos.cluster.health.under_replication import UnderReplication, count_under_replicated
+
+
+def failure_tolerance(
+    members: Sequence[MemberStatus], replication: ReplicationStatus
+) -> FailureTolerance:
+    """Return the tolerance for the leader's member rows and replica counts."""
+    voters = [row for row in members if row.voter]
+    able = [row for row in voters if row.reachable and not (row.disk_full or row.disk_old)]
+    spare = max(len(able) - (len(voters) // 2 + 1), 0)
+    zones = None
+    if replication.fewest_zones is not None and any(row.zone for row in members):
+        largest_first = sorted(Counter(row.failure_zone for row in able).values(), reverse=True)
+        spare_zones = sum(lost <= spare for lost in accumulate(largest_first))
+        zones = min(spare_zones, max(replication.fewest_zones - 1, 0))
+    fewest = replication.fewest_replicas
+    return FailureTolerance(
+        blobs=None if fewest is None else max(fewest - 1, 0), catalog=spare, zones=zones
+    )
+
+
+def with_missing_replica_counts(
+    replication: ReplicationStatus,
+    members: Sequence[MemberStatus],
+    risk: UnderReplication,
+    *,
+    blobs: int,
+) -> ReplicationStatus:
+    """Fill in the counts of a fully replicated cluster that has no index of blobs by holder set.
+
+    The members' missing-replica counters do not say which blobs are missing, so the fewest
+    replicas are a lower bound.
+    """
+    staying = [row for row in members if row.is_listed and not row.leaving]
+    present = [row for row in staying if row.reachable]
+    owed = [row.blobs_owed for row in present]
+    replication = replace(
+        replication,
+        under_replicated_blobs=count_under_replicated(owed, len(staying), blobs),
+        surplus_blobs=0,
+    )
+    if blobs and None in owed:
+        return replication
+    complete = [row for row in present if not blobs or row.blobs_owed == 0]
+    fewest = max(len(complete), replication.write_quorum if risk.blobs_at_risk == 0 else 0)
+    zones = len({row.failure_zone for row in complete})
+    return replace(replication, fewest_replicas=fewest, fewest_zones=zones)
