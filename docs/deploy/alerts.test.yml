@@ -170,3 +170,29 @@ tests:
         exp_samples:
           - {labels: '{alertname="SosWebhookBehind",webhook="dead"}', value: 1}
           - {labels: '{alertname="SosWebhookMissedEvents",webhook="recovered"}', value: 1}
+
+  - name: a disk has failed, and the repair of its replicas is stalled
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'sos_blob_disk_failed{instance="n1",path="/mnt/a"}', values: 1x40}
+      - {series: 'sos_under_replicated_blobs{instance="n1"}', values: 7x40}
+      - {series: 'sos_repair_needed{instance="n1"}', values: 1x40}
+      - {series: 'sos_move_stalled_seconds{phase="repair"}', values: 0+60x40}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="SosBlobDiskFailed"}', value: 1}
+          - {labels: '{alertname="SosUnderReplicated"}', value: 1}
+          - {labels: '{alertname="SosRepairStalled"}', value: 1}
+
+  - name: the newest writes always lack a replica, and usable capacity runs out
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'sos_under_replicated_blobs{instance="n1"}', values: 7x120}
+      - {series: 'sos_repair_needed{instance="n1"}', values: 0x120}
+      - {series: 'sos_capacity_usable_bytes{instance="n1"}', values: 1000000-1000x120}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 100m, exp_samples: [{labels: '{alertname="SosCapacityFillsUp"}', value: 1}]}

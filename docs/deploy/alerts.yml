@@ -72,6 +72,38 @@ groups:
           summary: "The disk of {{ $labels.instance }} will be full within three days at this rate"
           action: "Plan to add disk capacity."
           runbook: docs/operating/runbooks.md#disk-is-filling-up
+      - alert: SosCapacityFillsUp
+        expr: predict_linear(min by (cluster) (sos_capacity_usable_bytes)[6h:5m], 3 * 86400) < 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "The cluster will have no usable capacity within three days at this rate"
+          action: "Plan to add disks or nodes. sos status shows the fullest members."
+          runbook: docs/operating/runbooks.md#disk-is-filling-up
+      - alert: SosBlobDiskFailed
+        expr: sos_blob_disk_failed == 1
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The disk {{ $labels.path }} of {{ $labels.instance }} has failed or is missing"
+          action: "Check the mount and dmesg, then mount or replace the disk. SOS restores its replicas."
+          runbook: docs/operating/runbooks.md#blob-disk-has-failed
+      - alert: SosUnderReplicated
+        expr: max by (cluster) (sos_under_replicated_blobs and sos_repair_needed == 1) > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} blobs have had too few replicas for 30 minutes"
+          action: "sos status shows the repair and its remaining time. Stop no node meanwhile."
+          runbook: docs/operating/runbooks.md#blobs-are-under-replicated
+      - alert: SosRepairStalled
+        expr: max by (cluster) (sos_move_stalled_seconds{phase="repair"}) >= 300
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "The repair of under-replicated blobs has made no progress for {{ $value | humanizeDuration }}"
+          action: "Start the members that are down, and make room on those that are full. Run sos doctor."
+          runbook: docs/operating/runbooks.md#repair-is-stalled
       - alert: SosBucketQuotaNearlyFull
         expr: max by (cluster, bucket) (sos_bucket_quota_used_ratio) >= 0.9
         for: 5m

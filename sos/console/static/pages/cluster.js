@@ -1,8 +1,9 @@
-/** The cluster, live: health, nodes, traffic, disk use, scrub and the findings of `sos doctor`. */
+/** The cluster, live: health, capacity, nodes, traffic, scrub and the findings of `sos doctor`. */
 
 import { api, session } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { loadingState, notice, pageHeader } from "../lib/ui.js";
+import { capacityCard } from "./cluster/capacity.js";
 import { doctorCard } from "./cluster/doctor.js";
 import { nodeCards } from "./cluster/nodes.js";
 import { otherConsoles } from "./cluster/demo.js";
@@ -17,12 +18,12 @@ const DOCTOR_INTERVAL_MS = 3000;
 export function render(container, _params, signal) {
   // A panel is {element, update}. Panels keep their buttons, so an update never takes the focus.
   const [summary, nodes, traffic] = [summaryPanel(), nodeCards(), trafficCharts(signal)];
-  const [scrub, doctor] = [scrubCard(), doctorCard()];
+  const [capacity, scrub, doctor] = [capacityCard(), scrubCard(), doctorCard()];
   const outage = h("div", { class: "slot" }, loadingState());
   const panels = h(
     "div",
     { class: "stack", hidden: true },
-    [summary, nodes, traffic].map((panel) => panel.element),
+    [summary, capacity, nodes, traffic].map((panel) => panel.element),
     h("div", { class: "grid wide-columns" }, doctor.element, scrub.element),
   );
   let members = [];
@@ -31,7 +32,7 @@ export function render(container, _params, signal) {
     members = overview.status.members;
     fill(outage);
     Object.assign(panels, { hidden: false, inert: false });
-    for (const panel of [summary, nodes, traffic, scrub]) panel.update(overview);
+    for (const panel of [summary, capacity, nodes, traffic, scrub]) panel.update(overview);
   }
 
   function showOutage(error) {

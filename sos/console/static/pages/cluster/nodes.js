@@ -1,8 +1,8 @@
-/** One card for each node: its role, its disk, and its progress in catching up. */
+/** One card for each node: its role, its replicas, its disks, and its progress in catching up. */
 
 import { session } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
-import { formatBytes, plural } from "../../lib/format.js";
+import { formatBytes, plural, visible } from "../../lib/format.js";
 import { badge, facts } from "../../lib/ui.js";
 import { meter, timeLeft } from "../shared/widgets.js";
 import { demoButton } from "./demo.js";
@@ -52,19 +52,24 @@ function roleOf(member, status) {
   if (member.is_waiting) return ["Waiting to be added", "warning"];
   if (member.node === status.leader) return ["Leader", "accent"];
   if (member.leaving) return ["Leaving", "warning"];
+  if (member.role === "storage") return ["Storage", ""];
   return [member.voter ? "Follower" : "Learner", ""];
 }
 
 function details(member, status) {
-  const { resync, catalog_copy: snapshot } = member;
+  const { resync, catalog_copy: snapshot, storage } = member;
   const pairs = [
     ["Data", dataState(member)],
+    ["Replicas", Number.isFinite(member.replica_bytes) && formatBytes(member.replica_bytes)],
+    ["Balance", status.replication?.replicas !== "all" && balance(member.balance)],
+    ["Zone", member.zone],
     ["Address", member.address],
     ["Version", member.version ?? "Unknown"],
   ];
   return [
     facts(pairs),
-    diskMeter(member, status.used_bytes),
+    storage ? storage.disks.map((disk) => blobDisk(disk, member)) : diskMeter(member, status),
+    storage && h("p", { class: "hint" }, overhead(storage)),
     snapshot && transfer("Catalog snapshot", snapshot, ""),
     resync && transfer("Resync", resync, timeLeft(member.eta_s)),
   ];
@@ -72,12 +77,45 @@ function details(member, status) {
 
 function dataState(member) {
   if (member.in_sync) return "In sync";
+  if (member.out) return "Restored on other nodes";
   if (member.blobs_owed) return `${plural(member.blobs_owed, "replica")} missing`;
   return member.reachable ? "Being checked" : "Unknown";
 }
 
-/** Every member stores all data. Space that other programs use is not counted. */
-function diskMeter({ free_bytes: free, disk_full: isFull, disk_low: isLow }, usedBytes) {
+function balance(ratio) {
+  if (!Number.isFinite(ratio)) return null;
+  const percent = Math.round((ratio - 1) * 100);
+  if (percent === 0) return "At its share";
+  return `${Math.abs(percent)}% ${percent > 0 ? "above" : "below"} its share`;
+}
+
+function overhead(storage) {
+  const { catalog_bytes: catalog, journal_bytes: journal, preallocated_bytes: reserves } = storage;
+  const sizes = [catalog, journal, reserves].map(formatBytes);
+  return `Catalog ${sizes[0]}, journal ${sizes[1]}, reserves ${sizes[2]}`;
+}
+
+/** The bar shows the whole file system, including the files of other programs. */
+function blobDisk(disk, member) {
+  const name = member.storage.disks.length > 1 ? visible(disk.path) : "Disk";
+  const label = `Use of ${visible(disk.path)}`;
+  if (disk.state === "failed" || disk.state === "missing") {
+    return meter({ label, text: name, aside: badge(disk.state, "danger"), share: 0 });
+  }
+  const shortage = member.disk_full ? "full" : member.disk_low ? "low" : "";
+  const state = disk.state === "active" ? shortage : disk.state;
+  return meter({
+    label,
+    text: state ? `${name}: ${state}` : name,
+    aside: `${formatBytes(disk.free_bytes)} free`,
+    share: disk.used_bytes / (disk.total_bytes || 1),
+    tone: { full: "danger", low: "warning" }[state],
+  });
+}
+
+/** For a node that reports no disks: it is down, or runs a release that stores all data. */
+function diskMeter({ free_bytes: free, disk_full: isFull, disk_low: isLow }, status) {
+  const usedBytes = status.used_bytes;
   if (!Number.isFinite(free)) return meter({ label: "Disk use", text: "Disk: unknown", share: 0 });
   return meter({
     label: "Disk use",

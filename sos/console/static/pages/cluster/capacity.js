@@ -1,0 +1,64 @@
+/** The card with the number of replicas, the capacity, and the progress of repair. */
+
+import { h } from "../../lib/dom.js";
+import { formatBytes, formatCount, plural } from "../../lib/format.js";
+import { card, notice } from "../../lib/ui.js";
+import { meter, stat, timeLeft } from "../shared/widgets.js";
+import { refill } from "./poll.js";
+
+export function capacityCard() {
+  const [figures, activity] = [h("div", { class: "stats" }), h("div", { class: "slot stack" })];
+  const element = card({ title: "Capacity and replication" }, figures, activity);
+
+  function update({ status }) {
+    const { replication } = status;
+    element.hidden = !replication;
+    if (!replication) return;
+    refill(
+      figures,
+      stat("Replicas", replicas(replication), `Writes need ${replication.write_quorum}`),
+      stat("Raw capacity", bytes(status.raw_bytes), `${bytes(status.raw_used_bytes)} in use`),
+      stat("Usable", bytes(status.usable_bytes), "Room for more objects"),
+      underReplicated(replication),
+      tolerance(status.tolerance),
+    );
+    refill(activity, replication.progress && progress(replication.progress));
+  }
+
+  return { element, update };
+}
+
+function replicas(replication) {
+  return replication.replicas === "all" ? "All nodes" : formatCount(replication.replicas);
+}
+
+function bytes(count) {
+  return Number.isFinite(count) ? formatBytes(count) : "–";
+}
+
+function underReplicated(replication) {
+  const { under_replicated_blobs: blobs, surplus_blobs: surplus } = replication;
+  if (blobs === null) {
+    return stat("Under-replicated", "–", replication.is_indexing ? "Indexing" : "Not counted yet");
+  }
+  const detail = surplus > 0 && `${formatCount(surplus)} with surplus replicas`;
+  return stat("Under-replicated", plural(blobs, "blob"), detail);
+}
+
+function tolerance({ blobs, catalog, zones }) {
+  if (blobs === null || catalog === null) return stat("Survives", "–", "Not known yet");
+  const parts = [`Blobs ${blobs}`, `catalog ${catalog}`, zones !== null && `zones ${zones}`];
+  const failures = Math.min(blobs, catalog);
+  const value = failures > 0 ? plural(failures, "failure") : "No failure";
+  return stat("Survives", value, parts.filter(Boolean).join(", "));
+}
+
+function progress({ phase, blobs_done: done, blobs_total: total, ...rest }) {
+  const label = phase === "repair" ? "Repair" : "Rebalancing";
+  const text = `${label}: ${formatCount(done)} of ${plural(total, "blob")}`;
+  const aside = [`${formatBytes(rest.bytes_s)}/s`, timeLeft(rest.eta_s)].filter(Boolean).join(", ");
+  return [
+    meter({ label, text, aside, share: done / (total || 1), tone: "info" }),
+    rest.last_error && notice("warning", rest.last_error),
+  ];
+}
