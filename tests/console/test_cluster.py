@@ -74,6 +74,38 @@ def test_resync_progress_and_findings_show_as_text(page):
     page.unroute_all(behavior="ignoreErrors")
 
 
+def test_capacity_follows_the_number_of_replicas(page, admin, s3, bucket):
+    s3.put_object(Bucket=bucket, Key="a", Body=bytes(1 << 20))
+    visit(page, "/cluster")
+    expect(figure(page, "Replicas")).to_contain_text("All nodes")
+    expect(figure(page, "Raw capacity")).to_contain_text(re.compile(r"iB.*B in use"))
+    expect(card(page, "Node n1")).to_contain_text(re.compile("Catalog .*, journal .*, reserves"))
+    admin("POST", "/cluster/settings", {"replicas": 1, "confirm": True})
+    expect(figure(page, "Replicas")).to_contain_text("Replicas1")
+    expect(figure(page, "Under-replicated")).to_contain_text("0 blobs")
+    expect(figure(page, "Survives")).to_contain_text("No failure")
+    expect(card(page, "Node n1")).to_contain_text("At its share")
+
+
+def test_repair_and_a_failed_disk_show_as_text(page):
+    def with_repair(route):
+        overview = route.fetch().json()
+        status = overview["status"]
+        progress = {"phase": "repair", "blobs_done": 1, "blobs_total": 4, "bytes_s": 1024}
+        status["replication"]["progress"] = progress | {"eta_s": 180, "last_error": MARKUP}
+        status["members"][0]["storage"]["disks"].append({"path": MARKUP, "state": "failed"})
+        route.fulfill(json=overview)
+
+    page.route("**/api/cluster", with_repair)
+    visit(page, "/cluster")
+    expect(card(page, "Capacity and replication")).to_contain_text(
+        f"Repair: 1 of 4 blobs1 KiB/s, 3 min left{MARKUP}"
+    )
+    expect(card(page, "Node n1")).to_contain_text(f"{MARKUP}failed")
+    expect(page.locator("main img")).to_have_count(0)
+    page.unroute_all(behavior="ignoreErrors")
+
+
 def test_failover_is_started_and_watched_in_the_demo(open_console, demo):
     page, _, leader = watch_from_a_follower(open_console, demo)
     page.get_by_role("button", name=f"Kill {leader}").press("Enter")

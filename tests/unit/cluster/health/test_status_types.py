@@ -39,6 +39,14 @@ def test_table_survives_a_round_trip():
     assert messages.decode_table(fields) == table
 
 
+def test_released_peer_gets_the_table_of_its_release():
+    table = LeaderTable(members=[ROW])
+    _, (document,) = messages.decode_app(messages.encode_table(table, is_for_released=True))
+    assert list(document) == ["members", "acknowledged_index", "waiting", "warnings", "risk"]
+    assert list(document["members"][0])[-1] == "settings"
+    assert messages.decode_table([document]) == table
+
+
 def test_unknown_fields_are_ignored_and_missing_fields_take_defaults():
     table = messages.decode_table([{"members": [{"name": "n1", "later": 1}], "later": 2}])
     assert table == LeaderTable(members=[MemberStatus(name="n1")])

@@ -1,0 +1,124 @@
+"""What `sos doctor` and `sos status` say about replicas, disks and balance."""
+
+import pytest
+from msgspec.structs import replace
+from rich.console import Console
+
+from sos.cli.status import render
+from sos.cluster.doctor.diagnosis import diagnose
+from sos.cluster.doctor.findings import Severity
+from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.health.capacity_types import (
+    BlobDisk,
+    MoveProgress,
+    ReplicationStatus,
+    StorageReport,
+)
+from sos.cluster.health.status_types import ClusterStatus, MemberStatus, to_document
+from sos.cluster.health.summary import health_of
+from sos.cluster.health.tolerance import failure_tolerance
+
+DISK = BlobDisk(path="/a", total_bytes=1000, used_bytes=100, free_bytes=900)
+STORAGE = StorageReport(disks=[DISK], capacity_bytes=1000)
+FAILED = replace(STORAGE, disks=[DISK, BlobDisk(path="/[b]\x1b", state="failed", error="EIO")])
+SHORT = {"under_replicated_blobs": 7, "needs_repair": True, "fewest_replicas": 2}
+REPAIR = MoveProgress(phase="repair", blobs_done=3, blobs_total=10, eta_s=180)
+
+
+def status(last=None, *, voters=5, zones="", **counts):
+    """Return the status of five members with three replicas. ``last`` changes the last row."""
+    rows = [
+        MemberStatus(
+            name=f"n{number + 1}",
+            reachable=True,
+            voter=number < voters,
+            role="voter" if number < voters else "storage",
+            zone=zones[number : number + 1],
+            in_sync=True,
+            blobs_owed=0,
+            replica_bytes=100,
+            storage=STORAGE,
+        )
+        for number in range(5)
+    ]
+    rows[-1] = replace(rows[-1], **(last or {}))
+    settled = ReplicationStatus(
+        replicas=3, repair_after_s=600, under_replicated_blobs=0, fewest_replicas=3, fewest_zones=3
+    )
+    replication = replace(settled, **counts)
+    return ClusterStatus(
+        cluster_id="00",
+        node="n1@0",
+        leader="n1@0",
+        ready=True,
+        members=rows,
+        blobs_at_risk=0,
+        unreachable_blobs=0,
+        replication=replication,
+        tolerance=failure_tolerance(rows, replication),
+    )
+
+
+def findings(state):
+    return diagnose(to_document(state))
+
+
+@pytest.mark.parametrize(
+    "state", [status(), status(voters=3, zones="abcab"), status(under_replicated_blobs=2)]
+)
+def test_settled_cluster_and_its_newest_writes_are_healthy(state):
+    assert (findings(state), health_of(state)) == ([], "healthy")
+
+
+@pytest.mark.parametrize(
+    ("state", "runbook", "words"),
+    [
+        (status(**SHORT, progress=REPAIR), Runbook.UNDER_REPLICATED, "about 3 min left"),
+        (status(**SHORT, replicas="all"), Runbook.UNDER_REPLICATED, "on every member"),
+        (status(under_replicated_blobs=None, is_indexing=True), Runbook.CHECKS_PENDING, "indexed"),
+        (status({"storage": FAILED}), Runbook.BLOB_DISK_FAILED, "of n5 has failed: EIO"),
+        (status({"disk_low": True}), Runbook.DISK_LOW, "other members take the new replicas"),
+    ],
+)
+def test_no_restart_is_advised_although_all_members_are_in_sync(state, runbook, words):
+    (finding,) = findings(state)
+    assert (finding.severity, finding.runbook) == (Severity.AT_RISK, runbook)
+    assert words in finding.what
+    assert health_of(state) == "degraded"
+
+
+@pytest.mark.parametrize(
+    ("state", "severity", "runbook"),
+    [
+        (status(replicas=1, fewest_replicas=1), Severity.AT_RISK, Runbook.TOO_FEW_REPLICAS),
+        (status(voters=1), Severity.AT_RISK, Runbook.TOO_FEW_MEMBERS),
+        (status(progress=replace(REPAIR, stalled_s=400)), Severity.AT_RISK, Runbook.REPAIR_STALLED),
+        (status({"replica_bytes": 600}), Severity.NOTE, Runbook.IMBALANCE),
+        (status(zones="aaabc"), Severity.NOTE, Runbook.ZONES),
+    ],
+)
+def test_layout_and_progress_findings(state, severity, runbook):
+    (finding,) = findings(state)
+    assert (finding.severity, finding.runbook) == (severity, runbook)
+
+
+@pytest.mark.parametrize(
+    ("voters", "fewest", "margin"),
+    [(5, 2, "1 more may"), (3, 2, "1 more may"), (5, 1, "no further"), (5, None, "no further")],
+)
+def test_margin_after_a_failure_follows_the_blobs_and_the_voters(voters, fewest, margin):
+    state = status({"reachable": False}, voters=voters, **SHORT | {"fewest_replicas": fewest})
+    down, short = findings(state)
+    assert margin in down.what
+    assert short.do.startswith("start n5, or wait: repair begins after an absence of 10 min")
+
+
+def test_status_shows_progress_balance_and_disks_as_text():
+    state = status({"storage": FAILED, "balance": 1.05}, voters=3, **SHORT, progress=REPAIR)
+    console = Console(width=140)
+    with console.capture() as captured:
+        console.print(render(to_document(state)))
+    text = " ".join(captured.get().split())
+    assert "replicas 3, 7 under-replicated blobs repair: 3 of 10 blobs" in text
+    assert "n5 storage - ? 100 bytes 1.0 kB +5%" in text
+    assert "n5 /a active 1.0 kB 900 bytes 10% n5 /[b]\\x1b FAILED" in text
