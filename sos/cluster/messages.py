@@ -25,7 +25,7 @@ from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.partitions import ConnectivityReport
-from sos.cluster.health.status_types import LeaderTable, to_document
+from sos.cluster.health.status_types import LeaderTable, to_document, to_released_document
 from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.membership.join_candidates import JoinCandidate
 from sos.link.snapshot_progress import SnapshotProgress
@@ -220,9 +220,10 @@ def decode_snapshot_progress(fields: Sequence[Any]) -> SnapshotProgress:
     )
 
 
-def encode_table(table: LeaderTable) -> bytes:
+def encode_table(table: LeaderTable, *, is_for_released: bool = False) -> bytes:
     """Encode the leader's status table, which goes to every connected peer twice a second."""
-    return pack([int(AppKind.TABLE), to_document(table)])
+    document = to_released_document(table) if is_for_released else to_document(table)
+    return pack([int(AppKind.TABLE), document])
 
 
 def decode_table(fields: Sequence[Any]) -> LeaderTable:

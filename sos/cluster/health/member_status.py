@@ -123,7 +123,10 @@ def _with_replicas(row: MemberStatus, member: LocalMember, totals: Counters | No
 
 
 def _member_row(
-    member: LocalMember, view: MemberView, listed: JoinCandidate | RaftMember, policy: PlacementPolicy
+    member: LocalMember,
+    view: MemberView,
+    listed: JoinCandidate | RaftMember,
+    policy: PlacementPolicy,
 ) -> MemberStatus:
     report = member.peers.report(view.node)
     disk = member.peers.disk(view.node)

@@ -42,7 +42,9 @@ def count_replicas(leader: LocalMember, views: Sequence[MemberView]) -> None:
                 away=frozenset(away),
                 leaving=leaving,
                 verified=verified,
-                zones={one.node: zone_of(leader, policy, one.node) or one.node for one in connected},
+                zones={
+                    one.node: zone_of(leader, policy, one.node) or one.node for one in connected
+                },
             )
             monitor.update_from_index(catalog, scope, applied_index=leader.raft.applied_index)
             return
@@ -78,7 +80,7 @@ def counted_replication(leader: LocalMember) -> ReplicationStatus | None:
     with leader.store.view() as view:
         if view.holder_index() is None:
             return None
-    status = replace(configured_replication(leader), progress=leader.balance.progress())
+    status = configured_replication(leader)
     if (census := leader.under_replication.census) is None:
         return status
     return replace(

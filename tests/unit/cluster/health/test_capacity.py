@@ -41,7 +41,9 @@ def test_usable_space_follows_replicas_nodes_and_zones(zones, replicas, expected
     assert fitting_bytes(zones, replicas) == expected
 
 
-@given(st.lists(st.lists(st.integers(0, 20), min_size=1, max_size=3), min_size=1), st.integers(1, 5))
+@given(
+    st.lists(st.lists(st.integers(0, 20), min_size=1, max_size=3), min_size=1), st.integers(1, 5)
+)
 def test_usable_space_is_what_the_best_placement_stores(zones, replicas):
     """With a zone for each replica, it is best to fill the zones with the most room first."""
     replicas = min(replicas, len(zones))
@@ -108,7 +110,12 @@ def test_failure_tolerance(zones, first, fewest, expected):
 
 @pytest.mark.parametrize(
     ("owed", "at_risk", "under_replicated", "fewest"),
-    [((0, 0, 0), 0, 0, 3), ((0, 0, 4), 0, 4, 2), ((0, 3, 4), 2, None, 1), ((0, 0, None), 0, None, None)],
+    [
+        ((0, 0, 0), 0, 0, 3),
+        ((0, 0, 4), 0, 4, 2),
+        ((0, 3, 4), 2, None, 1),
+        ((0, 0, None), 0, None, None),
+    ],
 )
 def test_full_replication_counts_from_missing_replicas(owed, at_risk, under_replicated, fewest):
     members = [row(f"n{number}", blobs_owed=count) for number, count in enumerate(owed)]
