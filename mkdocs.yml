@@ -58,6 +58,7 @@ nav:
   - Operating:
       - Deploying: operating/deploying.md
       - Sizing: operating/sizing.md
+      - Capacity and replicas: operating/capacity.md
       - TLS and reverse proxies: operating/tls-and-proxies.md
       - Security: operating/security.md
       - The master key: operating/encryption.md
