@@ -77,6 +77,7 @@ def test_every_admin_command_works_over_https(plain, tmp_path):
         ("restore", f"{tmp_path}/backups --bucket photos --into restored", ""),
         ("scrub", "", ""),
         ("scrub", "--now", ""),
+        ("compact", "", ""),
         ("account create", "team", ""),
         ("account list", "", ""),
         ("bucket create", "site", ""),
