@@ -30,6 +30,10 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=3)
     parser.add_argument(
+        "--replicas", type=int, choices=(3, 4), metavar="R",
+        help="store each blob on 3 or 4 of 5 nodes (default: on all)",
+    )  # fmt: skip
+    parser.add_argument(
         "--faults", nargs="+", metavar="FAULT", help="kinds of faults (default: all)"
     )
     parser.add_argument("--list", action="store_true", help="list the kinds of faults and exit")
@@ -70,6 +74,8 @@ def main() -> int:
         parser.error(f"faults are: {', '.join(NEMESES)}")
     if arguments.births and arguments.encrypt:
         parser.error("--encrypt does not apply to --births")
+    if arguments.replicas and (arguments.nodes != 5 or arguments.births or arguments.soak):
+        parser.error("--replicas needs --nodes 5, and does not apply to --births or --soak")
     if _JAILED not in os.environ and missing("jail") is None:
         os.environ[_JAILED] = "1"
         os.execvp(JAIL[0], [*JAIL, sys.executable, "-m", "tests.chaos", *sys.argv[1:]])
@@ -115,7 +121,7 @@ def _run(directory: Path, arguments: argparse.Namespace, kinds: list[str]) -> Ch
         directory, nodes=arguments.nodes, seconds=seconds, kinds=kinds, seed=arguments.seed,
         clients=arguments.clients, in_pairs=arguments.pairs, syncs_ignored=arguments.control,
         swaps=arguments.swaps, every_s=arguments.every, brief=arguments.brief or arguments.control,
-        encrypts=arguments.encrypt,
+        encrypts=arguments.encrypt, replicas=arguments.replicas,
     )  # fmt: skip
 
 

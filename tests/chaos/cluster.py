@@ -13,21 +13,30 @@ import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
+from contextlib import AbstractContextManager, asynccontextmanager, closing, nullcontext, suppress
 from dataclasses import dataclass, field
+from itertools import cycle
 from pathlib import Path
 from typing import Any, Final
 
 from tests.support.cluster.encryption import encrypt_by_default
-from tests.support.cluster.nodes import MASTER_KEY, ROOT_SECRET_KEY, Cluster, TestNode
+from tests.support.cluster.nodes import (
+    MASTER_KEY,
+    ROOT_ACCESS_KEY,
+    ROOT_SECRET_KEY,
+    Cluster,
+    TestNode,
+)
 from tests.support.faults.capabilities import CAPABILITIES, missing
 from tests.support.faults.plan import Fault, Streams
 from tests.support.faults.proxy import Proxies
 from tests.support.faults.volumes import Volume
 from tests.support.faults.volumes import run as run_command
 from tests.support.faults.wires import Wires
+from tests.support.s3.load_client import Connection, ConnectionLost, Credentials
 from tests.support.unreached import Unreached
 
+CREDENTIALS: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
 READY_S: Final = 60.0
 _DISK_BYTES: Final = 512 << 20
 _POLL_S: Final = 0.02
@@ -112,7 +121,9 @@ class ChaosCluster:
         seed: int,
         syncs_ignored: bool = False,
         encrypts: bool = False,
+        replicas: int | None = None,
     ) -> None:
+        self.replicas = replicas  # None means that every member stores every blob.
         self.directory = directory
         self.streams = Streams(seed)
         self.fallbacks: list[str] = []
@@ -128,6 +139,7 @@ class ChaosCluster:
         self._claimed: set[str] = set()
         self._freed = asyncio.Condition()
         self.losing_data = asyncio.Lock()  # only one node at a time may lose its data
+        self.resizing = asyncio.Lock()  # R must not exceed the members; take it before the others
 
     # --- lifecycle --------------------------------------------------------------------------------
     def entered(self) -> AbstractContextManager[None]:
@@ -239,13 +251,21 @@ class ChaosCluster:
         ]
         return max(leading)[2] if leading else None
 
+    async def leader_status(self) -> dict[str, Any] | None:
+        leader = await self.find_leader()
+        return None if leader is None else await self.status(leader)
+
     async def wait_in_sync(self, deadline_s: float) -> None:
-        """Wait until the leader reports every member in sync, with no missing replicas."""
+        """Wait until the leader reports every member in sync, and no blob short of replicas."""
 
         async def all_in_sync() -> bool:
-            leader = await self.find_leader()
-            status = None if leader is None else await self.status(leader)
-            rows = [] if status is None else status["members"]
+            status = await self.leader_status()
+            if status is None:
+                return False
+            replication = status.get("replication") or {}
+            if replication.get("needs_repair") or replication.get("is_indexing"):
+                return False
+            rows = status["members"]
             return len(rows) == len(self.nodes) and all(
                 row["voter"] and row["in_sync"] and row["blobs_owed"] == 0 for row in rows
             )
@@ -270,6 +290,43 @@ class ChaosCluster:
             return done.returncode == 0
 
         await self.until(is_clean, "a scrub finds every replica intact", deadline_s)
+
+    # --- an operator's commands and requests ------------------------------------------------------
+    async def run_command(
+        self, *words: str, avoid: TestNode | None = None, deadline_s: float = 120.0
+    ) -> str:
+        """Repeat a `sos` command until it succeeds, and return its output. Raises: Unreached."""
+        end = time.monotonic() + deadline_s
+        for node in cycle(node for node in self.nodes if node is not avoid):
+            admin = f"{node.host}:{node.admin_port}"
+            process = await asyncio.create_subprocess_exec(
+                *(sys.executable, "-m", "sos", *words, "--admin", admin),
+                env={**os.environ, "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY},
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+            )
+            finished = asyncio.ensure_future(process.communicate())
+            if not (await asyncio.wait([finished], timeout=deadline_s))[0]:
+                process.kill()
+            output, errors = (text.decode() for text in await finished)
+            if process.returncode == 0:
+                return output
+            if time.monotonic() > end:
+                break
+        raise Unreached(f"`sos {' '.join(words)}` fails: {output[-500:]}{errors[-500:]}")
+
+    async def request(self, method: str, path: str, body: bytes = b"") -> None:
+        """Repeat an S3 request on one node after the other until it succeeds."""
+        nodes = cycle(self.nodes)
+
+        async def succeeds() -> bool:
+            node = next(nodes)
+            connection = Connection(node.host, node.s3_port, CREDENTIALS)
+            with closing(connection), suppress(ConnectionLost, TimeoutError):
+                return (await connection.request(method, path, body=body, timeout_s=5)).status < 300
+            return False
+
+        await self.until(succeeds, f"{method} {path} succeeds", READY_S)
 
     # --- nodes ------------------------------------------------------------------------------------
     @asynccontextmanager

@@ -13,27 +13,28 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from tests.chaos import final_checks, verdict
+from tests.chaos import final_checks, replication, verdict
 from tests.chaos.availability import WriteProbe
-from tests.chaos.cluster import ChaosCluster, FaultRecord, NotFired
+from tests.chaos.cluster import CREDENTIALS, ChaosCluster, FaultRecord, NotFired
 from tests.chaos.load import MixedLoad, Recorder, position_of
 from tests.chaos.multi_key_clients import MultiKeyClients
 from tests.chaos.nemeses import NEMESES, Nemesis
 from tests.chaos.proof import BackgroundProve, make_proof_bucket
+from tests.chaos.quorum_watch import QuorumWatch
 from tests.support.checkers.history import Kind, Op, groups, write_history
-from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, TestNode
+from tests.support.cluster.nodes import TestNode
 from tests.support.cluster.objects import metric
 from tests.support.faults.capabilities import missing
 from tests.support.faults.plan import Fault, pairs, singles
 from tests.support.progress import Progress
-from tests.support.s3.load_client import Connection, ConnectionLost, Credentials
+from tests.support.s3.load_client import Connection, ConnectionLost
 
 BUCKET: Final = "chaos"
-CREDENTIALS: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
 # The liveness bounds are not benchmarks. They allow four times the time that SOS should need,
 # because the load, the checkers and the nodes share one machine.
 _TIMEOUT_FACTOR: Final = 4
@@ -61,6 +62,7 @@ class ChaosReport:
     quorum_reads: int = 0  # a lower bound, because a restart resets a gateway's count
     proved: int = 0  # operations of `sos prove`, which also checks multipart uploads
     extensions: dict[str, int] = field(default_factory=dict)  # its checks of each extension
+    reductions: dict[str, int] = field(default_factory=dict)  # checked against the write quorum
     gaps_s: dict[str, list[float]] = field(default_factory=dict)
     recoveries_s: dict[str, list[float]] = field(default_factory=dict)
     phases_s: dict[str, float] = field(default_factory=dict)
@@ -88,6 +90,7 @@ class ChaosReport:
             "kinds": len(self.faults),
             "operations": self.operations_checked + self.proved,
             "extensions": self.extensions,
+            "reductions": self.reductions,
             "leader_kills": self.faults["kill-leader"],
             "write_gap_s": {
                 f"p{p}": round(_percentile(gaps, p / 100), 2) for p in (50, 99, 100) if gaps
@@ -107,6 +110,8 @@ class ChaosReport:
             f"at least {self.quorum_reads} quorum reads; "
             f"{self.proved} more checked by `sos prove`, with extensions {self.extensions}"
         ]
+        if self.reductions:
+            found.append(f"replicas given up, checked against the write quorum: {self.reductions}")
         for what, measured in (
             ("write gap", self.gaps_s),
             ("writes resumed after", self.recoveries_s),
@@ -163,6 +168,7 @@ class ChaosRun:
         every_s: float = 0.0,
         brief: bool = False,
         encrypts: bool = False,
+        replicas: int | None = None,
     ) -> None:
         self._directory = directory
         self._seconds = seconds
@@ -176,8 +182,9 @@ class ChaosRun:
         self._marked_s = time.monotonic()
         self._seed = seed
         self._bed = ChaosCluster(
-            directory, count=nodes, seed=seed, syncs_ignored=syncs_ignored, encrypts=encrypts
-        )
+            directory, count=nodes, seed=seed, syncs_ignored=syncs_ignored, encrypts=encrypts,
+            replicas=replicas,
+        )  # fmt: skip
         self._report = ChaosReport(
             seed=seed, nodes=nodes, seconds=seconds, problems=self._bed.problems
         )
@@ -187,6 +194,8 @@ class ChaosRun:
         reasons = [f"{need} is missing: {why}" for need in nemesis.needs if (why := missing(need))]
         if nodes < nemesis.nodes_min:
             reasons.append(f"needs {nemesis.nodes_min} nodes")
+        if nemesis.needs_replicas and self._bed.replicas is None:
+            reasons.append("needs --replicas")
         if reasons:
             self._report.skipped[nemesis.kind.name] = "; ".join(reasons)
         return not reasons
@@ -214,6 +223,10 @@ class ChaosRun:
         with bed.cluster:
             await bed.start()
             await self._make_bucket()
+            quorums = QuorumWatch(bed)
+            if bed.replicas is not None:
+                await replication.prepare(bed, BUCKET)
+                self._report.reductions = quorums.checked
             has_proof = not (self._is_control or self._swaps)
             if has_proof:
                 await asyncio.to_thread(make_proof_bucket, bed.nodes[0])
@@ -232,7 +245,9 @@ class ChaosRun:
             load.start()
             multi_key.start()
             probe.start()
-            watch = asyncio.create_task(bed.watch())
+            watches = [asyncio.create_task(bed.watch())]
+            if bed.replicas is not None:
+                watches.append(asyncio.create_task(quorums.run()))
             is_whole = False
             try:
                 await asyncio.sleep(_FAULT_FREE_S)
@@ -246,7 +261,9 @@ class ChaosRun:
             except AssertionError as error:
                 self._report.problems.append(f"alive: after all faults: {error}")
             finally:
-                watch.cancel()
+                for watch in watches:
+                    if not watch.cancel():
+                        self._report.problems.append(f"load: a check failed: {watch.exception()!r}")
                 await probe.stop()
             await load.stop()
             await multi_key.stop()
@@ -389,7 +406,8 @@ class ChaosRun:
         except AssertionError as error:
             problems.append(f"alive: {error}: {await self._rows()}")
         await self._read_back(recorder)
-        for check in (final_checks.catalogs_agree, final_checks.inventories_are_clean):
+        inventories = partial(final_checks.inventories_are_clean, replicas=self._bed.replicas)
+        for check in (final_checks.catalogs_agree, inventories):
             problems += await asyncio.to_thread(_all, check, self._bed.nodes)
 
     async def _check_stopped(self) -> None:
@@ -409,9 +427,8 @@ class ChaosRun:
             problems += await asyncio.to_thread(_all, check, nodes)
 
     async def _rows(self) -> object:
-        leader = await self._bed.find_leader()
-        status = None if leader is None else await self._bed.status(leader)
-        return None if status is None else status["members"]
+        status = await self._bed.leader_status()
+        return None if status is None else (status["members"], status.get("replication"))
 
     async def _read_back(self, recorder: Recorder) -> None:
         """P1: read every key through every node. The nodes must agree, and the history must stay

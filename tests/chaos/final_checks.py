@@ -9,6 +9,7 @@ import hashlib
 import os
 import re
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -49,24 +50,36 @@ def catalogs_agree(nodes: Sequence[TestNode]) -> Iterator[str]:
     yield "state: the nodes never reached the same applied index"
 
 
-def inventories_are_clean(nodes: Sequence[TestNode]) -> Iterator[str]:
-    """P12, P14: after garbage collection, each node holds exactly the blobs in its catalog."""
+def inventories_are_clean(nodes: Sequence[TestNode], replicas: int | None = None) -> Iterator[str]:
+    """P12, P14: after garbage collection, each node holds exactly the blobs that its catalog gives
+    it, and each blob has exactly ``replicas`` replicas. None means one on every node.
+    """
     end = time.monotonic() + _CLEAN_S
-    for node in nodes:
-        while True:
-            left = blobs_on_disk(node)
-            named = {record.blob for record in referenced_blobs(node)}
-            temporary = temporary_files(node)
-            if left == named and not temporary:
-                break
-            if time.monotonic() > end:
-                yield (
-                    f"clean: {node.name} lacks {len(named - left)} blobs, "
-                    f"has {len(left - named)} unreferenced blobs "
-                    f"and {len(temporary)} temporary files {temporary[:3]}"
-                )
-                break
-            time.sleep(0.1)
+    while found := [text for node in nodes for text in _inventory_problems(node, replicas)]:
+        if time.monotonic() > end:
+            break
+        time.sleep(0.1)
+    yield from found
+
+
+def _inventory_problems(node: TestNode, replicas: int | None) -> Iterator[str]:
+    left, records = blobs_on_disk(node), referenced_blobs(node)
+    named = {record.blob for record in records}
+    if replicas is not None:
+        with catalog_view(node) as view:
+            members = {member.node for member in view.members()}
+        own = {member for member in members if member.startswith(f"{node.name}@")}
+        named = {record.blob for record in records if own.intersection(record.holders)}
+        counts = Counter(len(members.intersection(record.holders)) for record in records)
+        if set(counts) - {replicas}:
+            yield f"clean: {node.name} counts these blobs by number of replicas: {dict(counts)}"
+    temporary = temporary_files(node)
+    if left != named or temporary:
+        yield (
+            f"clean: {node.name} lacks {len(named - left)} blobs, "
+            f"has {len(left - named)} unreferenced blobs "
+            f"and {len(temporary)} temporary files {temporary[:3]}"
+        )
 
 
 def directories_are_intact(nodes: Sequence[TestNode]) -> Iterator[str]:

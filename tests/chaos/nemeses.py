@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import Final
 
-from tests.chaos import disks, networks, processes
+from tests.chaos import disks, networks, processes, replication
 from tests.chaos.cluster import ChaosCluster, FaultRecord
 from tests.support.faults.plan import Kind
 
@@ -33,6 +33,7 @@ class Nemesis:
     scenarios: tuple[int, ...]
     needs: tuple[str, ...] = ()
     nodes_min: int = 3
+    needs_replicas: bool = False
     recovery_s: float | None = None
 
 
@@ -44,6 +45,7 @@ def _nemesis(
     hold_s: tuple[float, float] = (0.8, 2.5),
     needs: tuple[str, ...] = (),
     nodes_min: int = 3,
+    needs_replicas: bool = False,
     recovery_s: float | None = None,
 ) -> Nemesis:
     return Nemesis(
@@ -52,6 +54,7 @@ def _nemesis(
         scenarios=scenarios,
         needs=needs,
         nodes_min=nodes_min,
+        needs_replicas=needs_replicas,
         recovery_s=recovery_s,
     )
 
@@ -103,5 +106,10 @@ _ALL: Final = (
     _nemesis("read-only", disks.read_only, 42, needs=("power",)),
     _nemesis("interrupt", disks.interrupted, 43, needs=("strace",)),
     _nemesis("rot", disks.corrupt, 47, 48),
+    # moving data
+    _nemesis("set-replicas", replication.replicas_changed, nodes_min=5, needs_replicas=True),
+    _nemesis("long-outage", replication.long_outage, nodes_min=5, needs_replicas=True),
+    _nemesis("remove", replication.removed, nodes_min=5),
+    _nemesis("compact", replication.compacted, hold_s=(0.0, 0.1)),
 )
 NEMESES: Final = {nemesis.kind.name: nemesis for nemesis in _ALL}

@@ -327,14 +327,14 @@ async def wiped(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     async with bed.losing_data, bed.claimed(record.fault.target) as node:
         await bed.wait_in_sync(_SYNC_S)
         await bed.kill(node)
-        _empty(node)
+        empty_directory(node)
         record.hit(node.name)
         await bed.restart(node)
         yield
         await bed.wait_in_sync(_SYNC_S)
 
 
-def _empty(node: TestNode) -> None:
+def empty_directory(node: TestNode) -> None:
     for entry in node.data.iterdir():
         shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
 
@@ -345,7 +345,7 @@ async def wipe_then_power_loss(bed: ChaosCluster, record: FaultRecord) -> AsyncI
     async with bed.losing_data, bed.claimed(record.fault.target) as node:
         await bed.wait_in_sync(_SYNC_S)
         await bed.kill(node)
-        _empty(node)
+        empty_directory(node)
         bed.cluster.start_node(node)
         await _lose_power_again(bed, record, node)
         yield
