@@ -17,6 +17,7 @@ from sos.catalog.schema.commands import (
     ReportHolders,
     UploadPart,
 )
+from sos.catalog.schema.drop_tables import DROPPED
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import BlobBody, BlobId
 from sos.catalog.schema.results import Rejection
@@ -194,14 +195,18 @@ class Watch:
         return abs(machine.clock.wall_offset_ms) > _SKEW_MS
 
     def dropped(self, machine: Machine, name: str) -> None:
-        """P13: a blob that this node's catalog refers to is never deleted."""
+        """P13: a blob that this node's catalog refers to is deleted only after its drop."""
         self._world.note(f"{machine.name} drops {name}")
         self._world.count("blob_dropped")
         store = machine.store
         if store is None:
             return
         with store.view() as view:
-            if view.blob(BlobId(bytes.fromhex(name))) is not None:
+            record = view.blob(BlobId(bytes.fromhex(name)))
+            if record is None:
+                return
+            is_dropped = view.get(DROPPED, (machine.node_id, record.blob)) is not None
+            if machine.node_id in record.holders or not is_dropped:
                 self.fail("P13", f"{machine.name} drops {name}, which its catalog references")
 
     def swept(self, name: str) -> None:
