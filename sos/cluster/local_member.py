@@ -37,6 +37,7 @@ from sos.cluster.node_tls.coordinator import TlsCoordinator
 from sos.cluster.peer_state import PeerState
 from sos.cluster.proposer import CoreProposals, Proposer
 from sos.cluster.read_barrier import Barriers
+from sos.cluster.schedulers.balance import BalanceScheduler
 from sos.cluster.schedulers.compaction import Compaction
 from sos.cluster.schedulers.compaction_turns import CompactionTurns
 from sos.cluster.schedulers.lifecycle import LifecycleScheduler
@@ -139,6 +140,7 @@ class LocalMember:
     inventory_generation: InventoryGeneration
     replica_reports: ReplicaReportQueue
     resync_scheduler: ResyncScheduler
+    balance: BalanceScheduler
     lifecycle: LifecycleScheduler
     scrubs: ScrubScheduler
     snapshots: SnapshotFetch

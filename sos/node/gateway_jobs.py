@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import traceback
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any, Final
 
+from sos.base.errors import Unavailable
 from sos.base.limits import SCRUB_PARALLEL
 from sos.base.metrics import Metrics
 from sos.base.telemetry import log
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.verify import ReplicaChecker
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import BlobId, NodeId
 from sos.cluster.recovery.quarantine import has_only_copy
 from sos.config.disk_sizes import disk_sizes
 from sos.link.client import JobProgress
@@ -23,13 +24,16 @@ from sos.node.disk_errors import SCRUB_NAME
 from sos.node.gateway_services import Gateway
 from sos.s3.protocol.version_ids import version_id
 from sos.service.ingest.uploads import abort_idle_uploads
+from sos.workers.balance import Balancer
 from sos.workers.delivery import WebhookDelivery
 from sos.workers.dropped_replicas import DroppedReplicaCollector
 from sos.workers.gc import GarbageCollector
 from sos.workers.inline_repair import restore_inline_bodies
 from sos.workers.lifecycle import LifecycleScan
 from sos.workers.replica_count import count_replicas
+from sos.workers.replica_drop import ReplicaDropper
 from sos.workers.resync import Resync
+from sos.workers.resync_pull import Outcomes, request_outcomes
 from sos.workers.scrub import Scrub
 from sos.workers.scrub_state import ScrubStateFile
 from sos.workers.snapshot_transfer import SnapshotFetcher
@@ -70,6 +74,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
     )
 
     scrub = _open_scrub(gateway, stack)
+    balancer = _open_balancer(gateway, metrics)
     expiry = LifecycleScan(gateway.access, gateway.clock)
     delivery = WebhookDelivery(
         gateway.access, master_keys=gateway.master_keys, clock=gateway.clock, metrics=metrics
@@ -82,6 +87,8 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
                 return await resync.run(
                     NodeId(arguments["node"]), full=arguments["full"], report=progress.report
                 )
+            case "balance":
+                return await balancer.run(**arguments, report=progress.report)
             case "ping":
                 await gateway.peers.ping(gateway.members.at(**arguments))
                 return {}
@@ -120,6 +127,27 @@ def _open_dropped_collector(gateway: Gateway) -> DroppedReplicaCollector:
         self_id=gateway.self_id,
         unlink_delay_s=gateway.config.test.unlink_delay_s,
         on_kept=lambda blob: gateway.notices.late(blob, gateway.self_id),
+    )
+
+
+def _open_balancer(gateway: Gateway, metrics: Metrics) -> Balancer:
+    def pull(node: NodeId, blobs: list[BlobId]) -> AsyncGenerator[Outcomes, None]:
+        found = gateway.members.of(frozenset((node,)))
+        if not found:
+            raise Unavailable(f"{node} is not a member")
+        return request_outcomes(
+            found[0], blobs, peers=gateway.peers, puller=gateway.puller, self_id=gateway.self_id
+        )
+
+    dropper = ReplicaDropper(
+        access=gateway.access,
+        members=gateway.members,
+        peers=gateway.peers,
+        puller=gateway.puller,
+        self_id=gateway.self_id,
+    )
+    return Balancer(
+        access=gateway.access, pull=pull, drop=dropper.drop, clock=gateway.clock, metrics=metrics
     )
 
 

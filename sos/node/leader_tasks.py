@@ -10,6 +10,7 @@ from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
 from sos.catalog.schema.commands import EndHold, RaiseLevel, RaiseSweepFloor
+from sos.catalog.schema.placement import SetNodeOut
 from sos.cluster import messages
 from sos.cluster.health.member_status import leader_table, member_views, reporting_members
 from sos.cluster.health.under_replication import ReplicaSummary
@@ -23,7 +24,7 @@ from sos.cluster.schedulers.resync import MemberView
 from sos.raft.epochs import count_of
 from sos.raft.messages import encode_members
 
-_Proposal = RaiseLevel | RaiseSweepFloor | EndHold
+_Proposal = RaiseLevel | RaiseSweepFloor | EndHold | SetNodeOut
 
 
 class LeaderTasks:
@@ -61,6 +62,7 @@ class LeaderTasks:
         """Discard the state of the last term. Called when this node gains or loses leadership."""
         member = self._member
         member.resync_scheduler.reset()
+        member.balance.reset()
         member.lifecycle.reset()
         self._delivery.reset()
         member.under_replication.reset()
@@ -82,6 +84,7 @@ class LeaderTasks:
         views = member_views(member)  # Read again, because the reconciler may have added learners.
         self._transfer_if_disk_is_bad(own_disk, views)
         self._schedule_resyncs(views)
+        self._balance(views)
         member.lifecycle.update()
         self._delivery.update()
         self._expire_holds()
@@ -213,6 +216,13 @@ class LeaderTasks:
         leaving = {row.node for row in raft.members.members if row.leaving}
         staying = [view for view in views if view.node not in leaving]
         self._member.resync_scheduler.update(staying, commit_index=raft.commit_index)
+
+    def _balance(self, views: list[MemberView]) -> None:
+        """Keep repair and rebalancing running, and mark members as out or back."""
+        member = self._member
+        mark = member.balance.update(views, member.discovery.away_s())
+        if mark is not None and self._propose(mark):
+            log.warning("core.member.out" if mark.is_out else "core.member.back", member=mark.name)
 
     def _update_under_replication(self, views: list[MemberView]) -> None:
         """Count the blobs that have too few replicas on the connected members."""

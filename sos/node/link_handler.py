@@ -100,6 +100,7 @@ class CoreLinkHandler:
     ) -> None:
         if (member := self._state.member) is not None:
             member.resync_scheduler.progress(job_id, values)
+            member.balance.take_progress(job_id, values)
             member.scrubs.progress(job_id, values)
             member.snapshots.take_progress(job_id, values)
 

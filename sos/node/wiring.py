@@ -38,6 +38,7 @@ from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.reconciler import MembershipReconciler
 from sos.cluster.membership.removal_check import RemovalCheck
+from sos.cluster.membership.replication_reader import ReplicationReader
 from sos.cluster.membership.requests import ChangeRequests
 from sos.cluster.node_tls.coordinator import TlsCoordinator
 from sos.cluster.node_tls.local import LocalTls
@@ -46,6 +47,7 @@ from sos.cluster.proposer import CoreProposals, Proposer
 from sos.cluster.read_barrier import Barriers
 from sos.cluster.recovery.epoch_fencing import EpochFence
 from sos.cluster.root_key_sync import RootKeySync
+from sos.cluster.schedulers.balance import BalanceScheduler
 from sos.cluster.schedulers.compaction import Compaction
 from sos.cluster.schedulers.compaction_turns import CompactionTurns
 from sos.cluster.schedulers.lifecycle import LifecycleScheduler
@@ -177,6 +179,9 @@ def build_replica(
         last_sequence=partial(_last_report_sequence, store, node),
     )
     resync_scheduler = ResyncScheduler(clock=clock, start_job=jobs.start, cancel_job=jobs.cancel)
+    balance = BalanceScheduler(
+        clock=clock, open_view=store.view, start_job=jobs.start, cancel_job=jobs.cancel
+    )
     lifecycle = LifecycleScheduler(
         clock=clock,
         now_ms=cluster_clock.majority_time_ms,
@@ -243,6 +248,9 @@ def build_replica(
         under_replication=under_replication,
         reach=blob_probes,
         removal_check=RemovalCheck(resync_scheduler, scrubs),
+        replication=ReplicationReader(
+            clock=clock, open_view=store.view, peers=peers, progress=balance.progress
+        ),
         away_s_min=config.test.wiped_away_s,
         # A learner must support every command that is in the catalog or on its way there.
         level=lambda: max(feature_gate.applied_level(), proposer.level),
@@ -315,6 +323,7 @@ def build_replica(
         inventory_generation=inventory_generation,
         replica_reports=replica_reports,
         resync_scheduler=resync_scheduler,
+        balance=balance,
         lifecycle=lifecycle,
         scrubs=scrubs,
         snapshots=snapshots,

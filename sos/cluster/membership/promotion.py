@@ -21,8 +21,10 @@ from sos.base.key_wrapping import MASTER_KEY_SETTING
 from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId, Removal
+from sos.catalog.schema.placement import write_quorum
 from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
 from sos.cluster.membership.join_candidates import JoinCandidate
+from sos.cluster.membership.replication import Replication
 from sos.link.snapshot_progress import SnapshotProgress
 from sos.net.address import ANY_HOSTS, is_loopback, parse_address
 from sos.raft.member_list import MemberList, RaftMember
@@ -120,6 +122,7 @@ class LeaderView:
     # The wall clock of each voter that has reported it.
     clocks_ms: Mapping[NodeId, int] = field(default_factory=dict)
     look: RemovalCheckState = field(default_factory=RemovalCheckState)
+    replication: Replication | None = None  # None under full replication.
 
     def can_commit(self, members: MemberList) -> bool:
         """Return whether a majority of the voters is connected and accepts log entries."""
@@ -133,7 +136,8 @@ class LeaderView:
         """Return whether a new blob can reach its write quorum among ``members``."""
         staying = {member.node for member in members.members if not member.leaving}
         able = self.connected - self.disk_low - self.disk_full
-        return len(staying & able) >= members.blob_quorum
+        replicas = None if self.replication is None else self.replication.replicas
+        return len(staying & able) >= write_quorum(members.members, replicas)
 
     def describe_voters(self, members: MemberList) -> str:
         """Describe why the voters of ``members`` cannot commit."""

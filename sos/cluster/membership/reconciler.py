@@ -26,6 +26,7 @@ from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.join_candidates import JoinCandidate
 from sos.cluster.membership.promotion import LeaderView, ProposeList, Step, TransferLeadership, Wait
 from sos.cluster.membership.removal_check import RemovalCheck
+from sos.cluster.membership.replication_reader import ReplicationReader
 from sos.cluster.peer_state import PeerState
 from sos.cluster.schedulers.resync import MemberView, ResyncScheduler
 from sos.raft.api import Applied, ProposeOutcome
@@ -80,6 +81,7 @@ class MembershipReconciler:
         under_replication: UnderReplicationMonitor,
         reach: BlobProbes,
         removal_check: RemovalCheck,
+        replication: ReplicationReader,
         away_s_min: float,
         level: Callable[[], int] = lambda: LEVEL_BASE,
         supported_level: Callable[[], int] = lambda: LEVEL,
@@ -101,6 +103,7 @@ class MembershipReconciler:
         self._under_replication = under_replication
         self._reach = reach
         self._removal_check = removal_check
+        self._replication = replication
         self._is_proposing = False
         self._away_s_min = away_s_min
         self._level = level
@@ -137,6 +140,8 @@ class MembershipReconciler:
         etas = {view.node: self._resync.eta_s(view.node) for view in views}
         copies = {view.node: self._peers.catalog_copy(view.node) for view in views}
         beyond = self._under_replication.beyond
+        compared = frozenset(view.node for view in views if self._resync.is_compared(view))
+        replication = self._replication.read(views, compared)
         return LeaderView(
             leader=self._node,
             members=raft.members,
@@ -160,10 +165,8 @@ class MembershipReconciler:
                 node: report.applied_index for node, report in reports.items() if report is not None
             },
             in_sync=frozenset(view.node for view in views if self._resync.is_in_sync(view)),
-            whole=self._complete_members(raft.members, views),
-            blobs_owed={
-                view.node: view.blobs_owed for view in views if self._resync.is_compared(view)
-            },
+            whole=frozenset() if replication else self._complete_members(raft.members, views),
+            blobs_owed={view.node: view.blobs_owed for view in views if view.node in compared},
             blobs_lost={view.node: view.blobs_owed for view in views if view.misses_only_lost},
             unreachable_blobs=self._under_replication.shown.unreachable_blobs,
             sole_holder_blobs={} if beyond is None else beyond.held,
@@ -183,6 +186,7 @@ class MembershipReconciler:
             disk_full=frozenset(node for node, one in disks.items() if one and one.is_full),
             clocks_ms=self._peers.clocks_ms(raft.members),
             look=self._removal_check.state(self._changes.member_to_remove, raft.members),
+            replication=replication,
         )
 
     def _complete_members(

@@ -11,9 +11,11 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
+from sos.base.limits import MIB
 from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.placement import write_quorum
 from sos.cluster.clocks import unchecked_clocks
 from sos.cluster.membership.addresses import is_out_of_reach, move_advice, moved
 from sos.cluster.membership.change_types import Action, Change, ChangeResponse, ChangeState
@@ -28,11 +30,14 @@ from sos.cluster.membership.promotion import (
     remove_old_incarnation,
     was_wiped,
 )
+from sos.cluster.membership.replication import Replication, estimate_room, restoration
 from sos.cluster.membership.role_change import Refusal, change_role
 from sos.raft.member_list import MemberList, RaftMember
 
 _NEAR_ENTRIES: Final = 1000
 MEMBER_GONE_S: Final = 60.0  # A member that is unreachable for this long is not merely restarting.
+# `sos member add` stops waiting for a rebalancing that has been blocked for this long.
+_BLOCKED_S: Final = 15.0
 _IF_STUCK: Final = "; if `sos doctor` shows that it cannot be admitted, fix that, or stop it"
 _BEING_APPLIED: Final = "the last change of members is being applied"
 _ROLE_NAMES: Final = {Role.VOTER: "a voter", Role.STORAGE: "a storage node"}
@@ -58,7 +63,8 @@ def evaluate_change(change: Change, situation: LeaderView) -> Verdict:
 
 def _judge(change: Change, situation: LeaderView) -> Verdict:
     if change.action is Action.ADD:
-        return _judge_add(change.name, change.address, change.role, situation)
+        added = _judge_add(change.name, change.address, change.role, situation)
+        return _after_rebalancing(added, situation)
     if change.action is Action.PROMOTE:
         return _judge_role(change.name, Role.VOTER, situation)
     if change.action is Action.DEMOTE:
@@ -120,6 +126,25 @@ def _judge_add(name: str, address: str, role: Role | None, situation: LeaderView
     copy = situation.snapshot_transfers.get(candidate.node)
     eta_s = situation.eta_s.get(candidate.node) if copy is None else copy.eta_s
     return _working(step.reason, step, eta_s=eta_s)
+
+
+def _after_rebalancing(added: Verdict, situation: LeaderView) -> Verdict:
+    """Keep a finished addition open while replicas move to the new member."""
+    replication = situation.replication
+    is_done = added.answer.state is ChangeState.DONE
+    if not is_done or replication is None or not replication.is_rebalancing:
+        return added
+    joined, moving = added.answer.reason, replication.progress
+    if moving is None:
+        return _working(f"{joined}; rebalancing starts")
+    if moving.last_error and moving.stalled_s >= _BLOCKED_S:
+        return _done(f"{joined}; rebalancing continues later: {moving.last_error}")
+    progress = {
+        "blobs left": moving.blobs_total - moving.blobs_done,
+        "MiB copied": moving.bytes_done // MIB,
+    }
+    first = "" if moving.phase == "rebalance" else f", after the {moving.phase}"
+    return _working(f"{joined}; rebalancing{first}", progress=progress, eta_s=moving.eta_s)
 
 
 def _judge_absent(name: str, address: str, situation: LeaderView) -> Verdict:
@@ -211,6 +236,8 @@ def _judge_remove(change: Change, situation: LeaderView) -> Verdict:
         return _refused(f"{name} is the last member: stop it, and the cluster is gone")
     if not rest.voters:
         return _refused(f"{name} is the last voter: `sos member promote` another node first")
+    if not member.leaving and (verdict := _capacity_verdict(member, rest, situation)):
+        return verdict
     obstacle = _no_majority(rest, situation)
     if obstacle is not None and not member.leaving:
         return _refused(f"without {name} no majority would work: {obstacle}")
@@ -241,6 +268,40 @@ def _judge_remove(change: Change, situation: LeaderView) -> Verdict:
     if not member.leaving:
         return _mark(member, rest, change.lost, situation)
     return _finish_removal(member, rest, change.lost, situation)
+
+
+def _capacity_verdict(
+    member: RaftMember, rest: MemberList, situation: LeaderView
+) -> Verdict | None:
+    """Return a verdict unless ``rest`` can hold the configured number of replicas."""
+    replication, name = situation.replication, member.name
+    if replication is None:
+        return None
+    replicas = replication.replicas
+    instead = "add a node first, or lower the count with `sos cluster set replicas`"
+    if len(rest.members) < replicas:
+        return _refused(
+            f"without {name} there would be {_count(len(rest.members))}, and each blob needs "
+            f"{replicas} replicas: {instead}"
+        )
+    counted = _counted(rest, replication)
+    sets = replication.sets_of(NodeId(member.node))
+    if sets is None or not counted & situation.connected <= replication.room_bytes.keys():
+        text = f"the replicas and the free space are counted before {name} leaves"
+        return _working(text, Wait(reason=text))
+    room = {node: size for node, size in replication.room_bytes.items() if node in counted}
+    needed, lacking = estimate_room(sets, replicas=replicas, counted=counted, room_bytes=room)
+    if not lacking:
+        return None
+    return _refused(
+        f"without {name} there would be too little room: {needed / MIB:,.1f} MiB must be copied, "
+        f"and {lacking / MIB:,.1f} MiB of that fit on no member; free disk space, {instead}"
+    )
+
+
+def _counted(rest: MemberList, replication: Replication) -> frozenset[NodeId]:
+    """Return the remaining members whose replicas count."""
+    return frozenset(NodeId(one.node) for one in rest.members if not one.leaving) - replication.out
 
 
 def _mark(member: RaftMember, rest: MemberList, lost: int, situation: LeaderView) -> Verdict:
@@ -388,6 +449,8 @@ def _finish_removal(
     # Other members may have been removed since the mark.
     if len(rest.members) == 1 and (checking := _check_verdict(member, rest, situation)) is not None:
         return checking
+    if situation.replication is not None:
+        return _finish_restoring(member, rest, lost, situation, situation.replication)
     holding = situation.whole & rest.nodes
     if len(holding) >= rest.blob_majority:
         text = f"{member.name} is to be removed"
@@ -411,6 +474,39 @@ def _finish_removal(
         {"blobs owed": sum(count or 0 for count in owed)} if None not in owed else {},
         max(etas, default=None),
     )
+
+
+def _finish_restoring(
+    member: RaftMember, rest: MemberList, lost: int, situation: LeaderView, replication: Replication
+) -> Verdict:
+    """Remove a leaving member once repair has restored its replicas on the others."""
+    name, replicas = member.name, replication.replicas
+    text = f"the other members get the replicas of {name}"
+    wait = Wait(reason=f"{name} is leaving; its blobs need {replicas} replicas elsewhere first")
+    sets = replication.sets_of(NodeId(member.node))
+    if sets is None:
+        return _working(text, wait)
+    short, stranded = restoration(
+        sets,
+        replicas=replicas,
+        counted=_counted(rest, replication),
+        compared=situation.connected.intersection(situation.blobs_owed),
+        connected=situation.connected,
+    )
+    if not short and stranded <= lost:
+        given_up = f", and with it {stranded} blobs that only it had" if stranded else ""
+        text = f"{name} is to be removed{given_up}"
+        return _working(text, ProposeList(members=rest, why=text))
+    if stranded and (kept := _sole_holder_verdict(member, lost, situation)) is not None:
+        return kept
+    moving = replication.progress
+    but = _obstacle_suffix(rest, situation)
+    if moving is not None and moving.phase != "repair":
+        moving = None
+    if moving is not None and moving.last_error:
+        but = but or f", but {moving.last_error}"
+    eta_s = None if moving is None else moving.eta_s
+    return _working(text + but, wait, {"blobs left": short + stranded}, eta_s)
 
 
 def _judge_move(change: Change, situation: LeaderView) -> Verdict:
@@ -612,6 +708,9 @@ def _no_majority(rest: MemberList, situation: LeaderView) -> str | None:
         return None
     if not situation.can_commit(rest) and rest.voters != rest.nodes:
         return situation.describe_voters(rest)
+    if situation.can_commit(rest) and situation.replication is not None:
+        quorum = write_quorum(rest.members, situation.replication.replicas)
+        return f"{situation.describe_obstacles(rest)}, and a write needs {_count(quorum)}"
     return (
         f"{situation.describe_obstacles(rest)}, and {rest.blob_majority} of {len(rest.members)} "
         "are needed"

@@ -1,0 +1,132 @@
+"""Additions and removals while the replica count is a number."""
+
+from dataclasses import replace
+
+import pytest
+
+from sos.base.limits import MIB
+from sos.catalog.schema.holder_sets import HolderSet
+from sos.cluster.health.capacity_types import MoveProgress
+from sos.cluster.membership.change_types import Action, Change, ChangeState
+from sos.cluster.membership.promotion import LeaderView, ProposeList
+from sos.cluster.membership.replication import Replication, estimate_room
+from sos.cluster.membership.rules import evaluate_change
+from sos.raft.member_list import MemberList, RaftMember
+
+REMOVE = Change(action=Action.REMOVE, name="n5")
+ADD = Change(action=Action.ADD, name="n5", address="10.0.0.5:7000")
+
+
+def node(number):
+    return f"n{number}@{number:016x}"
+
+
+def nodes(*numbers):
+    return frozenset(map(node, numbers))
+
+
+def held_by(*numbers, mib=10):
+    return HolderSet(holders=tuple(sorted(nodes(*numbers))), blob_count=7, size_bytes=mib * MIB)
+
+
+def situation(*sets, replicas=3, is_leaving=False, down=(), room_mib=100, **replication):
+    """Return five members, of which n5 may be leaving."""
+    members = tuple(
+        RaftMember(
+            node=node(number),
+            address=f"10.0.0.{number}:7000",
+            blob_address=f"10.0.0.{number}:7001",
+            s3_address=f"10.0.0.{number}:9000",
+            leaving=is_leaving and number == 5,
+        )
+        for number in range(1, 6)
+    )
+    connected = nodes(1, 2, 3, 4, 5) - nodes(*down)
+    return LeaderView(
+        leader=node(1),
+        members=MemberList(members=members),
+        may_change=True,
+        commit_index=100,
+        connected=connected,
+        in_sync=connected,
+        blobs_owed=dict.fromkeys(connected, 0),
+        replication=Replication(
+            replicas=replicas,
+            sets_of=lambda holder: [each for each in sets if holder in each.holders],
+            room_bytes=dict.fromkeys(connected, room_mib * MIB),
+            **replication,
+        ),
+    )
+
+
+def is_removed(view, change=REMOVE):
+    step = evaluate_change(change, view).step
+    return isinstance(step, ProposeList) and node(5) not in step.members.nodes
+
+
+@pytest.mark.parametrize(
+    ("view", "reason"),
+    [
+        (situation(replicas=5), "there would be 4 members, and each blob needs 5 replicas"),
+        (situation(held_by(1, 2, 5), room_mib=4), "10.0 MiB must be copied, and 2.0 MiB of that"),
+    ],
+)
+def test_impossible_removal_is_refused_before_any_step(view, reason):
+    for leader in (node(1), node(5)):
+        verdict = evaluate_change(REMOVE, replace(view, leader=leader))
+        assert verdict.answer.state is ChangeState.REFUSED
+        assert reason in verdict.answer.reason
+        assert verdict.step is None
+
+
+def test_removal_that_just_fits_marks_the_member():
+    step = evaluate_change(REMOVE, situation(held_by(1, 2, 5), room_mib=5)).step
+    assert [one.name for one in step.members.members if one.leaving] == ["n5"]
+
+
+def test_room_on_a_member_that_holds_the_blobs_does_not_count():
+    room = {node(1): 1000 * MIB, node(2): 1000 * MIB, node(3): 4 * MIB}
+    estimate = estimate_room([held_by(1, 2, 5)], replicas=3, counted=room.keys(), room_bytes=room)
+    assert estimate == (10 * MIB, 6 * MIB)
+
+
+def test_member_leaves_only_when_its_blobs_have_all_replicas_elsewhere():
+    waiting = situation(held_by(1, 2, 5), held_by(1, 2, 3, 5), is_leaving=True)
+    assert not is_removed(waiting)
+    assert evaluate_change(REMOVE, waiting).answer.progress == {"blobs left": 7}
+    assert is_removed(situation(held_by(1, 2, 3, 5), held_by(1), is_leaving=True))
+
+
+def test_removal_needs_a_write_quorum_of_compared_replicas():
+    view = situation(held_by(1, 2, 3, 5), is_leaving=True)
+    assert not is_removed(replace(view, blobs_owed=dict.fromkeys(nodes(1, 4), 0)))
+    assert is_removed(replace(view, blobs_owed=dict.fromkeys(nodes(1, 2), 0)))
+
+
+def test_replicas_of_a_member_that_is_out_do_not_count():
+    assert not is_removed(situation(held_by(1, 2, 3, 5), is_leaving=True, down=[3], out=nodes(3)))
+
+
+def test_only_replicas_on_an_unreachable_member_need_consent():
+    view = situation(held_by(5), is_leaving=True, down=[5])
+    assert not is_removed(view, replace(REMOVE, lost=6))
+    assert is_removed(view, replace(REMOVE, lost=7))
+
+
+def test_three_replicas_need_only_two_writable_members():
+    view = replace(situation(), disk_low=nodes(3, 4, 5))
+    assert view.has_write_quorum(view.members)
+    assert not replace(view, replication=None).has_write_quorum(view.members)
+
+
+def test_addition_shows_the_rebalancing_until_it_ends_or_is_blocked():
+    def answer(**replication):
+        return evaluate_change(ADD, situation(**replication)).answer
+
+    moving = {"phase": "rebalance", "blobs_done": 3, "blobs_total": 10, "bytes_done": 2 * MIB}
+    running = answer(is_rebalancing=True, progress=MoveProgress(**moving, eta_s=9.0))
+    assert (running.state, running.eta_s) == (ChangeState.WORKING, 9.0)
+    assert running.progress == {"blobs left": 7, "MiB copied": 2}
+    stalled = MoveProgress(**moving, stalled_s=60.0, last_error="waiting for n2")
+    assert "continues later: waiting for n2" in answer(is_rebalancing=True, progress=stalled).reason
+    assert answer().state is ChangeState.DONE
