@@ -9,9 +9,9 @@ from typing import Any, cast
 
 import pytest
 
-from sos.catalog.rules.blob import write_quorum
 from sos.catalog.schema import model
 from sos.catalog.schema.model import BlobId, NodeId, Removal
+from sos.catalog.schema.placement import write_quorum
 from sos.catalog.schema.results import MissingReplica
 from sos.cluster.membership.addresses import misplaced, moved
 from sos.cluster.membership.change_types import Action, BadChange, Change, ChangeState, parse_change
@@ -1161,7 +1161,7 @@ def test_gateways_and_apply_use_the_same_write_quorum(count: int) -> None:
             )
             for row in rows
         )
-        assert MemberList(members=rows).blob_quorum == write_quorum(listed)
+        assert write_quorum(rows, None) == write_quorum(listed, None)
 
 
 class _FakeView:
