@@ -80,7 +80,7 @@ def test_capacity_follows_the_number_of_replicas(page, admin, s3, bucket):
     expect(figure(page, "Replicas")).to_contain_text("All nodes")
     expect(figure(page, "Raw capacity")).to_contain_text(re.compile(r"iB.*B in use"))
     expect(card(page, "Node n1")).to_contain_text(re.compile("Catalog .*, journal .*, reserves"))
-    admin("POST", "/cluster/settings", {"replicas": 1, "confirm": True})
+    admin("POST", "/cluster/replicas", {"replicas": 1, "confirm": True})
     expect(figure(page, "Replicas")).to_contain_text("Replicas1")
     expect(figure(page, "Under-replicated")).to_contain_text("0 blobs")
     expect(figure(page, "Survives")).to_contain_text("No failure")
