@@ -10,10 +10,11 @@ from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
 from sos.catalog.schema.commands import EndHold, RaiseLevel, RaiseSweepFloor
+from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.placement import SetNodeOut
 from sos.cluster import messages
 from sos.cluster.health.member_status import leader_table, member_views, reporting_members
-from sos.cluster.health.under_replication import ReplicaSummary
+from sos.cluster.health.replication import count_replicas
 from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
 from sos.cluster.local_member import LocalMember
 from sos.cluster.schedulers.delivery import DeliveryScheduler
@@ -90,11 +91,9 @@ class LeaderTasks:
         self._expire_holds()
         if not member.proposer.is_blocked_by_full_disks:
             self._feed_expiry.update()
-        self._update_under_replication(views)
+        count_replicas(member, views)
         member.partitions.update(reporting_members(member), member.peers.unreached())
-        frame = messages.encode_table(leader_table(member, views))
-        for peer in peers:
-            member.raft.send_app(peer, frame)
+        self._send_table(views, peers)
 
     def advance_gc_watermark(self) -> None:
         """Sample the applied index and, on the leader, raise the watermark to an old sample.
@@ -224,24 +223,15 @@ class LeaderTasks:
         if mark is not None and self._propose(mark):
             log.warning("core.member.out" if mark.is_out else "core.member.back", member=mark.name)
 
-    def _update_under_replication(self, views: list[MemberView]) -> None:
-        """Count the blobs that have too few replicas on the connected members."""
+    def _send_table(self, views: list[MemberView], peers: Sequence[str]) -> None:
         member = self._member
-        listed = {row.node: row for row in member.raft.members.members}
-        with member.store.view() as catalog:
-            blob_count = catalog.counters().blob_count
-        connected = [
-            ReplicaSummary(
-                node=view.node,
-                blobs_owed=view.blobs_owed if member.resync_scheduler.is_compared(view) else None,
-                is_leaving=listed[view.node].leaving,
-            )
-            for view in views
-            if view.is_connected and view.node in listed
-        ]
-        away = [view.node for view in views if not view.is_connected and view.node in listed]
-        quorum = member.raft.members.blob_quorum
-        member.under_replication.update(connected, away=away, quorum=quorum, blobs=blob_count)
+        table = leader_table(member, views)
+        frames: dict[bool, bytes] = {}
+        for peer in peers:
+            is_released = not member.peers.supports(NodeId(peer), features.LEVEL_TRANSACTIONS)
+            if is_released not in frames:
+                frames[is_released] = messages.encode_table(table, is_for_released=is_released)
+            member.raft.send_app(peer, frames[is_released])
 
     def _record_recovery(self) -> None:
         """After `sos recover`, commit the list of survivors before any other member list.

@@ -89,11 +89,10 @@ def _check_progress(replication: ReplicationStatus) -> Iterator[Finding]:
     progress = replication.progress
     if progress is None or progress.stalled_s < _STALLED_S:
         return
-    is_repair = progress.phase == "repair"
     yield Finding(
-        severity=Severity.AT_RISK if is_repair else Severity.NOTE,
+        severity=Severity.AT_RISK if progress.phase == "repair" else Severity.NOTE,
         runbook=Runbook.REPAIR_STALLED,
-        what=f"{'repair' if is_repair else 'rebalancing'} has made no progress for "
+        what=f"{progress.activity} has made no progress for "
         f"{describe_duration(round(progress.stalled_s))}"
         + (f": {progress.last_error}" if progress.last_error else ""),
         do="start the members that are down, and make room on those that are full; the leader's "

@@ -59,7 +59,7 @@ class StorageReport(Struct, frozen=True, kw_only=True):
 class MoveProgress(Struct, frozen=True, kw_only=True):
     """The progress of the leader's repair or rebalancing. The totals are estimates."""
 
-    phase: str  # "repair" or "rebalance".
+    phase: str  # "repair", "trim" (dropping surplus replicas) or "rebalance".
     blobs_done: int = 0
     blobs_total: int = 0
     bytes_done: int = 0
@@ -69,16 +69,21 @@ class MoveProgress(Struct, frozen=True, kw_only=True):
     stalled_s: float = 0.0  # The time since the work last advanced.
     last_error: str = ""
 
+    @property
+    def activity(self) -> str:
+        names = {"trim": "dropping surplus replicas", "rebalance": "rebalancing"}
+        return names.get(self.phase, self.phase)
+
     def describe(self) -> str:
         """Return the progress in one line, with the remaining time if it is known."""
-        name = "rebalancing" if self.phase == "rebalance" else self.phase
         facts = [
             f"{self.blobs_done:,} of {self.blobs_total:,} blobs",
             f"{self.bytes_done / _MIB:,.1f} MiB at {self.bytes_s / _MIB:.1f} MiB/s",
         ]
         if self.eta_s is not None:
             facts.append(f"about {describe_duration(round(self.eta_s))} left")
-        return f"{name}: {', '.join(facts)}" + (f" ({self.last_error})" if self.last_error else "")
+        error = f" ({self.last_error})" if self.last_error else ""
+        return f"{self.activity}: {', '.join(facts)}{error}"
 
 
 class ReplicationStatus(Struct, frozen=True, kw_only=True):

@@ -80,7 +80,7 @@ def counted_replication(leader: LocalMember) -> ReplicationStatus | None:
     with leader.store.view() as view:
         if view.holder_index() is None:
             return None
-    status = configured_replication(leader)
+    status = replace(configured_replication(leader), progress=leader.balance.progress())
     if (census := leader.under_replication.census) is None:
         return status
     return replace(

@@ -6,6 +6,8 @@ import { card, notice } from "../../lib/ui.js";
 import { meter, stat, timeLeft } from "../shared/widgets.js";
 import { refill } from "./poll.js";
 
+const PHASES = { repair: "Repair", trim: "Dropping surplus replicas", rebalance: "Rebalancing" };
+
 export function capacityCard() {
   const [figures, activity] = [h("div", { class: "stats" }), h("div", { class: "slot stack" })];
   const element = card({ title: "Capacity and replication" }, figures, activity);
@@ -54,7 +56,7 @@ function tolerance({ blobs, catalog, zones }) {
 }
 
 function progress({ phase, blobs_done: done, blobs_total: total, ...rest }) {
-  const label = phase === "repair" ? "Repair" : "Rebalancing";
+  const label = PHASES[phase] ?? phase;
   const text = `${label}: ${formatCount(done)} of ${plural(total, "blob")}`;
   const aside = [`${formatBytes(rest.bytes_s)}/s`, timeLeft(rest.eta_s)].filter(Boolean).join(", ");
   return [
