@@ -280,6 +280,8 @@ class Resync:
         current = await anext(present, None)
         after = b""
         while True:
+            if self._access.peek(lambda view: view.lists_missing_replicas()) != needs_all:
+                raise Unavailable("the number of replicas changed during the comparison")
             page = self._access.peek(_blob_page(after, last))
             for record in page:
                 while current is not None and current < record.blob:
