@@ -26,14 +26,14 @@ _REQUIRED_LAYERS = {
     range(43, 48): [_UNIT, _HOSTILE],
     range(48, 54): [_UNIT, _SIM],
     range(54, 59): [_UNIT, _CLUSTER],
-    range(59, 68): [_SIM],
+    range(59, 71): [_SIM],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 68)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 71)]
 
 
 @each_mutant

@@ -75,6 +75,7 @@ from sos.catalog.schema.commands import (
     WholeContent,
 )
 from sos.catalog.schema.deliveries import RecordDelivery
+from sos.catalog.schema.drops import ClearDropped, DropReplicas, Surplus
 from sos.catalog.schema.keys import access_key_key
 from sos.catalog.schema.lifecycle import LifecycleRule, pack_rules
 from sos.catalog.schema.master_keys import RewrappedRow
@@ -578,8 +579,23 @@ feed_commands = st.one_of(
     ),
 )
 
+surplus = st.builds(Surplus, blob=blobs, node=nodes, keep=st.lists(nodes, max_size=4).map(tuple))
+drop_commands = st.one_of(
+    st.builds(DropReplicas, replicas=st.lists(surplus, max_size=4).map(tuple)),
+    st.builds(ClearDropped, node=nodes, round=st.integers(0, 2), blobs=many_blobs),
+    st.builds(
+        ReportHolders,
+        node=nodes,
+        sequence=numbers,
+        gained=many_blobs,
+        lost=many_blobs,
+        checked_index=numbers,
+    ),
+)
+
 commands: st.SearchStrategy[Command] = (
     second_level
+    | drop_commands
     | feed_commands
     | transactions
     | st.builds(Idempotent, fingerprint=st.just(bytes(32)), now_ms=numbers, write=transactions)

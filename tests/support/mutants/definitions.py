@@ -1020,4 +1020,28 @@ MUTANTS: Final = (
             "sim": [_BANK_SIMULATION],
         },
     ),
+    # Dropping replicas
+    Mutant(
+        name="M68",
+        bug="A drop counts verified holders that are no longer listed.",
+        promises=("P26",),
+        edits=[
+            Edit("decide_drop_replicas", "set(others).intersection(surplus.keep)", "surplus.keep")
+        ],
+        tests={"unit": ["test_competing_drops_leave_r_holders"]},
+    ),
+    Mutant(
+        name="M69",
+        bug="A node is listed again for a replica that it is about to unlink.",
+        promises=("P26",),
+        edits=[Edit("refused_gains", "fenced(...)", "frozenset()")],
+        tests={"unit": ["test_dropped_replica_is_not_listed_again_until_its_row_is_cleared"]},
+    ),
+    Mutant(
+        name="M70",
+        bug="A replica is unlinked although a reader has pinned it.",
+        promises=("P26",),
+        edits=[Edit("Pins.unpinned", "not self._is_pinned(...)", "True")],
+        tests={"sim": ["test_pinned_replica_stays_until_its_reader_ends"]},
+    ),
 )
