@@ -26,7 +26,9 @@ _REQUIRED_LAYERS = {
     range(43, 48): [_UNIT, _HOSTILE],
     range(48, 54): [_UNIT, _SIM],
     range(54, 59): [_UNIT, _CLUSTER],
-    range(59, 71): [_SIM],
+    range(59, 68): [_SIM],
+    range(68, 70): [_UNIT],
+    range(70, 71): [_SIM],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
