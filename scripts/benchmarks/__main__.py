@@ -35,6 +35,7 @@ SCENARIOS = {
     "resync": "how fast a restarted node pulls the blobs that it missed",
     "transactions": "transactions, and the latency and cost of the change feed",
     "placement": "a simulation of placement and repair for 100 nodes",
+    "space": "disk bytes per small object, and the size of an emptied node",
     "growth": "speed, start-up and memory as objects and connections grow",
 }
 _STORES_HELP = "the loads of `sos bench` on three nodes of each store (the default)"
