@@ -70,6 +70,19 @@ def test_no_promise_is_broken_under_faults(mode: str) -> None:
     assert not missing, f"never happened in {seed - FIRST} seeds: {missing}"
 
 
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("roles_change", [False, True])
+def test_no_promise_is_broken_with_storage_nodes(roles_change: bool) -> None:
+    """P1-P4 P8-P12 P15 P17: two of three or five engines start without a vote."""
+    counts: Counter[str] = Counter()
+    for seed in range(FIRST, FIRST + 6):
+        report = run_seed(seed, roles=True, members=roles_change)
+        assert not report.violations, _explain(report)
+        counts += report.counts
+    assert counts["read"]
+    assert bool(counts["member_promoted"] and counts["member_demoted"]) is roles_change
+
+
 @pytest.mark.parametrize("mode", ["", " --catalog", " --members"])
 def test_report_gives_the_command_that_replays_its_seed(mode: str) -> None:
     """The command includes the mode, because the same seed gives another run in another mode."""

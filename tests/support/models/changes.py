@@ -14,12 +14,13 @@ more than a majority votes, and the blob is replicated only when a list requires
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache, partial
 from itertools import combinations, pairwise, product
 from typing import Final, NamedTuple
 
 from sos.base.clock import ManualClock
+from sos.base.roles import Role
 from sos.catalog.schema.model import NodeId, Removal
 from sos.cluster.membership.change_types import Action, Change, ChangeState
 from sos.cluster.membership.pending_change import PendingChange
@@ -56,6 +57,8 @@ from tests.support.models.raft import (
     node_id,
     parse_node,
     replicate,
+    storage_in,
+    voters_in,
     who_is,
     wiped,
 )
@@ -74,6 +77,18 @@ def add(place: int) -> Change:
 
 def remove(place: int) -> Change:
     return Change(action=Action.REMOVE, name=f"n{place}")
+
+
+def add_storage(place: int) -> Change:
+    return replace(add(place), role=Role.STORAGE)
+
+
+def promote(place: int) -> Change:
+    return Change(action=Action.PROMOTE, name=f"n{place}")
+
+
+def demote(place: int) -> Change:
+    return Change(action=Action.DEMOTE, name=f"n{place}")
 
 
 def replacement(old: int, new: int) -> Change:
@@ -112,11 +127,12 @@ class Rules(Raft):
 
 
 class Row(NamedTuple):
-    """A member list: its members, those marked as leaving, and those that have moved."""
+    """A member list: its members, and those that are leaving, have moved or do not vote."""
 
     listed: Listed
     leaving: Listed = _NOBODY
     moved: Listed = _NOBODY
+    storage: Listed = _NOBODY
 
 
 class Catalog(NamedTuple):
@@ -137,10 +153,11 @@ class Catalog(NamedTuple):
 
 
 def _catalog(rules: Rules, log: tuple[Entry, ...]) -> Catalog:
-    lists, named = [Row(listed_in(rules, ()))], 0 if rules.holders else None
+    lists = [Row(listed_in(rules, ()), storage=storage_in(rules, ()))]
+    named = 0 if rules.holders else None
     for entry in log:
         if entry.listed is not None:
-            lists.append(Row(entry.listed, entry.leaving, entry.moved))
+            lists.append(Row(entry.listed, entry.leaving, entry.moved, entry.storage))
         elif entry.write:
             named = len(lists)
     return Catalog(tuple(lists), named)
@@ -164,7 +181,7 @@ def _situation(
     All of ``there`` are up to date and compared. ``is_counted`` says whether the blobs that only
     unreachable members hold have been counted.
     """
-    listed, leaving, _ = catalog.lists[-1]
+    listed, leaving, *_ = catalog.lists[-1]
     owing = _NOBODY if catalog.named is None else there - holders
     # Like ``holds_all_before``, ignore a blob that was written after the mark or has no source.
     is_old = catalog.named is not None and catalog.named < len(catalog.lists)
@@ -198,7 +215,11 @@ def _situation(
             for who in listed
         },
         removals=tuple(
-            Removal(node=node_id(who), leaving=who in before.leaving)
+            Removal(
+                node=node_id(who),
+                leaving=who in before.leaving,
+                role=Role.STORAGE if who in before.storage else Role.VOTER,
+            )
             for before, after in pairwise(catalog.lists)
             for who in before.listed - after.listed
         ),
@@ -219,6 +240,7 @@ def _in_model(members: MemberList) -> Row:
         listed=frozenset(rows),
         leaving=frozenset(who for who, row in rows.items() if row.leaving),
         moved=frozenset(who for who, row in rows.items() if row.address != address_of(who[0])),
+        storage=frozenset(who for who, row in rows.items() if not row.is_voter),
     )
 
 
@@ -261,7 +283,7 @@ def _majorities(listed: Listed, place: int) -> list[tuple[int, ...]]:
 def _steps(rules: Rules, world: World) -> Iterator[Move]:
     for place in range(rules.nodes):
         node = world.nodes[place]
-        yield from elections(rules, world, place, _majorities(listed_in(rules, node.log), place))
+        yield from elections(rules, world, place, _majorities(voters_in(rules, node.log), place))
         if node.match is not None:
             catalog, commit = _catalog(rules, node.log), commit_index(rules, world, place)
             yield from _writes(rules, world, place, catalog)
@@ -280,7 +302,7 @@ def _writes(rules: Rules, world: World, place: int, catalog: Catalog) -> Iterato
     """Write the blob. Its holders are counted against the list that is effective at its entry."""
     if not world.writes_left:
         return
-    listed, leaving, _ = catalog.lists[-1]
+    listed, leaving, *_ = catalog.lists[-1]
     counted = listed if rules.leaving_counted else listed - leaving
     entry = Entry(world.nodes[place].term, write=1)
     for holders in combinations(sorted(counted), catalog.members.blob_quorum):
@@ -310,9 +332,9 @@ def _lists(rules: Rules, world: World, place: int, catalog: Catalog, commit: int
         )
         if refusal is not None:
             continue
-        listed, leaving, moved = _in_model(members)
+        listed, leaving, moved, storage = _in_model(members)
         holders = world.holders | copies
-        entry = Entry(node.term, listed=listed, leaving=leaving, moved=moved)
+        entry = Entry(node.term, listed=listed, leaving=leaving, moved=moved, storage=storage)
         after, wrong = appending(rules, world._replace(holders=holders), place, entry)
         is_short = len(holders & (listed - leaving)) < members.blob_quorum
         # A replica lost to a wipe is not the list's fault, unless the list removes another one.
@@ -323,6 +345,8 @@ def _lists(rules: Rules, world: World, place: int, catalog: Catalog, commit: int
         description = (
             f"{_names(listed)}, leaving {_names(leaving)}; the blob is on {_names(holders)}"
         )
+        if storage:
+            description += f"; {_names(storage)} without a vote"
         yield f"n{place} appends the list {description}", after, wrong
 
 
@@ -332,7 +356,7 @@ def _replications(
     """Replicate the log to members and learners.
 
     A removed member receives the list that removes it only once that is committed, from the leader
-    that appended it.
+    that appended it. A storage node receives only committed entries.
     """
     node, removed = world.nodes[place], catalog.removed
     for other in range(rules.nodes):
@@ -348,6 +372,8 @@ def _replications(
                 continue
             if upto > commit:
                 upto -= 1
+        elif who in catalog.lists[-1].storage and not rules.storage_acknowledges:
+            upto = commit
         after = replicate(world, place, other, acknowledged=True, upto=upto)
         if after is not None and after != world:
             yield f"n{place} replicates to n{other}", *committing(rules, after, place)
@@ -361,10 +387,10 @@ def _names(whos: Iterable[Who]) -> str:
 def _makes_progress(rules: Rules, world: World) -> bool:
     """Return whether a leader is elected and completes every request once all faults have ended.
 
-    A list of two members with one of them wiped requires `sos recover`, and is not a violation.
+    A list of two voters with one of them wiped requires `sos recover`, and is not a violation.
     """
     term, present = max(node.term for node in world.nodes) + 1, _present(world)
-    lists = [listed_in(rules, node.log) for node in world.nodes]
+    lists = [voters_in(rules, node.log) for node in world.nodes]
     if any(len(listed) <= 2 and listed - present for listed in lists):
         return True
     gone = _catalog(rules, world.committed).removed
@@ -403,7 +429,7 @@ def _request_completes(
     operator removed it or still has to move it.
     """
     for _ in range(_DECISIONS_MAX):
-        listed, leaving, _ = catalog.lists[-1]
+        listed, leaving, _, storage = catalog.lists[-1]
         there = present - catalog.removed
         if request is not None and request.address in {address_of(at) for at, _ in present - there}:
             # A removed incarnation never returns, so waiting for it is not a violation.
@@ -412,7 +438,7 @@ def _request_completes(
         situation = _situation(rules, catalog, leader, there, holders, is_counted=True)
         step, waits = _decide(request, situation)
         if isinstance(step, TransferLeadership) and not rules.never_hands_over:
-            leader = min(listed & there - leaving - {leader})
+            leader = min(listed & there - leaving - storage - {leader})
         elif isinstance(step, ProposeList):
             if check_change(
                 catalog.members,

@@ -37,6 +37,8 @@ from tests.support.models.raft import (
     member_list,
     node_id,
     replicate,
+    storage_in,
+    voters_in,
     who_is,
     wiped,
     with_node,
@@ -55,6 +57,7 @@ class Guard(Enum):
     FRESH_ANSWERS = "Every answer is sampled after the read began."
     MAJORITY = "The answers come from a majority."
     MEMBERS_ONLY = "Only members count."
+    VOTERS_ONLY = "A storage node does not count, not even for its own reads."
     INCARNATIONS = "A member is identified by its incarnation."
     SAME_EPOCH = "Only answers from the reader's epoch count."
     WAIT_FOR_APPLY = "The reader has applied the highest index among the answers."
@@ -67,6 +70,7 @@ class Rules(Raft):
     """The bounds of an instance, in which n0 starts as the leader.
 
     - ``changing``: the nodes that a leader may add or remove, any number of times.
+    - ``switching``: the members that a leader may promote or demote, any number of times.
     - ``syncs_late``: a leader syncs in a separate step, and a restart drops the unsynced entries.
     - ``faults``: the kinds of faults, by the names in ``_FAULTS``. One fault occurs on each path.
     """
@@ -74,6 +78,7 @@ class Rules(Raft):
     nodes: int = 3
     entries: int = 3
     changing: tuple[Who, ...] = ()
+    switching: tuple[Who, ...] = ()
     writes: bool = True
     syncs_late: bool = False
     snapshots: bool = False
@@ -116,8 +121,14 @@ Step = tuple[str, State]
 
 
 # --- The reader -----------------------------------------------------------------------------------
-def is_enough(rules: Rules, answers: frozenset[Record], listed: Listed, epoch: int) -> bool:
-    """Whether a reader in ``epoch`` with the member list ``listed`` accepts ``answers``."""
+def is_enough(
+    rules: Rules,
+    answers: frozenset[Record],
+    listed: Listed,
+    epoch: int,
+    storage: Listed = frozenset(),
+) -> bool:
+    """Whether a reader in ``epoch`` with the voters ``listed`` accepts ``answers``."""
     without = rules.without
     counted = {one for one in answers if one.epoch == epoch or Guard.SAME_EPOCH in without}
     if Guard.INCARNATIONS in without:
@@ -125,7 +136,8 @@ def is_enough(rules: Rules, answers: frozenset[Record], listed: Listed, epoch: i
             one._replace(who=who) for one in counted for who in listed if who[0] == one.who[0]
         }
     if Guard.MEMBERS_ONLY not in without:
-        counted = {one for one in counted if one.who in listed}
+        known = listed | storage if Guard.VOTERS_ONLY in without else listed
+        counted = {one for one in counted if one.who in known}
     if Guard.LEADER_ANSWERS not in without and not any(one.is_leader for one in counted):
         return False
     count = len({one.who for one in counted})
@@ -136,8 +148,9 @@ def is_enough(rules: Rules, answers: frozenset[Record], listed: Listed, epoch: i
 def _is_stale(rules: Rules, log: tuple[Entry, ...], answers: frozenset[Record], epoch: int) -> bool:
     """Whether a read passes with ``answers`` although its catalog has applied only ``log``."""
     first = 0 if Guard.LIST_AFTER_WAIT in rules.without else len(log)
-    lists = {listed_in(rules, log[:index]) for index in range(first, len(log) + 1)}
-    return any(is_enough(rules, answers, listed, epoch) for listed in lists)
+    logs = (log[:index] for index in range(first, len(log) + 1))
+    lists = {(voters_in(rules, one), storage_in(rules, one)) for one in logs}
+    return any(is_enough(rules, answers, voters, epoch, storage) for voters, storage in lists)
 
 
 def _collect(rules: Rules, before: State, state: State) -> State:
@@ -187,7 +200,7 @@ def _commit(rules: Rules, state: State, place: int) -> State:
     """Apply the commit rule. The leader counts itself only for the entries that it has synced."""
     node, committed = state.world.nodes[place], state.committed
     assert node.match is not None
-    listed = listed_in(rules, node.log)
+    listed = voters_in(rules, node.log)
     durable = {*node.match, (who_is(state.world, place), len(node.log) - state.unsynced[place])}
     indexes = sorted((index for who, index in durable if who in listed), reverse=True)
     index = indexes[len(listed) // 2] if len(indexes) > len(listed) // 2 else 0
@@ -213,21 +226,23 @@ def _proposals(rules: Rules, state: State, place: int) -> Iterator[tuple[str, En
     node, committed = state.world.nodes[place], state.committed
     if rules.writes:
         yield "a write", Entry(node.term, write=1)
-    listed = listed_in(rules, node.log)
+    listed, storage = listed_in(rules, node.log), storage_in(rules, node.log)
     known = [entry for entry, same in zip(node.log, committed, strict=False) if entry == same]
-    for who in rules.changing:
-        proposed = listed ^ {who}
+    changes = [(listed ^ {who}, storage - {who}) for who in rules.changing]
+    changes += [(listed, storage ^ {who}) for who in rules.switching if who in listed]
+    for proposed, without_vote in changes:
         if not proposed or len({name for name, _ in proposed}) < len(proposed):
             continue
         refusal = check_change(
-            member_list(listed),
-            member_list(proposed),
+            member_list(listed, storage=storage),
+            member_list(proposed, storage=without_vote),
             leader=node_id(who_is(state.world, place)),
             own_term_committed=any(entry.term == node.term for entry in known),
             last_list_committed=all(entry.listed is None for entry in node.log[len(known) :]),
         )
         if refusal is None:
-            yield f"the list {sorted(proposed)}", Entry(node.term, listed=proposed)
+            entry = Entry(node.term, listed=proposed, storage=without_vote)
+            yield f"the list {sorted(proposed)} with storage nodes {sorted(without_vote)}", entry
 
 
 def _leading(rules: Rules, state: State, place: int, others: list[int]) -> Iterator[Step]:

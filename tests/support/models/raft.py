@@ -14,6 +14,8 @@ from dataclasses import dataclass, replace
 from functools import cache
 from typing import Final, NamedTuple, Protocol, TypeVar
 
+from sos.base.features import LEVEL
+from sos.base.roles import Role
 from sos.catalog.schema.model import NodeId
 from sos.cluster.membership.join_candidates import JoinCandidate
 from sos.raft.member_list import MemberList, RaftMember
@@ -33,14 +35,15 @@ Listed = frozenset[Who]
 class Entry(NamedTuple):
     """A log entry.
 
-    ``listed``, ``leaving`` and ``moved`` describe a member list. ``write`` identifies a client
-    write.
+    ``listed``, ``leaving``, ``moved`` and ``storage`` describe a member list. ``write`` identifies
+    a client write.
     """
 
     term: int
     listed: Listed | None = None
     leaving: Listed = frozenset()
     moved: Listed = frozenset()
+    storage: Listed = frozenset()
     write: int = 0
 
 
@@ -75,11 +78,13 @@ Move = tuple[str, World, str]  # (description, resulting state, violation or "")
 class Raft:
     """The bounds of an instance, and mutants that break a rule of the product.
 
-    ``places`` is the number of founding members.
+    ``places`` are the first members, of which those in ``storage`` do not vote.
     """
 
     places: tuple[int, ...] = PLACES
+    storage: tuple[int, ...] = ()
     terms: int = 2
+    storage_acknowledges: bool = False
     counted_by_name: bool = False
     unknown_refused: bool = False
 
@@ -101,6 +106,17 @@ def listed_in(rules: Raft, log: tuple[Entry, ...]) -> Listed:
     return _founders(rules.places)
 
 
+def storage_in(rules: Raft, log: tuple[Entry, ...]) -> Listed:
+    for entry in reversed(log):
+        if entry.listed is not None:
+            return entry.storage
+    return _founders(rules.storage)
+
+
+def voters_in(rules: Raft, log: tuple[Entry, ...]) -> Listed:
+    return listed_in(rules, log) - storage_in(rules, log)
+
+
 def _has_majority(rules: Raft, listed: Listed, having: set[Who]) -> bool:
     if rules.counted_by_name:
         count = len({place for place, _ in listed} & {place for place, _ in having})
@@ -116,7 +132,10 @@ def commit_index(rules: Raft, world: World, place: int) -> int:
         if node.log[index - 1].term != node.term:
             break
         having = {who for who, match in node.match if match >= index} | {who_is(world, place)}
-        if _has_majority(rules, listed_in(rules, node.log), having):
+        voters = voters_in(rules, node.log)
+        if _has_majority(rules, voters, having):
+            return index
+        if rules.storage_acknowledges and len(having) * 2 > len(voters):
             return index
     return 0
 
@@ -138,8 +157,8 @@ def elect(
     rules: Raft, world: World, place: int, voters: tuple[int, ...], term: int
 ) -> World | None:
     node, me = world.nodes[place], who_is(world, place)
-    if me not in listed_in(rules, node.log):
-        return None  # A node campaigns only if its own effective list contains it.
+    if me not in voters_in(rules, node.log):
+        return None  # A node campaigns only if its own effective list gives it a vote.
     after, having = world, {me}
     for voter in voters:
         other = world.nodes[voter]
@@ -149,7 +168,7 @@ def elect(
             return None
         after = with_node(after, voter, other._replace(term=term, match=None))
         having.add(who_is(world, voter))
-    if not _has_majority(rules, listed_in(rules, node.log), having):
+    if not _has_majority(rules, voters_in(rules, node.log), having):
         return None
     leader = node._replace(term=term, log=(*node.log, Entry(term)), match=frozenset())
     return with_node(after, place, leader)._replace(led=world.led | {(term, me)})
@@ -224,13 +243,17 @@ def address_of(place: int, *, is_moved: bool = False) -> str:
 
 @cache
 def member_list(
-    listed: Listed, leaving: Listed = frozenset(), moved: Listed = frozenset()
+    listed: Listed,
+    leaving: Listed = frozenset(),
+    moved: Listed = frozenset(),
+    storage: Listed = frozenset(),
 ) -> MemberList:
     rows = [
         RaftMember(
             node=node_id(who),
             address=address_of(who[0], is_moved=who in moved),
             leaving=who in leaving,
+            role=Role.STORAGE if who in storage else Role.VOTER,
         )
         for who in listed
     ]
@@ -246,6 +269,7 @@ def join_candidate(who: Who, *, asks: bool, is_moved: bool = False) -> JoinCandi
         s3_address="",
         asks=asks,
         version="",
+        level=LEVEL,
     )
 
 
@@ -255,7 +279,7 @@ class Found:
     """The result of a search.
 
     ``wrong`` describes the violation. If it is empty, ``is_complete`` says whether every state was
-    visited. ``lists`` holds the node numbers of every list that was committed on some path.
+    visited. ``lists`` holds the node numbers of the voters of every list that was committed on some path.
     """
 
     wrong: str
@@ -296,7 +320,7 @@ def explore(
             path.append(step[1])
             step = came[step[0]]
         logs = {one.committed for one in came}
-        lists = {entry.listed for log in logs for entry in log if entry.listed is not None}
+        lists = {one.listed - one.storage for log in logs for one in log if one.listed is not None}
         return Found(
             wrong=wrong,
             path=tuple(reversed(path)),

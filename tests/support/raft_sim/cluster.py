@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from sos.base.errors import FatalStop, StartRefused
+from sos.base.roles import Role
 from sos.raft import messages as m
 from sos.raft.api import (
     Applied,
@@ -48,6 +49,7 @@ class BedSettings:
     """Tiny limits, which make rare branches common."""
 
     nodes: int = 3
+    storage_nodes: int = 0  # How many of the nodes, counted from the last, start without a vote.
     machine: Callable[[Bed], Machine] = lambda bed: MapMachine(bed.members)
     segment_bytes: int = 4096
     kept_bytes: int = 6000
@@ -414,9 +416,13 @@ class Bed:
         self.world = World(seed)
         count = self.settings.nodes
         self.names = [f"n{i}@{i:016x}" for i in range(1, count + 1)]
+        storage_nodes = self.settings.storage_nodes
+        roles = [Role.VOTER] * (count - storage_nodes) + [Role.STORAGE] * storage_nodes
+        self.voter_count = count - storage_nodes
         self.members: MemberList = MemberList(
             members=tuple(
-                RaftMember(node=name, address=f"{i}:1") for i, name in enumerate(self.names, 1)
+                RaftMember(node=name, address=f"{i}:1", role=roles[i - 1])
+                for i, name in sorted(enumerate(self.names, 1), key=lambda pair: pair[1])
             )
         )
         self.checker = Checker()
@@ -544,22 +550,42 @@ class Bed:
 
         leader.run(lambda raft: raft.propose(m.encode_members(members), done))
 
+    def change_role(self, leader: Host, node: str, role: Role) -> None:
+        """Propose a member list in which the member ``node`` has ``role``."""
+        raft = leader.raft
+        assert raft is not None
+        member = next(member for member in raft.members.members if member.node == node)
+        payload = m.encode_members(raft.members.with_role(member, role))
+
+        def done(outcome: ProposeOutcome) -> None:
+            self.world.note(f"role {node} {role.value} {type(outcome).__name__}")
+            if isinstance(outcome, Applied):
+                self.world.count("member_promoted" if role is Role.VOTER else "member_demoted")
+
+        leader.run(lambda raft: raft.propose(payload, done))
+
+    @property
+    def voters(self) -> list[str]:
+        """The nodes that started as voters."""
+        return self.names[: self.voter_count]
+
     # --- checks that see the whole cluster --------------------------------------------------------
     def check_majority(self, host: Host, since: float, what: str) -> None:
         """P15: since the request, the node has heard from a quorum, or from a leader that has."""
         if host.raft is None or not self.is_static:
             return
-        needed = len(self.names) // 2 if host.raft.is_leader else 1
+        needed = self.voter_count // 2 if host.raft.is_leader else 1
         heard = sum(
-            1 for name in self.names if self.network.received.get((host.name, name), -1.0) >= since
+            1 for name in self.voters if self.network.received.get((host.name, name), -1.0) >= since
         )
         if heard < needed:
             self.checker.fail("P15", f"{host.name} answered {what} having heard {heard} peers")
 
     def check_durable(self, entry: LogEntry) -> None:
         """P12: an entry is durable on a quorum when the first node applies it."""
-        holders = [h for h in self.hosts.values() if h.holds_durably(entry.index, entry.term)]
-        if self.is_static and len(holders) * 2 <= len(self.names):
+        voters = [h for h in self.hosts.values() if h.name not in self.names[self.voter_count :]]
+        holders = [h for h in voters if h.holds_durably(entry.index, entry.term)]
+        if self.is_static and len(holders) * 2 <= self.voter_count:
             self.checker.fail("P12", f"entry {entry.index} applied, durable on {len(holders)}")
 
     def stopped(self, host: Host, stop: FatalStop) -> None:

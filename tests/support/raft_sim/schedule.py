@@ -5,10 +5,11 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
+from sos.base.roles import Role
 from sos.raft.api import Applied, ProposeOutcome
 from tests.support.raft_sim.catalog_machine import CatalogMachine
 from tests.support.raft_sim.checks import Violation
@@ -31,6 +32,7 @@ class Report:
     members: bool
     virtual_s: float
     digest: str
+    roles: bool = False
     counts: Counter[str] = field(default_factory=Counter)
     violations: tuple[Violation, ...] = ()
 
@@ -42,6 +44,7 @@ class Report:
     @property
     def replay(self) -> str:
         mode = " --engines" + " --catalog" * self.catalog + " --members" * self.members
+        mode += " --roles" * self.roles
         return f"scripts/simulate.py --seeds {self.seed}:{self.seed + 1} --nodes {self.nodes}{mode}"
 
 
@@ -81,6 +84,9 @@ class Chaos:
         if members:
             self.kinds.append(("members", self._change_members))
             self.weights.append(3.0)
+        if members and bed.settings.storage_nodes:
+            self.kinds.append(("roles", self._change_role))
+            self.weights.append(4.0)
         if bed.world.seed % _FILLING_EACH == _FILLING_EACH - 1:
             self.kinds += [("disks_fill", self._disks_fill), ("transfer", self._transfer)]
             # A member with a full disk accepts entries only at the start of a term.
@@ -260,6 +266,14 @@ class Chaos:
             elif others:
                 self.bed.change_members(leader, self.world.schedule.choice(others), add=False)
 
+    def _change_role(self) -> None:
+        """Promote or demote a member. Raft must refuse to demote the leader."""
+        leader = self.bed.leader()
+        if leader is not None and leader.raft is not None:
+            member = self.world.schedule.choice(leader.raft.members.members)
+            role = Role.STORAGE if member.is_voter else Role.VOTER
+            self.bed.change_role(leader, member.node, role)
+
     def _count_transfer(self, started: bool) -> None:
         if started:
             self.world.count("transfer_started")
@@ -272,11 +286,15 @@ def run_seed(
     seconds: float = 15.0,
     catalog: bool = False,
     members: bool = False,
+    roles: bool = False,
     prepare: Callable[[Bed], None] | None = None,
 ) -> Report:
-    """Run ``seed`` and report its violations without raising. ``prepare`` can inject a defect."""
-    count = nodes or random.Random(f"{seed}/nodes").choice([3, 3, 5])
-    bed = Bed(seed, _settings(count, catalog=catalog))
+    """Run ``seed`` and report its violations without raising. ``prepare`` can inject a defect.
+
+    With ``roles``, two nodes start as storage nodes. With ``members`` too, roles change.
+    """
+    count = nodes or random.Random(f"{seed}/nodes").choice([3, 5, 5] if roles else [3, 3, 5])
+    bed = Bed(seed, replace(_settings(count, catalog=catalog), storage_nodes=2 * roles))
     if prepare is not None:
         prepare(bed)
     try:
@@ -290,6 +308,7 @@ def run_seed(
         nodes=count,
         catalog=catalog,
         members=members,
+        roles=roles,
         virtual_s=bed.world.now - START_S,
         digest=bed.world.digest,
         counts=bed.world.counts,
@@ -360,7 +379,7 @@ def take_all_back(bed: Bed) -> None:
 
 def _liveness(bed: Bed) -> None:
     """Check that a healthy, connected quorum serves writes whatever the other nodes do."""
-    majority = bed.world.schedule.sample(bed.names, len(bed.names) // 2 + 1)
+    majority = bed.world.schedule.sample(bed.voters, len(bed.voters) // 2 + 1)
     bed.network.heal_between(majority)
     for name in majority:
         bed.hosts[name].heal()

@@ -16,7 +16,7 @@ import pytest
 
 from sos.link.position import Position
 from sos.service.quorum_read.connections import Reply
-from sos.service.quorum_read.rounds import judge
+from sos.service.quorum_read.rounds import judge, replies_needed
 from tests.support.models.quorum_reads import STALE, Guard, Record, Rules, is_enough, search
 
 # Only a rollback needs these two guards. The other instances drop them, and so prove more.
@@ -37,6 +37,10 @@ INSTANCES: Final = {
     "three nodes shrink": replace(_LISTS, changing=((0, 0), (1, 0), (2, 0)), entries=4),
     "replacement": replace(_LISTS, nodes=4, changing=((2, 0), (3, 0)), terms=1),
     "competing lists": replace(_LISTS, nodes=4, changing=((0, 0), (3, 0))),
+    "storage nodes": replace(_PLAIN, storage=(1, 2), switching=((0, 0), (1, 0), (2, 0))),
+    "roles swap": replace(
+        _LISTS, nodes=4, places=(0, 1, 2, 3), storage=(3,), switching=((2, 0), (3, 0)), terms=1
+    ),
     "wipe": replace(_PLAIN, faults=("wipe",), changing=((2, 0), (2, 1)), terms=1),
     "wipe and election": replace(_PLAIN, faults=("wipe",), entries=2),
     "disk rollback": Rules(
@@ -55,6 +59,7 @@ _NEEDED_IN: Final = {
     Guard.FRESH_ANSWERS: "restart",
     Guard.MAJORITY: "restart",
     Guard.MEMBERS_ONLY: "replacement",
+    Guard.VOTERS_ONLY: "storage nodes",
     Guard.INCARNATIONS: "wipe",
     Guard.SAME_EPOCH: "forced recovery",
     Guard.WAIT_FOR_APPLY: "restart",
@@ -70,7 +75,9 @@ def test_a_quorum_read_sees_every_committed_entry(name):
     found = search(rules)
     assert (found.wrong, found.path) == ("", ())
     assert found.is_complete, "the search was cut off: it proves nothing"
-    assert found.lists or not rules.changing, "the bounds end before any change does"
+    assert found.lists or not (rules.changing or rules.switching), (
+        "the bounds end before any change does"
+    )
 
 
 @pytest.mark.parametrize("guard", Guard, ids=lambda guard: guard.name.lower())
@@ -95,6 +102,18 @@ def test_the_product_accepts_only_answers_that_the_model_accepts():
             assert is_enough(Rules(), frozenset({Record((0, 0), index, leads), peer}), listed, 0)
             assert max(index, peer_index) <= own.applied_index
     assert accepted
+
+
+@pytest.mark.parametrize("voters", range(1, 6))
+@pytest.mark.parametrize("reader", [0, 9], ids=["voter", "storage node"])
+def test_the_product_asks_as_many_voters_as_the_model_needs(voters, reader):
+    """P8: a storage node asks a whole majority, and a voter counts itself."""
+    listed = frozenset((place, 0) for place in range(voters))
+    peers = sorted(listed - {(reader, 0)})
+    needed = replies_needed({str(place) for place, _ in listed}, str(reader))
+    answers = frozenset(Record(who, 0) for who in [(reader, 0), *peers[:needed]])
+    assert needed <= len(peers)
+    assert is_enough(_PLAIN, answers, listed, 0)
 
 
 if __name__ == "__main__":

@@ -23,7 +23,16 @@ from typing import Final
 import pytest
 
 from tests.support.models import changes, wipes
-from tests.support.models.changes import TOO_FEW, add, move, remove, replacement
+from tests.support.models.changes import (
+    TOO_FEW,
+    add,
+    add_storage,
+    demote,
+    move,
+    promote,
+    remove,
+    replacement,
+)
 from tests.support.models.raft import BLOCKED, DIFFER, LACKS, TWO_LEADERS
 
 _LOST: Final = {LACKS, DIFFER, TWO_LEADERS}
@@ -76,6 +85,18 @@ MOVED: Final = changes.Rules(requests=(move(1),), nodes=3, wiped=(0, 1, 2))
 REMOVE_AND_WIPE: Final = changes.Rules(requests=(remove(0),), nodes=3, wiped=(0, 1, 2), lists=4)
 REPLACE_AND_WIPE: Final = replace(REPLACE, wiped=(0, 1, 2, 3), lists=5, terms=1)
 ADD_AND_WIPE: Final = changes.Rules(requests=(add(3),), wiped=(0, 1, 2, 3))
+_ONE_STORAGE: Final = changes.Rules(
+    requests=(), places=(0, 1, 2, 3), storage=(3,), holders=(0, 1, 2), lists=2
+)
+ROLES_SWAPPED: Final = replace(_ONE_STORAGE, requests=(promote(3), demote(0)))
+ROLES_AND_WIPE: Final = replace(ROLES_SWAPPED, wiped=(0, 1, 3), lists=3, terms=1)
+ONE_VOTER: Final = changes.Rules(
+    requests=(add_storage(1), promote(1), demote(0), demote(1)),
+    places=(0,),
+    nodes=2,
+    holders=(0,),
+    terms=3,
+)
 # Two lists that each add one member have disjoint majorities only if the original count is even.
 TWO_LEAD: Final = changes.Rules(
     requests=(add(4), add(5)),
@@ -98,6 +119,9 @@ TWO_LEAD: Final = changes.Rules(
         (MOVED, {(0, 1), (0, 2), (1, 2), (0, 1, 2)}),
         (REMOVE_AND_WIPE, {(0, 2), (1, 2)}),
         (REPLACE_AND_WIPE, {(0, 1, 3), (1, 2, 3)}),
+        (ROLES_SWAPPED, {(0, 1, 2, 3), (1, 2), (1, 2, 3)}),
+        (ROLES_AND_WIPE, {(0, 1, 2), (0, 1, 2, 3), (0, 2, 3)}),
+        (ONE_VOTER, {(0,), (0, 1), (1,)}),
     ],
     ids=[
         "replace",
@@ -108,6 +132,9 @@ TWO_LEAD: Final = changes.Rules(
         "a move and a wipe",
         "a removal and a wipe",
         "a replacement and a wipe",
+        "a promotion and a demotion",
+        "roles and a wipe",
+        "one voter and a storage node",
     ],
 )
 def test_a_change_of_members_loses_nothing_and_blocks_nothing(
@@ -129,6 +156,7 @@ def test_a_change_of_members_loses_nothing_and_blocks_nothing(
         (replace(WRITTEN, leaving_counted=True), {TOO_FEW}),
         (replace(REPLACE, never_hands_over=True), _BLOCKED),
         (replace(ADD_AND_WIPE, learners_at_once=True), _BLOCKED),
+        (replace(ROLES_SWAPPED, storage_acknowledges=True), _LOST),
     ],
     ids=[
         "before the own term",
@@ -137,6 +165,7 @@ def test_a_change_of_members_loses_nothing_and_blocks_nothing(
         "leaving counted",
         "no leader transfer",
         "learners at once",
+        "a storage node acknowledges",
     ],
 )
 def test_search_finds_a_violation_without_each_change_rule(
