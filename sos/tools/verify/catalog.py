@@ -160,6 +160,8 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, reporter: Reporter)
     blobs = str(directory / "blobs")
     disk = ReadOnlyDisk()
     total, done, count = view.counters().blob_bytes, 0, 0
+    if view.has_holder_index():
+        total = sum(one.size_bytes for one in view.holder_sets() if node in one.holders)
     members = {member.node for member in view.members()}
 
     def is_read(record: BlobRecord | None) -> bool:

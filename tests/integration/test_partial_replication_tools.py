@@ -1,0 +1,70 @@
+"""Backup, restore, `sos verify` and `sos recover` on a cluster with two replicas on three nodes."""
+
+from tests.support.cluster.membership import address_of
+from tests.support.cluster.nodes import Cluster
+from tests.support.cluster.objects import (
+    KIB,
+    catalog_view,
+    check_all,
+    check_disk,
+    content,
+    get_settled,
+    make_bucket,
+    put_ok,
+    referenced_blobs,
+    until,
+)
+from tests.support.cluster.operator import run_json
+from tests.support.cluster.restores import back_up, sos
+
+OBJECTS = {f"k{number}": content(f"k{number}", 20 * KIB) for number in range(30)}
+
+
+def _has_two_replicas_of_all(node):
+    records = referenced_blobs(node)
+    return len(records) == len(OBJECTS) and all(len(one.holders) == 2 for one in records)
+
+
+def test_tools_work_with_two_replicas_on_three_nodes(tmp_path):
+    for name in ("old", "new"):
+        (tmp_path / name).mkdir()
+    with Cluster(tmp_path / "old") as cluster:
+        cluster.start()
+        node = cluster.nodes[0]
+        make_bucket(node)
+        cluster.wait_in_sync()
+        run_json(node, "cluster", "set", "replicas", "2", "--yes")
+        for key, body in OBJECTS.items():
+            put_ok(node, key, body)
+        until(lambda: _has_two_replicas_of_all(node), "each blob has two replicas", 60.0)
+        back_up(node, tmp_path / "backup")
+        for one in cluster.nodes:
+            cluster.stop_node(one)
+
+        verified = sos("verify", node.data)
+        assert verified.returncode == 0, verified.stdout
+
+        elsewhere = sum(
+            not any(holder.startswith(f"{node.name}@") for holder in record.holders)
+            for record in referenced_blobs(node)
+        )
+        recovered = sos("recover", node.data, "--only", node.name, "--yes")
+        assert f"the bytes of {elsewhere} objects" in recovered.stdout + recovered.stderr
+        cluster.start_node(node)
+        cluster.wait_ready([node])
+        put_ok(node, "after", OBJECTS["k0"])
+        assert get_settled(node, "after").body == OBJECTS["k0"]
+        until(lambda: node.status()["damaged_blobs"] == elsewhere, "losses are listed", 60.0)
+
+    with Cluster(tmp_path / "new", count=1) as cluster:
+        (node,) = cluster.nodes
+        restored = sos("restore", tmp_path / "backup", "--data", node.data)
+        assert restored.returncode == 0, restored.stderr
+        node.origin = ("--listen", address_of(node))
+        cluster.start()
+
+        assert run_json(node, "cluster", "show")["replicas"] == "all"
+        with catalog_view(node) as view:
+            assert view.holder_index() is None
+        assert check_disk(node) == len(OBJECTS)
+        check_all(cluster, OBJECTS)
