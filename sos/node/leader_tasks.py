@@ -9,14 +9,16 @@ from sos.base import features
 from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
+from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.commands import EndHold, RaiseLevel, RaiseSweepFloor
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.placement import SetNodeOut
+from sos.catalog.schema.placement import RecordCapacities, SetNodeOut
 from sos.cluster import messages
 from sos.cluster.health.member_status import leader_table, member_views, reporting_members
 from sos.cluster.health.replication import count_replicas
 from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
 from sos.cluster.local_member import LocalMember
+from sos.cluster.schedulers.capacities import changed_capacities
 from sos.cluster.schedulers.delivery import DeliveryScheduler
 from sos.cluster.schedulers.feed_expiry import FeedExpiry
 from sos.cluster.schedulers.gc_watermark import WatermarkSamples
@@ -25,7 +27,7 @@ from sos.cluster.schedulers.resync import MemberView
 from sos.raft.epochs import count_of
 from sos.raft.messages import encode_members
 
-_Proposal = RaiseLevel | RaiseSweepFloor | EndHold | SetNodeOut
+_Proposal = RaiseLevel | RaiseSweepFloor | EndHold | SetNodeOut | RecordCapacities
 
 
 class LeaderTasks:
@@ -89,6 +91,7 @@ class LeaderTasks:
         member.lifecycle.update()
         self._delivery.update()
         self._expire_holds()
+        self._record_capacities()
         if not member.proposer.is_blocked_by_full_disks:
             self._feed_expiry.update()
         count_replicas(member, views)
@@ -145,6 +148,16 @@ class LeaderTasks:
             EndHold(hold=expired[0].hold, if_renewals=expired[0].renewals)
         ):
             log.warning("backup.hold.expired", hold=expired[0].hold.hex(), index=expired[0].index)
+
+    def _record_capacities(self) -> None:
+        """Under partial replication, commit the zones and capacities that have changed."""
+        with self._member.store.view() as view:
+            policy = placement_policy(view)
+            if policy.replicas is None:
+                return
+            nodes = changed_capacities(policy, view.members(), self._member.peers.storage)
+        if nodes:
+            self._propose(RecordCapacities(nodes=nodes))
 
     def _activate_part_counters(self) -> None:
         """Raise an upgraded cluster to level 8 if it has parts to count.
