@@ -106,6 +106,13 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.object_lock import DefaultRetention, pack_retention
+from sos.catalog.schema.placement import (
+    NodeCapacity,
+    RecordCapacities,
+    SetAwayTime,
+    SetNodeOut,
+    SetReplicas,
+)
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.signers import operator_id
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, PutKey, Transact
@@ -471,7 +478,22 @@ webhooks = st.builds(
     target=st.builds(WrappedKey, master_key_ids, st.binary(max_size=1)),
 )
 
+node_names = st.sampled_from(["n1", "n2", "n9"])
+capacities = st.lists(
+    st.builds(
+        NodeCapacity,
+        name=node_names,
+        zone=st.sampled_from(["", "a"]),
+        capacity_bytes=st.integers(0, 9),
+    ),
+    max_size=3,
+).map(tuple)
+
 key_and_operator_commands = st.one_of(
+    st.builds(SetReplicas, replicas=st.none() | st.integers(1, 5), nodes=capacities),
+    st.builds(SetAwayTime, away_s=st.integers(1, 600)),
+    st.builds(RecordCapacities, nodes=capacities),
+    st.builds(SetNodeOut, name=node_names, is_out=st.booleans()),
     st.builds(PutWebhook, record=webhooks, replaces=st.booleans()),
     st.builds(RemoveWebhook, name=webhook_names),
     st.builds(AdoptMasterKey, key_id=master_key_ids, replaces=master_key_ids),

@@ -97,6 +97,13 @@ from sos.catalog.schema.model import (
     WriteCondition,
 )
 from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
+from sos.catalog.schema.placement import (
+    NodeCapacity,
+    RecordCapacities,
+    SetAwayTime,
+    SetNodeOut,
+    SetReplicas,
+)
 from sos.catalog.schema.results import (
     Deleted,
     DeletedMany,
@@ -649,6 +656,14 @@ NINTH_COMMANDS: dict[str, Command] = {
         ),
         replaces=True,
     ),
+    "set_replicas": SetReplicas(
+        replicas=3, nodes=(NodeCapacity(name="n1", zone="a", capacity_bytes=5),)
+    ),
+    "set_away_time": SetAwayTime(away_s=60),
+    "record_capacities": RecordCapacities(
+        nodes=(NodeCapacity(name="n1", zone="", capacity_bytes=5),)
+    ),
+    "set_node_out": SetNodeOut(name="n1", is_out=True),
     "remove_webhook": RemoveWebhook(name="hook"),
     "transact": transact(
         put_key(
