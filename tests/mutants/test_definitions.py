@@ -29,13 +29,14 @@ _REQUIRED_LAYERS = {
     range(59, 68): [_SIM],
     range(68, 70): [_UNIT],
     range(70, 71): [_SIM],
+    range(71, 72): [_SIM],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 71)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 72)]
 
 
 @each_mutant

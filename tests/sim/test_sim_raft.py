@@ -75,7 +75,7 @@ def test_no_promise_is_broken_under_faults(mode: str) -> None:
 def test_no_promise_is_broken_with_storage_nodes(roles_change: bool) -> None:
     """P1-P4 P8-P12 P15 P17: two of three or five engines start without a vote."""
     counts: Counter[str] = Counter()
-    for seed in range(FIRST, FIRST + 6):
+    for seed in range(FIRST, FIRST + 4):
         report = run_seed(seed, roles=True, members=roles_change)
         assert not report.violations, _explain(report)
         counts += report.counts

@@ -87,11 +87,7 @@ MUTANTS: Final = (
         name="M3",
         bug="One copy out of three is a write quorum.",
         promises=("P12",),
-        edits=[
-            Edit("write_quorum", "len(...) // 2 + 1", "1"),
-            # Gateways wait for this number of copies.
-            Edit("MemberList.blob_quorum", "self.majority", "1"),
-        ],
+        edits=[Edit("write_quorum", "min(majority, staying)", "1")],
         tests={
             "unit": ["test_holders_are_counted_among_the_voters_at_apply"],
             "crash": ["test_a_coordinator_loses_power_ahead_of_slow_replicas"],
@@ -935,7 +931,9 @@ MUTANTS: Final = (
         name="M60",
         bug="A leader's gateway passes a quorum read without a majority.",
         promises=("P8", "P15"),
-        edits=[Edit("QuorumReads._follow_members", "len(...) // 2", "int(not state.is_leader)")],
+        edits=[
+            Edit("QuorumReads._follow_members", "replies_needed(...)", "int(not state.is_leader)")
+        ],
         tests={"sim": [_DEPOSED_LEADER]},
     ),
     Mutant(
@@ -945,7 +943,7 @@ MUTANTS: Final = (
         edits=[
             Edit(
                 "QuorumReads._follow_members",
-                "len(...) // 2",
+                "replies_needed(...)",
                 'vars(self).setdefault("first_majority", ORIGINAL)',
             )
         ],
@@ -1043,5 +1041,19 @@ MUTANTS: Final = (
         promises=("P26",),
         edits=[Edit("Pins.unpinned", "not self._is_pinned(...)", "True")],
         tests={"sim": ["test_pinned_replica_stays_until_its_reader_ends"]},
+    ),
+    # Storage nodes
+    Mutant(
+        name="M71",
+        bug="Storage nodes count toward Raft's quorums, although the list gives them no vote.",
+        promises=("P12", "P15"),
+        edits=[
+            insert_before(
+                "Membership._propagate",
+                "non_voters = ...",
+                "self.voters, self.storage_nodes = members.nodes, frozenset()",
+            )
+        ],
+        tests={"sim": ["test_one_voter_and_all_storage_nodes_commit_nothing"]},
     ),
 )

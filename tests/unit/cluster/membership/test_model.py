@@ -85,11 +85,13 @@ MOVED: Final = changes.Rules(requests=(move(1),), nodes=3, wiped=(0, 1, 2))
 REMOVE_AND_WIPE: Final = changes.Rules(requests=(remove(0),), nodes=3, wiped=(0, 1, 2), lists=4)
 REPLACE_AND_WIPE: Final = replace(REPLACE, wiped=(0, 1, 2, 3), lists=5, terms=1)
 ADD_AND_WIPE: Final = changes.Rules(requests=(add(3),), wiped=(0, 1, 2, 3))
-_ONE_STORAGE: Final = changes.Rules(
-    requests=(), places=(0, 1, 2, 3), storage=(3,), holders=(0, 1, 2), lists=2
+ROLES_SWAPPED: Final = changes.Rules(
+    requests=(promote(2), demote(0)), nodes=3, storage=(2,), lists=2
 )
-ROLES_SWAPPED: Final = replace(_ONE_STORAGE, requests=(promote(3), demote(0)))
-ROLES_AND_WIPE: Final = replace(ROLES_SWAPPED, wiped=(0, 1, 3), lists=3, terms=1)
+_FOUR_SWAP: Final = changes.Rules(
+    requests=(promote(3), demote(0)), places=(0, 1, 2, 3), storage=(3,), holders=(0, 1, 2), lists=2
+)
+ROLES_AND_WIPE: Final = replace(_FOUR_SWAP, requests=(promote(3),), wiped=(1, 3), terms=1)
 ONE_VOTER: Final = changes.Rules(
     requests=(add_storage(1), promote(1), demote(0), demote(1)),
     places=(0,),
@@ -119,8 +121,8 @@ TWO_LEAD: Final = changes.Rules(
         (MOVED, {(0, 1), (0, 2), (1, 2), (0, 1, 2)}),
         (REMOVE_AND_WIPE, {(0, 2), (1, 2)}),
         (REPLACE_AND_WIPE, {(0, 1, 3), (1, 2, 3)}),
-        (ROLES_SWAPPED, {(0, 1, 2, 3), (1, 2), (1, 2, 3)}),
-        (ROLES_AND_WIPE, {(0, 1, 2), (0, 1, 2, 3), (0, 2, 3)}),
+        (ROLES_SWAPPED, {(0, 1, 2), (1,), (1, 2)}),
+        (ROLES_AND_WIPE, {(0, 1, 2), (0, 1, 2, 3), (0, 2)}),
         (ONE_VOTER, {(0,), (0, 1), (1,)}),
     ],
     ids=[
@@ -156,7 +158,7 @@ def test_a_change_of_members_loses_nothing_and_blocks_nothing(
         (replace(WRITTEN, leaving_counted=True), {TOO_FEW}),
         (replace(REPLACE, never_hands_over=True), _BLOCKED),
         (replace(ADD_AND_WIPE, learners_at_once=True), _BLOCKED),
-        (replace(ROLES_SWAPPED, storage_acknowledges=True), _LOST),
+        (replace(_FOUR_SWAP, storage_acknowledges=True), _LOST),
     ],
     ids=[
         "before the own term",
@@ -202,6 +204,10 @@ def _search_further(seconds_max: float) -> None:
         "one is added, one is wiped": ADD_AND_WIPE,
         "replace and a wipe in two terms": replace(REPLACE_AND_WIPE, terms=2),
         "replace, a wipe, and a blob written meanwhile": replace(REPLACE_AND_WIPE, holders=()),
+        "four members swap a vote": _FOUR_SWAP,
+        "four members swap a vote, one is wiped": replace(
+            _FOUR_SWAP, wiped=(0, 1, 3), lists=3, terms=1
+        ),
         "two are added": TWO_ADDED,
         "two leaders add one each": TWO_LEAD,
         "more conflicting requests": replace(
