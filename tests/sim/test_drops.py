@@ -125,6 +125,7 @@ def test_replica_is_not_dropped_for_a_holder_with_a_bad_file(scene, damage):
 
 
 def test_pinned_replica_stays_until_its_reader_ends(scene):
+    """P26: the reader began before the drop."""
     reader = scene.machines[0]
     stream = scene.open(reader, scene.machines)
     scene.cluster.world.run_for(6.0)

@@ -61,6 +61,7 @@ def rows(catalog, node):
 
 @pytest.mark.parametrize("commands", [1, 2])
 def test_competing_drops_leave_r_holders(catalog, commands):
+    """P26: each drop is valid alone, as those of two leaders are."""
     both = [surplus(C, A, B), surplus(A, B, C)]
     for replicas in [both] if commands == 1 else [both[:1], both[1:]]:
         drop(catalog, *replicas)

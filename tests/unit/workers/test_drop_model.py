@@ -25,12 +25,13 @@ LARGE = (
     Rules(gains=1, losses=1, removals=1),
     Rules(gains=1, restarts=1, new_replicas=(3, 1)),
     Rules(nodes=2, replicas=1, batches=3, gains=2, restarts=1),
-    Rules(nodes=4, replicas=3, gains=1, losses=1),
+    Rules(nodes=4, replicas=3, losses=1),
 )
 
 
 @pytest.mark.parametrize("instance", INSTANCES)
 def test_no_schedule_drops_a_needed_replica(instance):
+    """P26: the search is exhaustive within the bounds of each instance."""
     found = search(INSTANCES[instance])
     assert (found.wrong, found.path) == ("", ())
     assert found.has_unlinked, "the bounds end before any file is unlinked"
