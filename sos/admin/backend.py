@@ -8,6 +8,7 @@ from typing import Annotated, Final, Literal, NamedTuple, NoReturn, Protocol, Ty
 from msgspec import Meta
 
 from sos.admin.authentication import RootKeySource
+from sos.admin.disk_store import DiskStore
 from sos.admin.messages import JsonObject
 from sos.base.errors import FatalStop
 
@@ -394,6 +395,9 @@ class AdminBackend(Protocol):
 
     def buckets(self) -> BucketStore | None:
         """Return the bucket store, or None until the node belongs to a cluster."""
+
+    def disks(self) -> DiskStore | None:
+        """Return this node's disks, or None until the node belongs to a cluster."""
 
     def holds(self) -> HoldStore | None:
         """Return the GC holds, or None until the node belongs to a cluster."""

@@ -22,6 +22,7 @@ from sos.admin.backend import (
     ReplicationStore,
     WebhookStore,
 )
+from sos.admin.disk_store import DiskStore
 from sos.admin.messages import READ_METHODS, JsonObject, Response, error_response
 from sos.admin.signing import Challenges
 
@@ -58,6 +59,11 @@ class Call:
     def compactions(self) -> CompactionControl:
         """The members' compactions. Raises: NotInCluster."""
         return _formed(self.backend.compactions())
+
+    @property
+    def disks(self) -> DiskStore:
+        """The disks of this node. Raises: NotInCluster."""
+        return _formed(self.backend.disks())
 
     @property
     def holds(self) -> HoldStore:

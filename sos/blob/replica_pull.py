@@ -100,7 +100,7 @@ class ReplicaPuller:
         ``resume`` resumes the partial download of an earlier attempt. Raises: DamagedCopy.
         """
         size_bytes, stop = wanted.size_bytes, wanted.block_count
-        async with self._files.create(wanted.blob_id, is_resync=True) as sink:
+        async with await self._files.create_replica(wanted.blob_id, size_bytes) as sink:
             begun = await sink.resume(size_bytes, throttle) if resume else 0
             first = block_count(begun)
             async with aclosing(self._blocks.fetch(wanted, first, stop, local=False)) as blocks:

@@ -36,6 +36,7 @@ _LAZY: Final = {
         "compact", "compact", "Return the space of deleted small objects to the file system."
     ),
     "demo": _Lazy("demo", "demo", "Run a whole cluster on this machine until Ctrl-C."),
+    "disk": _Lazy("disk", "disk", "List, add, drain and remove the disks of a node."),
     "doctor": _Lazy("doctor", "doctor", "Say what is wrong, and what to do about it."),
     "encryption": _Lazy(
         "encryption", "encryption", "Encrypt new objects in every bucket by default."

@@ -17,6 +17,7 @@ from sos.base.errors import StartRefused
 from sos.base.limits import EPHEMERAL_PORTS
 from sos.base.text_input import trim
 from sos.config.admin_token import read_token
+from sos.config.blob_dirs import check_blob_dirs
 from sos.config.cluster_key import CLUSTER_KEY_CHARS_MIN, key_from_file
 from sos.config.data_path import check_data_path
 from sos.config.master_key import parse_master_keys, read_master_keys
@@ -163,7 +164,8 @@ def _check_node_tls(node: NodeConfig, problems: list[str]) -> None:
 def _check_data(draft: Draft) -> None:
     if path := draft.given["node"].get("data"):
         problems, warnings = check_data_path(os.path.abspath(path), draft.data_flags)
-        draft.problems += problems
+        blob_dirs = draft.given["node"].get("blob_dirs", ())
+        draft.problems += problems + check_blob_dirs(blob_dirs, os.path.abspath(path))
         draft.warnings += warnings
 
 

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 ONE_DIRECTORY: Final = (
-    "a node has one data directory; to use several disks, join them with RAID, LVM or ZFS"
+    "a node has one data directory; to use several disks, give a --blob-dir for each"
 )
 _MISTAKES: Final = (
     (re.compile(r",|\s[/~]|\{\w+\.\.\.?\w+\}"), f"looks like a list, but {ONE_DIRECTORY}"),

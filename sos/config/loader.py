@@ -114,7 +114,8 @@ def _parse_into(draft: Draft, setting: Setting, text: str, source: str) -> None:
     value_format = setting.option.format
     try:
         if value_format.is_path:
-            cleaned = _resolve(draft, text, source)
+            paths = text.split(",") if value_format.is_list else [text]
+            cleaned = ",".join(_resolve(draft, path, source) for path in paths)
         else:
             cleaned = text if value_format.keeps_blanks else trim(text)
         draft.given[setting.section][setting.name] = value_format.parse(cleaned)

@@ -39,6 +39,16 @@ class NodeConfig:
             default_text="required",
         ),
     ]
+    blob_dirs: Annotated[
+        tuple[str, ...],
+        Option(
+            "--blob-dir",
+            parsers.DIRECTORY_LIST,
+            "A directory for blobs on another disk. Repeat the flag for each disk. New blobs are "
+            "spread by free space.",
+            default_text="blobs in the data directory",
+        ),
+    ] = ()
     name: Annotated[
         str,
         Option(
@@ -536,6 +546,14 @@ class TestConfig:
             "A second disk error within this time keeps the node down for this time.",
         ),
     ] = 600.0
+    disk_hung_s: Annotated[
+        float,
+        Option(
+            "--test-disk-hung-s",
+            parsers.SECONDS,
+            "A blob disk that does not respond for this time counts as failed.",
+        ),
+    ] = limits.BLOB_DURABLE_S_MAX
     stopped_reader_s: Annotated[
         float,
         Option(

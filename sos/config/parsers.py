@@ -6,6 +6,7 @@ Every parser raises ValueError with a message that says what it expected.
 from __future__ import annotations
 
 import ipaddress
+import os
 import re
 from collections.abc import Callable
 from fractions import Fraction
@@ -179,6 +180,13 @@ def _parse_bool(text: str) -> bool:
     return text.lower() in _TRUE
 
 
+def _parse_directories(text: str) -> tuple[str, ...]:
+    paths = tuple(text.split(",")) if text else ()
+    if not all(path and path.isprintable() for path in paths):
+        raise ValueError("expected paths separated by commas, without control characters")
+    return tuple(map(os.path.abspath, paths))
+
+
 def _parse_networks(text: str) -> tuple[str, ...]:
     return tuple(_parse_network(item) for item in split_list(text))
 
@@ -259,6 +267,9 @@ RESYNC_RATE: Final = Format("SIZE", _parse_resync_rate, is_size=True)
 JOURNAL_SIZE: Final = Format("SIZE", _parse_journal_size, is_size=True)
 FILE: Final = Format("FILE", str, is_path=True)
 DIRECTORY: Final = Format("DIR", str, is_path=True)
+DIRECTORY_LIST: Final = Format(
+    "DIR,...", _parse_directories, is_path=True, is_list=True, accumulates=True
+)
 LISTENER: Final = Format("HOST:PORT", parse_listener)
 HTTP_LISTENER: Final = Format("HOST:PORT", parse_http_listener)
 ADMIN_LISTENER: Final = Format("HOST:PORT", _parse_admin_listener)

@@ -35,7 +35,7 @@ def toml_value(value: object) -> str:
         return str(value)
     if isinstance(value, tuple):
         items = (f"{one.name}={one.address}" if isinstance(one, Seed) else one for one in value)
-        return '"' + ",".join(map(str, items)) + '"'
+        return json.dumps(",".join(map(str, items)), ensure_ascii=False)
     return json.dumps(str(value), ensure_ascii=False)  # TOML and JSON share their escapes.
 
 

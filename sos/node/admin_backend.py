@@ -14,6 +14,7 @@ from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.identity import DataDirectory, Empty
 from sos.cluster.buckets.store import Buckets
 from sos.cluster.compactions import Compactions
+from sos.cluster.disks.requests import NodeDisks
 from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.health.status import formed_status, waiting_status
 from sos.cluster.recovery import rebuild
@@ -103,6 +104,9 @@ class CoreAdminBackend:
         member = self._state.member
         return None if member is None else Compactions(member)
 
+    def disks(self) -> NodeDisks | None:
+        return self._state.disks
+
     def holds(self) -> GcHolds | None:
         member = self._state.member
         return None if member is None else GcHolds(member, self._clock)
@@ -161,6 +165,8 @@ class CoreAdminBackend:
         member = replica.member
         warnings += single_node.warnings(self._config.node, member.raft.members)
         warnings += replica.root_key.warnings()
+        if self._state.disks is not None:
+            warnings += self._state.disks.monitor.warnings()
         warnings += member.node_tls.local.warnings()
         if member.corrupt_bodies.exists():
             warnings.append(

@@ -37,6 +37,8 @@ from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.formation import form
 from sos.cluster.bootstrap.formation_record import FormationConfig, member_nodes
 from sos.cluster.bootstrap.identity import DataDirectory, Formed, damaged_message
+from sos.cluster.disks.monitor import DiskMonitor
+from sos.cluster.disks.requests import NodeDisks
 from sos.cluster.health.disk_latency import MeasuredDisk
 from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.node_tls.local import LocalTls
@@ -200,6 +202,8 @@ class CoreProcess:
         record = await self._formation_record()
         if directory.damage is not None:
             await self._quarantine_when_safe()
+        disks = DiskMonitor(config, cluster_id=record.cluster_id, ids=self._ids)
+        await disks.open()
         journal = self._journal
         if journal is None:
             journal = startup.open_log(config, directory, disk=self._disk)
@@ -216,6 +220,7 @@ class CoreProcess:
             clock=self._clock,
             ids=self._ids,
             disk=self._disk,
+            blob_disks=disks.usage,
             is_new_cluster=not was_formed and directory.identity.node in member_nodes(record),
             stop=self.stop_now,
         )
@@ -228,6 +233,13 @@ class CoreProcess:
         self._state.access_keys = AccessKeys(
             replica.member, replica.root_key, ids=self._ids, clock=self._clock
         )
+        self._state.disks = NodeDisks(
+            disks,
+            replica.member.jobs,
+            ids=self._ids,
+            on_change=replica.member.inventory_generation.advance,
+        )
+        self._state.disks.start()
         replica.start()
         # The transport starts only once it knows the current and the removed members, so that no
         # other node can make this one stop.
@@ -296,6 +308,8 @@ class CoreProcess:
             await replica.transfer_leadership(_LEADER_TRANSFER_S)
             await replica.quiesce()
         await admin.close()
+        if self._state.disks is not None:
+            self._state.disks.close()
         await self._link.close()
         await self._transport.close()
         if replica is not None:

@@ -180,6 +180,7 @@ async def _run(inheritance: Inheritance) -> None:
         )
         gateway = await open_gateway(inheritance, link, state, stack, platform, metrics)
         run_in_background(gateway.files.retry_unlinks_forever, stack)
+        run_in_background(gateway.files.follow_disks_forever, stack)
         if gateway.number == 0:
             open_jobs(gateway, stack, metrics)
         services = open_app(app, gateway, settings, stack)

@@ -13,6 +13,8 @@ from sos.base.errors import Unavailable
 from sos.base.limits import SCRUB_PARALLEL
 from sos.base.metrics import Metrics
 from sos.base.telemetry import log
+from sos.blob.disks.checker import AllDisksChecker
+from sos.blob.rate_limit import TokenBucket, resync_throttle
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.verify import ReplicaChecker
 from sos.catalog.schema.model import BlobId, NodeId
@@ -26,6 +28,7 @@ from sos.s3.protocol.version_ids import version_id
 from sos.service.ingest.uploads import abort_idle_uploads
 from sos.workers.balance import Balancer
 from sos.workers.delivery import WebhookDelivery
+from sos.workers.disk_moves import DiskMover
 from sos.workers.dropped_replicas import DroppedReplicaCollector
 from sos.workers.gc import GarbageCollector
 from sos.workers.inline_repair import restore_inline_bodies
@@ -80,6 +83,13 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
         gateway.access, master_keys=gateway.master_keys, clock=gateway.clock, metrics=metrics
     )
 
+    rate = TokenBucket(gateway.clock, gateway.config.node.resync_bytes_s)
+    mover = DiskMover(
+        gateway.files,
+        throttle=resync_throttle(rate, gateway.files.is_behind),
+        on_lost=gateway.notices.lost,
+    )
+
     async def run_job(job: Job, progress: JobProgress) -> dict[str, Any]:
         arguments = job.arguments
         match job.kind:
@@ -104,6 +114,8 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
             case "expire":
                 await abort_idle_uploads(gateway.access, arguments["now_ms"])
                 return await expiry.run(arguments["now_ms"])
+            case "move_blobs":
+                return await mover.step(**arguments)
             case "deliver":
                 return await delivery.run()
             case "fetch_snapshot":
@@ -160,7 +172,9 @@ def _open_scrub(gateway: Gateway, stack: AsyncExitStack) -> Scrub:
         access=gateway.access,
         members=gateway.members,
         files=gateway.files,
-        checker=ReplicaChecker(str(blobs), threads, disk=gateway.platform.disk),
+        checker=AllDisksChecker(
+            ReplicaChecker(str(blobs), threads, disk=gateway.platform.disk), gateway.files
+        ),
         on_lost=gateway.notices.lost,
         pull=gateway.puller.pull,
         scan_catalog=lambda: gateway.platform.scan_catalog(blobs.with_name("catalog")),

@@ -20,6 +20,7 @@ from sos.base.errors import (
 from sos.base.key_wrapping import KeyWrapper
 from sos.base.limits import BLOB_DURABLE_S_MAX
 from sos.base.metrics import Metrics
+from sos.blob.disks.attached import AttachedDisks
 from sos.blob.quorum_writer import BlobWriter
 from sos.blob.rate_limit import TokenBucket, resync_throttle
 from sos.blob.reader import BlobReader
@@ -274,16 +275,20 @@ async def _open_files(
         await asyncio.sleep(_PREPARE_POLL_S)
     if inheritance.gateway != 0:
         platform.disk.fsync_directory(directory)  # Gateway 0 may not have synced the directory yet.
+    config = inheritance.config
+    attached = AttachedDisks(config.node.data, clock=platform.clock, hung_s=config.test.disk_hung_s)
     files = BlobFiles(
         directory,
         on_fatal=platform.die,
         disk=platform.disk,
         clock=platform.clock,
         ids=platform.ids,
-        reserve_bytes=disk_sizes(inheritance.config).reserve,
+        reserve_bytes=disk_sizes(config).reserve,
         siblings=siblings,
+        attached=attached,
     )
     await files.remove_leftovers()
+    await attached.refresh()
     if inheritance.gateway == 0:
         await files.renumber_bad()
     return files

@@ -18,6 +18,7 @@ from typing import Final, Protocol
 from sos.base.errors import StartRefused
 from sos.base.telemetry import log
 from sos.cluster.bootstrap.identity import PARTS
+from sos.cluster.disks.enrolment import check_new_flags
 from sos.config.model import SETTINGS, Config
 from sos.host.io_errors import start_refusal
 from sos.host.memory_file import new_memory_file
@@ -115,6 +116,7 @@ class SystemLauncher:
                     address, purpose=purpose, flag=self._flags[role], patience_s=patience_s
                 )
             _check_reachable(config, self._sockets["node"])
+            check_new_flags(node)
             self._is_new = prepare_directory(config.node.data)
             for role in _PRIVATE_SOCKETS:
                 self._sockets[role], self._addresses[role] = _open_private_socket(config.node.data)

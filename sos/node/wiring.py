@@ -60,6 +60,7 @@ from sos.cluster.ticker import Ticker
 from sos.config.disk_sizes import disk_sizes
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config, compared_settings
+from sos.host.disk_usage import DiskUsage
 from sos.link.position import Page
 from sos.link.server import LinkServer
 from sos.node.first_readiness import FirstReadiness
@@ -98,6 +99,7 @@ def build_replica(
     clock: Clock,
     ids: IdSource,
     disk: MeasuredDisk,
+    blob_disks: Callable[[], Sequence[DiskUsage]],
     is_new_cluster: bool,
     stop: Callable[[BaseException], None],
 ) -> Replica:
@@ -112,7 +114,7 @@ def build_replica(
 
     # Consensus and the request path.
     ticker = Ticker(lambda: replica.tick())
-    disk_space = DiskSpaceMonitor(config.node.data, sizes=disk_sizes(config))
+    disk_space = DiskSpaceMonitor(config.node.data, sizes=disk_sizes(config), blob_disks=blob_disks)
     listed = store.members()
     raft = RaftNode(
         self_id=node,

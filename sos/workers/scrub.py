@@ -32,7 +32,7 @@ from sos.workers.scrub_state import Position
 if TYPE_CHECKING:
     from sos.base.clock import Clock
     from sos.blob.store.files import BlobFiles
-    from sos.blob.store.verify import ReplicaChecker
+    from sos.blob.store.verify import Checker
     from sos.catalog.schema.model import NodeId
     from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
@@ -63,7 +63,7 @@ class Scrub:
         access: CatalogClient,
         members: MemberAddresses,
         files: BlobFiles,
-        checker: ReplicaChecker,
+        checker: Checker,
         on_lost: Callable[[BlobId], None],
         pull: Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes, None]],
         scan_catalog: Callable[[], Awaitable[None]],

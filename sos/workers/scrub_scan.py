@@ -30,7 +30,7 @@ from sos.workers.scrub_state import Position
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock
-    from sos.blob.store.verify import ReplicaChecker
+    from sos.blob.store.verify import Checker
     from sos.catalog.schema.model import NodeId
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogClient
@@ -51,7 +51,7 @@ class ScrubScanner:
         self,
         *,
         access: CatalogClient,
-        checker: ReplicaChecker,
+        checker: Checker,
         progress: ScrubProgress,
         repairer: ScrubRepairer,
         scan_catalog: Callable[[], Awaitable[None]],

@@ -25,7 +25,7 @@ from sos.blob.rpc import server
 from sos.blob.rpc.errors import PeerRefused, PeerUnreachable
 from sos.blob.rpc.exchange import PeerExchange
 from sos.blob.store.buffers import held_bytes
-from sos.blob.store.files import THREADS
+from sos.blob.store.directory import THREADS
 from sos.blob.store.format import Buffer
 from sos.blob.store.writer import StoredBlob
 from sos.blob.upload_memory import UploadMemory

@@ -532,7 +532,7 @@ def test_member_with_hung_blob_io_is_reported_on_every_node(run: Run) -> None:
 
     async def begin(_: Services) -> None:
         assert gateway.parts is not None
-        gateway.parts.files._threads.submit(hang)
+        gateway.parts.files.home._threads.submit(hang)
 
     began = world.now
     run.ask(begin)

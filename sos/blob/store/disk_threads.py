@@ -7,11 +7,15 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import ParamSpec, TypeVar
 
-from sos.base.errors import FatalStop, shortage_of
+from sos.base.errors import FatalStop, Unavailable, shortage_of
 from sos.host.thread_pool import ThreadPool
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
+
+
+class DiskLost(Unavailable):
+    """One of several disks has failed or left service. The node continues with the others."""
 
 
 class DiskThreads:

@@ -1,56 +1,48 @@
-"""A node's blob directory: durable writes, verified reads, inventory, quarantine and deletion.
+"""A node's blob files, on whichever of its disks they are.
 
-Several gateways share the directory, so no state that another process needs is kept in memory.
+Nothing records which disk has a blob, so a lookup asks the disks in turn. A blob that moves between
+disks is durable on the new one before it leaves the old one. A lookup that finds nothing therefore
+asks once more, and cannot miss the blob twice.
 """
 
 from __future__ import annotations
 
 import asyncio
-from bisect import bisect_right
-from collections import deque
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, ExitStack, closing, suppress
-from heapq import merge
-from itertools import islice
-from typing import Final
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
+from functools import partial
+from typing import Final, TypeVar
 
-from sos.base.clock import Clock, IdSource, SystemClock, SystemIds
-from sos.base.errors import Corruption, DiskFull, FatalStop, StartRefused, Unavailable, shortage_of
-from sos.base.failpoints import hit
+from sos.base.clock import Clock, IdSource
+from sos.base.errors import DiskFull, FatalStop, Unavailable
 from sos.base.limits import BLOB_RESERVE_BYTES
-from sos.blob.rpc.pins import Pins
-from sos.blob.store.batch import SmallBlob, read_batch, store_batch
-from sos.blob.store.disk_threads import DiskThreads, await_uncancelled
-from sos.blob.store.layout import (
-    FAN_OUT,
-    TEMPORARY,
-    blob_directory,
-    blob_id_of_name,
-    blob_path,
-    prepare_directories,
-)
-from sos.blob.store.partial import PartialDownloads
-from sos.blob.store.quarantine import Quarantine, QuarantinedFile
-from sos.blob.store.reader import BlobFile, OpenedFile
-from sos.blob.store.writer import BlobSink, Spool, StoredBlob, write_error
+from sos.blob.disks.attached import AttachedDisks, OpenDisk
+from sos.blob.disks.choice import read_order, write_order
+from sos.blob.store.batch import SmallBlob
+from sos.blob.store.directory import THREADS, BlobDirectory
+from sos.blob.store.disk_threads import DiskLost, DiskThreads
+from sos.blob.store.inventory import Inventory, SortedIds
+from sos.blob.store.layout import prepare_directories
+from sos.blob.store.quarantine import QuarantinedFile
+from sos.blob.store.reader import BlobFile
+from sos.blob.store.writer import BlobSink, StoredBlob
 from sos.catalog.schema.model import BlobId
-from sos.host.disk import SystemDisk, free_bytes
-from sos.host.disk_interface import Disk, Lock
+from sos.host.disk_interface import Disk
+from sos.host.disk_usage import DiskState
 from sos.host.gateway_locks import GatewayLocks
-from sos.host.io_errors import is_no_space
 
 __all__ = ["BlobFile", "BlobFiles", "BlobSink", "StoredBlob", "prepare_directories"]
 
-THREADS: Final = 8  # The threads wait for the disk, so there may be more of them than cores.
-BULK_THREADS: Final = 2  # One fsync covers many files, and more threads would delay clients.
-_ID_BYTES: Final = 16
-_KEPT_FROM_REPAIRS: Final = 0.75  # The share of the disk reserve that repairs must leave free.
+_T = TypeVar("_T")
 _DISCARD_S: Final = 60.0
-_COMPARISONS_MAX: Final = 16  # An evicted token only costs another scan.
 
 
 class BlobFiles:
-    """One process's handle on the blob directory. The constructor blocks to create a lock file."""
+    """One process's handle on all blob directories. The constructor blocks to create a lock file.
+
+    A method without a docstring does for all disks what ``BlobDirectory`` documents for one. A lost
+    disk counts as empty.
+    """
 
     def __init__(
         self,
@@ -63,78 +55,130 @@ class BlobFiles:
         threads: int = THREADS,
         reserve_bytes: int = BLOB_RESERVE_BYTES,
         siblings: GatewayLocks | None = None,
+        attached: AttachedDisks | None = None,
     ) -> None:
-        """``on_fatal`` may be called from any thread.
+        """``directory`` is in the data directory. An error there calls ``on_fatal``, in any thread.
 
         Raises: OSError if ``prepare_directories`` has not been run.
         """
-        self._siblings = siblings or GatewayLocks()
-        self._directory = directory
-        self._disk = disk or SystemDisk()
-        self._ids = ids or SystemIds()
-        self._reserve_bytes = reserve_bytes
-        self._threads = DiskThreads(count=threads, name="blob", on_fatal=on_fatal)
-        # Unlinking a file of several GiB can take a second, and must not delay reads and writes.
-        self._slow = DiskThreads(count=1, name="blob-slow", on_fatal=on_fatal)
-        # Scanning millions of files takes minutes, and must not delay quarantine or unlinking.
-        self._scanning = DiskThreads(count=1, name="blob-scan", on_fatal=on_fatal)
-        # Resync has its own threads, so that client I/O does not queue behind its fsyncs.
-        self._bulk = DiskThreads(count=BULK_THREADS, name="blob-bulk", on_fatal=on_fatal)
-        self._quarantine_directory = Quarantine(self._disk, directory)
-        self._pins = Pins(directory, clock or SystemClock(), self._disk.exists)
-        self._partials = PartialDownloads(self._disk, directory, has_room=self.has_room)
-        self._token = self._new_name()
-        try:
-            self._lock = self._claim_temporary_directory()
-        except DiskFull:
-            self._remove_leftovers()  # An interrupted upload may have used the last free blocks.
-            self._lock = self._claim_temporary_directory()
-        self._spool = Spool(
-            disk=self._disk,
-            directory=directory,
-            temporary_directory=f"{directory}/{TEMPORARY}/{self._token}",
-            threads=self._threads,
-            new_name=self._new_name,
-            check_space=self._check_space,
-            begun=self._partials,
+
+        def new_threads(count: int, name: str) -> DiskThreads:
+            return DiskThreads(count=count, name=name, on_fatal=on_fatal)
+
+        self.home: Final = BlobDirectory(
+            directory,
+            new_threads=new_threads,
+            disk=disk,
+            clock=clock,
+            ids=ids,
+            threads=threads,
+            reserve_bytes=reserve_bytes,
         )
-        self._scanned: list[_SortedIds] | None = None  # One entry per directory.
-        # For each directory, a hash of the ids that a scan has made durable.
-        self._synced: dict[str, int] = {}
-        # Tokens of the comparisons that began before the current scan.
-        self._comparisons: deque[str] = deque(maxlen=_COMPARISONS_MAX)
+        self.attached: Final = attached or AttachedDisks(None)
+        self._siblings = siblings or GatewayLocks()
+        self._paging = new_threads(1, "blob-page")
+        self._inventory = Inventory(self._scan, self._paging)
 
-    def _claim_temporary_directory(self) -> Lock:
-        """Create this process's temporary directory.
+    # --- disks ------------------------------------------------------------------------------------
+    def disks(self) -> list[OpenDisk]:
+        """Return the disks in service. The data directory comes last, with an empty path."""
+        home = OpenDisk(path="", directory=self.home, state=self.attached.home_state)
+        return [*self.attached.others, home]
 
-        The lock is taken first, because a directory without a held lock counts as abandoned.
-        """
-        path = f"{self._directory}/{TEMPORARY}/{self._token}"
-        lock = self._disk.lock(path + ".lock")
-        try:
-            self._disk.mkdir(path)
-        except DiskFull:
-            # The start is retried, so do not accumulate lock files.
-            self._disk.unlink(path + ".lock")
-            lock.close()
-            raise
-        return lock
+    async def should_ask_again(self) -> bool:
+        """Return whether a lookup that found nothing may have missed a move or a new disk."""
+        await self.attached.refresh()
+        return bool(self.attached.others)
 
-    def _new_name(self) -> str:
-        return self._ids.random_bytes(8).hex()
+    def _to_read(self, blob_id: BlobId) -> Sequence[BlobDirectory]:
+        return read_order(self.disks(), blob_id) if self.attached.others else (self.home,)
+
+    def _to_write(
+        self, blob_id: BlobId, size_bytes: int = 0, but: str | None = None
+    ) -> Sequence[BlobDirectory]:
+        """Return the disks for a new file, best first. Raises: DiskFull if there is none."""
+        if self.attached.is_single and but is None:
+            return (self.home,)
+        if ranked := write_order([d for d in self.disks() if d.path != but], blob_id, size_bytes):
+            return ranked
+        raise DiskFull("no disk of this node takes blobs: see `sos disk list`")
+
+    async def _first(self, blob_id: BlobId, work: Callable[[BlobDirectory], Awaitable[_T]]) -> _T:
+        """Return the result of the first disk that has the file. Raises: FileNotFoundError."""
+        for is_last in (False, True):
+            for directory in self._to_read(blob_id):
+                try:
+                    return await work(directory)
+                except (FileNotFoundError, DiskLost):
+                    continue
+            if is_last or not await self.should_ask_again():
+                break
+        raise FileNotFoundError(f"blob {blob_id.hex()}: no local replica can be used")
+
+    async def _narrow(
+        self,
+        blob_ids: Sequence[BlobId],
+        work: Callable[[BlobDirectory, list[BlobId]], Awaitable[list[BlobId]]],
+    ) -> list[BlobId]:
+        """Pass the blobs from disk to disk. ``work`` returns those that its disk lacks."""
+        rest = list(blob_ids)
+        for is_last in (False, True):
+            for directory in self._to_read(rest[0]) if rest else ():
+                with suppress(DiskLost):
+                    rest = await work(directory, rest)
+                if not rest:
+                    break
+            if not rest or is_last or not await self.should_ask_again():
+                break
+        return rest
+
+    async def _each(self, work: Callable[[BlobDirectory], Awaitable[_T]]) -> dict[str, _T]:
+        """Run ``work`` on every disk in turn, and return the results by path."""
+        results = {}
+        for disk in self.disks():
+            with suppress(DiskLost):
+                results[disk.path] = await work(disk.directory)
+        return results
 
     def is_behind(self, seconds: float) -> bool:
-        """Return whether a read or write has been pending on this disk for ``seconds``."""
-        return self._threads.is_behind(seconds)
+        return self.home.is_behind(seconds) or any(
+            disk.directory.is_behind(seconds) for disk in self.attached.others
+        )
 
-    # --- write, read ------------------------------------------------------------------------------
+    # --- write ------------------------------------------------------------------------------------
     def create(self, blob_id: BlobId, *, is_resync: bool = False) -> BlobSink:
-        """Return a sink for a new blob, or with ``is_resync`` for a resync replica.
+        """Return a sink on a disk that is chosen by free space. Raises: DiskFull."""
+        return self._to_write(blob_id)[0].create(blob_id, is_resync=is_resync)
 
-        The disk is not touched until the first data is flushed.
+    async def create_replica(
+        self, blob_id: BlobId, size_bytes: int, *, but: str | None = None
+    ) -> BlobSink:
+        """Return a sink for a copy of an existing blob. Raises: DiskFull, Unavailable.
+
+        A disk with a partial download or a corrupt file of the blob is preferred, so that the
+        download resumes or the file is replaced. The disk with the path ``but`` is never chosen.
         """
-        return BlobSink(self._spool, blob_id, is_resync=is_resync)
+        ranked = self._to_write(blob_id, size_bytes, but)
+        for directory in ranked if len(ranked) > 1 else ():
+            is_usable = directory.room_bytes > 0 or not self.has_room()
+            if is_usable and not await directory.absent_everywhere([blob_id]):
+                return directory.create(blob_id, is_resync=True)
+        return ranked[0].create(blob_id, is_resync=True)
 
+    async def store_small(self, blobs: Sequence[SmallBlob]) -> None:
+        """The whole batch goes to one disk, where its files share their fsyncs."""
+        if blobs:
+            await self._to_write(blobs[0].blob_id)[0].store_small(blobs)
+
+    def lock_blobs(self, blob_ids: Collection[BlobId]) -> AbstractAsyncContextManager[None]:
+        """Lock blobs against other pulls and moves on this node.
+
+        After a leader change, two pulls may request the same blob. The second one resumes the first
+        one's download.
+        """
+        return self._siblings.lock(blob_ids)
+
+    # --- read -------------------------------------------------------------------------------------
     async def open(
         self,
         blob_id: BlobId,
@@ -144,237 +188,50 @@ class BlobFiles:
         from_disk: bool = False,
         is_direct: bool = False,
     ) -> BlobFile:
-        """Open the local replica and verify its footer and block table.
-
-        ``size_bytes`` and ``crc64`` are the values that the catalog expects. ``from_disk`` evicts
-        the file from the page cache first. ``is_direct`` bypasses the cache, so that data read only
-        once does not evict data that clients use.
-
-        Raises: FileNotFoundError, Corruption, Unavailable (the file cannot be read now).
-        """
-        opened = await _await_opened(
-            self._threads.submit(self._open, blob_id, from_disk=from_disk, is_direct=is_direct)
+        return await self._first(
+            blob_id,
+            lambda directory: directory.open(
+                blob_id,
+                size_bytes=size_bytes,
+                crc64=crc64,
+                from_disk=from_disk,
+                is_direct=is_direct,
+            ),
         )
-        file = BlobFile(opened, self._threads, blob_id)
-        wrong_size = size_bytes is not None and file.size_bytes != size_bytes
-        wrong_crc = crc64 is not None and file.crc64 != crc64
-        if wrong_size or wrong_crc:
-            file.close()
-            raise Corruption(f"blob {blob_id.hex()}: size or checksum differs from the catalog")
-        return file
-
-    def _open(
-        self, blob_id: BlobId, *, from_disk: bool = False, is_direct: bool = False
-    ) -> OpenedFile:
-        path = blob_path(self._directory, blob_id)
-        return OpenedFile(self._disk, path, blob_id, from_disk=from_disk, is_direct=is_direct)
 
     async def open_any(self, blob_id: BlobId, *, crc64: bytes, index: int) -> BlobFile:
-        """Open any replica, including a quarantined one, whose block ``index`` is intact.
-
-        ``crc64`` is the catalog's checksum of the whole blob. Raises: FileNotFoundError,
-        Unavailable (the file cannot be read now).
-        """
-        opened = await _await_opened(self._threads.submit(self._open_any, blob_id, crc64, index))
-        return BlobFile(opened, self._threads, blob_id)
-
-    def _open_any(self, blob_id: BlobId, crc64: bytes, index: int) -> OpenedFile:
-        for path in (blob_path(self._directory, blob_id), *self._quarantine_directory.of(blob_id)):
-            with suppress(FileNotFoundError, Corruption), ExitStack() as stack:
-                opened = OpenedFile(self._disk, path, blob_id)
-                stack.callback(opened.close)
-                layout = opened.layout
-                if layout.crc64.to_bytes(8, "big") == crc64 and index < layout.block_count:
-                    opened.read_block(index)
-                    stack.pop_all()
-                    return opened
-        raise FileNotFoundError(
-            f"blob {blob_id.hex()}: no local replica has an intact block {index}"
-        )
-
-    async def exists(self, blob_id: BlobId) -> bool:
-        """Return whether the blob's file durably exists, without verifying it.
-
-        Raises: Unavailable, FatalStop.
-        """
-        return await self._threads.submit(self._exists, blob_id)
-
-    def _exists(self, blob_id: BlobId) -> bool:
-        if not self._disk.exists(blob_path(self._directory, blob_id)):
-            return False
-        # Another gateway may have died between its rename and its directory fsync.
-        self._sync_names(blob_directory(self._directory, blob_id))
-        return True
-
-    # --- batches ----------------------------------------------------------------------------------
-    async def absent(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
-        """Return the blobs that have no file. Nothing is verified. Raises: Unavailable."""
-        return await self._threads.submit(self._absent, blob_ids)
-
-    def _absent(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
-        return [b for b in blob_ids if not self._disk.exists(blob_path(self._directory, b))]
-
-    async def absent_without_partial(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
-        """Return the blobs that have neither a file nor a partial download."""
-        return await self._threads.submit(
-            lambda: [b for b in self._absent(blob_ids) if not self._partials.has(b)]
-        )
-
-    async def has_complete_download(self, blob_id: BlobId, size_bytes: int) -> bool:
-        """Return whether a download seems complete but resync has not verified it yet.
-
-        Raises: Unavailable.
-        """
-        return await self._threads.submit(self._has_complete_download, blob_id, size_bytes)
-
-    def _has_complete_download(self, blob_id: BlobId, size_bytes: int) -> bool:
-        try:
-            return self._partials.has_all(blob_id, size_bytes)
-        except OSError as error:
-            if shortage := shortage_of(error):
-                raise shortage from error
-            return False  # Nothing depends on partial downloads.
-
-    async def absent_everywhere(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
-        """Return the blobs that have no file, no partial download and no quarantined replica.
-
-        The quarantine is checked last, because a file may move there meanwhile.
-        """
-        absent = await self.absent_without_partial(blob_ids)
-        return await self._threads.submit(
-            lambda: [b for b in absent if not any(self._quarantine_directory.of(b))]
-        )
+        return await self._first(blob_id, lambda d: d.open_any(blob_id, crc64=crc64, index=index))
 
     async def read_small(self, blob_ids: Sequence[BlobId], *, bytes_max: int) -> list[SmallBlob]:
-        """Return the blobs that are present, valid and at most ``bytes_max`` (up to one block)."""
-        return await self._bulk.submit(
-            read_batch, self._disk, self._directory, blob_ids, bytes_max=bytes_max
-        )
+        found: dict[BlobId, SmallBlob] = {}
 
-    async def store_small(self, blobs: Sequence[SmallBlob]) -> None:
-        """Store all of ``blobs`` durably. Raises: DiskFull, FatalStop, Unavailable."""
-        # Finish even if cancelled, so that no later pull sees half-written files.
-        await await_uncancelled(self._bulk.submit(store_batch, self._spool, blobs))
+        async def read(directory: BlobDirectory, rest: list[BlobId]) -> list[BlobId]:
+            blobs = await directory.read_small(rest, bytes_max=bytes_max)
+            found.update((blob.blob_id, blob) for blob in blobs)
+            return [blob_id for blob_id in rest if blob_id not in found]
 
-    def _verify(self, blob_id: BlobId) -> StoredBlob:
-        """Re-read and verify the whole replica from the disk, bypassing cached pages.
+        await self._narrow(blob_ids, read)
+        return [found[blob_id] for blob_id in blob_ids if blob_id in found]
 
-        Raises: FileNotFoundError, Corruption, Unavailable (the file cannot be read now).
-        """
-        opened = self._open(blob_id, from_disk=True)
-        try:
-            opened.verify_all()
-        finally:
-            opened.close()
-        return StoredBlob(
-            blob_id=blob_id,
-            size_bytes=opened.layout.size_bytes,
-            crc64=opened.layout.crc64.to_bytes(8, "big"),
-        )
+    async def exists(self, blob_id: BlobId) -> bool:
+        async def lacking(directory: BlobDirectory, rest: list[BlobId]) -> list[BlobId]:
+            return [] if await directory.exists(blob_id) else rest
 
-    def lock_blobs(self, blob_ids: Collection[BlobId]) -> AbstractAsyncContextManager[None]:
-        """Lock blobs against other pulls on this node.
+        return not await self._narrow([blob_id], lacking)
 
-        After a leader change, two pulls may request the same blob. The second one resumes the first
-        one's download.
-        """
-        return self._siblings.lock(blob_ids)
+    async def absent(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
+        return await self._narrow(blob_ids, BlobDirectory.absent)
 
-    # --- quarantine, drop, pins -------------------------------------------------------------------
-    async def quarantine(
-        self, blob_id: BlobId, *, size_bytes: int | None = None, crc64: bytes | None = None
-    ) -> bool:
-        """Move a corrupt replica to quarantine. Return False if it is missing or turns out valid.
+    async def absent_without_partial(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
+        return await self._narrow(blob_ids, BlobDirectory.absent_without_partial)
 
-        The file is verified again first, because a valid replica may have replaced the corrupt one.
+    async def absent_everywhere(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
+        return await self._narrow(blob_ids, BlobDirectory.absent_everywhere)
 
-        Raises: Unavailable if the file cannot be read now; it then stays in place.
-        """
-        # Without the lock, a slow check of the corrupt file could move its valid replacement.
-        async with self.lock_blobs((blob_id,)):
-            return await await_uncancelled(
-                self._slow.submit(self._quarantine, blob_id, size_bytes, crc64)
-            )
+    async def has_complete_download(self, blob_id: BlobId, size_bytes: int) -> bool:
+        found = await self._each(lambda d: d.has_complete_download(blob_id, size_bytes))
+        return any(found.values())
 
-    def _quarantine(self, blob_id: BlobId, size_bytes: int | None, crc64: bytes | None) -> bool:
-        try:
-            found = self._verify(blob_id)
-        except FileNotFoundError:
-            return False
-        except Corruption:
-            found = None
-        if (
-            found is not None
-            and size_bytes in (None, found.size_bytes)
-            and crc64 in (None, found.crc64)
-        ):
-            return False
-        try:
-            self._quarantine_directory.take(blob_id)
-        except FileNotFoundError:
-            return False
-        except OSError as error:
-            raise write_error(error, blob_path(self._directory, blob_id)) from error
-        # The corrupt file must not reappear after a crash once it has been reported lost.
-        self._sync_names(blob_directory(self._directory, blob_id))
-        return True
-
-    async def quarantined(self) -> list[QuarantinedFile]:
-        """List all quarantined files."""
-        return await self._slow.submit(self._quarantine_directory.copies)
-
-    async def renumber_bad(self) -> None:
-        """Renumber the files that an older release quarantined. Runs when the node starts."""
-        await self._slow.submit(self._quarantine_directory.renumber)
-
-    async def remove_quarantined(self, copies: Sequence[QuarantinedFile]) -> None:
-        """Delete quarantined files, given in the order of ``quarantined``.
-
-        Raises: OSError, Unavailable.
-        """
-        await self._slow.submit(self._quarantine_directory.remove, copies)
-
-    async def drop(self, blob_id: BlobId) -> bool:
-        """Unlink an unreferenced blob. Return False if it is pinned, and True if it is gone."""
-        return await self._slow.submit(self._drop, blob_id)
-
-    def _drop(self, blob_id: BlobId) -> bool:
-        path = blob_path(self._directory, blob_id)
-        # The name depends only on the id, so a retry finds a file that could not be unlinked.
-        aside = f"{self._spool.temporary_directory}/dropped-{blob_id.hex()}"
-        with self._pins.unpinned(blob_id) as unpinned:
-            if not unpinned:
-                return False
-            hit("gc.before_unlink")
-            try:
-                self._disk.rename(path, aside)
-            except OSError as error:
-                if not is_no_space(error) and not isinstance(error, FileNotFoundError):
-                    raise write_error(error, aside) from error
-                # There is no space for a new name, the temporary directory was removed, or the blob
-                # is already gone.
-                self._unlink(path)
-        if self._disk.exists(aside):
-            self._unlink(aside)  # Unlinking a large file is slow, so it happens outside the lock.
-        return True
-
-    def _unlink(self, path: str) -> None:
-        try:
-            self._disk.unlink(path)
-        except FileNotFoundError:
-            return
-        except OSError as error:
-            raise write_error(error, path) from error
-
-    async def pin(self, blob_ids: list[BlobId]) -> list[BlobId]:
-        """Protect the blobs that are present from ``drop`` for 30 s, and return them."""
-        return await self._threads.submit(self._pins.pin, blob_ids)
-
-    async def remove_expired_pins(self) -> None:
-        """Delete the files of expired pins. Raises: Unavailable."""
-        await self._slow.submit(self._pins.remove_expired)
-
-    # --- scan -------------------------------------------------------------------------------------
     async def inventory(
         self, after: BlobId | None, limit: int, *, comparison: str = ""
     ) -> list[BlobId]:
@@ -386,79 +243,60 @@ class BlobFiles:
         ``comparison`` is a token for a listing whose pages may reach different gateways. No gateway
         uses a scan from before it first saw the token.
         """
-        return await self._scanning.submit(self._inventory, after, limit, comparison)
+        return await self._inventory.page(after, limit, comparison)
 
-    def _inventory(self, after: BlobId | None, limit: int, comparison: str) -> list[BlobId]:
-        if after is None or self._scanned is None or comparison not in self._comparisons:
-            self._scanned = [self._scan(name) for name in FAN_OUT]
-            if comparison not in self._comparisons:
-                self._comparisons.append(comparison)
-        page = list(islice(merge(*(ids.above(after) for ids in self._scanned)), limit))
-        if len(page) < limit:
-            self._scanned = None
-        return page
+    async def _scan(self) -> list[SortedIds]:
+        """Scan a draining disk first, so that a blob that leaves it is seen on its new disk."""
+        await self.attached.refresh()
+        scanned = []
+        for disk in sorted(self.disks(), key=lambda disk: disk.state is not DiskState.DRAINING):
+            with suppress(DiskLost):
+                scanned += await disk.directory.scan()
+        return scanned
 
-    def _scan(self, name: str) -> _SortedIds:
-        """List one directory. Ids are spread by their last byte, so a page needs all
-        directories.
-        """
-        path = f"{self._directory}/{name}"
-        try:
-            found = [blob_id_of_name(file_name) for file_name in self._disk.listing(path)]
-        except OSError:
-            # The fsync stops the process if the directory is missing, but not if it is unreadable.
-            self._sync_names(path)
-            raise
-        joined = b"".join(sorted(blob_id for blob_id in found if blob_id is not None))
-        # On a stalling disk, 256 fsyncs outlast the leader's timeout. Skipping unchanged
-        # directories lets a retry finish.
-        if joined and self._synced.get(name) != hash(joined):
-            self._sync_names(path)
-            self._synced[name] = hash(joined)
-        return _SortedIds(joined)
+    # --- quarantine, drop, pins -------------------------------------------------------------------
+    async def quarantine(
+        self, blob_id: BlobId, *, size_bytes: int | None = None, crc64: bytes | None = None
+    ) -> bool:
+        # Without the lock, a slow check of the corrupt file could move its valid replacement.
+        async with self.lock_blobs((blob_id,)):
+            moved = await self._each(
+                lambda d: d.quarantine(blob_id, size_bytes=size_bytes, crc64=crc64)
+            )
+        return any(moved.values())
 
-    # --- startup, disk space, shutdown ------------------------------------------------------------
+    async def quarantined(self) -> list[QuarantinedFile]:
+        found = await self._each(BlobDirectory.quarantined)
+        return [copy._replace(disk=path) for path, copies in found.items() for copy in copies]
+
+    async def renumber_bad(self) -> None:
+        await self.home.renumber_bad()
+
+    async def remove_quarantined(self, copies: Sequence[QuarantinedFile]) -> None:
+        for disk in self.disks():
+            with suppress(DiskLost):
+                await disk.directory.remove_quarantined([c for c in copies if c.disk == disk.path])
+
+    async def drop(self, blob_id: BlobId) -> bool:
+        """A file that moves between disks meanwhile may remain as an orphan."""
+        return all((await self._each(lambda directory: directory.drop(blob_id))).values())
+
+    async def pin(self, blob_ids: list[BlobId]) -> list[BlobId]:
+        """Only the first file of each blob is pinned, so a draining disk can drop its own."""
+
+        async def pin(directory: BlobDirectory, rest: list[BlobId]) -> list[BlobId]:
+            pinned = set(await directory.pin(rest))
+            return [blob_id for blob_id in rest if blob_id not in pinned]
+
+        absent = set(await self._narrow(blob_ids, pin))
+        return [blob_id for blob_id in blob_ids if blob_id not in absent]
+
+    async def remove_expired_pins(self) -> None:
+        await self._each(BlobDirectory.remove_expired_pins)
+
+    # --- temporary files, disk space, shutdown ----------------------------------------------------
     async def remove_leftovers(self) -> int:
-        """Clean up the temporary files of dead processes, and return their number.
-
-        Every gateway runs this at startup, and recognizes live gateways by their locks. Partial
-        downloads are kept. Renames that a dead process did not sync are made durable.
-        """
-        return await self._slow.submit(self._remove_leftovers)
-
-    def _remove_leftovers(self) -> int:
-        dead = list(self._dead_directories())
-        if dead:
-            for name in FAN_OUT:
-                self._sync_names(f"{self._directory}/{name}")
-        return sum([self._remove_temporary_directory(path, lock) for path, lock in dead])
-
-    def _dead_directories(self) -> Iterator[tuple[str, Lock]]:
-        """Yield the temporary directories of dead processes, each locked against other gateways."""
-        root = f"{self._directory}/{TEMPORARY}"
-        for token in self._disk.listing(root):
-            path = f"{root}/{token}"
-            if token == self._token or not self._disk.is_directory(path):
-                continue
-            try:
-                lock = self._disk.lock(path + ".lock")
-            except StartRefused:
-                continue  # The owner is alive.
-            if self._disk.is_directory(path):
-                yield path, lock
-            else:  # Another gateway has just removed the directory.
-                self._unlink_if_there(path + ".lock")
-                lock.close()
-
-    def _remove_temporary_directory(self, path: str, lock: Lock) -> int:
-        names = self._disk.listing(path)
-        for name in names:
-            if not self._partials.keep(f"{path}/{name}"):
-                self._disk.unlink(f"{path}/{name}")
-        self._disk.rmdir(path)
-        self._unlink_if_there(path + ".lock")
-        lock.close()
-        return len(names)
+        return sum((await self._each(BlobDirectory.remove_leftovers)).values())
 
     async def retry_unlinks_forever(self) -> None:
         """Retry failed unlinks forever. Only the owning process may touch its temporary files."""
@@ -468,105 +306,38 @@ class BlobFiles:
                 await self.retry_unlinks()
 
     async def retry_unlinks(self) -> None:
-        """Retry unlinking each temporary file that could not be removed."""
-        spool = self._spool
-        for _ in range(len(spool.undiscarded)):
-            await self._slow.submit(spool.discard, spool.undiscarded[0])
-            spool.undiscarded.popleft()
+        await self._each(BlobDirectory.retry_unlinks)
 
     async def begun(self) -> list[BlobId]:
-        """List the blobs that have a partial download."""
-        return await self._slow.submit(self._partials.blob_ids)
+        return [
+            blob for found in (await self._each(BlobDirectory.begun)).values() for blob in found
+        ]
 
     async def remove_stale_partials(self, *, but: Collection[BlobId] = ()) -> int:
-        """Delete partial downloads that are unchanged since the last call, and return their
-        number.
-        """
-        return await self._slow.submit(self._partials.remove_stale, but)
-
-    def _sync_names(self, directory: str) -> None:
-        """Fsync ``directory``.
-
-        Raises: FatalStop (also if it is missing), Unavailable (no file descriptors).
-        """
-        try:
-            self._disk.fsync_directory(directory)
-        except OSError as error:
-            raise write_error(error, directory) from error
-
-    def _unlink_if_there(self, path: str) -> None:
-        if self._disk.exists(path):
-            self._disk.unlink(path)
+        removed = await self._each(partial(BlobDirectory.remove_stale_partials, but=but))
+        return sum(removed.values())
 
     def free_bytes(self) -> int:
-        """Return the free disk space, excluding the reserve."""
-        return max(free_bytes(self._directory) - self._reserve_bytes, 0)
+        """Return the most space that one disk has for new blobs."""
+        if self.attached.is_single:
+            return self.home.free_bytes()
+        active = (disk for disk in self.disks() if disk.state is DiskState.ACTIVE)
+        return max((disk.directory.room_bytes for disk in active), default=0)
 
     def has_room(self) -> bool:
-        """Return whether new blobs are accepted, which requires free space beyond the reserve."""
-        return not self._reserve_bytes or self.free_bytes() > 0
+        return self.home.has_room() if self.attached.is_single else self.free_bytes() > 0
 
     async def repairable(self, sizes: Mapping[BlobId, int]) -> list[BlobId]:
-        """Return the blobs, given with their sizes, that may be pulled even without ``has_room``.
+        found = await self._each(lambda directory: directory.repairable(sizes))
+        active = (disk.path for disk in self.disks() if disk.state is DiskState.ACTIVE)
+        return list(dict.fromkeys(blob for path in active for blob in found.get(path, ())))
 
-        Such a replica replaces a quarantined one, whose space is freed afterwards. Until then it
-        may use a quarter of the reserve.
-        """
-        return await self._threads.submit(
-            lambda: [blob for blob, size in sizes.items() if self._is_repairable(blob, size)]
-        )
-
-    def _is_repairable(self, blob_id: BlobId, size_bytes: int) -> bool:
-        if not any(self._quarantine_directory.of(blob_id)):
-            return False
-        return free_bytes(self._directory) - size_bytes >= self._reserve_bytes * _KEPT_FROM_REPAIRS
-
-    def _check_space(self, copied: BlobId | None) -> None:
-        """Reject blobs well before the journal and the catalog on the same disk run out of
-        space.
-        """
-        if not self.has_room() and not (copied and self._is_repairable(copied, 0)):
-            raise DiskFull("disk nearly full: only the reserve is left")
+    async def follow_disks_forever(self) -> None:
+        """Keep the set of disks and their free space current."""
+        await self.attached.follow_forever(self.home)
 
     def close(self) -> None:
-        """Wait for running jobs and remove the temporary directory. All sinks must have
-        finished.
-        """
-        self._threads.close()
-        self._bulk.close()
-        self._slow.close()
-        self._scanning.close()
-        with closing(self._lock), suppress(FileNotFoundError):  # An operator may have deleted it.
-            self._remove_temporary_directory(self._spool.temporary_directory, self._lock)
-
-
-async def _await_opened(opening: asyncio.Future[OpenedFile]) -> OpenedFile:
-    """Await ``opening``. If the caller is cancelled, close the file once the thread opens it."""
-    try:
-        return await asyncio.shield(opening)
-    except asyncio.CancelledError:
-        opening.add_done_callback(_close_unwanted)
-        raise
-
-
-def _close_unwanted(opening: asyncio.Future[OpenedFile]) -> None:
-    if not opening.cancelled() and opening.exception() is None:
-        opening.result().close()
-
-
-class _SortedIds:
-    """Sorted ids packed into one bytes object, at 16 bytes each instead of 57."""
-
-    def __init__(self, joined: bytes) -> None:
-        self._joined = joined
-
-    def __len__(self) -> int:
-        return len(self._joined) // _ID_BYTES
-
-    def __getitem__(self, index: int) -> BlobId:
-        return BlobId(self._joined[index * _ID_BYTES : (index + 1) * _ID_BYTES])
-
-    def above(self, after: BlobId | None) -> Iterator[BlobId]:
-        """Iterate over the ids greater than ``after``."""
-        first = 0 if after is None else bisect_right(self, after)
-        return (self[index] for index in range(first, len(self)))
+        """Wait for running jobs and remove the temporary files. All sinks must have finished."""
+        self._paging.close()
+        self.home.close()
+        self.attached.close()

@@ -24,6 +24,7 @@ class QuarantinedFile(NamedTuple):
 
     blob: BlobId
     name: str
+    disk: str = ""  # The path of the blob disk, or "" for the data directory.
 
 
 class Quarantine:
@@ -69,7 +70,7 @@ class Quarantine:
         A file that cannot be renamed keeps its name.
         """
         paths: dict[BlobId, Iterator[str]] = {}
-        for blob, name in reversed(self.copies()):
+        for blob, name, _ in reversed(self.copies()):
             path = next(paths.setdefault(blob, self._paths(blob)))
             with suppress(OSError):
                 if not self._disk.exists(path):

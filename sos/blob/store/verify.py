@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Generator, Iterator, Sequence
 from enum import Enum
-from typing import Final
+from typing import Final, Protocol
 
 from sos.base.checksum import combine_crc64nvme
 from sos.base.errors import Corruption
@@ -104,6 +104,14 @@ def result_of_error(
         return Checked(expected=expected, state=ReplicaState.MISSING, why="the file is missing")
     state = ReplicaState.DAMAGED if isinstance(error, Corruption) else ReplicaState.UNREADABLE
     return Checked(expected=expected, state=state, why=str(error))
+
+
+class Checker(Protocol):
+    """What scrub needs to verify replicas. ``ReplicaChecker`` describes the methods."""
+
+    async def check(self, group: Sequence[Expected]) -> list[Checked]: ...
+
+    def slices(self, expected: Expected) -> AsyncGenerator[int, None]: ...
 
 
 class ReplicaChecker:

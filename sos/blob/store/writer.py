@@ -18,7 +18,7 @@ from sos.base.limits import BLOCK_BYTES, MIB
 from sos.base.values import value
 from sos.blob.rate_limit import Throttle
 from sos.blob.store.buffers import PAGE_BYTES, held_bytes, is_aligned
-from sos.blob.store.disk_threads import DiskThreads
+from sos.blob.store.disk_threads import DiskLost, DiskThreads
 from sos.blob.store.format import BlockChecksums, Buffer, block_count, block_size, encode_tail
 from sos.blob.store.layout import blob_directory, blob_path
 from sos.blob.store.partial import CorruptPartialDownload, PartialDownloads, download_name
@@ -216,7 +216,8 @@ class BlobSink:
     async def _abort(self, *, keeps: bool) -> None:
         await self._wait_for_job()
         if self._file is not None or self._temporary:
-            await self._spool.threads.submit(self._remove, keeps=keeps)
+            with suppress(DiskLost):  # The job still runs, but nothing waits for a lost disk.
+                await self._spool.threads.submit(self._remove, keeps=keeps)
 
     async def _wait_for_job(self) -> None:
         """Wait until no thread job is running, and store any error in ``_error``."""

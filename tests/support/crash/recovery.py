@@ -180,7 +180,7 @@ def _remove_leftovers(directory: str, disk: SameDisk) -> None:
     blobs = f"{directory}/blobs"
     prepare_directories(blobs, disk)
     files = BlobFiles(blobs, on_fatal=_raise, disk=disk, reserve_bytes=0)
-    files._remove_leftovers()
+    files.home._remove_leftovers()
     files.close()
 
 

@@ -1,0 +1,50 @@
+"""Verifies replicas for scrub, on whichever disk they are."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from contextlib import aclosing, suppress
+
+from sos.blob.store.disk_threads import DiskLost
+from sos.blob.store.files import BlobFiles
+from sos.blob.store.verify import Checked, Expected, ReplicaChecker, ReplicaState
+
+
+class AllDisksChecker:
+    """A ``Checker`` that asks the data directory, and then the other disks for what is missing."""
+
+    def __init__(self, home: ReplicaChecker, files: BlobFiles) -> None:
+        self._home = home
+        self._files = files
+
+    async def _after_a_miss(self) -> AsyncIterator[ReplicaChecker]:
+        """Yield every disk twice, because a blob may move between two of them meanwhile."""
+        for _ in range(2):
+            if await self._files.should_ask_again():
+                for disk in self._files.disks():
+                    yield disk.checker or self._home
+
+    async def check(self, group: Sequence[Expected]) -> list[Checked]:
+        results = {one.expected: one for one in await self._home.check(group)}
+
+        def missing() -> list[Expected]:
+            return [one for one in group if results[one].state is ReplicaState.MISSING]
+
+        if missing():
+            async for checker in self._after_a_miss():
+                if rest := missing():
+                    with suppress(DiskLost):
+                        results |= {one.expected: one for one in await checker.check(rest)}
+        return [results[one] for one in group]
+
+    async def slices(self, expected: Expected) -> AsyncGenerator[int, None]:
+        others = self._after_a_miss()
+        checker: ReplicaChecker | None = self._home
+        while checker is not None:
+            with suppress(FileNotFoundError, DiskLost):
+                async with aclosing(checker.slices(expected)) as slices:
+                    async for count in slices:
+                        yield count
+                return
+            checker = await anext(others, None)
+        raise FileNotFoundError(f"blob {expected.blob_id.hex()}: no disk has the file")

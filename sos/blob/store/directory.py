@@ -1,0 +1,545 @@
+"""One blob directory: durable writes, verified reads, scans, quarantine and deletion.
+
+Several gateways share the directory, so no state that another process needs is kept in memory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, suppress
+from typing import Final
+
+from sos.base.clock import Clock, IdSource, SystemClock, SystemIds
+from sos.base.errors import Corruption, DiskFull, StartRefused, shortage_of
+from sos.base.failpoints import hit
+from sos.base.limits import BLOB_RESERVE_BYTES
+from sos.blob.rpc.pins import Pins
+from sos.blob.store.batch import SmallBlob, read_batch, store_batch
+from sos.blob.store.disk_threads import DiskThreads, await_uncancelled
+from sos.blob.store.inventory import SortedIds
+from sos.blob.store.layout import (
+    FAN_OUT,
+    TEMPORARY,
+    blob_directory,
+    blob_id_of_name,
+    blob_path,
+)
+from sos.blob.store.partial import PartialDownloads
+from sos.blob.store.quarantine import Quarantine, QuarantinedFile
+from sos.blob.store.reader import BlobFile, OpenedFile
+from sos.blob.store.writer import BlobSink, Spool, StoredBlob, write_error
+from sos.catalog.schema.model import BlobId
+from sos.host.disk import SystemDisk, free_bytes
+from sos.host.disk_interface import Disk, Lock
+from sos.host.io_errors import is_no_space
+
+THREADS: Final = 8  # The threads wait for the disk, so there may be more of them than cores.
+BULK_THREADS: Final = 2  # One fsync covers many files, and more threads would delay clients.
+_KEPT_FROM_REPAIRS: Final = 0.75  # The share of the disk reserve that repairs must leave free.
+
+
+class BlobDirectory:
+    """One process's handle on a blob directory. The constructor blocks to create a lock file."""
+
+    def __init__(
+        self,
+        directory: str,
+        *,
+        new_threads: Callable[[int, str], DiskThreads],
+        disk: Disk | None = None,
+        clock: Clock | None = None,
+        ids: IdSource | None = None,
+        threads: int = THREADS,
+        reserve_bytes: int = BLOB_RESERVE_BYTES,
+    ) -> None:
+        """``new_threads`` makes a pool from its size and name, and decides what a disk error does.
+
+        Raises: OSError if ``prepare_directories`` has not been run.
+        """
+        self._directory = directory
+        self._disk = disk or SystemDisk()
+        self._ids = ids or SystemIds()
+        self._reserve_bytes = reserve_bytes
+        self.room_bytes = 0  # The last result of ``free_bytes``.
+        self._threads = new_threads(threads, "blob")
+        # Unlinking a file of several GiB can take a second, and must not delay reads and writes.
+        self._slow = new_threads(1, "blob-slow")
+        # Scanning millions of files takes minutes, and must not delay quarantine or unlinking.
+        self._scanning = new_threads(1, "blob-scan")
+        # Resync has its own threads, so that client I/O does not queue behind its fsyncs.
+        self._bulk = new_threads(BULK_THREADS, "blob-bulk")
+        self._quarantine_directory = Quarantine(self._disk, directory)
+        self._pins = Pins(directory, clock or SystemClock(), self._disk.exists)
+        self._partials = PartialDownloads(self._disk, directory, has_room=self.has_room)
+        self._token = self._new_name()
+        try:
+            self._lock = self._claim_temporary_directory()
+        except DiskFull:
+            self._remove_leftovers()  # An interrupted upload may have used the last free blocks.
+            self._lock = self._claim_temporary_directory()
+        self._spool = Spool(
+            disk=self._disk,
+            directory=directory,
+            temporary_directory=f"{directory}/{TEMPORARY}/{self._token}",
+            threads=self._threads,
+            new_name=self._new_name,
+            check_space=self._check_space,
+            begun=self._partials,
+        )
+        # For each directory, a hash of the ids that a scan has made durable.
+        self._synced: dict[str, int] = {}
+
+    def _claim_temporary_directory(self) -> Lock:
+        """Create this process's temporary directory.
+
+        The lock is taken first, because a directory without a held lock counts as abandoned.
+        """
+        path = f"{self._directory}/{TEMPORARY}/{self._token}"
+        lock = self._disk.lock(path + ".lock")
+        try:
+            self._disk.mkdir(path)
+        except DiskFull:
+            # The start is retried, so do not accumulate lock files.
+            self._disk.unlink(path + ".lock")
+            lock.close()
+            raise
+        return lock
+
+    def _new_name(self) -> str:
+        return self._ids.random_bytes(8).hex()
+
+    def is_behind(self, seconds: float) -> bool:
+        """Return whether a read or write has been pending on this disk for ``seconds``."""
+        return self._threads.is_behind(seconds)
+
+    # --- write, read ------------------------------------------------------------------------------
+    def create(self, blob_id: BlobId, *, is_resync: bool = False) -> BlobSink:
+        """Return a sink for a new blob, or with ``is_resync`` for a resync replica.
+
+        The disk is not touched until the first data is flushed.
+        """
+        return BlobSink(self._spool, blob_id, is_resync=is_resync)
+
+    async def open(
+        self,
+        blob_id: BlobId,
+        *,
+        size_bytes: int | None = None,
+        crc64: bytes | None = None,
+        from_disk: bool = False,
+        is_direct: bool = False,
+    ) -> BlobFile:
+        """Open the local replica and verify its footer and block table.
+
+        ``size_bytes`` and ``crc64`` are the values that the catalog expects. ``from_disk`` evicts
+        the file from the page cache first. ``is_direct`` bypasses the cache, so that data read only
+        once does not evict data that clients use.
+
+        Raises: FileNotFoundError, Corruption, Unavailable (the file cannot be read now).
+        """
+        opened = await _await_opened(
+            self._threads.submit(self._open, blob_id, from_disk=from_disk, is_direct=is_direct)
+        )
+        file = BlobFile(opened, self._threads, blob_id)
+        wrong_size = size_bytes is not None and file.size_bytes != size_bytes
+        wrong_crc = crc64 is not None and file.crc64 != crc64
+        if wrong_size or wrong_crc:
+            file.close()
+            raise Corruption(f"blob {blob_id.hex()}: size or checksum differs from the catalog")
+        return file
+
+    def _open(
+        self, blob_id: BlobId, *, from_disk: bool = False, is_direct: bool = False
+    ) -> OpenedFile:
+        path = blob_path(self._directory, blob_id)
+        return OpenedFile(self._disk, path, blob_id, from_disk=from_disk, is_direct=is_direct)
+
+    async def open_any(self, blob_id: BlobId, *, crc64: bytes, index: int) -> BlobFile:
+        """Open any replica, including a quarantined one, whose block ``index`` is intact.
+
+        ``crc64`` is the catalog's checksum of the whole blob. Raises: FileNotFoundError,
+        Unavailable (the file cannot be read now).
+        """
+        opened = await _await_opened(self._threads.submit(self._open_any, blob_id, crc64, index))
+        return BlobFile(opened, self._threads, blob_id)
+
+    def _open_any(self, blob_id: BlobId, crc64: bytes, index: int) -> OpenedFile:
+        for path in (blob_path(self._directory, blob_id), *self._quarantine_directory.of(blob_id)):
+            with suppress(FileNotFoundError, Corruption), ExitStack() as stack:
+                opened = OpenedFile(self._disk, path, blob_id)
+                stack.callback(opened.close)
+                layout = opened.layout
+                if layout.crc64.to_bytes(8, "big") == crc64 and index < layout.block_count:
+                    opened.read_block(index)
+                    stack.pop_all()
+                    return opened
+        raise FileNotFoundError(
+            f"blob {blob_id.hex()}: no local replica has an intact block {index}"
+        )
+
+    async def exists(self, blob_id: BlobId) -> bool:
+        """Return whether the blob's file durably exists, without verifying it.
+
+        Raises: Unavailable, FatalStop.
+        """
+        return await self._threads.submit(self._exists, blob_id)
+
+    def _exists(self, blob_id: BlobId) -> bool:
+        if not self._disk.exists(blob_path(self._directory, blob_id)):
+            return False
+        # Another gateway may have died between its rename and its directory fsync.
+        self._sync_names(blob_directory(self._directory, blob_id))
+        return True
+
+    # --- batches ----------------------------------------------------------------------------------
+    async def absent(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
+        """Return the blobs that have no file. Nothing is verified. Raises: Unavailable."""
+        return await self._threads.submit(self._absent, blob_ids)
+
+    def _absent(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
+        return [b for b in blob_ids if not self._disk.exists(blob_path(self._directory, b))]
+
+    async def absent_without_partial(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
+        """Return the blobs that have neither a file nor a partial download."""
+        return await self._threads.submit(
+            lambda: [b for b in self._absent(blob_ids) if not self._partials.has(b)]
+        )
+
+    async def has_complete_download(self, blob_id: BlobId, size_bytes: int) -> bool:
+        """Return whether a download seems complete but resync has not verified it yet.
+
+        Raises: Unavailable.
+        """
+        return await self._threads.submit(self._has_complete_download, blob_id, size_bytes)
+
+    def _has_complete_download(self, blob_id: BlobId, size_bytes: int) -> bool:
+        try:
+            return self._partials.has_all(blob_id, size_bytes)
+        except OSError as error:
+            if shortage := shortage_of(error):
+                raise shortage from error
+            return False  # Nothing depends on partial downloads.
+
+    async def absent_everywhere(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
+        """Return the blobs that have no file, no partial download and no quarantined replica.
+
+        The quarantine is checked last, because a file may move there meanwhile.
+        """
+        absent = await self.absent_without_partial(blob_ids)
+        return await self._threads.submit(
+            lambda: [b for b in absent if not any(self._quarantine_directory.of(b))]
+        )
+
+    async def read_small(self, blob_ids: Sequence[BlobId], *, bytes_max: int) -> list[SmallBlob]:
+        """Return the blobs that are present, valid and at most ``bytes_max`` (up to one block)."""
+        return await self._bulk.submit(
+            read_batch, self._disk, self._directory, blob_ids, bytes_max=bytes_max
+        )
+
+    async def store_small(self, blobs: Sequence[SmallBlob]) -> None:
+        """Store all of ``blobs`` durably. Raises: DiskFull, FatalStop, Unavailable."""
+        # Finish even if cancelled, so that no later pull sees half-written files.
+        await await_uncancelled(self._bulk.submit(store_batch, self._spool, blobs))
+
+    def _verify(self, blob_id: BlobId) -> StoredBlob:
+        """Re-read and verify the whole replica from the disk, bypassing cached pages.
+
+        Raises: FileNotFoundError, Corruption, Unavailable (the file cannot be read now).
+        """
+        opened = self._open(blob_id, from_disk=True)
+        try:
+            opened.verify_all()
+        finally:
+            opened.close()
+        return StoredBlob(
+            blob_id=blob_id,
+            size_bytes=opened.layout.size_bytes,
+            crc64=opened.layout.crc64.to_bytes(8, "big"),
+        )
+
+    # --- quarantine, drop, pins -------------------------------------------------------------------
+    async def quarantine(
+        self, blob_id: BlobId, *, size_bytes: int | None = None, crc64: bytes | None = None
+    ) -> bool:
+        """Move a corrupt replica to quarantine. Return False if it is missing or turns out valid.
+
+        The file is verified again first, because a valid replica may have replaced the corrupt one.
+        The caller holds the blob's lock.
+
+        Raises: Unavailable if the file cannot be read now; it then stays in place.
+        """
+        return await await_uncancelled(
+            self._slow.submit(self._quarantine, blob_id, size_bytes, crc64)
+        )
+
+    def _quarantine(self, blob_id: BlobId, size_bytes: int | None, crc64: bytes | None) -> bool:
+        try:
+            found = self._verify(blob_id)
+        except FileNotFoundError:
+            return False
+        except Corruption:
+            found = None
+        if (
+            found is not None
+            and size_bytes in (None, found.size_bytes)
+            and crc64 in (None, found.crc64)
+        ):
+            return False
+        try:
+            self._quarantine_directory.take(blob_id)
+        except FileNotFoundError:
+            return False
+        except OSError as error:
+            raise write_error(error, blob_path(self._directory, blob_id)) from error
+        # The corrupt file must not reappear after a crash once it has been reported lost.
+        self._sync_names(blob_directory(self._directory, blob_id))
+        return True
+
+    async def quarantined(self) -> list[QuarantinedFile]:
+        """List all quarantined files."""
+        return await self._slow.submit(self._quarantine_directory.copies)
+
+    async def renumber_bad(self) -> None:
+        """Renumber the files that an older release quarantined. Runs when the node starts."""
+        await self._slow.submit(self._quarantine_directory.renumber)
+
+    async def remove_quarantined(self, copies: Sequence[QuarantinedFile]) -> None:
+        """Delete quarantined files, given in the order of ``quarantined``.
+
+        Raises: OSError, Unavailable.
+        """
+        await self._slow.submit(self._quarantine_directory.remove, copies)
+
+    async def drop(self, blob_id: BlobId) -> bool:
+        """Unlink an unreferenced blob. Return False if it is pinned, and True if it is gone."""
+        return await self._slow.submit(self._drop, blob_id)
+
+    def _drop(self, blob_id: BlobId) -> bool:
+        path = blob_path(self._directory, blob_id)
+        # The name depends only on the id, so a retry finds a file that could not be unlinked.
+        aside = f"{self._spool.temporary_directory}/dropped-{blob_id.hex()}"
+        with self._pins.unpinned(blob_id) as unpinned:
+            if not unpinned:
+                return False
+            hit("gc.before_unlink")
+            try:
+                self._disk.rename(path, aside)
+            except OSError as error:
+                if not is_no_space(error) and not isinstance(error, FileNotFoundError):
+                    raise write_error(error, aside) from error
+                # There is no space for a new name, the temporary directory was removed, or the blob
+                # is already gone.
+                self._unlink(path)
+        if self._disk.exists(aside):
+            self._unlink(aside)  # Unlinking a large file is slow, so it happens outside the lock.
+        return True
+
+    def _unlink(self, path: str) -> None:
+        try:
+            self._disk.unlink(path)
+        except FileNotFoundError:
+            return
+        except OSError as error:
+            raise write_error(error, path) from error
+
+    async def pin(self, blob_ids: list[BlobId]) -> list[BlobId]:
+        """Protect the blobs that are present from ``drop`` for 30 s, and return them."""
+        return await self._threads.submit(self._pins.pin, blob_ids)
+
+    async def remove_expired_pins(self) -> None:
+        """Delete the files of expired pins. Raises: Unavailable."""
+        await self._slow.submit(self._pins.remove_expired)
+
+    # --- scan -------------------------------------------------------------------------------------
+    async def scan(self, names: Sequence[str] = FAN_OUT) -> list[SortedIds]:
+        """Return the ids in each of the subdirectories ``names``. Each has a durable entry."""
+        return await self._scanning.submit(lambda: [self._scan(name) for name in names])
+
+    def _scan(self, name: str) -> SortedIds:
+        path = f"{self._directory}/{name}"
+        try:
+            found = [blob_id_of_name(file_name) for file_name in self._disk.listing(path)]
+        except OSError:
+            # The fsync stops the process if the directory is missing, but not if it is unreadable.
+            self._sync_names(path)
+            raise
+        joined = b"".join(sorted(blob_id for blob_id in found if blob_id is not None))
+        # On a stalling disk, 256 fsyncs outlast the leader's timeout. Skipping unchanged
+        # directories lets a retry finish.
+        if joined and self._synced.get(name) != hash(joined):
+            self._sync_names(path)
+            self._synced[name] = hash(joined)
+        return SortedIds(joined)
+
+    # --- startup, disk space, shutdown ------------------------------------------------------------
+    async def remove_leftovers(self) -> int:
+        """Clean up the temporary files of dead processes, and return their number.
+
+        Every gateway runs this at startup, and recognizes live gateways by their locks. Partial
+        downloads are kept. Renames that a dead process did not sync are made durable.
+        """
+        return await self._slow.submit(self._remove_leftovers)
+
+    def _remove_leftovers(self) -> int:
+        dead = list(self._dead_directories())
+        if dead:
+            for name in FAN_OUT:
+                self._sync_names(f"{self._directory}/{name}")
+        return sum([self._remove_temporary_directory(path, lock) for path, lock in dead])
+
+    def _dead_directories(self) -> Iterator[tuple[str, Lock]]:
+        """Yield the temporary directories of dead processes, each locked against other gateways."""
+        root = f"{self._directory}/{TEMPORARY}"
+        for token in self._disk.listing(root):
+            path = f"{root}/{token}"
+            if token == self._token or not self._disk.is_directory(path):
+                continue
+            try:
+                lock = self._disk.lock(path + ".lock")
+            except StartRefused:
+                continue  # The owner is alive.
+            if self._disk.is_directory(path):
+                yield path, lock
+            else:  # Another gateway has just removed the directory.
+                self._unlink_if_there(path + ".lock")
+                lock.close()
+
+    def _remove_temporary_directory(self, path: str, lock: Lock) -> int:
+        names = self._disk.listing(path)
+        for name in names:
+            if not self._partials.keep(f"{path}/{name}"):
+                self._disk.unlink(f"{path}/{name}")
+        self._disk.rmdir(path)
+        self._unlink_if_there(path + ".lock")
+        lock.close()
+        return len(names)
+
+    async def retry_unlinks(self) -> None:
+        """Retry unlinking each temporary file that could not be removed."""
+        spool = self._spool
+        for _ in range(len(spool.undiscarded)):
+            await self._slow.submit(spool.discard, spool.undiscarded[0])
+            spool.undiscarded.popleft()
+
+    async def is_writing(self, *, seals: bool) -> bool:
+        """Return whether any gateway has a file in progress here.
+
+        ``seals`` removes the idle temporary directories. Their gateways then cannot store another
+        blob here until they call ``unseal``.
+        """
+        return await self._slow.submit(self._is_writing, seals=seals)
+
+    def _is_writing(self, *, seals: bool) -> bool:
+        self._remove_leftovers()
+        root, is_writing = f"{self._directory}/{TEMPORARY}", False
+        for path in (f"{root}/{token}" for token in self._disk.listing(root)):
+            try:
+                if seals:
+                    self._disk.rmdir(path)
+                else:
+                    is_writing |= bool(self._disk.listing(path))
+            except (FileNotFoundError, NotADirectoryError):
+                continue  # The entry is a lock file, or its process has exited.
+            except OSError as error:
+                if error.errno != errno.ENOTEMPTY:
+                    raise
+                is_writing = True
+        return is_writing
+
+    async def unseal(self) -> None:
+        """Restore this process's temporary directory after a drain was cancelled."""
+        await self._threads.submit(self._unseal)
+
+    def _unseal(self) -> None:
+        with suppress(FileExistsError):
+            self._disk.mkdir(self._spool.temporary_directory)
+
+    async def begun(self) -> list[BlobId]:
+        """List the blobs that have a partial download."""
+        return await self._slow.submit(self._partials.blob_ids)
+
+    async def remove_stale_partials(self, *, but: Collection[BlobId] = ()) -> int:
+        """Delete partial downloads that are unchanged since the last call, and return their
+        number.
+        """
+        return await self._slow.submit(self._partials.remove_stale, but)
+
+    def _sync_names(self, directory: str) -> None:
+        """Fsync ``directory``.
+
+        Raises: FatalStop (also if it is missing), Unavailable (no file descriptors).
+        """
+        try:
+            self._disk.fsync_directory(directory)
+        except OSError as error:
+            raise write_error(error, directory) from error
+
+    def _unlink_if_there(self, path: str) -> None:
+        if self._disk.exists(path):
+            self._disk.unlink(path)
+
+    def free_bytes(self) -> int:
+        """Return the free disk space, excluding the reserve."""
+        self.room_bytes = max(free_bytes(self._directory) - self._reserve_bytes, 0)
+        return self.room_bytes
+
+    async def measure(self) -> None:
+        """Update ``room_bytes`` without blocking the event loop."""
+        await self._threads.submit(self.free_bytes)
+
+    def has_room(self) -> bool:
+        """Return whether new blobs are accepted, which requires free space beyond the reserve."""
+        return not self._reserve_bytes or self.free_bytes() > 0
+
+    async def repairable(self, sizes: Mapping[BlobId, int]) -> list[BlobId]:
+        """Return the blobs, given with their sizes, that may be pulled even without ``has_room``.
+
+        Such a replica replaces a quarantined one, whose space is freed afterwards. Until then it
+        may use a quarter of the reserve.
+        """
+        return await self._threads.submit(
+            lambda: [blob for blob, size in sizes.items() if self._is_repairable(blob, size)]
+        )
+
+    def _is_repairable(self, blob_id: BlobId, size_bytes: int) -> bool:
+        if not any(self._quarantine_directory.of(blob_id)):
+            return False
+        return free_bytes(self._directory) - size_bytes >= self._reserve_bytes * _KEPT_FROM_REPAIRS
+
+    def _check_space(self, copied: BlobId | None) -> None:
+        """Reject blobs well before the journal and the catalog on the same disk run out of
+        space.
+        """
+        if not self.has_room() and not (copied and self._is_repairable(copied, 0)):
+            raise DiskFull("disk nearly full: only the reserve is left")
+
+    def release(self) -> None:
+        """Give up the directory without waiting for its disk, so that the disk can be unmounted."""
+        self._lock.close()
+
+    def close(self) -> None:
+        """Wait for running jobs and remove the temporary directory. All sinks must have
+        finished.
+        """
+        self._threads.close()
+        self._bulk.close()
+        self._slow.close()
+        self._scanning.close()
+        with closing(self._lock), suppress(FileNotFoundError):  # An operator may have deleted it.
+            self._remove_temporary_directory(self._spool.temporary_directory, self._lock)
+
+
+async def _await_opened(opening: asyncio.Future[OpenedFile]) -> OpenedFile:
+    """Await ``opening``. If the caller is cancelled, close the file once the thread opens it."""
+    try:
+        return await asyncio.shield(opening)
+    except asyncio.CancelledError:
+        opening.add_done_callback(_close_unwanted)
+        raise
+
+
+def _close_unwanted(opening: asyncio.Future[OpenedFile]) -> None:
+    if not opening.cancelled() and opening.exception() is None:
+        opening.result().close()

@@ -1,0 +1,70 @@
+"""Pages through the sorted ids of all blob files of a node."""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from heapq import merge
+from itertools import groupby, islice
+from typing import Final
+
+from sos.blob.store.disk_threads import DiskThreads
+from sos.blob.store.format import BLOB_ID_BYTES
+from sos.catalog.schema.model import BlobId
+
+_COMPARISONS_MAX: Final = 16  # An evicted token only costs another scan.
+
+
+class SortedIds:
+    """Sorted ids packed into one bytes object, at 16 bytes each instead of 57."""
+
+    def __init__(self, joined: bytes) -> None:
+        self._joined = joined
+
+    def __len__(self) -> int:
+        return len(self._joined) // BLOB_ID_BYTES
+
+    def __getitem__(self, index: int) -> BlobId:
+        return BlobId(self._joined[index * BLOB_ID_BYTES : (index + 1) * BLOB_ID_BYTES])
+
+    def above(self, after: BlobId | None) -> Iterator[BlobId]:
+        """Iterate over the ids greater than ``after``."""
+        first = 0 if after is None else bisect_right(self, after)
+        return (self[index] for index in range(first, len(self)))
+
+
+class Inventory:
+    """Keeps one scan of all directories while its pages are read."""
+
+    def __init__(
+        self, scan: Callable[[], Awaitable[list[SortedIds]]], threads: DiskThreads
+    ) -> None:
+        self._scan = scan
+        self._threads = threads
+        self._turn = asyncio.Lock()
+        self._scanned: list[SortedIds] | None = None
+        # Tokens of the comparisons that began before the current scan.
+        self._comparisons: deque[str] = deque(maxlen=_COMPARISONS_MAX)
+
+    async def page(self, after: BlobId | None, limit: int, comparison: str) -> list[BlobId]:
+        """See ``BlobFiles.inventory``."""
+        async with self._turn:
+            if after is None or self._scanned is None or comparison not in self._comparisons:
+                self._scanned = await self._scan()
+                if comparison not in self._comparisons:
+                    self._comparisons.append(comparison)
+            page = await self._threads.submit(_merge, self._scanned, after, limit)
+            if len(page) < limit:
+                self._scanned = None
+            return page
+
+
+def _merge(scanned: Sequence[SortedIds], after: BlobId | None, limit: int) -> list[BlobId]:
+    """Ids are spread by their last byte, so a page needs all directories.
+
+    A blob that is on two disks is listed once.
+    """
+    merged = merge(*(ids.above(after) for ids in scanned))
+    return [blob_id for blob_id, _ in islice(groupby(merged), limit)]

@@ -1,0 +1,132 @@
+"""`sos disk`: lists, adds, drains and removes the blob disks of one node."""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import Final
+
+import click
+from rich.console import Console
+
+from sos.admin.messages import JsonObject
+from sos.cli.credentials import data_option, request_as_root
+from sos.cli.options import TRIMMED, CommandFailed, admin_option, fail
+from sos.cli.progress import LiveLine
+from sos.net.address import Address
+from sos.tools.transfer.meter import format_bytes, format_duration
+
+_POLL_S: Final = 0.5
+_json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+_path_argument = click.argument("path", type=TRIMMED)
+
+
+@click.group()
+def disk() -> None:
+    """List, add, drain and remove the disks of a node.
+
+    Each command acts on the node that --admin names. PATH is an absolute path on that node.
+    """
+
+
+@disk.command("list")
+@admin_option
+@data_option
+@_json_option
+def list_disks(admin: Address, data: str | None, as_json: bool) -> None:
+    """Show each disk of the node, with its state and space."""
+    rows = _list(admin, data)
+    if as_json:
+        click.echo(json.dumps(rows, indent=2))
+        return
+    width = max(len(row["path"]) for row in rows)
+    click.echo(f"{'path':{width}}  {'state':8}  {'size':>10}  {'used':>10}  {'free':>10}")
+    for row in rows:
+        sizes = (format_bytes(row[f"{name}_bytes"]) for name in ("total", "used", "free"))
+        note = _progress(row) if row["state"] == "draining" else row["reason"]
+        columns = (f"{row['path']:{width}}", f"{row['state']:8}", *(f"{s:>10}" for s in sizes))
+        click.echo("  ".join((*columns, note)).rstrip())
+
+
+@disk.command()
+@admin_option
+@data_option
+@_json_option
+@click.option("--replace", is_flag=True, help="Use a new disk in place of the lost one at PATH.")
+@_path_argument
+def add(admin: Address, data: str | None, as_json: bool, replace: bool, path: str) -> None:
+    """Store new blobs in the directory PATH too.
+
+    The node remembers the disk, so it needs no --blob-dir. This command also cancels a drain, and
+    tries a failed disk again.
+    """
+    row = request_as_root(admin, data, "POST", "/disks/add", {"path": path, "replace": replace})
+    if row["state"] != "active":
+        fail(f"{row['path']} is {row['state']}: {row['reason']}")
+    _show(row, f"{row['path']} takes blobs: {format_bytes(row['free_bytes'])} free", as_json)
+
+
+@disk.command()
+@admin_option
+@data_option
+@_json_option
+@click.option("--no-wait", is_flag=True, help="Return once the drain has begun.")
+@_path_argument
+def drain(admin: Address, data: str | None, as_json: bool, no_wait: bool, path: str) -> None:
+    """Move all blobs from PATH to the node's other disks.
+
+    The drain continues after Ctrl-C and after a restart of the node. `sos disk add PATH` cancels
+    it.
+    """
+    row = request_as_root(admin, data, "POST", "/disks/drain", {"path": path})
+    path = row["path"]
+    if no_wait:
+        _show(row, f"{path} is {row['state']}: `sos disk list` shows the progress", as_json)
+        return
+    try:
+        with LiveLine(Console(stderr=True, highlight=False)) as line:
+            while row["state"] == "draining":
+                line.show(_progress(row))
+                time.sleep(_POLL_S)
+                row = next((one for one in _list(admin, data) if one["path"] == path), row)
+    except KeyboardInterrupt:
+        raise CommandFailed("the drain continues: `sos disk list` shows it", 130) from None
+    if row["state"] == "standby":
+        _show(row, f"{path} is drained", as_json)
+    elif row["state"] == "drained":
+        _show(row, f"{path} is drained: take it out of --blob-dir, and unmount it", as_json)
+    else:
+        fail(f"the drain stopped, because {path} is now {row['state']}: see `sos disk list`")
+
+
+@disk.command()
+@admin_option
+@data_option
+@_json_option
+@_path_argument
+def remove(admin: Address, data: str | None, as_json: bool, path: str) -> None:
+    """Give up the missing or failed disk PATH. Its files are left as they are."""
+    row = request_as_root(admin, data, "POST", "/disks/remove", {"path": path})
+    _show(row, f"{row['path']} is removed: take it out of --blob-dir", as_json)
+
+
+def _list(admin: Address, data: str | None) -> list[JsonObject]:
+    rows: list[JsonObject] = request_as_root(admin, data, "GET", "/disks", {})["disks"]
+    return rows
+
+
+def _show(row: JsonObject, text: str, as_json: bool) -> None:
+    click.echo(json.dumps(row, indent=2) if as_json else text)
+
+
+def _progress(row: JsonObject) -> str:
+    drain = row["drain"]
+    if drain is None:
+        return "starting"
+    text = (
+        f"moved {drain['blobs_done']:,} of {drain['blobs_total']:,} blobs, "
+        f"{format_bytes(drain['bytes_done'])} of {format_bytes(drain['bytes_total'])}"
+    )
+    if drain["waiting_for"]:
+        return f"{text}; waiting: {drain['waiting_for']}"
+    return text if drain["eta_s"] is None else f"{text}, {format_duration(drain['eta_s'])} left"

@@ -1,0 +1,171 @@
+"""Decides whether a directory may become one of a node's disks, and marks it. This blocks."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from sos.base.clock import IdSource
+from sos.base.errors import Corruption, FatalStop, SosError, StartRefused
+from sos.blob.disks.record import (
+    MARKER_NAME,
+    RECORD_NAME,
+    DiskRecord,
+    KnownDisk,
+    Marker,
+    read_marker,
+    read_record,
+    write_marker,
+)
+from sos.config.blob_dirs import home_directory, is_same_path, overlap, unmounted_parent
+from sos.config.model import NodeConfig
+from sos.host.disk import DIRECTORY_MODE, SystemDisk
+from sos.host.disk_usage import DiskState
+
+_HARMLESS_NAMES: Final = frozenset({"lost+found", f"{MARKER_NAME}.tmp"})
+_ID_BYTES: Final = 8
+
+
+class DiskRefused(SosError):
+    """A directory cannot be used. The message continues a sentence that begins with its path."""
+
+
+def inspect(path: str, *, node: str, cluster: str | None) -> Marker | None:
+    """Return this node's marker in ``path``, or None if the directory is unused or absent.
+
+    ``cluster`` is None while it is unknown. Nothing is written. Raises: DiskRefused.
+    """
+    try:
+        if (marker := read_marker(path)) is not None:
+            if (owner := other_owner(marker, node=node, cluster=cluster)) is not None:
+                raise DiskRefused(f"{owner}: check the mount, or empty the disk to use it here")
+            return marker
+        if (mount_point := unmounted_parent(path)) is not None:
+            raise DiskRefused(f"is not mounted, though /etc/fstab lists {mount_point}: mount it")
+        if os.path.lexists(path) and set(os.listdir(path)) - _HARMLESS_NAMES:
+            raise DiskRefused("is not empty and is not a disk of SOS: give an empty directory")
+    except (OSError, Corruption) as error:
+        raise DiskRefused(f"cannot be used: {describe(error)}") from error
+    return None
+
+
+def other_owner(marker: Marker, *, node: str, cluster: str | None) -> str | None:
+    """Say whose disk this is, unless it belongs to ``node``."""
+    if cluster not in (None, marker.cluster):
+        return f"belongs to node {marker.node} of another cluster"
+    return None if marker.node == node else f"belongs to node {marker.node}"
+
+
+def describe(error: Exception) -> str:
+    return (error.strerror if isinstance(error, OSError) else None) or str(error)
+
+
+def enrol(record: DiskRecord, path: str, *, data: str, ids: IdSource) -> KnownDisk:
+    """Return the entry for ``path``, after marking the directory if it is unused.
+
+    A marked disk keeps its id and its blobs. Raises: DiskRefused.
+    """
+    marker = inspect(path, node=record.node, cluster=record.cluster)
+    known = next((d for d in record.disks if marker and d.disk_id == marker.disk_id), None)
+    others = [d.path for d in record.disks if d.use.is_read and d.path != path and d is not known]
+    if (problem := overlap(path, others, data)) is not None:
+        raise DiskRefused(problem)
+    if known is not None:
+        if not is_same_path(known.path, path) and marker_if_readable(known.path) == marker:
+            raise DiskRefused(f"is the same disk as {known.path!r}, or a copy: name each disk once")
+        return replace(known, path=path)
+    if marker is not None:
+        return KnownDisk(path=path, disk_id=marker.disk_id, has_duplicates=True)
+    disk = KnownDisk(path=path, disk_id=ids.random_bytes(_ID_BYTES).hex())
+    try:
+        _make_directories(Path(path))
+        if os.statvfs(path).f_blocks == 0:
+            raise DiskRefused("is on a file system that reports no size: use another one")
+        write_marker(path, record.marker_of(disk))
+    except (OSError, FatalStop) as error:
+        raise DiskRefused(f"cannot be used: {describe(error)}") from error
+    return disk
+
+
+def with_disk(record: DiskRecord, disk: KnownDisk) -> DiskRecord:
+    """Return the record with ``disk`` in place of the entry that has its id, or else added."""
+    disks = {one.disk_id: one for one in (*record.disks, disk)}
+    return replace(record, disks=tuple(disks.values()))
+
+
+def marker_if_readable(path: str) -> Marker | None:
+    try:
+        return read_marker(path)
+    except (OSError, Corruption):
+        return None
+
+
+def _make_directories(path: Path) -> None:
+    if not path.exists():
+        _make_directories(path.parent)
+        path.mkdir(DIRECTORY_MODE)
+        SystemDisk().fsync_directory(str(path.parent))
+
+
+# --- at the start of a node -----------------------------------------------------------------------
+def load_record(data: str) -> DiskRecord | None:
+    """Raises: StartRefused, OSError."""
+    try:
+        return read_record(data)
+    except Corruption as error:
+        raise StartRefused(
+            f"{error}: mount every disk, remove {os.path.join(data, RECORD_NAME)}, and start with "
+            "a --blob-dir for each disk"
+        ) from error
+
+
+def check_new_flags(node: NodeConfig) -> None:
+    """Refuse unusable new directories before the node joins a cluster. Raises: StartRefused."""
+    if not node.blob_dirs:
+        return
+    record = load_record(node.data)
+    for path in _new_paths(node.blob_dirs, record.disks if record else (), node.data):
+        try:
+            inspect(path, node=node.name, cluster=None)
+        except DiskRefused as error:
+            raise StartRefused(f"--blob-dir {path!r} {error}") from error
+
+
+def apply_flags(
+    found: DiskRecord | None, node: NodeConfig, *, cluster: str, ids: IdSource
+) -> DiskRecord:
+    """Return the record with the directories of ``--blob-dir``. Raises: StartRefused.
+
+    A disk in use stays even without its flag. A drained or removed disk stays as long as its flag
+    does, because its path would otherwise count as new.
+    """
+    flags = node.blob_dirs
+    record = found if found and found.cluster == cluster else None
+    if record is None:
+        home = DiskState.STANDBY if flags else DiskState.ACTIVE
+        record = DiskRecord(cluster=cluster, node=node.name, home=home)
+    for path in _new_paths(flags, record.disks, node.data):
+        try:
+            record = with_disk(record, enrol(record, path, data=node.data, ids=ids))
+        except DiskRefused as error:
+            raise StartRefused(f"--blob-dir {path!r} {error}") from error
+    disks = tuple(
+        replace(disk, is_from_flag=True) if is_flagged(disk.path, flags) else disk
+        for disk in record.disks
+        if disk.use.is_read or is_flagged(disk.path, flags)
+    )
+    is_home_named = is_flagged(home_directory(node.data), flags)
+    takes_blobs = not disks or (is_home_named and record.home is DiskState.STANDBY)
+    return replace(record, disks=disks, home=DiskState.ACTIVE if takes_blobs else record.home)
+
+
+def is_flagged(path: str, flags: Sequence[str]) -> bool:
+    return path in flags or any(is_same_path(path, flag) for flag in flags)
+
+
+def _new_paths(flags: Sequence[str], disks: Sequence[KnownDisk], data: str) -> list[str]:
+    known = [home_directory(data), *(disk.path for disk in disks)]
+    return [path for path in flags if not is_flagged(path, known)]

@@ -1,0 +1,241 @@
+"""Probes a node's blob disks, takes them out of service and back, and owns their record.
+
+The catalog knows nodes, not disks. When the disks in service change, the node only asks for a full
+inventory comparison, which finds exactly the replicas that were lost or have returned.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import defaultdict
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from shlex import quote
+from typing import Final
+
+from sos.base.clock import IdSource
+from sos.base.errors import EXIT_DISK, DiskFull, Shortage, StartRefused, is_shortage
+from sos.base.telemetry import log
+from sos.blob.disks.record import DiskRecord, KnownDisk, failure_note, remove_record, write_record
+from sos.cluster.disks.enrolment import (
+    apply_flags,
+    is_flagged,
+    load_record,
+    marker_if_readable,
+    with_disk,
+)
+from sos.cluster.disks.probe import in_thread, measure, probe
+from sos.config.blob_dirs import home_directory, mount_point_of
+from sos.config.disk_sizes import disk_sizes
+from sos.config.model import Config
+from sos.host.disk_usage import DiskState, DiskUsage
+
+PROBE_S: Final = 0.5
+_WRITE_TEST_S: Final = 5.0
+# A failed disk is tried again after this pause, which doubles with each failure.
+_RETRY_S: Final = 10.0
+_RETRY_S_MAX: Final = 3600.0
+
+
+@dataclass(slots=True)
+class _Watch:
+    """What the core knows about a disk beyond the record. Times are those of the event loop."""
+
+    usage: DiskUsage | None = None
+    running: asyncio.Future[DiskUsage] | None = None  # A probe, which may hang.
+    write_at: float = 0.0
+    retry_at: float = 0.0
+    pause_s: float = _RETRY_S
+
+
+class DiskMonitor:
+    """The disks of this node. It does nothing on a node that has only its data directory."""
+
+    def __init__(self, config: Config, *, cluster_id: bytes, ids: IdSource) -> None:
+        self.data: Final = config.node.data
+        self.home: Final = home_directory(self.data)
+        self.record = DiskRecord(cluster=cluster_id.hex(), node=config.node.name)
+        self.changes = 0  # Counts the changes of the disks in service.
+        self._config = config
+        self._ids = ids
+        self._home_reserve_bytes = disk_sizes(config).reserve
+        self._home_usage: DiskUsage | None = None
+        self._unflagged: set[str] = set()
+        self._watches: defaultdict[str, _Watch] = defaultdict(_Watch)
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+
+    async def open(self) -> None:
+        """Apply ``--blob-dir`` and probe every disk, before the gateways open any.
+
+        Raises: StartRefused, OSError, FatalStop.
+        """
+        node, found = self._config.node, load_record(self.data)
+        if found is None and not node.blob_dirs:
+            return
+        try:
+            async with asyncio.timeout(self._config.test.disk_hung_s):
+                record = await in_thread(
+                    partial(apply_flags, found, node, cluster=self.record.cluster, ids=self._ids)
+                )
+        except TimeoutError as error:
+            raise StartRefused(
+                "--blob-dir: a disk does not respond", exit_code=EXIT_DISK
+            ) from error
+        if not record.disks:
+            remove_record(self.data)
+            return
+        self.record = found or self.record
+        self.commit(await self._follow_swapped_mounts(record))
+        self._unflagged = {
+            disk.disk_id
+            for disk in self.record.disks
+            if disk.is_from_flag and not is_flagged(disk.path, node.blob_dirs)
+        }
+        await asyncio.gather(*(self.check(d.disk_id) for d in self.record.disks if d.use.is_read))
+        for warning in self.warnings():
+            log.warning("core.disk.warning", text=warning)
+
+    async def _follow_swapped_mounts(self, record: DiskRecord) -> DiskRecord:
+        """Exchange the paths of known disks that were mounted in each other's places."""
+        reads = {d.path: in_thread(partial(marker_if_readable, d.path)) for d in record.disks}
+        await asyncio.wait(reads.values(), timeout=_WRITE_TEST_S)
+        markers = {path: read.result() for path, read in reads.items() if read.done()}
+        for path, marker in markers.items():
+            there = next(d for d in record.disks if d.path == path)
+            owner = next((d for d in record.disks if record.marker_of(d) == marker), there)
+            if markers.get(owner.path) != marker:
+                record = with_disk(record, replace(there, path=owner.path))
+                record = with_disk(record, replace(owner, path=path))
+        return record
+
+    def commit(self, record: DiskRecord) -> None:
+        """Store a new record, which the gateways then follow. Raises: OSError, FatalStop."""
+        if record != self.record:
+            write_record(self.data, record)
+            self.changes += _in_service(record) != _in_service(self.record)
+            self.record = record
+
+    def find(self, disk_id: str) -> KnownDisk | None:
+        return next((disk for disk in self.record.disks if disk.disk_id == disk_id), None)
+
+    # --- probes -----------------------------------------------------------------------------------
+    def update(self) -> None:
+        """Start a probe of each disk in use. Call this every ``PROBE_S``."""
+        for disk in self.record.disks:
+            if disk.use.is_read and disk.disk_id not in self._tasks:
+                task = self._tasks[disk.disk_id] = asyncio.create_task(self.check(disk.disk_id))
+                task.add_done_callback(partial(self._tasks.pop, disk.disk_id))
+
+    async def check(self, disk_id: str) -> None:
+        """Probe one disk, and record whether it is lost or has returned."""
+        disk, watch = self.find(disk_id), self._watches[disk_id]
+        if disk is None:
+            return
+        try:
+            usage = await self._probe(disk, watch)
+            if self.find(disk_id) == disk:  # An operator may have changed the disk meanwhile.
+                self._judge(disk, watch, usage)
+        except (Shortage, OSError) as error:  # The next probe tries again.
+            if not is_shortage(error) and not isinstance(error, DiskFull):
+                raise
+
+    async def _probe(self, disk: KnownDisk, watch: _Watch) -> DiskUsage:
+        now, hung_s = asyncio.get_running_loop().time(), self._config.test.disk_hung_s
+        if watch.running is None or watch.running.done():
+            prepares = disk.fault is not None or watch.usage is None
+            writes = prepares or now >= watch.write_at
+            watch.write_at = now + _WRITE_TEST_S if writes else watch.write_at
+            if disk.fault is DiskState.FAILED and now < watch.retry_at:
+                prepares = writes = False
+            marker = self.record.marker_of(disk)
+            watch.running = in_thread(
+                partial(probe, disk.path, marker, writes=writes, prepares=prepares)
+            )
+            is_trial = disk.fault is None or prepares
+        else:
+            is_trial = False
+        running = watch.running
+        await asyncio.wait((running,), timeout=hung_s)
+        if not running.done():
+            return _failed(disk, f"it has not responded for {hung_s:.0f} s")
+        usage = running.result()
+        # Only a probe that began with a write test brings a failed disk back.
+        is_still_failed = disk.fault is not None and not is_trial and not usage.state.is_lost
+        return _failed(disk, disk.reason) if is_still_failed else usage
+
+    def _judge(self, disk: KnownDisk, watch: _Watch, usage: DiskUsage) -> None:
+        note = Path(failure_note(self.data, disk))
+        if disk.fault is None and not usage.state.is_lost and note.exists():
+            usage = _failed(disk, note.read_text(errors="replace") or "a gateway met an error")
+        if usage.state.is_lost:
+            if usage.state is not disk.fault:
+                lost = replace(disk, fault=usage.state, reason=usage.reason, has_duplicates=True)
+                self.commit(with_disk(self.record, lost))
+                log.error("core.disk.lost", path=disk.path, state=usage.state, why=usage.reason)
+                if usage.state is DiskState.FAILED:
+                    watch.retry_at = asyncio.get_running_loop().time() + watch.pause_s
+                    watch.pause_s = min(2 * watch.pause_s, _RETRY_S_MAX)
+            return
+        if usage.device == os.stat(self.data).st_dev:  # The journal and the catalog need more.
+            usage = replace(usage, reserve_bytes=self._home_reserve_bytes)
+        changed = replace(disk, total_bytes=usage.total_bytes, reserve_bytes=usage.reserve_bytes)
+        if disk.fault is not None or watch.usage is None:
+            changed = replace(changed, mount_point=mount_point_of(disk.path))
+        if disk.fault is not None:
+            changed = replace(changed, fault=None, reason="", attachment=disk.attachment + 1)
+        # The size of a ZFS dataset changes all the time, which must not rewrite the record.
+        if disk.fault is not None or watch.usage is None:
+            self.commit(with_disk(self.record, changed))
+        watch.usage = replace(usage, reserve_bytes=(self.find(disk.disk_id) or disk).reserve_bytes)
+        if disk.fault is not None:
+            note.unlink(missing_ok=True)
+            log.warning("core.disk.returned", path=disk.path)
+
+    def retry_now(self, disk_id: str) -> None:
+        """Forget the failures of a disk, because an operator has asked for it."""
+        self._watches.pop(disk_id, None)
+
+    def close(self) -> None:
+        for task in self._tasks.values():
+            task.cancel()
+
+    # --- status -----------------------------------------------------------------------------------
+    def usage(self) -> list[DiskUsage]:
+        """Return every disk, the data directory first. Without blob disks, return nothing."""
+        if not self.record.disks:
+            return []
+        return [self.home_usage(), *map(self.usage_of, self.record.disks)]
+
+    def home_usage(self) -> DiskUsage:
+        with suppress(OSError):  # The monitor of the data directory handles its errors.
+            self._home_usage = measure(self.home, self.record.home, self._home_reserve_bytes)
+        return self._home_usage or DiskUsage(path=self.home, state=self.record.home, total_bytes=0)
+
+    def usage_of(self, disk: KnownDisk) -> DiskUsage:
+        measured = self._watches[disk.disk_id].usage
+        if measured is not None and disk.state.is_read:
+            return replace(measured, path=disk.path, state=disk.state)
+        reason = disk.reason if disk.state.is_lost else ""
+        return DiskUsage(
+            path=disk.path, state=disk.state, total_bytes=disk.total_bytes, reason=reason
+        )
+
+    def warnings(self) -> list[str]:
+        """Return one line for each disk that stays in use although its flag was dropped."""
+        return [
+            f"blob disk {quote(disk.path)} is no longer in --blob-dir, but stays in use because it "
+            f"is not drained: run `sos disk drain {quote(disk.path)}`, or restore the flag"
+            for disk in self.record.disks
+            if disk.state is DiskState.ACTIVE and disk.disk_id in self._unflagged
+        ]
+
+
+def _failed(disk: KnownDisk, reason: str) -> DiskUsage:
+    return DiskUsage(path=disk.path, state=DiskState.FAILED, total_bytes=0, reason=reason)
+
+
+def _in_service(record: DiskRecord) -> set[tuple[str, int]]:
+    return {(disk.disk_id, disk.attachment) for disk in record.disks if disk.state.is_read}
