@@ -113,6 +113,7 @@ from sos.catalog.schema.placement import (
     SetNodeOut,
     SetReplicas,
 )
+from sos.catalog.schema.rebalancing import RebalancePass, RecordRebalance
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.signers import operator_id
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, PutKey, Transact
@@ -494,6 +495,15 @@ key_and_operator_commands = st.one_of(
     st.builds(SetAwayTime, away_s=st.integers(1, 600)),
     st.builds(RecordCapacities, nodes=capacities),
     st.builds(SetNodeOut, name=node_names, is_out=st.booleans()),
+    st.builds(
+        RecordRebalance,
+        state=st.builds(
+            RebalancePass,
+            revision=numbers,
+            joined_index=numbers,
+            after=st.none() | st.binary(max_size=16),
+        ),
+    ),
     st.builds(PutWebhook, record=webhooks, replaces=st.booleans()),
     st.builds(RemoveWebhook, name=webhook_names),
     st.builds(AdoptMasterKey, key_id=master_key_ids, replaces=master_key_ids),

@@ -104,6 +104,7 @@ from sos.catalog.schema.placement import (
     SetNodeOut,
     SetReplicas,
 )
+from sos.catalog.schema.rebalancing import RebalancePass, RecordRebalance
 from sos.catalog.schema.results import (
     Deleted,
     DeletedMany,
@@ -664,6 +665,9 @@ NINTH_COMMANDS: dict[str, Command] = {
         nodes=(NodeCapacity(name="n1", zone="", capacity_bytes=5),)
     ),
     "set_node_out": SetNodeOut(name="n1", is_out=True),
+    "record_rebalance": RecordRebalance(
+        state=RebalancePass(revision=1, joined_index=2, after=b"x")
+    ),
     "remove_webhook": RemoveWebhook(name="hook"),
     "transact": transact(
         put_key(
