@@ -59,6 +59,7 @@ nav:
       - Deploying: operating/deploying.md
       - Sizing: operating/sizing.md
       - Capacity and replicas: operating/capacity.md
+      - Several disks: operating/disks.md
       - TLS and reverse proxies: operating/tls-and-proxies.md
       - Security: operating/security.md
       - The master key: operating/encryption.md

@@ -13,6 +13,7 @@ import os
 import sys
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,7 +21,7 @@ from sos.base.errors import Corruption, NewerFormat, Unavailable, is_shortage
 from sos.blob.store.format import file_bytes
 from sos.blob.store.layout import BEGUN, FAN_OUT, QUARANTINE, TEMPORARY, blob_id_of_name, blob_path
 from sos.blob.store.reader import OpenedFile, Unreadable
-from sos.blob.store.verify import Expected, ReplicaState, check_replica
+from sos.blob.store.verify import Checked, Expected, ReplicaState, check_replica
 from sos.catalog.integrity.audit import audit
 from sos.catalog.integrity.free_pages import check_pages
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
@@ -34,6 +35,7 @@ from sos.catalog.store.environment import (
 )
 from sos.catalog.store.views import View
 from sos.cluster.schedulers.snapshot_install import is_as_installed
+from sos.tools.verify.disks import blob_directories
 from sos.tools.verify.findings import FINDINGS_MAX, Finding, shortage_message
 from sos.tools.verify.readonly import ReadOnlyDisk
 
@@ -157,8 +159,7 @@ def _verify_catalog(directory: Path, node: NodeId, reporter: Reporter) -> None:
 # --- blobs ----------------------------------------------------------------------------------------
 def _verify_blobs(directory: Path, node: NodeId, view: View, reporter: Reporter) -> None:
     """Verify every replica that the catalog expects here, then report unreferenced files."""
-    blobs = str(directory / "blobs")
-    disk = ReadOnlyDisk()
+    roots = blob_directories(directory, partial(reporter.finding, "blobs"))
     total, done, count = view.counters().blob_bytes, 0, 0
     if view.has_holder_index():
         total = sum(one.size_bytes for one in view.holder_sets() if node in one.holders)
@@ -171,10 +172,10 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, reporter: Reporter)
     for record in filter(is_read, _blob_records(view)):
         is_lost = members.isdisjoint(record.holders)
         expected = Expected(blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64)
-        checked = check_replica(disk, blobs, expected)
+        root, checked = _check_on_any_disk(roots, expected)
         if checked.state is ReplicaState.UNREADABLE:
             raise Unreadable(checked.why)
-        where = _relative_path(directory, record.blob)
+        where = _place(directory, blob_path(str(root), record.blob))
         if checked.state is not ReplicaState.SOUND:
             reporter.finding("blobs", where, _LOST if is_lost else checked.why)
         elif is_lost:
@@ -185,32 +186,48 @@ def _verify_blobs(directory: Path, node: NodeId, view: View, reporter: Reporter)
         count += 1
         reporter.progress("blobs", min(done, total), total, "bytes")
     reporter.facts(replicas=count)
-    unreferenced = [blob for blob in _files(directory, reporter) if not is_read(view.blob(blob))]
-    for blob in unreferenced[:_UNREFERENCED_MAX]:
+    files = _all_files(directory, roots, reporter)
+    unreferenced = [(root, blob) for root, blob in files if not is_read(view.blob(blob))]
+    for root, blob in unreferenced[:_UNREFERENCED_MAX]:
         what = (
             "the catalog does not list this replica: an unfinished upload, a replica in transit, "
             "or an orphan"
         )
-        reporter.finding("blobs", _relative_path(directory, blob), what, is_damage=False)
+        reporter.finding(
+            "blobs", _place(directory, blob_path(str(root), blob)), what, is_damage=False
+        )
     if len(unreferenced) > _UNREFERENCED_MAX:
         more = len(unreferenced) - _UNREFERENCED_MAX
         what = f"and {more} more files that the catalog does not list"
         reporter.finding("blobs", "blobs", what, is_damage=False)
 
 
+def _check_on_any_disk(roots: list[Path], expected: Expected) -> tuple[Path, Checked]:
+    """Return the disk with an intact file, else one with any file, else the first."""
+    results = []
+    for root in roots:
+        checked = check_replica(ReadOnlyDisk(), str(root), expected)
+        if checked.state is ReplicaState.SOUND:
+            return root, checked
+        results.append((root, checked))
+    return min(results, key=lambda result: result[1].state is ReplicaState.MISSING)
+
+
 def verify_blobs_alone(directory: Path, reporter: Reporter) -> None:
     """Verify every blob file against its own checksums, for when the catalog is unusable."""
     disk = ReadOnlyDisk()
-    blobs = list(_files(directory, reporter))
-    for count, blob in enumerate(blobs, start=1):
+    roots = blob_directories(directory, partial(reporter.finding, "blobs"))
+    blobs = list(_all_files(directory, roots, reporter))
+    for count, (root, blob) in enumerate(blobs, start=1):
+        path = blob_path(str(root), blob)
         try:
-            opened = OpenedFile(disk, blob_path(str(directory / "blobs"), blob), blob)
+            opened = OpenedFile(disk, path, blob)
             try:
                 opened.verify_all()
             finally:
                 opened.close()
         except (Corruption, OSError) as error:
-            reporter.finding("blobs", _relative_path(directory, blob), str(error))
+            reporter.finding("blobs", _place(directory, path), str(error))
         reporter.progress("blobs", count, len(blobs), "files")
     reporter.facts(replicas=len(blobs))
 
@@ -225,25 +242,32 @@ def _blob_records(view: View) -> Iterator[BlobRecord]:
         after = page[-1].blob
 
 
-def _files(directory: Path, reporter: Reporter) -> Iterator[BlobId]:
+def _all_files(
+    directory: Path, roots: list[Path], reporter: Reporter
+) -> Iterator[tuple[Path, BlobId]]:
+    for root in roots:
+        for blob in _files(root, _place(directory, str(root)), reporter):
+            yield root, blob
+
+
+def _files(root: Path, place: str, reporter: Reporter) -> Iterator[BlobId]:
     """Yield the ids of the blob files, and report any other file among them."""
-    root = directory / "blobs"
     for name in FAN_OUT:
         try:
             files = sorted(os.listdir(root / name))
         except FileNotFoundError:
-            reporter.finding("blobs", f"blobs/{name}", "the directory is missing")
+            reporter.finding("blobs", f"{place}/{name}", "the directory is missing")
             continue
         except OSError as error:
             if is_shortage(error):
                 raise
-            reporter.finding("blobs", f"blobs/{name}", f"cannot be read: {error.strerror}")
+            reporter.finding("blobs", f"{place}/{name}", f"cannot be read: {error.strerror}")
             continue
         for file in files:
             blob = blob_id_of_name(file)
             if blob is None or blob[-1] != int(name, 16):
                 what = "not a valid blob name for this directory"
-                reporter.finding("blobs", f"blobs/{name}/{file}", what, is_damage=False)
+                reporter.finding("blobs", f"{place}/{name}/{file}", what, is_damage=False)
             else:
                 yield blob
     for name, what in (
@@ -256,11 +280,12 @@ def _files(directory: Path, reporter: Reporter) -> Iterator[BlobId]:
     ):
         count = sum(1 for path in (root / name).rglob("*") if path.is_file())
         if count:
-            reporter.finding("blobs", f"blobs/{name}", f"{count} files: {what}", is_damage=False)
+            reporter.finding("blobs", f"{place}/{name}", f"{count} files: {what}", is_damage=False)
 
 
-def _relative_path(directory: Path, blob: BlobId) -> str:
-    return str(Path(blob_path(str(directory / "blobs"), blob)).relative_to(directory))
+def _place(directory: Path, path: str) -> str:
+    """Shorten a path that lies in the data directory."""
+    return str(Path(path).relative_to(directory)) if Path(path).is_relative_to(directory) else path
 
 
 if __name__ == "__main__":
