@@ -142,6 +142,14 @@ def test_recovery_keeps_storage_nodes_and_the_writes_that_only_they_have(cluster
     put_ok(third, "large", LARGE)
 
 
+def test_founding_member_cannot_be_a_storage_node(tmp_path):
+    done = run_sos("serve", str(tmp_path / "new"), "--role", "storage", "--admin", "127.0.0.1:1")
+
+    assert done.returncode == 2
+    assert "--role storage needs --join" in done.stderr
+    assert not (tmp_path / "new").exists()
+
+
 def test_storage_node_joins_a_cluster_of_0_4_0_only_after_its_upgrade(tmp_path):
     (tmp_path / "old").mkdir()
     with Cluster(tmp_path, count=1) as cluster:

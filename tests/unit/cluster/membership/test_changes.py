@@ -140,7 +140,7 @@ def _proposed(change: Change, situation: LeaderView) -> MemberList:
 @pytest.mark.parametrize(
     ("document", "message"),
     [
-        ({"action": "drop", "name": "n1"}, "add, remove, replace or move"),
+        ({"action": "drop", "name": "n1"}, "add, remove, replace, move, promote or demote"),
         ({"action": "remove", "name": "N 1"}, "no node name"),
         ({"action": "add", "name": "n4"}, "expected HOST:PORT"),
         ({"action": "add", "name": "n4", "address": "h:99999"}, "expected HOST:PORT"),
@@ -155,7 +155,7 @@ def _proposed(change: Change, situation: LeaderView) -> MemberList:
         ({"action": "remove", "name": "n1", "lost": "all"}, "a number of blobs"),
         ({"action": "remove", "name": "n1", "lost": -1}, "a number of blobs"),
         ({"action": "remove", "name": "n1", "lost": 1 << 64}, "a number of blobs"),
-        (["remove"], "add, remove, replace or move"),
+        (["remove"], "add, remove, replace, move, promote or demote"),
     ],
 )
 def test_invalid_request_is_refused_in_one_line(document: object, message: str) -> None:
