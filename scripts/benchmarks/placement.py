@@ -18,13 +18,12 @@ from typing import Final
 from _environment import say
 
 from benchmarks.figures import Figures, Options
-from sos.base.limits import MIB, RESYNC_BATCH_BLOBS, RESYNC_BLOB_BYTES
+from sos.base.limits import MIB, RESYNC_BATCH_BLOBS, RESYNC_BLOB_BYTES, RESYNC_BYTES_S
 from sos.catalog.placement import Placement
 from sos.catalog.schema.commands import Command, ReportHolders
 from sos.catalog.schema.model import BlobBody, BlobId, Member, NodeId
 from sos.catalog.schema.placement import NodePlacement, PlacementPolicy, SetReplicas
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.config.model import NodeConfig
 from tests.support.samples import catalog as samples
 
 _NODES: Final = 100
@@ -120,7 +119,7 @@ def _simulate_repair(
             target = survivors.rank(blob, holders=sources)[0]
             charged_bytes[target] += _BLOB_BYTES + RESYNC_BLOB_BYTES
     factor = _BLOBS / sampled
-    hours = max(charged_bytes.values()) * factor / NodeConfig().resync_bytes_s / 3600
+    hours = max(charged_bytes.values()) * factor / RESYNC_BYTES_S / 3600
     figures.add(f"{name}: blobs to repair after a loss", affected * factor / 1e6, "million")
     figures.add(f"{name}: survivors that take part", len(charged_bytes), "nodes")
     figures.add(f"{name}: repair time at the rate limit", hours, "h")

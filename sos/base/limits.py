@@ -62,6 +62,7 @@ BLOB_DURABLE_S_MAX: Final = 30.0
 # How long a blob transfer between nodes may stall. Must exceed BODY_IDLE_S_MAX.
 PEER_BODY_IDLE_S_MAX: Final = 30.0
 
+RESYNC_BYTES_S: Final = 128 * MIB  # The default rate limit of each gateway.
 # The cost of a blob's syncs and catalog row, expressed in bytes.
 RESYNC_BLOB_BYTES: Final = 44 * KIB
 RESYNC_PARALLEL: Final = 16  # Small blobs in flight to one member. They mostly wait for syncs.

@@ -155,7 +155,7 @@ class NodeConfig:
             "the catalog snapshots that it serves. At least 1MiB. The rate drops to a quarter "
             "while the node's disk is behind.",
         ),
-    ] = 128 * limits.MIB
+    ] = limits.RESYNC_BYTES_S
     tls: Annotated[
         str,
         Option(
