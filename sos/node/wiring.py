@@ -357,6 +357,7 @@ def build_replica(
         gateway_state,
         clock=clock,
         settings=compared_settings(config.s3),
+        zone=config.node.zone,
     )
     buckets = Buckets(
         member,

@@ -75,14 +75,6 @@ class MemberList:
         """A majority of all members, because storage nodes count for blobs."""
         return len(self.members) // 2 + 1
 
-    @property
-    def blob_quorum(self) -> int:
-        """How many remaining members must store a new blob, as ``write_quorum`` in the catalog
-        rules.
-        """
-        staying = sum(not member.leaving for member in self.members)
-        return max(1, min(self.blob_majority, staying))
-
     def without(self, node: str) -> MemberList:
         """Return the list without ``node``."""
         return replace(self, members=tuple(m for m in self.members if m.node != node))

@@ -1,7 +1,7 @@
 """Models membership changes with a concurrent disk wipe, and one blob that must survive them.
 
 The model calls the product's own rules. ``promotion`` and ``pending_change`` decide what a leader
-proposes, ``check_change`` what it may append, and ``blob_quorum`` how many members must hold a
+proposes, ``check_change`` what it may append, and ``write_quorum`` how many members must hold a
 blob. At each decision, the leader reaches any subset of the nodes and has any one of the requests
 or none, so requests expire, return and differ between leaders. The leader decides as if its last
 list were applied, so only ``check_change`` restrains it. An election may happen at any time, which
@@ -22,6 +22,7 @@ from typing import Final, NamedTuple
 from sos.base.clock import ManualClock
 from sos.base.roles import Role
 from sos.catalog.schema.model import NodeId, Removal
+from sos.catalog.schema.placement import write_quorum
 from sos.cluster.membership.change_types import Action, Change, ChangeState
 from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.promotion import (
@@ -305,7 +306,7 @@ def _writes(rules: Rules, world: World, place: int, catalog: Catalog) -> Iterato
     listed, leaving, *_ = catalog.lists[-1]
     counted = listed if rules.leaving_counted else listed - leaving
     entry = Entry(world.nodes[place].term, write=1)
-    for holders in combinations(sorted(counted), catalog.members.blob_quorum):
+    for holders in combinations(sorted(counted), write_quorum(catalog.members.members, None)):
         after = world._replace(writes_left=0, holders=frozenset(holders))
         yield (
             f"n{place} commits the blob, stored on {_names(holders)}",
@@ -336,7 +337,7 @@ def _lists(rules: Rules, world: World, place: int, catalog: Catalog, commit: int
         holders = world.holders | copies
         entry = Entry(node.term, listed=listed, leaving=leaving, moved=moved, storage=storage)
         after, wrong = appending(rules, world._replace(holders=holders), place, entry)
-        is_short = len(holders & (listed - leaving)) < members.blob_quorum
+        is_short = len(holders & (listed - leaving)) < write_quorum(members.members, None)
         # A replica lost to a wipe is not the list's fault, unless the list removes another one.
         sent_away = (before - listed) & present
         is_to_blame = bool(sent_away & holders if holders - present else sent_away)
