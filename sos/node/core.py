@@ -236,6 +236,7 @@ class CoreProcess:
         self._state.disks = NodeDisks(
             disks,
             replica.member.jobs,
+            replica.member.feature_gate,
             ids=self._ids,
             on_change=replica.member.inventory_generation.advance,
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import threading
@@ -23,6 +24,7 @@ from tests.support.cluster.objects import (
     put,
     put_ok,
     until,
+    wait_in_sync,
 )
 from tests.support.faults import tmpfs
 from tests.support.faults.capabilities import needs
@@ -140,6 +142,22 @@ def test_lost_disk_is_restored_with_a_number_of_replicas(tmp_path):
         check_all(cluster, objects)
 
 
+def test_node_that_lost_its_data_directory_keeps_the_blobs_on_its_disks(tmp_path):
+    with Cluster(tmp_path, environment={"SOS_TEST_WIPED_AWAY_S": "1"}) as cluster:
+        node = cluster.nodes[0]
+        node.flags = _flags(tmp_path / "one", tmp_path / "two")
+        cluster.start()
+        make_bucket(node)
+        _fill(node, "a", 6)
+        cluster.wait_in_sync()
+        until(lambda: len(_blobs(tmp_path / "one", tmp_path / "two")) == 6, "stored", _WAIT_S)
+        cluster.stop_node(node)
+        shutil.rmtree(node.data)
+        cluster.start_node(node)
+        wait_in_sync(cluster, node, deadline_s=_WAIT_S)
+        assert pulled_blobs(node) == 0
+
+
 def test_disks_are_added_and_drained_under_readers_and_across_a_crash(tmp_path):
     one, two = tmp_path / "one", tmp_path / "two"
     with Cluster(tmp_path, count=1, flags=["--gateways", "2"]) as cluster:
@@ -217,7 +235,7 @@ def test_foreign_and_overlapping_directories_are_refused(tmp_path):
 
 
 @needs("tmpfs")
-def test_small_disks_fill_and_are_replaced(tmp_path):
+def test_small_disks_fill_are_replaced_and_turn_read_only(tmp_path):
     one, two = tmp_path / "one", tmp_path / "two"
     with ExitStack() as stack:
         for path, size in ((one, 8 * MIB), (two, 16 * MIB)):
@@ -244,6 +262,16 @@ def test_small_disks_fill_and_are_replaced(tmp_path):
         assert "--replace" in _disk(cluster, node, "add", one).stderr
         assert _disk_ok(cluster, node, "add", "--replace", one)["state"] == "active"
         put_ok(node, "after", body)
+
+        processes = node.children()
+        subprocess.run(["mount", "--bind", "-o", "ro", str(two), str(two)], check=True)
+        try:
+            _wait_state(cluster, node, two, "failed")
+            put_ok(node, "read-only", body)
+            assert node.children() == processes
+        finally:
+            subprocess.run(["umount", "--lazy", str(two)], check=True)
+        assert _disk_ok(cluster, node, "add", two)["state"] == "active"
 
 
 def test_hung_disk_is_given_up_and_its_blobs_return_with_it(tmp_path):

@@ -12,12 +12,14 @@ from sos.admin.disk_store import DiskRow, DrainRow
 from sos.admin.messages import Conflict, NotFound
 from sos.base.clock import IdSource
 from sos.base.errors import Unavailable
+from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
 from sos.blob.disks.record import DiskRecord, KnownDisk
 from sos.cluster.disks.enrolment import DiskRefused, enrol, marker_if_readable, with_disk
 from sos.cluster.disks.monitor import PROBE_S, DiskMonitor
 from sos.cluster.disks.moves import DiskMoves, count_blobs
 from sos.cluster.disks.probe import in_thread
+from sos.cluster.feature_gate import FeatureGate
 from sos.cluster.jobs import Jobs
 from sos.config.blob_dirs import BLOB_DIRS_MAX, is_mounted, is_same_path
 from sos.host.disk_usage import DiskState, DiskUsage, one_per_file_system
@@ -30,11 +32,18 @@ class NodeDisks:
     """The core's ``DiskStore``."""
 
     def __init__(
-        self, monitor: DiskMonitor, jobs: Jobs, *, ids: IdSource, on_change: Callable[[], None]
+        self,
+        monitor: DiskMonitor,
+        jobs: Jobs,
+        feature_gate: FeatureGate,
+        *,
+        ids: IdSource,
+        on_change: Callable[[], None],
     ) -> None:
         """``on_change`` is called after a disk has entered or left service."""
         self.monitor: Final = monitor
         self._moves = DiskMoves(monitor, jobs)
+        self._feature_gate = feature_gate
         self._ids = ids
         self._on_change = on_change
         self._turn = asyncio.Lock()
@@ -101,7 +110,12 @@ class NodeDisks:
             if path == monitor.home:
                 self._commit(replace(monitor.record, home=DiskState.ACTIVE))
                 return self._row_of(path)
-            before = self._at(path)
+            gate, before = self._feature_gate, self._at(path)
+            if (
+                not before
+                and max(gate.applied_level(), gate.supported_level()) < LEVEL_TRANSACTIONS
+            ):
+                raise Conflict("several disks need sos 0.5.0 on every member: finish the upgrade")
             if before is None and len(monitor.record.disks) >= BLOB_DIRS_MAX:
                 raise Conflict(f"a node has at most {BLOB_DIRS_MAX} blob disks")
             try:
