@@ -90,6 +90,7 @@ nav:
       - internals/change-feed.md
       - internals/raft.md
       - internals/blob-lifecycle.md
+      - internals/rebalancing.md
       - internals/formation.md
       - internals/membership.md
       - internals/recovery.md

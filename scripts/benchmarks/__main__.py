@@ -37,6 +37,7 @@ SCENARIOS = {
     "placement": "a simulation of placement and repair for 100 nodes",
     "space": "disk bytes per small object, and the size of an emptied node",
     "growth": "speed, start-up and memory as objects and connections grow",
+    "capacity": "balance, a join and a repair with three replicas on six nodes",
 }
 _STORES_HELP = "the loads of `sos bench` on three nodes of each store (the default)"
 _PEERS = ("minio", "garage", "seaweedfs")

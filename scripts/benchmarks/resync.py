@@ -81,7 +81,7 @@ class Foreground:
         self.failed += 1
 
 
-async def _write(nodes: list[TestNode], path: str, *, size_bytes: int, total: int) -> None:
+async def write_objects(nodes: list[TestNode], path: str, *, size_bytes: int, total: int) -> None:
     body = os.urandom(size_bytes)
     numbers = iter(range(total))
 
@@ -143,7 +143,7 @@ def _add_rate(figures: Figures, name: str, done: dict[str, Any], total: int) -> 
     figures.add(f"{name}: objects", done["blobs_done"] / done["seconds"], "/s")
 
 
-async def _make_bucket(node: TestNode, path: str) -> None:
+async def make_bucket(node: TestNode, path: str) -> None:
     client = Connection("127.0.0.1", node.s3_port, _KEYS)
     await client.request("PUT", path)
     client.close()
@@ -169,8 +169,10 @@ async def _measure(figures: Figures, directory: Path, runs: int, scale: float) -
             name = f"resync of {size} blobs{' to another machine' if is_separate else ''}"
             async with _cluster_with_node_down(directory, is_separate=is_separate) as cluster:
                 *others, victim = cluster.nodes
-                await _make_bucket(others[0], "/benchresync")
-                await _write(others, "/benchresync/missed", size_bytes=size_bytes, total=total)
+                await make_bucket(others[0], "/benchresync")
+                await write_objects(
+                    others, "/benchresync/missed", size_bytes=size_bytes, total=total
+                )
                 # Flush earlier rounds' writes, so that they do not compete with the resync.
                 await asyncio.to_thread(os.sync)
                 if number == 0:

@@ -1,0 +1,128 @@
+"""Repair and rebalancing on five simulated nodes with two replicas of each blob."""
+
+from dataclasses import replace
+
+import pytest
+
+from sos.blob.store.layout import blob_path
+from sos.catalog.placement import Placement
+from sos.catalog.schema.model import AccessKeyId, StoredHeaders
+from sos.catalog.schema.placement import SetAwayTime
+from sos.catalog.schema.rebalancing import RecordRebalance
+from sos.catalog.store.rebalancing import current_pass
+from sos.service.requests import ObjectRef, PutRequest
+from tests.support.node_sim.clients import BUCKET, Body, body_of
+from tests.support.node_sim.cluster import ACCESS_KEY
+from tests.support.node_sim.placement_faults import PlacedCluster
+from tests.support.node_sim.schedule import capturing_logs
+
+KEY = AccessKeyId(ACCESS_KEY)
+
+
+class Scenario(PlacedCluster):
+    def wait(self, condition):
+        assert self.world.wait_for(condition, 60.0), self.describe_state()
+
+    def ask(self, request):
+        answers = self.call(lambda cases: request(cases, cases.sessions.internal()))
+        self.wait(lambda: bool(answers))
+        assert not isinstance(answers[0], Exception), answers[0]
+
+    def propose(self, command):
+        self.ask(lambda _, session: session.propose(command))
+
+    def put(self, number):
+        target = ObjectRef(access_key=KEY, bucket=BUCKET, key=str(number))
+        request = PutRequest(target=target, headers=StoredHeaders(content_type="a/b"))
+        body = Body(body_of(number, 20_000), 0.0, declares_length=True)
+        self.ask(lambda cases, session: cases.objects.put(session, request, body))
+
+    def follower(self):
+        return next(one for one in self.machines.values() if one is not self.leader())
+
+    def rebalance_pass(self):
+        with self.leader().store.view() as view:
+            return current_pass(view)
+
+    def progress(self):
+        return self.leader().member.balance.progress()
+
+    def holders(self):
+        return {blob: set(record.holders) for blob, record in self.watch.blobs.items()}
+
+    def entries_within(self, seconds):
+        raft = self.leader().member.raft
+        before = raft.commit_index
+        self.world.wait_for(lambda: False, seconds)
+        return raft.commit_index - before
+
+
+@pytest.fixture
+def cluster():
+    cluster = Scenario(1, nodes=5)
+    try:
+        with capturing_logs(cluster):
+            cluster.start()
+            cluster.set_replicas(2)
+            cluster.wait(cluster.is_whole)
+            cluster.ask(lambda cases, session: cases.buckets.create(session, KEY, BUCKET))
+            for number in range(40):
+                cluster.put(number)
+            cluster.wait(lambda: cluster.is_whole() and cluster.rebalance_pass().after is None)
+            yield cluster
+            cluster.watch.check()
+    finally:
+        cluster.close()
+
+
+def test_repair_waits_for_the_away_time_and_changes_only_affected_blobs(cluster):
+    lost, before, last_pass = cluster.follower(), cluster.holders(), cluster.rebalance_pass()
+    node = lost.node_id
+    cluster.propose(SetAwayTime(away_s=6))
+    lost.kill()
+
+    cluster.world.wait_for(lambda: False, 4.0)
+    assert cluster.holders() == before
+    cluster.wait(lambda: all(len(each - {node}) == 2 for each in cluster.holders().values()))
+
+    after = cluster.holders()
+    assert all(after[blob] == holders for blob, holders in before.items() if node not in holders)
+    assert len(set().union(*(after[blob] - before[blob] for blob in before))) == 4
+    assert cluster.rebalance_pass() == last_pass
+
+    lost.start()
+    cluster.wait(lambda: cluster.holders() == before)
+
+
+def test_new_leader_continues_the_pass_from_its_position(cluster):
+    away, before = cluster.follower(), cluster.holders()
+    away.kill()
+    new = cluster.add("n6", "10.0.0.6")
+    new.start()
+    added = cluster.change({"action": "add", "name": "n6", "address": str(new.config.node.address)})
+    assert f"waiting for {away.name}, which cannot be reached" in added["reason"]
+    middle = sorted(before)[len(before) // 2]
+    cluster.propose(RecordRebalance(state=replace(cluster.rebalance_pass(), after=middle)))
+
+    old = cluster.leader()
+    old.member.raft.transfer_leadership()
+    cluster.wait(lambda: cluster.leader() not in (None, old))
+    away.start()
+    cluster.wait(lambda: cluster.rebalance_pass().after is None)
+
+    placement = Placement(cluster.watch.policy, cluster.watch.members)
+    expected = {blob: set(placement.targets(blob)) for blob in before if blob > middle}
+    assert cluster.holders() == before | expected != before
+
+
+def test_blob_without_any_replica_is_retried_with_back_off(cluster):
+    blob, holders = next(iter(cluster.holders().items()))
+    for machine in cluster.machines.values():
+        if machine.node_id in holders:
+            cluster.watch.note_damage(machine, blob)
+            machine.disk.lose_file(blob_path(machine.blobs, blob))
+            machine.kill_gateway(0)  # A new gateway triggers an inventory comparison.
+    cluster.wait(lambda: not cluster.holders()[blob] and cluster.progress() is not None)
+
+    assert cluster.entries_within(30.0) < 15
+    assert f"blob {blob.hex()} could not be copied" in cluster.progress().last_error
