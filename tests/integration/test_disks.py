@@ -187,6 +187,12 @@ def test_disks_are_added_and_drained_under_readers_and_across_a_crash(tmp_path):
         assert "in use" in _disk(cluster, node, "remove", one).stderr
 
         _disk_ok(cluster, node, "add", two)
+        _restart(cluster, node, slow)
+        _disk_ok(cluster, node, "drain", one, "--no-wait")
+        until(lambda: _blobs(two), "the drain has begun", _WAIT_S)
+        assert _disk_ok(cluster, node, "add", one)["state"] == "active"  # This cancels the drain.
+        objects |= _fill(node, "cancelled", 8)
+        assert "failed" not in _disk(cluster, node, "list").stdout
         wrong, done = [], threading.Event()
 
         def read():

@@ -68,10 +68,11 @@ class DiskMoves:
 
     def update(self) -> None:
         """Start the work that the record asks for, if any."""
-        if self._task is None and (due := self._due()) is not None:
+        if (self._task is None or self._task.done()) and (due := self._due()) is not None:
             self._task = asyncio.create_task(self._run(*due))
 
-    def close(self) -> None:
+    def stop(self) -> None:
+        """End the current pass. The next one begins afresh."""
         if self._task is not None:
             self._task.cancel()
 
@@ -102,7 +103,7 @@ class DiskMoves:
             if not is_shortage(error) and not isinstance(error, DiskFull):
                 raise
         finally:
-            self._task = self.progress = None
+            self.progress = None
 
     async def _pass(self, progress: DrainProgress, due: tuple[str, int, bool]) -> bool:
         """Visit every blob of the disk, and return whether the work is complete."""

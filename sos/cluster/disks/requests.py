@@ -68,7 +68,7 @@ class NodeDisks:
     def close(self) -> None:
         if self._task is not None:
             self._task.cancel()
-        self._moves.close()
+        self._moves.stop()
         self.monitor.close()
 
     # --- requests ---------------------------------------------------------------------------------
@@ -125,6 +125,8 @@ class NodeDisks:
             current = monitor.find(disk.disk_id)
             if current is not None and current.state.is_read and current.path == path:
                 self._commit(with_disk(monitor.record, replace(current, use=DiskState.ACTIVE)))
+                if current.use is DiskState.DRAINING:
+                    self._moves.stop()
             else:
                 # The disk counts as missing until a probe has prepared and tested it.
                 disk = replace(
