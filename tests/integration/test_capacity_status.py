@@ -49,6 +49,10 @@ def test_status_follows_the_number_of_replicas_and_a_failure(tmp_path):
         for number in range(BLOBS):
             put_ok(follower, f"k{number}", content(f"k{number}", 40 * KIB))
 
+        cluster.wait(
+            lambda: (now := follower.status()) and stored(now) == 3 * BLOBS,
+            "the leader has counted the writes",
+        )
         full = wait_for_replicas(cluster, follower, 3)
         assert full["replication"]["replicas"] == "all"
         assert full["tolerance"] == {"blobs": 2, "catalog": 1, "zones": 1}
