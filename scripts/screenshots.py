@@ -141,7 +141,7 @@ def _readme_pictures(browser: Browser, demo: Demo) -> None:
     with _signed_in(browser, demo, viewport={"width": 1280, "height": 720}) as page:
         _open(page, "objects")
         _save(page, images / "console-objects.png")
-    tall = {"width": 1280, "height": 1080}
+    tall = {"width": 1280, "height": 1360}
     with _signed_in(browser, demo, viewport=tall, color_scheme="dark") as page:
         _open(page, "cluster")
         say(f"collecting {CHART_HISTORY_S} s of traffic for the charts")

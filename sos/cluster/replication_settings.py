@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from sos.admin.backend import Replication
 from sos.admin.messages import Conflict
+from sos.base.errors import Unavailable
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.holder_sets import summarize
 from sos.catalog.schema.model import Member, NodeId
@@ -54,6 +56,9 @@ class ReplicationSettings:
             command = SetReplicas(replicas=replicas, nodes=nodes)
             if await self._catalog.propose("the replicas", command) is Rejection.MEMBERS_TOO_FEW:
                 raise Conflict("a member began to leave during the request: try again")
+            # Apply the entry here too, so that the next status does not show the old counts.
+            with suppress(Unavailable), await self._catalog.view():
+                pass
         described = self._describe(replace(policy, replicas=replicas), members)
         return replace(
             described, previous=policy.replicas or "all", lowers=is_lower, raises=after > before

@@ -292,7 +292,7 @@ def _check_versions(status: ClusterStatus | UnformedStatus) -> Iterator[Finding]
             severity=Severity.NOTE,
             runbook=Runbook.MEMBERS_DIFFER,
             what=f"the members run different versions: {listed}",
-            do="finish the rolling upgrade: one node at a time, waiting for in_sync",
+            do="finish the rolling upgrade: one node at a time, waiting until nothing is at risk",
         )
     if _version_key(status.version) > _version_key(__version__):
         yield Finding(

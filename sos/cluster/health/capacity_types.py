@@ -127,15 +127,15 @@ class FailureTolerance(Struct, frozen=True, kw_only=True):
                 f"the catalog survives {_failures(self.catalog, 'voter')}; the replicas of the "
                 "blobs are still being counted"
             )
-        zones = "" if self.zones is None else f" or {_failures(self.zones, 'zone')}"
+        zones = "" if self.zones is None else f"; zones that may fail: {self.zones}"
         return (
-            f"the data survives {_failures(min(self.blobs, self.catalog), 'node')}{zones} "
-            f"(blobs: {self.blobs}, catalog: {self.catalog})"
+            f"the data survives {_failures(min(self.blobs, self.catalog), 'node')} "
+            f"(blobs: {self.blobs}, catalog: {self.catalog}){zones}"
         )
 
 
 def _failures(count: int, noun: str) -> str:
-    return f"{count or 'no'} more {noun} failure{'s' if count > 1 else ''}"
+    return f"{count or 'no'} further {noun} failure{'s' if count > 1 else ''}"
 
 
 def describe_duration(duration_s: int) -> str:

@@ -48,7 +48,8 @@ def count_replicas(leader: LocalMember, views: Sequence[MemberView]) -> None:
             )
             monitor.update_from_index(catalog, scope, applied_index=leader.raft.applied_index)
             return
-        if policy.replicas is not None:  # There are no missing-replica counters, and no index yet.
+        if catalog.holder_index() is not None:
+            # The index is incomplete, and the missing-replica counters are void or outdated.
             return
         blobs = catalog.counters().blob_count
     summaries = [

@@ -127,5 +127,5 @@ def test_full_replication_counts_from_missing_replicas(owed, at_risk, under_repl
 
 def test_tolerance_is_stated_by_its_weakest_part():
     assert FailureTolerance(blobs=2, catalog=1, zones=0).describe() == (
-        "the data survives 1 more node failure or no more zone failure (blobs: 2, catalog: 1)"
+        "the data survives 1 further node failure (blobs: 2, catalog: 1); zones that may fail: 0"
     )
