@@ -3,10 +3,13 @@
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import (
     BUCKET,
+    blob_file,
+    blob_of,
     blobs_on_disk,
     check_all,
     content,
     make_bucket,
+    put_ok,
     referenced_blobs,
     until,
 )
@@ -24,6 +27,8 @@ def test_slow_multipart_read_outlasts_the_drops_of_its_replicas(tmp_path):
         node, body = cluster.nodes[0], content("parts", PARTS * PART_BYTES_MIN)
         make_bucket(node)
         assert upload_parts(node, f"/{BUCKET}/parts", body).status == 200
+        put_ok(node, "unread", bytes(40_000))
+        unread = [blob_file(one, blob_of(node, "unread")) for one in cluster.nodes]
         cluster.wait_in_sync()
 
         def set_replicas(count):
@@ -39,10 +44,10 @@ def test_slow_multipart_read_outlasts_the_drops_of_its_replicas(tmp_path):
         stream = s3_client(node).get_object(Bucket=BUCKET, Key="parts")["Body"]
         head = stream.read(1)
         set_replicas("1")
-        until(lambda: listed() == PARTS, "each part has one holder", 90)
+        until(lambda: listed() == PARTS + 1, "each blob has one holder", 90)
+        until(lambda: sum(file.exists() for file in unread) == 1, "files are unlinked", 90)
         assert head + stream.read() == body
 
-        until(lambda: files() == PARTS, "the dropped files are unlinked", 120)
         check_all(cluster, {"parts": body})
         set_replicas("all")
-        until(lambda: files() == listed() == 3 * PARTS, "every node has every part", 120)
+        until(lambda: files() == listed() == 3 * (PARTS + 1), "every node has every blob", 120)
