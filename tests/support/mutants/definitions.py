@@ -87,7 +87,43 @@ MUTANTS: Final = (
         name="M3",
         bug="One copy out of three is a write quorum.",
         promises=("P12",),
-        edits=[Edit("write_quorum", "(replicas or len(members)) // 2 + 1", "1")],
+        edits=[Edit("write_quorum", "min(majority, staying)", "1")],
+        tests={
+            "unit": ["test_holders_are_counted_among_the_voters_at_apply"],
+            "crash": ["test_a_coordinator_loses_power_ahead_of_slow_replicas"],
+            "sim": [_NODE_SIMULATION],
+            "integration": ["test_write_needs_a_quorum_of_replicas"],
+        },
+    ),
+    Mutant(
+        name="M4",
+        bug="A blob copy counts when it is sent, before it is durable.",
+        promises=("P12",),
+        edits=[Edit("FanOut.holds", "return ANY_stored", "return stream.is_alive or ANY_stored")],
+        tests={
+            "crash": ["test_a_coordinator_loses_power_ahead_of_slow_replicas"],
+            "sim": [_NODE_SIMULATION],
+            "integration": ["test_late_holder_is_reported"],
+        },
+    ),
+    Mutant(
+        name="M5",
+        bug="A blob's data is not synced.",
+        promises=("P1", "P12"),
+        edits=[delete("BlobSink._write_and_seal", "self._file.fsync()")],
+        tests={"crash": ["test_power_loss_after_commit"], "sim": [_NODE_SIMULATION]},
+    ),
+    Mutant(
+        name="M6",
+        bug="A blob's directory entry is not synced.",
+        promises=("P1", "P12"),
+        edits=[
+            Edit(
+                "BlobSink._write_and_seal",
+                "with disk.syncing_directory(...): ANY_body",
+                "if True: ANY_body",
+            )
+        ],
         tests={"crash": ["test_power_loss_after_commit"], "sim": [_NODE_SIMULATION]},
     ),
     Mutant(
