@@ -56,7 +56,7 @@ def main() -> int:
             print(f"seed {seed}: trace {report.digest}", flush=True)
         progress.report(lambda: f"{runs} runs, {virtual_s:.0f} virtual seconds, {len(bad)} bad")  # noqa: B023
     wall_s, cpu_s = time.monotonic() - started, time.process_time()
-    is_of_nodes = not (arguments.engines or arguments.catalog or arguments.members)
+    is_of_nodes = not _is_of_engines(arguments)
     never = missing(counts, runs, is_partial=bool(arguments.replicas)) if is_of_nodes else []
     summary = {
         "seeds": f"{first}:{int(first) + runs}",
@@ -79,8 +79,12 @@ def main() -> int:
     return 1 if bad or never else 0
 
 
+def _is_of_engines(arguments: argparse.Namespace) -> bool:
+    return bool(arguments.engines or arguments.catalog or arguments.members or arguments.roles)
+
+
 def _run(seed: int, arguments: argparse.Namespace) -> engines.Report | nodes.Report:
-    if arguments.engines or arguments.catalog or arguments.members:
+    if _is_of_engines(arguments):
         from tests.support.raft_sim.schedule import run_seed
 
         return run_seed(
@@ -89,6 +93,7 @@ def _run(seed: int, arguments: argparse.Namespace) -> engines.Report | nodes.Rep
             seconds=arguments.virtual_seconds,
             catalog=arguments.catalog,
             members=arguments.members,
+            roles=arguments.roles,
         )
     from tests.support.node_sim.schedule import run_seed as run_nodes
 
@@ -135,7 +140,9 @@ def _parser() -> argparse.ArgumentParser:
         help="keep this many replicas, and change the number and the members during the run",
     )
     parser.add_argument("--engines", action="store_true", help="Raft alone, over a small map")
-    parser.add_argument("--catalog", action="store_true", help="Raft alone, over the real catalog")
+    machine = parser.add_mutually_exclusive_group()  # A new catalog has only voters.
+    machine.add_argument("--roles", action="store_true", help="Raft alone, with storage nodes")
+    machine.add_argument("--catalog", action="store_true", help="Raft alone, over the real catalog")
     parser.add_argument("--members", action="store_true", help="Raft alone, with member changes")
     parser.add_argument("--json", action="store_true", help="one JSON line instead of text")
     return parser
