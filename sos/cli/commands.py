@@ -51,7 +51,9 @@ _LAZY: Final = {
     "master-key": _Lazy(
         "master_key", "master_key", "Show and rotate the key for encryption at rest."
     ),
-    "member": _Lazy("member", "member", "List, add, remove, replace or move members."),
+    "member": _Lazy(
+        "member", "member", "List, add, remove, replace, move, promote or demote members."
+    ),
     "prove": _Lazy("prove", "prove", "Check the consistency guarantees of any S3 endpoint."),
     "recover": _Lazy(
         "recover", "recover", "Continue with the surviving members after a majority is lost."
