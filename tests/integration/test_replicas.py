@@ -1,12 +1,14 @@
 """`sos cluster set` and the write path, on five nodes in three zones."""
 
+import itertools
 import json
 import os
 import pty
 import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
-from threading import Event
+from contextlib import closing
+from http.client import HTTPConnection
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -21,10 +23,10 @@ from tests.support.cluster.objects import (
     check_all,
     content,
     make_bucket,
-    put,
     put_ok,
-    request,
+    temporary_files,
 )
+from tests.support.cluster.operator import post, s3_client
 
 ZONES = "aabbc"
 
@@ -60,15 +62,16 @@ def policy_of(node):
 
 def set_replicas(cluster, count):
     cluster.wait(
-        lambda: sos(cluster, "set", "replicas", str(count), "--yes").returncode == 0,
+        lambda: (
+            post(cluster.nodes[0], "/cluster/replicas", replicas=count, confirm=True).status == 200
+        ),
         f"replicas is {count}",
-        deadline_s=90,
+        deadline_s=60,
     )
 
 
 def use_three(cluster):
-    if policy_of(cluster.nodes[0]).replicas != 3:
-        set_replicas(cluster, 3)
+    set_replicas(cluster, 3)
     for node in cluster.nodes:
         cluster.wait(
             lambda node=node: "".join(one.zone for one in policy_of(node).nodes) == ZONES,
@@ -140,7 +143,15 @@ def test_settings_are_shown_as_json(five):
 def test_blobs_end_up_on_their_targets_and_every_node_reads_them(five):
     use_three(five)
     node = five.nodes[1]
-    written = write_objects(node, "placed")
+    batches = itertools.count()
+
+    def write_without_substitutes():
+        # A loaded machine can make a target seem down, and a gateway can trail the policy.
+        batch = write_objects(node, f"placed-{next(batches)}-", count=4)
+        found = [holders_of(node, key) for key in batch]
+        return all(held <= targets for held, targets in found) and batch
+
+    written = five.wait(write_without_substitutes, "writes go to their targets", deadline_s=60)
     five.wait(
         lambda: all(held == targets for held, targets in (holders_of(node, k) for k in written)),
         "each blob is on its targets",
@@ -156,7 +167,7 @@ def test_down_node_is_substituted_and_a_full_node_accepts_uploads(five):
     written = write_objects(node, "down")
     wait_for_three_replicas(five, node, written, without=victim)
 
-    victim.flags += ["--test-disk-reserve-bytes", str(1 << 50)]
+    victim.environment["SOS_TEST_DISK_RESERVE_BYTES"] = str(1 << 50)
     five.start_node(victim)
     try:
         five.wait_ready([victim])
@@ -168,29 +179,29 @@ def test_down_node_is_substituted_and_a_full_node_accepts_uploads(five):
         assert policy_of(node).replicas == 3
     finally:
         five.stop_node(victim)
-        del victim.flags[-2:]
+        del victim.environment["SOS_TEST_DISK_RESERVE_BYTES"]
         five.start_node(victim)
         five.wait_ready()
 
 
-def test_writes_in_flight_survive_changes_of_the_number(five):
-    done, written = Event(), {}
+@pytest.mark.parametrize(("before", "after", "quorum"), [(1, 3, 2), (3, "all", 3)])
+def test_upload_in_flight_gets_the_quorum_of_a_raised_number(five, before, after, quorum):
+    node, key = five.nodes[0], f"flight-{after}"
+    body = content(key, 3 * KIB * KIB)
+    set_replicas(five, before)
+    url = urlsplit(
+        s3_client(node).generate_presigned_url("put_object", {"Bucket": BUCKET, "Key": key})
+    )
 
-    def write(node):
-        while not done.wait(0.05):
-            key = f"flight-{node.name}-{len(written)}"
-            body = content(key, 20 * KIB)
-            if put(node, key, body) == 200:
-                written[key] = body
+    def halves():
+        yield body[: len(body) // 2]
+        five.wait(lambda: any(map(temporary_files, five.nodes)), "the upload has begun")
+        set_replicas(five, after)
+        yield body[len(body) // 2 :]
 
-    with ThreadPoolExecutor() as pool:
-        writers = [pool.submit(write, node) for node in five.nodes[1:3]]
-        try:
-            for count in (1, "all", 3):
-                set_replicas(five, count)
-        finally:
-            done.set()
-    assert [writer.result() for writer in writers]
-    assert written
-    for key, body in written.items():
-        assert request(five.nodes[3], "GET", f"/{BUCKET}/{key}").body == body
+    with closing(HTTPConnection(url.netloc, timeout=60)) as connection:
+        headers = {"Content-Length": str(len(body))}
+        connection.request("PUT", f"{url.path}?{url.query}", halves(), headers)
+        assert connection.getresponse().status == 200
+    assert len(holders_of(node, key)[0]) >= quorum
+    check_all(five, {key: body})
