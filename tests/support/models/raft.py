@@ -279,7 +279,7 @@ class Found:
     """The result of a search.
 
     ``wrong`` describes the violation. If it is empty, ``is_complete`` says whether every state was
-    visited. ``lists`` holds the node numbers of the voters of every list that was committed on some path.
+    visited. ``lists`` holds the voters' node numbers of every list that some path committed.
     """
 
     wrong: str
