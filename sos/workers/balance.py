@@ -174,7 +174,8 @@ class _Repair:
         access, clock, planner = self._phases.access, self._phases.clock, self._planner
         began_s = clock.monotonic()
         index = access.peek(lambda view: view.applied_index if view.has_holder_index() else -1)
-        self._settled_index = self._surveyed_index
+        # A new job does not wait for uploads, because a loss may have started it.
+        self._settled_index = index if self._surveyed_index < 0 else self._surveyed_index
         if index != self._surveyed_index:
             self._surveyed_index, self._sets = index, []
             after: Holders | None = None

@@ -115,6 +115,20 @@ def test_new_leader_continues_the_pass_from_its_position(cluster):
     assert cluster.holders() == before | expected != before
 
 
+def test_replacing_a_dead_member_restores_its_replicas_first(cluster):
+    dead = cluster.follower()
+    node = dead.node_id
+    cluster.retire(dead)
+    new = cluster.add("n6", "10.0.0.6")
+    new.start()
+    address = str(new.config.node.address)
+
+    said = cluster.change({"action": "replace", "name": dead.name, "new": "n6", "address": address})
+
+    assert said["state"] == "done", said
+    assert all(len(holders - {node}) >= 2 for holders in cluster.holders().values())
+
+
 def test_blob_without_any_replica_is_retried_with_back_off(cluster):
     blob, holders = next(iter(cluster.holders().items()))
     for machine in cluster.machines.values():
