@@ -10,6 +10,8 @@ import sys
 import threading
 from contextlib import ExitStack
 
+import pytest
+
 from sos.blob.store.layout import FAN_OUT
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import (
@@ -29,6 +31,7 @@ from tests.support.cluster.objects import (
 from tests.support.faults import tmpfs
 from tests.support.faults.capabilities import needs
 
+pytestmark = pytest.mark.timeout(400)  # Each test restarts nodes and waits for background work.
 _WAIT_S = 90.0
 
 
