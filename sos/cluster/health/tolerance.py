@@ -1,4 +1,4 @@
-"""Computes how many more failures the data survives. Pure, and never an overestimate."""
+"""Computes how many more failures the data survives, without overestimating it."""
 
 from __future__ import annotations
 
