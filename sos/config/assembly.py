@@ -133,6 +133,7 @@ def _assemble_node(draft: Draft, *, cores: int) -> NodeConfig | None:
     local_nodes = max(1, sum(is_loopback(str(seed.address)) for seed in seeds))
     computed = {
         "data": os.path.abspath(given.get("data", "")),
+        "blob_dirs": tuple(map(os.path.abspath, given.get("blob_dirs", ()))),
         "name": name,
         "seeds": seeds,
         "address": address,
@@ -164,7 +165,7 @@ def _check_node_tls(node: NodeConfig, problems: list[str]) -> None:
 def _check_data(draft: Draft) -> None:
     if path := draft.given["node"].get("data"):
         problems, warnings = check_data_path(os.path.abspath(path), draft.data_flags)
-        blob_dirs = draft.given["node"].get("blob_dirs", ())
+        blob_dirs = [*map(os.path.abspath, draft.given["node"].get("blob_dirs", ()))]
         draft.problems += problems + check_blob_dirs(blob_dirs, os.path.abspath(path))
         draft.warnings += warnings
 

@@ -6,7 +6,6 @@ Every parser raises ValueError with a message that says what it expected.
 from __future__ import annotations
 
 import ipaddress
-import os
 import re
 from collections.abc import Callable
 from fractions import Fraction
@@ -184,7 +183,7 @@ def _parse_directories(text: str) -> tuple[str, ...]:
     paths = tuple(text.split(",")) if text else ()
     if not all(path and path.isprintable() for path in paths):
         raise ValueError("expected paths separated by commas, without control characters")
-    return tuple(map(os.path.abspath, paths))
+    return paths
 
 
 def _parse_networks(text: str) -> tuple[str, ...]:
