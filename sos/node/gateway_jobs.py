@@ -33,10 +33,10 @@ from sos.workers.dropped_replicas import DroppedReplicaCollector
 from sos.workers.gc import GarbageCollector
 from sos.workers.inline_repair import restore_inline_bodies
 from sos.workers.lifecycle import LifecycleScan
+from sos.workers.pull_protocol import Outcomes, request_outcomes
 from sos.workers.replica_count import count_replicas
 from sos.workers.replica_drop import ReplicaDropper
 from sos.workers.resync import Resync
-from sos.workers.resync_pull import Outcomes, request_outcomes
 from sos.workers.scrub import Scrub
 from sos.workers.scrub_state import ScrubStateFile
 from sos.workers.snapshot_transfer import SnapshotFetcher

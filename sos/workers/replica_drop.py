@@ -19,7 +19,8 @@ from sos.base.telemetry import log
 from sos.blob.rpc.errors import NotHere
 from sos.catalog.rules.drops import has_enough_replicas
 from sos.catalog.schema.drops import DROPS_MAX, DropReplicas, Surplus
-from sos.workers.resync_pull import Puller, request_outcomes
+from sos.workers.pull_protocol import request_outcomes
+from sos.workers.resync_pull import Puller
 
 if TYPE_CHECKING:
     from sos.blob.rpc.client import PeerClient

@@ -14,8 +14,9 @@ from sos.base.limits import RESYNC_BATCH_BLOBS, RESYNC_BATCH_BYTES
 from sos.base.telemetry import log
 from sos.blob.rpc.errors import Damaged, NotHere
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
+from sos.workers.pull_protocol import Outcomes
 from sos.workers.replica_drop import Surplus
-from sos.workers.resync_pull import ROWS, Outcomes
+from sos.workers.resync_pull import ROWS
 
 if TYPE_CHECKING:
     from sos.catalog.store.views import View

@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Any, Final
 from sos.base.errors import Unavailable, first_error
 from sos.base.limits import RESYNC_BATCH_BLOBS, RESYNC_BATCH_BYTES
 from sos.catalog.schema.model import BlobId, NodeId
-from sos.workers.resync_pull import ROWS, Pulled, Puller, request_outcomes
+from sos.workers.pull_protocol import Pulled, request_outcomes
+from sos.workers.resync_pull import ROWS, Puller
 
 if TYPE_CHECKING:
     from sos.base.clock import IdSource

@@ -17,7 +17,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
-from sos.base.checksum import crc64nvme
 from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import (
@@ -33,16 +32,15 @@ from sos.base.limits import (
 from sos.base.telemetry import log
 from sos.blob.rpc.batch_fetch import WantedBlob
 from sos.blob.rpc.server import receive_ids, split_ids
-from sos.blob.store.format import BLOB_ID_BYTES
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.store.drops import read_fences
+from sos.workers.pull_protocol import ROUTE, VERIFY_ROUTE, Outcomes, Pulled, as_pieces
 
 if TYPE_CHECKING:
     from sos.base.metrics import Metrics
     from sos.blob.rate_limit import Throttle
     from sos.blob.replica_pull import ReplicaPuller
     from sos.blob.rpc.batch_fetch import BatchReader
-    from sos.blob.rpc.client import PeerClient
     from sos.blob.rpc.exchange import PeerExchange
     from sos.blob.rpc.handshake import PeerAddress
     from sos.blob.rpc.server import PeerServer
@@ -52,8 +50,6 @@ if TYPE_CHECKING:
     from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
 
-ROUTE: Final = "/pull"
-VERIFY_ROUTE: Final = "/verify"
 # Catalog rows per page. A page blocks the gateway for about a millisecond.
 ROWS: Final = 256
 _PROGRESS_S: Final = 1.0  # A large blob takes longer than an operator or a peer waits for progress.
@@ -68,20 +64,6 @@ class ReportingLink(Protocol):
     async def report_holders(
         self, gained: Sequence[BlobId], lost: Sequence[BlobId], checked_index: int = 0
     ) -> None: ...
-
-
-class Pulled(NamedTuple):
-    """The committed result for one blob. A deleted blob counts as present."""
-
-    blob: BlobId
-    is_here: bool
-
-
-class Outcomes(NamedTuple):
-    """The results since the last page, and the bytes received of unfinished blobs."""
-
-    pulled: list[Pulled]
-    begun_bytes: int = 0
 
 
 class _Referenced(NamedTuple):
@@ -377,30 +359,6 @@ class Puller:
             await exchange.answer_body(pieces)
 
 
-async def request_outcomes(
-    member: PeerAddress,
-    blobs: Sequence[BlobId],
-    *,
-    peers: PeerClient,
-    puller: Puller,
-    self_id: NodeId,
-    download: bool = True,
-) -> AsyncGenerator[Outcomes, None]:
-    """Run ``Puller.pull`` on ``member``, which may be this node. Raises: Unavailable."""
-    if member.node == self_id:
-        async with aclosing(puller.pull(blobs, download=download)) as pages:
-            async for outcomes in pages:
-                yield outcomes
-        return
-    route = ROUTE if download else VERIFY_ROUTE
-    async with (
-        peers.call(member, "POST", route, body=b"".join(blobs)) as answer,
-        aclosing(answer.body()) as body,
-    ):
-        async for piece, _ in body:
-            yield parse_outcomes(piece)
-
-
 def _listed_on(node: NodeId, blobs: Sequence[BlobId], view: View) -> set[BlobId]:
     return {blob for blob in blobs if node in view.holders(blob)}
 
@@ -432,38 +390,3 @@ def _running(workers: list[asyncio.Task[None]]) -> list[asyncio.Task[None]]:
         if worker.done():
             worker.result()
     return [worker for worker in workers if not worker.done()]
-
-
-# --- wire format: for each blob, 16 bytes of id and one byte of result ----------------------------
-_OUTCOME_BYTES: Final = BLOB_ID_BYTES + 1
-# Each page ends with a pseudo id: this prefix followed by ``begun_bytes``. An older leader ignores
-# ids that it did not request.
-_PROGRESS_PREFIX: Final = b"\xff" * 8
-
-
-async def as_pieces(
-    pages: AsyncGenerator[Outcomes, None],
-) -> AsyncGenerator[tuple[bytes, int], None]:
-    async with aclosing(pages):
-        async for page in pages:
-            begun = Pulled(
-                BlobId(_PROGRESS_PREFIX + page.begun_bytes.to_bytes(8, "big")), is_here=False
-            )
-            piece = b"".join(one.blob + bytes((one.is_here,)) for one in (*page.pulled, begun))
-            yield piece, crc64nvme(piece)
-
-
-def parse_outcomes(data: bytes | memoryview) -> Outcomes:
-    """Decode one page of results. Raises: Unavailable if it is malformed."""
-    if len(data) % _OUTCOME_BYTES:
-        raise Unavailable("malformed pull response")
-    data = bytes(data)
-    pulled = [
-        Pulled(BlobId(data[at : at + BLOB_ID_BYTES]), data[at + BLOB_ID_BYTES] == 1)
-        for at in range(0, len(data), _OUTCOME_BYTES)
-    ]
-    if pulled and pulled[-1].blob.startswith(_PROGRESS_PREFIX):
-        return Outcomes(
-            pulled[:-1], int.from_bytes(pulled[-1].blob.removeprefix(_PROGRESS_PREFIX), "big")
-        )
-    return Outcomes(pulled)

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import NodeId
     from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
-    from sos.workers.resync_pull import Outcomes
+    from sos.workers.pull_protocol import Outcomes
     from sos.workers.scrub_state import ScrubStateFile
 
 from sos.workers.scrub_progress import ScrubProgress

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
-    from sos.workers.resync_pull import Outcomes
+    from sos.workers.pull_protocol import Outcomes
     from sos.workers.scrub_progress import ScrubProgress
 
 PAGE_ROWS: Final = 500  # Catalog rows that scrub decodes between two yields to the event loop.

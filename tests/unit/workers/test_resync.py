@@ -38,8 +38,9 @@ from sos.link.protocol import NodeState
 from sos.service.catalog_client import CatalogClient
 from sos.workers import resync as module
 from sos.workers import resync_pull as puller_module
+from sos.workers.pull_protocol import as_pieces
 from sos.workers.resync import Resync
-from sos.workers.resync_pull import Puller, as_pieces
+from sos.workers.resync_pull import Puller
 from tests.support.samples.members import addresses_of
 
 N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")

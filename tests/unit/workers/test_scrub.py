@@ -30,7 +30,7 @@ from sos.host.disk import SystemDisk, SystemFile
 from sos.s3.protocol.version_ids import version_id
 from sos.service.catalog_client import CatalogClient
 from sos.workers.lost_blobs import LostBlobs
-from sos.workers.resync_pull import Outcomes, Pulled
+from sos.workers.pull_protocol import Outcomes, Pulled
 from sos.workers.scrub import Scrub
 from sos.workers.scrub_state import Position, SavedScrubState, ScrubStateFile
 from tests.support.faults.calls import failing
