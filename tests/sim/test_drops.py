@@ -7,7 +7,7 @@ from sos.blob.store.layout import blob_path
 from sos.catalog.placement import Placement
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.commands import BeginHold, EndHold
-from sos.catalog.schema.placement import SetReplicas
+from sos.catalog.schema.placement import SetNodeOut, SetReplicas
 from sos.catalog.store.drops import list_dropped
 from sos.workers.replica_drop import ReplicaDropper, Surplus
 
@@ -181,6 +181,18 @@ def test_dropped_file_is_listed_again_if_the_blob_needs_it(scene):
     scene.cluster.world.run_for(_SEVERAL_DELAYS_S)
     assert scene.has_file(extra)
     assert not [path for path in extra.disk.written if scene.blob.hex() in path]
+
+
+def test_dropped_file_stays_while_a_holder_is_down_and_replaces_a_holder_that_is_out(scene):
+    (holder,), extras = scene.set_replicas(1)
+    assert scene.drop(extras, [holder])
+    scene.cluster.retire(holder)
+    scene.cluster.world.run_for(_SEVERAL_DELAYS_S)
+    assert all(map(scene.has_file, extras)), "the last readable files were unlinked"
+
+    scene.commit(SetNodeOut(name=holder.name, is_out=True))
+    scene.run.until(lambda: any(scene.is_listed(one) and scene.has_file(one) for one in extras))
+    scene.cluster.machines[holder.name] = holder
 
 
 def test_comparison_corrects_the_holders_in_both_directions(scene):
