@@ -1,9 +1,13 @@
-"""Backup, restore, `sos verify` and `sos recover` on a cluster with two replicas on three nodes."""
+"""Backup, restore, `sos verify` and `sos recover` while the replica count is a number."""
 
+import pytest
+
+from tests.support.cluster.balancing import is_balanced, replicas_by_name, set_replicas
 from tests.support.cluster.membership import address_of
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import (
     KIB,
+    blobs_on_disk,
     catalog_view,
     check_all,
     check_disk,
@@ -56,9 +60,45 @@ def test_tools_work_with_two_replicas_on_three_nodes(tmp_path):
         assert get_settled(node, "after").body == OBJECTS["k0"]
         until(lambda: node.status()["damaged_blobs"] == elsewhere, "losses are listed", 60.0)
 
-    with Cluster(tmp_path / "new", count=1) as cluster:
+    _check_restore(tmp_path / "backup", tmp_path / "new")
+
+
+@pytest.mark.timeout(600)  # Five nodes start, and the drops wait for the backup's hold.
+def test_backup_during_a_rebalancing_restores_every_object(tmp_path):
+    """The backup begins as five nodes go from full replication to three replicas."""
+    for name in ("old", "new"):
+        (tmp_path / name).mkdir()
+    environment = {"SOS_TEST_UNLINK_DELAY_S": "0.2"}
+    with Cluster(tmp_path / "old", count=5, environment=environment) as cluster:
+        cluster.start()
+        node = cluster.nodes[0]
+        make_bucket(node)
+        for key, body in OBJECTS.items():
+            put_ok(node, key, body)
+        cluster.wait_in_sync()
+        set_replicas(node, 3)
+        back_up(node, tmp_path / "backup")
+
+        def has_three_files_of_all():
+            return sum(len(blobs_on_disk(one)) for one in cluster.nodes) == 3 * len(OBJECTS)
+
+        until(lambda: is_balanced(node), "each blob is on its targets", 120.0)
+        until(has_three_files_of_all, "the surplus files are unlinked", 120.0)
+        emptiest = min(cluster.nodes, key=lambda one: replicas_by_name(node)[one.name])
+        back_up(emptiest, tmp_path / "settled")
+        cluster.stop_node(emptiest)
+        verified = sos("verify", emptiest.data)
+        assert verified.returncode == 0, verified.stdout
+
+    _check_restore(tmp_path / "backup", tmp_path / "new")
+    checked = sos("backup", "verify", tmp_path / "settled")
+    assert checked.returncode == 0, checked.stdout + checked.stderr
+
+
+def _check_restore(backup, directory):
+    with Cluster(directory, count=1) as cluster:
         (node,) = cluster.nodes
-        restored = sos("restore", tmp_path / "backup", "--data", node.data)
+        restored = sos("restore", backup, "--data", node.data)
         assert restored.returncode == 0, restored.stderr
         node.origin = ("--listen", address_of(node))
         cluster.start()
