@@ -24,7 +24,7 @@ from sos.workers.lost_blobs import LostBlobs, VersionId
 if TYPE_CHECKING:
     from sos.base.clock import Clock
     from sos.blob.store.files import BlobFiles
-    from sos.blob.store.verify import ReplicaChecker
+    from sos.blob.store.verify import Checker
     from sos.catalog.schema.model import NodeId
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogClient
@@ -55,7 +55,7 @@ class ScrubRepairer:
         access: CatalogClient,
         members: MemberAddresses,
         files: BlobFiles,
-        checker: ReplicaChecker,
+        checker: Checker,
         progress: ScrubProgress,
         on_lost: Callable[[BlobId], None],
         pull: Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes, None]],
