@@ -22,7 +22,7 @@ from sos.catalog.schema.model import BlobRecord, NodeId
 from sos.catalog.schema.rebalancing import RebalancePass, RecordRebalance
 from sos.catalog.store.rebalancing import current_pass
 from sos.workers.balance_plan import Planner
-from sos.workers.replica_moves import Drop, Pull, ReplicaMover, Report, Tally
+from sos.workers.replica_moves import Drop, MoveResult, Pull, ReplicaMover, Report, Tally
 from sos.workers.resync_pull import ROWS
 
 if TYPE_CHECKING:
@@ -43,6 +43,7 @@ _BATCHES_MAX: Final = 32
 _RETRY_S: Final = 1.0
 _RETRY_S_MAX: Final = 300.0
 _GROWN_RETRY_S: Final = 10.0  # The longest back-off of a holder set that has gained blobs.
+_SLICE_RETRY_S_MAX: Final = 60.0
 _PASS_RETRY_S: Final = 15.0  # Longer than the fence after a drop, which is the usual obstacle.
 _PASS_RETRY_S_MAX: Final = 6 * 3600.0
 
@@ -126,8 +127,7 @@ class _Phases:
 
     async def move(
         self, records: AsyncGenerator[BlobRecord, None], tally: Tally, *, to_targets: bool
-    ) -> list[BlobRecord]:
-        """Handle ``records``, and return those that still need work."""
+    ) -> MoveResult:
         mover = ReplicaMover(
             access=self.access,
             planner=self.planner,
@@ -214,7 +214,7 @@ class _Repair:
         if not sets:
             return
         tally = self._tally(sets, phase)
-        unfinished = await self._phases.move(self._by_urgency(sets), tally, to_targets=False)
+        unfinished, _ = await self._phases.move(self._by_urgency(sets), tally, to_targets=False)
         now_s = self._phases.clock.monotonic()
         for holders, count in Counter(record.holders for record in unfinished).items():
             last = self._failures.get(holders)
@@ -257,6 +257,8 @@ class _Rebalance:
         self._planner = phases.planner
         self._after: bytes | None = b""
         self._error = ""
+        self._slice_pause_s = _RETRY_S
+        self._resume_at_s = 0.0
         self._repeat_pause_s = _PASS_RETRY_S
         self._ended_at_s = phases.clock.monotonic()
         self.has_more = False  # The next slice can run at once.
@@ -278,14 +280,23 @@ class _Rebalance:
                 return replace(_tally_of(state, blob_count), last_error=why.rstrip(". "))
             self._repeat_pause_s = min(4 * self._repeat_pause_s, _PASS_RETRY_S_MAX)
             state = RebalancePass(revision=state.revision, joined_index=state.joined_index)
+            await self._record(state)
         tally = _tally_of(state, blob_count)
         if self._planner.awaited and blob_count:
             # Without that member's replicas, the pass would move blobs to the wrong members.
             names = ", ".join(sorted(node.partition("@")[0] for node in self._planner.awaited))
             return replace(tally, last_error=f"waiting for {names}, which cannot be reached")
+        if clock.monotonic() < self._resume_at_s:
+            return replace(tally, last_error=self._error)
         self._after = state.after
-        unfinished = await self._phases.move(self._misplaced(tally), tally, to_targets=True)
+        unfinished, silent = await self._phases.move(self._misplaced(tally), tally, to_targets=True)
         self._error = tally.last_error or self._error
+        if unfinished and silent:
+            # Repeat the slice, or the whole pass would skip a new member that is still catching up.
+            self._resume_at_s = clock.monotonic() + self._slice_pause_s
+            self._slice_pause_s = min(2 * self._slice_pause_s, _SLICE_RETRY_S_MAX)
+            return replace(_tally_of(state, blob_count), last_error=self._error)
+        self._slice_pause_s = _RETRY_S
         state = replace(
             state,
             after=self._after,
@@ -293,13 +304,16 @@ class _Rebalance:
             bytes_moved=max(tally.bytes_done, 0),
             has_skipped=state.has_skipped or bool(unfinished),
         )
-        await access.propose(RecordRebalance(state=state))
-        await access.read(lambda _: None)  # The next slice must see this position.
+        await self._record(state)
         self.has_more = state.after is not None
         if not self.has_more:
             self._ended_at_s = clock.monotonic()
             log.info("balance.rebalance.ended", has_skipped=state.has_skipped, **tally.values())
         return None
+
+    async def _record(self, state: RebalancePass) -> None:
+        await self._phases.access.propose(RecordRebalance(state=state))
+        await self._phases.access.read(lambda _: None)  # The next slice must see this position.
 
     async def _misplaced(self, tally: Tally) -> AsyncGenerator[BlobRecord, None]:
         """Yield the blobs that some target lacks, until the slice or the pass ends."""

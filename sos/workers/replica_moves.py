@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import asdict, dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from sos.base.errors import Unavailable, first_error
 from sos.base.limits import RESYNC_BATCH_BLOBS, RESYNC_BATCH_BYTES
@@ -49,6 +49,13 @@ class Tally:
         return asdict(self)
 
 
+class MoveResult(NamedTuple):
+    """The current records of the blobs that still need work, and the members that failed."""
+
+    unfinished: list[BlobRecord]
+    silent: frozenset[NodeId]
+
+
 class ReplicaMover:
     """Brings blobs to their replica count in parallel batches. It serves one phase.
 
@@ -73,15 +80,11 @@ class ReplicaMover:
         self._tally = tally
         self._report = report
         self._to_targets = to_targets
-        self._silent: set[NodeId] = set()  # Members whose blob port failed. They get no more work.
+        # The error of each member that failed a whole request. It gets no more work.
+        self._silent: dict[NodeId, str] = {}
 
-    async def run(
-        self, records: AsyncGenerator[BlobRecord, None], *, parallel: int
-    ) -> list[BlobRecord]:
-        """Handle ``records``, and return the current records of the blobs that still need work.
-
-        Raises: Unavailable, OutcomeUnknown.
-        """
+    async def run(self, records: AsyncGenerator[BlobRecord, None], *, parallel: int) -> MoveResult:
+        """Handle ``records``. Raises: Unavailable, OutcomeUnknown."""
         unfinished: list[BlobRecord] = []
         slots = asyncio.Semaphore(parallel)
 
@@ -98,7 +101,7 @@ class ReplicaMover:
                     group.create_task(handle(batch))
         except ExceptionGroup as group_error:
             raise first_error(group_error) from group_error
-        return unfinished
+        return MoveResult(unfinished, frozenset(self._silent))
 
     async def _handle(self, batch: list[BlobRecord]) -> list[BlobRecord]:
         self._report(self._tally.values())
@@ -120,8 +123,8 @@ class ReplicaMover:
             await self._drop(surplus)
             records = await self._reread(records)
         unfinished = [record for record in records if self._needs_work(record)]
-        if unfinished and not self._silent:
-            self._tally.last_error = (
+        if unfinished:
+            self._tally.last_error = next(iter(self._silent.values()), None) or (
                 f"blob {unfinished[0].blob.hex()} could not be copied or verified: the logs of the "
                 "members have the cause"
             )
@@ -130,7 +133,7 @@ class ReplicaMover:
         return unfinished
 
     def _next_targets(self, record: BlobRecord, tried: set[NodeId]) -> list[NodeId]:
-        excluded = tried | self._silent
+        excluded = tried.union(self._silent)
         if self._to_targets:
             targets = self._planner.move_targets(record.blob, record.holders)
             return [node for node in targets if node not in excluded]
@@ -162,8 +165,7 @@ class ReplicaMover:
                     tally.bytes_done += sum(sizes.pop(blob, 0) for blob in arrived)
                     self._report(tally.values())
         except (Unavailable, NotHere, Damaged) as error:
-            self._silent.add(node)
-            tally.last_error = f"{node.partition('@')[0]} could not pull replicas: {error}"
+            self._silent[node] = f"{node.partition('@')[0]} could not pull replicas: {error}"
             log.warning("balance.pull.failed", member=node, why=str(error))
         finally:
             tally.bytes_done -= begun_bytes
