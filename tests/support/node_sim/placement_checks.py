@@ -117,7 +117,7 @@ class PlacementWatch(Watch):
                 self._check_quorum(record, f"loses the member {node}", since_s=0.0)
 
     def _check_quorum(self, record, cause, *, since_s):
-        """P12: a write quorum holds the blob. A replica lost to a fault after ``since_s`` counts."""
+        """P12: a write quorum holds the blob. A replica destroyed after ``since_s`` counts."""
         staying = self.staying()
         quorum = min((self.policy.replicas or len(self.members)) // 2 + 1, len(staying))
         counted = self.good_holders(record) & staying

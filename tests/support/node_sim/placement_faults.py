@@ -198,7 +198,7 @@ class PlacementInjector(Injector):
         return all(one.node_id in listed and not one.may_be_damaged for one in machines)
 
     def _may_lose(self, machine):
-        """Allow one lost disk at a time, also during moves, while every blob has a second replica."""
+        """Allow one lost disk at a time, also during moves, if no blob depends on it alone."""
         cluster, watch = self._cluster, self._cluster.watch
         if self._destroys != "disks" or machine is cluster.changing or not cluster.is_serving():
             return False
