@@ -45,9 +45,7 @@ if TYPE_CHECKING:
 
 # After the first rejection the blob is needed for the retry. After the second, an object uses it.
 _KEEP_BLOB: Final = frozenset({Rejection.HOLDERS_TOO_FEW, Rejection.BLOB_ALREADY_NAMED})
-_ATTEMPTS_MAX: Final = (
-    4  # the membership or the policy rarely changes more than once during a write
-)
+_ATTEMPTS_MAX: Final = 4  # The members or the policy rarely change twice during one write.
 
 
 class StagedInline:
@@ -101,7 +99,8 @@ class StagedBlob:
         try:
             result = await session.propose(command, attempt)
             if result is Rejection.HOLDERS_TOO_FEW:
-                self._policy = session.peek(placement_policy)
+                # The rejection can arrive before the entry that changed the policy or the members.
+                self._policy = await session.read_unauthorized(placement_policy)
         except (Unavailable, NotAllowed):
             await self._store.drop(self.written)
             raise

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -32,6 +33,7 @@ from sos.catalog.schema.model import (
     Stored,
     StoredHeaders,
 )
+from sos.catalog.schema.placement import FULL_REPLICATION
 from sos.catalog.schema.results import Done, Rejection, Result
 from sos.link.protocol import Barrier, NodeState
 from sos.service.catalog_client import CatalogClient
@@ -171,10 +173,13 @@ class Body:
 
 
 class CatalogWithoutQuotas(CatalogClient):
-    """The only local read in these tests is the early quota check, which finds no refusal."""
+    """The early quota check finds no refusal, and only a read barrier shows the current policy."""
 
     def peek(self, query):
         return None
+
+    async def read(self, query, **_):
+        return query(SimpleNamespace(applied_index=42, get=lambda table, key: FULL_REPLICATION))
 
 
 def build(
@@ -289,6 +294,27 @@ def test_too_few_holders_write_the_bytes_again_as_another_blob() -> None:
     assert writer.written == [LARGE, LARGE]
     assert writer.dropped == [first.body.blob]
     assert result is STORED
+
+
+class PlacingWriter(RecordingWriter):
+    def is_impaired(self, member):
+        return False
+
+    async def write(self, chunks, *, substitutes=0, **arguments):
+        return await super().write(chunks, **arguments)
+
+    async def drop(self, blob_id, members):
+        self.dropped.append(blob_id)
+
+
+def test_retry_meets_a_raised_quorum_that_the_local_catalog_does_not_show_yet() -> None:
+    """A storage node gets the rejection before it gets the entry that raised the replicas."""
+    link = ScriptedLink(Rejection.HOLDERS_TOO_FEW, STORED)
+    link.state = replace(link.state, policy=replace(FULL_REPLICATION, replicas=1), write_quorum=1)
+
+    put(build(link, PlacingWriter()), Body(LARGE))
+
+    assert [len(command.body.holders) for command in link.commands] == [1, 2]
 
 
 @pytest.mark.parametrize("failure", [Unavailable("all away"), Corruption("all gone")])
