@@ -38,6 +38,7 @@ SCENARIOS = {
     "space": "disk bytes per small object, and the size of an emptied node",
     "growth": "speed, start-up and memory as objects and connections grow",
     "capacity": "balance, a join and a repair with three replicas on six nodes",
+    "storage": "PUT latency and the leader's CPU, without and with four storage nodes",
 }
 _STORES_HELP = "the loads of `sos bench` on three nodes of each store (the default)"
 _PEERS = ("minio", "garage", "seaweedfs")
