@@ -10,6 +10,7 @@ from sos.base.clock import ManualClock, SystemIds
 from sos.base.errors import Corruption, FeatureNotEnabled
 from sos.base.key_wrapping import MasterKeyUnavailable
 from sos.base.limits import INLINE_BYTES_MAX, MIB
+from sos.catalog.schema import tables
 from sos.catalog.schema.encryption import stored_size
 from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import InlineBody
@@ -46,11 +47,13 @@ class Catalog(CatalogClient):
 
 
 class OneRow:
+    applied_index = 42
+
     def __init__(self, key_id):
         self._state = key_id and MasterKeyState(current=key_id)
 
     def get(self, table, key):
-        return self._state
+        return self._state if table is tables.MASTER_KEYS else None
 
 
 class Blobs(RecordingWriter):
