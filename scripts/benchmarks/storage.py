@@ -21,7 +21,6 @@ from _environment import say
 from benchmarks.figures import Figures, Options
 from benchmarks.usage import cpu_s, process_tree
 from sos.base.limits import KIB
-from tests.support.cluster.membership import join
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import run_json
 from tests.support.s3.load_client import Connection, Credentials
@@ -31,6 +30,7 @@ _BUCKET: Final = "storage"
 _BODY: Final = os.urandom(4 * KIB)
 _STORAGE_NODES: Final = ("n4", "n5", "n6", "n7")
 _PUTS_PER_TURN: Final = 500
+_JOIN_S: Final = 180.0
 _SETTLE_S: Final = 0.2  # The leader sends its last batch to the storage nodes within this time.
 
 
@@ -55,7 +55,11 @@ def measure(figures: Figures, options: Options) -> None:
             cluster.start()
             run_json(cluster.leader(), "bucket", "create", _BUCKET)
         for name in _STORAGE_NODES:
-            join(mixed, name, "--role", "storage")
+            node = mixed.new_node(name, join=mixed.nodes[:3])
+            node.flags += ["--role", "storage"]
+            mixed.start_node(node)
+        mixed.wait_ready(deadline_s=_JOIN_S)
+        mixed.wait_in_sync(deadline_s=_JOIN_S)
         for run in range(options.runs):
             say(f"  round {run + 1} of {options.runs}")
             costs: dict[Cluster, list[_Cost]] = {alone: [], mixed: []}

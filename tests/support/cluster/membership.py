@@ -182,11 +182,10 @@ class Load:
 
 
 # --- complete operator procedures for one membership change ---------------------------------------
-def join(cluster: Cluster, name: str, *flags: str) -> TestNode:
+def join(cluster: Cluster, name: str) -> TestNode:
     """Start a new node, and wait with `sos member add` until it is a member and in sync."""
     asked = cluster.nodes[0]
     new = cluster.new_node(name, join=cluster.nodes)
-    new.flags += flags
     cluster.start_node(new)
     assert name in member_done(asked, "add", f"{name}={address_of(new)}")
     cluster.wait_ready([new])
