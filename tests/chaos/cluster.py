@@ -19,6 +19,8 @@ from itertools import cycle
 from pathlib import Path
 from typing import Any, Final
 
+from sos.admin.client import AdminRefused, AdminUnreachable, request_json
+from sos.net.address import Address
 from tests.support.cluster.encryption import encrypt_by_default
 from tests.support.cluster.nodes import (
     MASTER_KEY,
@@ -224,11 +226,11 @@ class ChaosCluster:
         """Return the file that holds the offset of the node's wall clock in seconds."""
         return self.directory / f"{node.name}.clock"
 
-    async def status(self, node: TestNode) -> dict[str, Any] | None:
+    async def status(self, node: TestNode, timeout_s: float = 1.0) -> dict[str, Any] | None:
         """Return the node's cluster status, or None if the node does not respond in time."""
         if node.process is None:
             return None
-        code, text = await asyncio.to_thread(node.admin, "/status", timeout_s=1.0)
+        code, text = await asyncio.to_thread(node.admin, "/status", timeout_s=timeout_s)
         found: dict[str, Any] | None = json.loads(text) if code == 200 else None
         return found
 
@@ -252,16 +254,21 @@ class ChaosCluster:
         return max(leading)[2] if leading else None
 
     async def leader_status(self) -> dict[str, Any] | None:
-        leader = await self.find_leader()
-        return None if leader is None else await self.status(leader)
+        """Return the status of the ready leader. This waits longer than ``find_leader``."""
+        statuses = await asyncio.gather(*(self.status(node, timeout_s=5.0) for node in self.nodes))
+        leading = [one for one in statuses if one and one["ready"] and one["leader"] == one["node"]]
+        return max(leading, key=lambda status: status["term"], default=None)
 
     async def wait_in_sync(self, deadline_s: float) -> None:
         """Wait until the leader reports every member in sync, and no blob short of replicas."""
+
+        last: dict[str, Any] = {}
 
         async def all_in_sync() -> bool:
             status = await self.leader_status()
             if status is None:
                 return False
+            last.update(status)
             replication = status.get("replication") or {}
             if replication.get("needs_repair") or replication.get("is_indexing"):
                 return False
@@ -270,7 +277,11 @@ class ChaosCluster:
                 row["voter"] and row["in_sync"] and row["blobs_owed"] == 0 for row in rows
             )
 
-        await self.until(all_in_sync, "every member is in sync", deadline_s)
+        try:
+            await self.until(all_in_sync, "every member is in sync", deadline_s)
+        except Unreached as error:
+            behind = [row for row in last.get("members", ()) if not row["in_sync"]]
+            raise Unreached(f"{error}: {behind}, {last.get('replication')}") from error
 
     async def scrub(self, deadline_s: float) -> None:
         """Scrub every node, and repeat until all corrupt replicas are repaired."""
@@ -314,6 +325,22 @@ class ChaosCluster:
             if time.monotonic() > end:
                 break
         raise Unreached(f"`sos {' '.join(words)}` fails: {output[-500:]}{errors[-500:]}")
+
+    async def post(self, path: str, body: dict[str, Any]) -> None:
+        """Repeat an admin request on one node after the other until it succeeds."""
+        nodes = cycle(self.nodes)
+
+        async def succeeds() -> bool:
+            node = next(nodes)
+            admin = Address(host=node.host, port=node.admin_port)
+            with suppress(AdminRefused, AdminUnreachable):
+                await asyncio.to_thread(
+                    request_json, admin, "POST", path, body=body, root_secret_key=ROOT_SECRET_KEY
+                )
+                return True
+            return False
+
+        await self.until(succeeds, f"POST {path} {body} succeeds", READY_S)
 
     async def request(self, method: str, path: str, body: bytes = b"") -> None:
         """Repeat an S3 request on one node after the other until it succeeds."""

@@ -404,7 +404,7 @@ class ChaosRun:
         try:
             await self._bed.wait_in_sync(_IN_SYNC_S)
         except AssertionError as error:
-            problems.append(f"alive: {error}: {await self._rows()}")
+            problems.append(f"alive: {error}")
         await self._read_back(recorder)
         inventories = partial(final_checks.inventories_are_clean, replicas=self._bed.replicas)
         for check in (final_checks.catalogs_agree, inventories):
@@ -425,10 +425,6 @@ class ChaosRun:
             problems += found
         for check in (final_checks.journals_agree, final_checks.logs_are_clean):
             problems += await asyncio.to_thread(_all, check, nodes)
-
-    async def _rows(self) -> object:
-        status = await self._bed.leader_status()
-        return None if status is None else (status["members"], status.get("replication"))
 
     async def _read_back(self, recorder: Recorder) -> None:
         """P1: read every key through every node. The nodes must agree, and the history must stay

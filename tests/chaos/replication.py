@@ -16,21 +16,28 @@ from tests.support.cluster.objects import referenced_blobs
 from tests.support.unreached import Unreached
 
 _SYNC_S: Final = 90.0
+_CONNECTIONS: Final = 10
 _RESTING_BLOBS: Final = 60
 _COMPACTED_OBJECTS: Final = 200  # Their deletion frees 3 MiB.
 
 
 async def set_replicas(bed: ChaosCluster, replicas: int | str) -> None:
-    await bed.run_command("cluster", "set", "replicas", str(replicas), "--yes")
+    await bed.post("/cluster/replicas", {"replicas": replicas, "confirm": True})
 
 
 async def prepare(bed: ChaosCluster, bucket: str) -> None:
     """Set R, and store blobs that no client replaces, so that every fault has some to move."""
     assert bed.replicas is not None
     await set_replicas(bed, bed.replicas)
-    await bed.run_command("cluster", "set", "repair-after", "3s")
-    for number in range(_RESTING_BLOBS):
-        await bed.request("PUT", f"/{bucket}/resting-{number}", bytes([number]) * 20_000)
+    await bed.post("/cluster/repair-after", {"repair_after_s": 3})
+    paths = [f"/{bucket}/resting-{number}" for number in range(_RESTING_BLOBS)]
+    await _request_all(bed, "PUT", paths, bytes(20_000))
+
+
+async def _request_all(bed: ChaosCluster, method: str, paths: list[str], body: bytes = b"") -> None:
+    for start in range(0, len(paths), _CONNECTIONS):
+        batch = paths[start : start + _CONNECTIONS]
+        await asyncio.gather(*(bed.request(method, path, body) for path in batch))
 
 
 @asynccontextmanager
@@ -121,10 +128,8 @@ async def compacted(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[Non
     """Free some pages, and replace the catalog of every node with `sos compact`."""
     paths = [f"/compacted/{number}" for number in range(_COMPACTED_OBJECTS)]
     await bed.request("PUT", "/compacted")
-    for method, body in (("PUT", bytes(16_000)), ("DELETE", b"")):
-        for start in range(0, len(paths), 20):
-            batch = paths[start : start + 20]
-            await asyncio.gather(*(bed.request(method, path, body) for path in batch))
+    await _request_all(bed, "PUT", paths, bytes(16_000))
+    await _request_all(bed, "DELETE", paths)
     try:
         rows = json.loads(await bed.run_command("compact", "--json", deadline_s=30.0))["nodes"]
     except Unreached as error:  # Another fault keeps a node down or its disk full.
