@@ -80,6 +80,12 @@ class Catalog:
     def last_blob(self) -> bytes:
         return max(self.rows, default=b"")
 
+    def lists_missing_replicas(self) -> bool:
+        return True
+
+    def get(self, table: object, key: object) -> None:
+        """There is no placement policy, so replication is full."""
+
     def owed(self, node: NodeId, after: bytes, limit: int) -> list[MissingReplica]:
         names = [b for b in sorted(self.rows) if node not in self.rows[b].holders and b > after]
         return [MissingReplica(blob=b, size_bytes=self.rows[b].size_bytes) for b in names[:limit]]
