@@ -44,7 +44,6 @@ class LeaderTasks:
         self._clock = clock
         self._downgrade_window_s = downgrade_window_s
         self._upgraded_at_s: float | None = None  # Since when all members have supported level 8.
-        self._mode_index = 0  # The last seen change between full and partial replication.
         self._transfer_policy = LeaderTransferPolicy(clock)
         self._gc_samples = WatermarkSamples(clock=clock, age_s=gc_age_s)
         self._hold_leases = HoldLeases(clock)
@@ -176,20 +175,13 @@ class LeaderTasks:
                     self._propose(RaiseLevel(level=features.LEVEL_QUOTAS))
 
     def _follow_holder_index(self) -> None:
-        """Drive the backfill of the holder index, and compare all members after a change of mode.
-
-        Partial replication keeps no lists of missing replicas, so earlier comparisons say nothing
-        about what a member lacks under full replication.
-        """
+        """Drive the backfill of the holder index, and the deletion of discarded lists."""
         with self._member.store.view() as view:
             if (state := view.holder_index()) is None:
                 return
             if state.position is not None or view.discarded_lists():
                 no_op = RaiseSweepFloor(floor_index=view.sweep_floor())
                 self._propose(no_op, then=self._follow_holder_index)
-            if state.since_index != self._mode_index:
-                self._mode_index = state.since_index
-                self._member.resync_scheduler.compare_again({row.node for row in view.members()})
 
     def _transfer_if_disk_is_bad(self, own: DiskReport, views: list[MemberView]) -> None:
         """Transfer leadership if the local disk is slow, full or rolled back."""

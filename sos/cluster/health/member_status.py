@@ -50,6 +50,7 @@ def member_views(member: LocalMember) -> list[MemberView]:
     with member.store.view() as view:
         # The catalog tracks a member's missing replicas once the entry that adds it is applied.
         tracked = {row.node for row in view.members()}
+        index = view.holder_index()
         for node in (*listed, *learners):
             report = member.peers.report(node)
             counts = view.member_replicas(node)
@@ -77,6 +78,7 @@ def member_views(member: LocalMember) -> list[MemberView]:
                     is_disk_low=report is not None and report.is_disk_low,
                     since_index=None if counts is None else counts.since_index,
                     is_listed=node in listed and node in tracked,
+                    mode_index=0 if index is None else index.since_index,
                 )
             )
     return views

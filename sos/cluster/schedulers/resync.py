@@ -84,6 +84,9 @@ class MemberView:
     # False for a learner. The catalog tracks no missing replicas for a learner, so it misses the
     # blobs that are written meanwhile.
     is_listed: bool = True
+    # The index of the last change between full and partial replication. The latter keeps no lists
+    # of missing replicas, so a change invalidates the last comparison.
+    mode_index: int = 0
 
 
 class _Lost(NamedTuple):
@@ -103,8 +106,7 @@ class _ResyncState:
     """The resync state of one member or learner, kept while it is connected to this leader."""
 
     compared_at: float | None = None
-    compared_generation: int = 0
-    compared_listed: bool = True
+    compared_as: MemberView | None = None  # The member when the last comparison began.
     missing_since: float | None = None
     lost: _Lost = field(default_factory=_Lost)
     lost_pause_s: float = 0.0  # Grows with each job that starts while ``lost`` is unchanged.
@@ -283,7 +285,6 @@ class ResyncScheduler:
 
     def _start(self, member: MemberView, state: _ResyncState, now: float) -> None:
         is_full = _needs_comparison(state, now)
-        inventory_generation, is_listed = member.inventory_generation, member.is_listed
 
         def ended(is_done: bool, values: dict[str, Any]) -> None:
             failed = values.get("failed", 0) if is_done else 0
@@ -297,11 +298,7 @@ class ResyncScheduler:
             # Blobs that could not be copied are listed as missing, so another comparison would find
             # nothing new.
             if state.job_compares and is_done:
-                state.compared_at, state.compared_generation = (
-                    self._clock.monotonic(),
-                    inventory_generation,
-                )
-                state.compared_listed = is_listed
+                state.compared_at, state.compared_as = self._clock.monotonic(), member
             if not is_done:
                 state.lost_pause_s = 0.0
             if failed:
@@ -316,7 +313,8 @@ class ResyncScheduler:
             state.pause_s = min(2 * state.pause_s, _RETRY_S_MAX)
             log.warning("core.resync.failed", member=member.node, why=why)
 
-        state.started, state.job_generation, state.job_compares = now, inventory_generation, is_full
+        state.started, state.job_compares = now, is_full
+        state.job_generation = member.inventory_generation
         state.rate, state.reported_at, state.job_had_low_disk = (
             RecentRate(now),
             now,
@@ -407,8 +405,14 @@ class ResyncScheduler:
 
 def _is_comparison_valid(state: _ResyncState, member: MemberView) -> bool:
     """Return whether the member cannot have lost replicas silently since its last comparison."""
-    is_same = member.is_listed == state.compared_listed
-    return is_same and member.is_fit and member.inventory_generation == state.compared_generation
+    before = state.compared_as
+    return (
+        before is not None
+        and member.is_fit
+        and member.is_listed == before.is_listed
+        and member.mode_index == before.mode_index
+        and member.inventory_generation == before.inventory_generation
+    )
 
 
 def _needs_comparison(state: _ResyncState, now: float) -> bool:

@@ -448,3 +448,19 @@ def test_the_oldest_of_several_holds_counts() -> None:
     harness.holds.asked(N1, fetch=0)
 
     assert harness.raft.held == 1999
+
+
+@pytest.mark.parametrize("ends_before_the_change", [True, False])
+def test_comparison_does_not_outlive_the_replication_mode(ends_before_the_change) -> None:
+    """Under a number of replicas nothing is listed as missing, so a removal must not rely on it."""
+    harness, changed = Harness(), replace(BACK, mode_index=7)
+    harness.update(BACK)
+    if not ends_before_the_change:
+        harness.update(changed)
+    harness.ends[0](True, {"failed": 0})
+
+    assert not harness.scheduler.is_compared(changed)
+    harness.update(changed)
+    harness.ends[1](True, {"failed": 0})
+    assert harness.started[1] == {"node": N2, "full": True}
+    assert harness.scheduler.is_compared(changed)
