@@ -16,6 +16,7 @@ REJOIN_ADVICE: Final = (
 
 # Shown before an operator gives up blobs of which no member has an intact replica.
 OTHER_REPLICAS_ADVICE: Final = (
+    "first mount any disk that `sos status` shows as missing or failed; "
     "a former member may still have them: start any node that went down while it was "
     "rebuilding; on a node that was removed or left out by `sos recover`, run "
     "`sos rejoin DIR`, start it, and run `sos member add`"

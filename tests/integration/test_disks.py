@@ -282,6 +282,15 @@ def test_small_disks_fill_are_replaced_and_turn_read_only(tmp_path):
             subprocess.run(["umount", "--lazy", str(two)], check=True)
         assert _disk_ok(cluster, node, "add", two)["state"] == "active"
 
+        subprocess.run(["umount", "--lazy", str(one)], check=True)
+        try:
+            _wait_state(cluster, node, one, "missing")
+            _disk_ok(cluster, node, "remove", one)
+            assert "is not mounted" in _disk(cluster, node, "add", one).stderr
+            assert not list(one.iterdir())
+        finally:
+            subprocess.run(["mount", "-t", "tmpfs", "-o", "size=8m", "tmpfs", str(one)], check=True)
+
 
 def test_hung_disk_is_given_up_and_its_blobs_return_with_it(tmp_path):
     one, two = tmp_path / "one", tmp_path / "two"
@@ -298,6 +307,11 @@ def test_hung_disk_is_given_up_and_its_blobs_return_with_it(tmp_path):
         (two / "hang").rename(two / "sos-disk")
         _wait_state(cluster, node, two, "failed")
         before = _blobs(two)
+
+        def advises_to_check_the_disk():
+            return any("mount any disk" in line for line in node.status()["warnings"])
+
+        until(advises_to_check_the_disk, "the unreadable blobs are reported", _WAIT_S)
         objects |= _fill(node, "b", 8)
         assert _blobs(two) == before
 

@@ -79,7 +79,7 @@ class BlobDirectory:
         except DiskFull:
             self._remove_leftovers()  # An interrupted upload may have used the last free blocks.
             self._lock = self._claim_temporary_directory()
-        self._spool = Spool(
+        self.spool = Spool(
             disk=self._disk,
             directory=directory,
             temporary_directory=f"{directory}/{TEMPORARY}/{self._token}",
@@ -115,12 +115,20 @@ class BlobDirectory:
         return self._threads.is_behind(seconds)
 
     # --- write, read ------------------------------------------------------------------------------
-    def create(self, blob_id: BlobId, *, is_resync: bool = False) -> BlobSink:
+    def create(
+        self,
+        blob_id: BlobId,
+        *,
+        is_resync: bool = False,
+        choose_again: Callable[[], BlobDirectory] | None = None,
+    ) -> BlobSink:
         """Return a sink for a new blob, or with ``is_resync`` for a resync replica.
 
-        The disk is not touched until the first data is flushed.
+        The disk is not touched until the first data is flushed. ``choose_again`` then returns the
+        directory that gets the file.
         """
-        return BlobSink(self._spool, blob_id, is_resync=is_resync)
+        spool = None if choose_again is None else lambda: choose_again().spool
+        return BlobSink(self.spool, blob_id, is_resync=is_resync, choose_again=spool)
 
     async def open(
         self,
@@ -241,7 +249,7 @@ class BlobDirectory:
     async def store_small(self, blobs: Sequence[SmallBlob]) -> None:
         """Store all of ``blobs`` durably. Raises: DiskFull, FatalStop, Unavailable."""
         # Finish even if cancelled, so that no later pull sees half-written files.
-        await await_uncancelled(self._bulk.submit(store_batch, self._spool, blobs))
+        await await_uncancelled(self._bulk.submit(store_batch, self.spool, blobs))
 
     def _verify(self, blob_id: BlobId) -> StoredBlob:
         """Re-read and verify the whole replica from the disk, bypassing cached pages.
@@ -319,7 +327,7 @@ class BlobDirectory:
     def _drop(self, blob_id: BlobId) -> bool:
         path = blob_path(self._directory, blob_id)
         # The name depends only on the id, so a retry finds a file that could not be unlinked.
-        aside = f"{self._spool.temporary_directory}/dropped-{blob_id.hex()}"
+        aside = f"{self.spool.temporary_directory}/dropped-{blob_id.hex()}"
         with self._pins.unpinned(blob_id) as unpinned:
             if not unpinned:
                 return False
@@ -418,7 +426,7 @@ class BlobDirectory:
 
     async def retry_unlinks(self) -> None:
         """Retry unlinking each temporary file that could not be removed."""
-        spool = self._spool
+        spool = self.spool
         for _ in range(len(spool.undiscarded)):
             await self._slow.submit(spool.discard, spool.undiscarded[0])
             spool.undiscarded.popleft()
@@ -454,7 +462,7 @@ class BlobDirectory:
 
     def _unseal(self) -> None:
         with suppress(FileExistsError):
-            self._disk.mkdir(self._spool.temporary_directory)
+            self._disk.mkdir(self.spool.temporary_directory)
 
     async def begun(self) -> list[BlobId]:
         """List the blobs that have a partial download."""
@@ -528,7 +536,7 @@ class BlobDirectory:
         self._slow.close()
         self._scanning.close()
         with closing(self._lock), suppress(FileNotFoundError):  # An operator may have deleted it.
-            self._remove_temporary_directory(self._spool.temporary_directory, self._lock)
+            self._remove_temporary_directory(self.spool.temporary_directory, self._lock)
 
 
 async def _await_opened(opening: asyncio.Future[OpenedFile]) -> OpenedFile:

@@ -148,7 +148,10 @@ class BlobFiles:
     # --- write ------------------------------------------------------------------------------------
     def create(self, blob_id: BlobId, *, is_resync: bool = False) -> BlobSink:
         """Return a sink on a disk that is chosen by free space. Raises: DiskFull."""
-        return self._to_write(blob_id)[0].create(blob_id, is_resync=is_resync)
+        if self.attached.is_single:
+            return self.home.create(blob_id, is_resync=is_resync)
+        rank = partial(self._to_write, blob_id)
+        return _create(rank()[0], blob_id, rank, is_resync=is_resync)
 
     async def create_replica(
         self, blob_id: BlobId, size_bytes: int, *, but: str | None = None
@@ -158,12 +161,13 @@ class BlobFiles:
         A disk with a partial download or a corrupt file of the blob is preferred, so that the
         download resumes or the file is replaced. The disk with the path ``but`` is never chosen.
         """
-        ranked = self._to_write(blob_id, size_bytes, but)
+        rank = partial(self._to_write, blob_id, size_bytes, but)
+        ranked = rank()
         for directory in ranked if len(ranked) > 1 else ():
             is_usable = directory.room_bytes > 0 or not self.has_room()
             if is_usable and not await directory.absent_everywhere([blob_id]):
-                return directory.create(blob_id, is_resync=True)
-        return ranked[0].create(blob_id, is_resync=True)
+                return _create(directory, blob_id, rank, is_resync=True)
+        return _create(ranked[0], blob_id, rank, is_resync=True)
 
     async def store_small(self, blobs: Sequence[SmallBlob]) -> None:
         """The whole batch goes to one disk, where its files share their fsyncs."""
@@ -341,3 +345,19 @@ class BlobFiles:
         self._paging.close()
         self.home.close()
         self.attached.close()
+
+
+def _create(
+    chosen: BlobDirectory,
+    blob_id: BlobId,
+    rank: Callable[[], Sequence[BlobDirectory]],
+    *,
+    is_resync: bool,
+) -> BlobSink:
+    """Return a sink on ``chosen``, which moves if ``rank`` omits that disk at the first flush."""
+
+    def choose_again() -> BlobDirectory:
+        ranked = rank()
+        return chosen if chosen in ranked else ranked[0]
+
+    return chosen.create(blob_id, is_resync=is_resync, choose_again=choose_again)

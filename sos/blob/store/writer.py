@@ -98,8 +98,17 @@ class BlobSink:
 
     unsent_bytes: Final = 0  # A local sink buffers nothing for a peer.
 
-    def __init__(self, spool: Spool, blob_id: BlobId, *, is_resync: bool = False) -> None:
+    def __init__(
+        self,
+        spool: Spool,
+        blob_id: BlobId,
+        *,
+        is_resync: bool = False,
+        choose_again: Callable[[], Spool] | None = None,
+    ) -> None:
+        """``choose_again`` confirms or replaces ``spool`` just before the file is created."""
         self._spool = spool
+        self._choose_again = choose_again
         self._blob_id = blob_id
         self._is_copy = is_resync
         self._checksums = BlockChecksums()
@@ -184,6 +193,7 @@ class BlobSink:
         await self._wait_for_job()
         if self._error is not None:
             raise self._error
+        self._confirm_disk()
         pieces, self._queued, self._queued_bytes = self._queued, [], 0
         await self._in_thread(lambda: self._write_and_seal(pieces))
         self._kept = True
@@ -232,11 +242,21 @@ class BlobSink:
             if not self._job.done():
                 return
             self._reap()
+        self._confirm_disk()
         pieces, self._queued, self._queued_bytes = self._queued, [], 0
         if self._error is None and pieces:
             syncs = self._is_copy and self.size_bytes >= self._syncs_from
             self._job = self._spool.threads.submit(self._write_pieces, pieces, syncs=syncs)
             self._job.add_done_callback(self._flush_queued)
+
+    def _confirm_disk(self) -> None:
+        """Leave a disk that stopped taking blobs while the first bytes arrived. Raises: DiskFull.
+
+        A drain cannot see a sink that has no file yet, and so does not wait for it.
+        """
+        if self._choose_again is not None and not self._temporary:
+            self._spool = self._choose_again()
+        self._choose_again = None
 
     def _flush_queued(self, job: asyncio.Future[None]) -> None:
         """Flush the pieces queued meanwhile if memory is scarce, as the writer may be waiting."""

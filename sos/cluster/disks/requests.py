@@ -146,10 +146,10 @@ class NodeDisks:
 
     def _enrol(self, path: str, before: KnownDisk | None, *, replaces: bool) -> KnownDisk:
         record = self.monitor.record
-        if before and before.use.is_read and marker_if_readable(path) != record.marker_of(before):
+        if before and marker_if_readable(path) != record.marker_of(before):
             if not is_mounted(before.mount_point):
                 raise DiskRefused(f"is not mounted: mount a disk at {before.mount_point}")
-            if not replaces:
+            if before.use.is_read and not replaces:
                 raise DiskRefused(
                     "lacks the marker of the disk that was there: mount that disk, or give "
                     "--replace to use a new disk in its place"

@@ -39,8 +39,8 @@ def _check_blob_disks(status: ClusterStatus) -> Iterator[Finding]:
                 runbook=Runbook.BLOB_DISK_FAILED,
                 what=f"the disk {disk.path} of {row.name} {state}"
                 + (f": {disk.error}" if disk.error else ""),
-                do="the node goes on without it, and its replicas are restored from other "
-                "members; check the mount and dmesg, then mount or replace the disk",
+                do="the node goes on without it, and restores the replicas that other members "
+                "have; check the mount and dmesg, then mount or replace the disk",
             )
 
 

@@ -3,16 +3,21 @@
 import asyncio
 import errno
 import threading
+from contextlib import closing
+from dataclasses import replace
 
 import pytest
 
 from sos.base.clock import SystemIds
+from sos.blob.disks.attached import AttachedDisks
 from sos.blob.disks.isolation import DiskGuard
-from sos.blob.disks.record import DiskRecord
+from sos.blob.disks.record import DiskRecord, write_record
 from sos.blob.store.disk_threads import DiskLost
+from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.cluster.disks.enrolment import DiskRefused, enrol, with_disk
 from sos.config.blob_dirs import unmounted_parent
 from sos.config.loader import load
+from sos.host.disk_usage import DiskState
 from sos.host.io_errors import sync_failed
 
 RECORD = DiskRecord(cluster="ab", node="n1")
@@ -84,3 +89,35 @@ def test_disk_error_ends_the_wait_for_every_job_on_that_disk(error):
 
     asyncio.run(run())
     assert failures == [1]
+
+
+@pytest.mark.parametrize("size_bytes", [100, 2 << 20])
+@pytest.mark.parametrize("is_replica", [False, True])
+def test_upload_that_began_before_a_drain_does_not_fail_the_disk(tmp_path, is_replica, size_bytes):
+    blob_id, home = bytes(16), str(tmp_path / "blobs")
+    disk = _enrol(RECORD, tmp_path / "disk")
+    (tmp_path / "blobs").mkdir()
+    for path in (home, disk.path):
+        prepare_directories(path)
+    write_record(str(tmp_path), with_disk(replace(RECORD, home=DiskState.STANDBY), disk))
+
+    async def run(files):
+        await files.attached.refresh()
+        if is_replica:
+            sink = await files.create_replica(blob_id, size_bytes)
+        else:
+            sink = files.create(blob_id)
+        async with sink:
+            await sink.write(b"too little to be flushed")
+            write_record(str(tmp_path), with_disk(RECORD, replace(disk, use=DiskState.DRAINING)))
+            await files.attached.refresh()
+            (draining,) = files.attached.others
+            assert not await draining.directory.is_writing(seals=True)
+            await sink.write(bytes(size_bytes))
+            await sink.commit()
+        assert files.attached.others == [draining]
+        assert await files.home.exists(blob_id)
+
+    attached = AttachedDisks(str(tmp_path))
+    with closing(BlobFiles(home, on_fatal=print, reserve_bytes=0, attached=attached)) as files:
+        asyncio.run(run(files))
