@@ -31,7 +31,7 @@ from tests.support.release.features import BLOB, Clients, answer, content, run_s
 
 PINNED = Path(__file__).with_suffix(".txt")
 HEADER = """\
-# The released interface of SOS (0.2.0 to 0.4.0), one fact per line. Never remove a line.
+# The released interface of SOS (0.2.0 to 0.5.0), one fact per line. Never remove a line.
 # Written by `python -m tests.support.release.interface`.
 # A JSON path without a type was seen only as null: the key must be present.
 """
