@@ -128,7 +128,8 @@ def test_dead_member_is_removed_before_replace_gives_up_on_a_low_disk(
     run: Run, free_bytes: dict[str, int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Four members, of which one is dead and one is low on space, have no quorum for blobs."""
-    monkeypatch.setattr("sos.cluster.membership.rules.MEMBER_GONE_S", 20.0)
+    for module in ("addition", "removal", "rules"):
+        monkeypatch.setattr(f"sos.cluster.membership.{module}.MEMBER_GONE_S", 20.0)
     cluster, (leader, old, other) = run.cluster, run.roles()
     run.put("before", 20_000)
     cluster.retire(old)

@@ -16,7 +16,8 @@ from sos.cluster.membership.addresses import follow
 from sos.cluster.membership.change_types import Action, Change, ChangeResponse, ChangeState
 from sos.cluster.membership.promotion import LeaderView, ProposeList, Step, Wait
 from sos.cluster.membership.role_change import demote_temporary_voter
-from sos.cluster.membership.rules import evaluate_change, leaving_of, member_of
+from sos.cluster.membership.rules import evaluate_change
+from sos.cluster.membership.verdicts import leaving_of, member_of
 
 _EXPIRY_S: Final = 15.0  # Longer than an election plus a few lost requests.
 _CLIENT_GONE_S: Final = 2.0  # A waiting client repeats its request twice a second.

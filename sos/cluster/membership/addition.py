@@ -1,0 +1,158 @@
+"""The rules for adding a member. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from sos.base.limits import MIB
+from sos.base.roles import Role
+from sos.catalog.schema.model import NodeId
+from sos.cluster.membership.addresses import move_advice
+from sos.cluster.membership.change_types import ChangeState
+from sos.cluster.membership.promotion import (
+    LeaderView,
+    ProposeList,
+    Wait,
+    promote,
+    remove_old_incarnation,
+)
+from sos.cluster.membership.verdicts import (
+    MEMBER_GONE_S,
+    ROLE_NAMES,
+    Verdict,
+    candidate_of,
+    done,
+    lost_disk_text,
+    member_of,
+    names_of,
+    obstacle_suffix,
+    owner_of,
+    refused,
+    stuck,
+    working,
+)
+from sos.raft.member_list import MemberList, RaftMember
+
+# `sos member add` stops waiting for a rebalancing that has been blocked for this long.
+_BLOCKED_S: Final = 15.0
+
+
+def evaluate_addition(name: str, address: str, role: Role | None, situation: LeaderView) -> Verdict:
+    owner = owner_of(address, situation, other_than=name)
+    if owner is not None:
+        return refused(
+            f"{address} is the address of {owner}: every member has an address of its own"
+        )
+    member = member_of(situation, name)
+    if member is not None and role not in (None, member.role.permanent):
+        command = "promote" if role is Role.VOTER else "demote"
+        return refused(
+            f"{name} is already a member, as {ROLE_NAMES[member.role.permanent]}: "
+            f"`sos member {command} {name}` changes its role"
+        )
+    if member is not None:
+        return _judge_listed(member, address, situation)
+    candidate = candidate_of(situation, name)
+    if candidate is None:
+        return _judge_absent(name, address, situation)
+    if candidate.address != address:
+        return refused(f"{name} says that its address is {candidate.address}, not {address}")
+    step = promote(candidate, situation, role)
+    if isinstance(step, ProposeList):
+        return working(f"{name} is to become a member", step)
+    assert isinstance(step, Wait)
+    if step.needs_person:
+        return stuck(step.reason, step)
+    copy = situation.snapshot_transfers.get(candidate.node)
+    eta_s = situation.eta_s.get(candidate.node) if copy is None else copy.eta_s
+    return working(step.reason, step, eta_s=eta_s)
+
+
+def after_rebalancing(added: Verdict, situation: LeaderView) -> Verdict:
+    """Keep a finished addition open while replicas move to the new member."""
+    replication = situation.replication
+    is_done = added.answer.state is ChangeState.DONE
+    if not is_done or replication is None or not replication.is_rebalancing:
+        return added
+    joined, moving = added.answer.reason, replication.progress
+    if moving is None:
+        return working(f"{joined}; rebalancing starts")
+    if moving.last_error and moving.stalled_s >= _BLOCKED_S:
+        return done(f"{joined}; rebalancing continues later: {moving.last_error}")
+    progress = {
+        "blobs left": moving.blobs_total - moving.blobs_done,
+        "MiB copied": moving.bytes_done // MIB,
+    }
+    first = "" if moving.phase == "rebalance" else f", after the {moving.phase}"
+    return working(f"{joined}; rebalancing{first}", progress=progress, eta_s=moving.eta_s)
+
+
+def _judge_absent(name: str, address: str, situation: LeaderView) -> Verdict:
+    """Evaluate the addition of a node that is not connected. The leader dials it to learn why."""
+    where = f"{name} at {address}"
+    absent = situation.absent.get(name)
+    if absent is None or absent.address != address:
+        return stuck(f"waiting for {where} to connect")
+    if absent.is_hopeless:
+        return refused(f"{where}: {absent.why}")
+    return stuck(f"waiting for {where} to connect: {absent.why}")
+
+
+def _judge_listed(member: RaftMember, address: str, situation: LeaderView) -> Verdict:
+    """Evaluate the addition of a node that is already in the member list."""
+    name, node = member.name, NodeId(member.node)
+    if member.address != address:
+        return refused(
+            f"{name} is a member with the address {member.address}, not {address}: "
+            f"{move_advice(member, address)}"
+        )
+    if member.leaving:
+        step = ProposeList(
+            members=situation.members.with_member(replace(member, leaving=False)),
+            why=f"{name} stays",
+        )
+        return working(f"{name} is to stay: its removal is being cancelled", step)
+    if node in situation.in_sync and situation.may_change:
+        return done(f"{name} at {address} is a member and in sync{lost_disk_text(node, situation)}")
+    if node not in situation.connected:
+        return stuck(_why_unreachable(member, situation))
+    owed = situation.blobs_owed.get(node)
+    but = obstacle_suffix(MemberList(members=(member,)), situation)
+    text = f"{name} is a member and {'gets the blobs' if owed else 'catches up'}{but}"
+    if node in situation.disk_full or (owed and node in situation.disk_low):
+        return stuck(text + _stopped_writes(member, situation))
+    if node in situation.failing:
+        return stuck(f"{name} is a member, but its resync keeps failing: {situation.failing[node]}")
+    if owed is None:
+        text = f"{name} is a member; its blobs are compared, and it gets what it lacks{but}"
+        return working(text, eta_s=situation.eta_s.get(node))
+    holders = [one for one, held in situation.sole_holder_blobs.items() if held]
+    if holders and owed == situation.unreachable_blobs:
+        text = f"{name} is a member; it lacks {owed} blobs until {names_of(holders)} can be reached"
+        silent_s = min(situation.unreachable_s.get(one, 0.0) for one in holders)
+        return done(text) if silent_s >= MEMBER_GONE_S and situation.may_change else working(text)
+    progress = {"blobs owed": owed} if owed else {}
+    return working(text, progress=progress, eta_s=situation.eta_s.get(node))
+
+
+def _stopped_writes(new: RaftMember, situation: LeaderView) -> str:
+    """Return a message suffix if adding ``new`` raised the write quorum beyond reach."""
+    members = situation.members
+    if situation.has_write_quorum(members) or not situation.has_write_quorum(
+        members.without(new.node)
+    ):
+        return ""
+    return (
+        f"; writes are refused while {situation.describe_obstacles(members)}: free disk space, or "
+        f"`sos member remove {new.name}`"
+    )
+
+
+def _why_unreachable(member: RaftMember, situation: LeaderView) -> str:
+    """Explain why ``member`` is not connected. An empty node may be running under its name."""
+    candidate = candidate_of(situation, member.name)
+    if candidate is None:
+        return f"{member.name} is a member; waiting for it to connect"
+    step = remove_old_incarnation(member, candidate, situation)
+    return step.reason if isinstance(step, Wait) else step.why

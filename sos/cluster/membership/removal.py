@@ -1,0 +1,352 @@
+"""The rules for removing a member, which keep both the log and the blobs safe. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from sos.base.limits import MIB
+from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.placement import write_quorum
+from sos.cluster.clocks import unchecked_clocks
+from sos.cluster.membership.change_types import Change
+from sos.cluster.membership.promotion import (
+    LeaderView,
+    ProposeList,
+    TransferLeadership,
+    Wait,
+    was_wiped,
+)
+from sos.cluster.membership.replication import Replication, estimate_room, restoration
+from sos.cluster.membership.verdicts import (
+    BEING_APPLIED,
+    IF_STUCK,
+    MEMBER_GONE_S,
+    Verdict,
+    candidate_of,
+    count_members,
+    done,
+    member_of,
+    names_of,
+    obstacle_suffix,
+    refused,
+    unknown_text,
+    was_removed,
+    working,
+)
+from sos.raft.member_list import MemberList, RaftMember
+
+_NEAR_ENTRIES: Final = 1000
+
+
+def evaluate_removal(change: Change, situation: LeaderView) -> Verdict:
+    name = change.name
+    member = member_of(situation, name)
+    if member is None:
+        if any(one.name == name and one.asks for one in situation.candidates.values()):
+            return working(f"{name} is being admitted again; it is removed after that{IF_STUCK}")
+        # A list without the member can take effect before the catalog records the removal.
+        if not situation.may_change:
+            return working(BEING_APPLIED)
+        if was_removed(name, situation):
+            return done(f"{name} is not a member{_two_left(situation)}")
+        return refused(unknown_text(name, situation))
+    rest = situation.members.without(member.node)
+    if not rest.members:
+        return refused(f"{name} is the last member: stop it, and the cluster is gone")
+    if not rest.voters:
+        return refused(f"{name} is the last voter: `sos member promote` another node first")
+    if not member.leaving and (verdict := _capacity_verdict(member, rest, situation)):
+        return verdict
+    obstacle = _no_majority(rest, situation)
+    if obstacle is not None and not member.leaving:
+        return refused(f"without {name} no majority would work: {obstacle}")
+    if obstacle is not None:
+        return working(f"{name} is leaving; {obstacle}")
+    if ahead := unchecked_clocks(situation.clocks_ms, situation.members, rest):
+        behind = [node for node in situation.clocks_ms if node not in ahead]
+        text = (
+            f"the clock of {names_of(ahead)} is more than 15 minutes ahead of that of "
+            f"{names_of(behind)}: without {name}, "
+            "lifecycle rules and locks would go by the later time; set the clock that is wrong"
+        )
+        return working(text, Wait(reason=text)) if member.leaving else refused(text)
+    rebuilding = [
+        one.name
+        for one in situation.candidates.values()
+        if was_wiped(one.name, situation) and member_of(situation, one.name) is None
+    ]
+    # A rebuilding node is in no list, so this removal could leave the data on a single disk.
+    if rebuilding:
+        text = (
+            f"{rebuilding[0]} lost its disk and is being admitted again; {name} is removed after "
+            f"that{IF_STUCK}"
+        )
+        return working(text, Wait(reason=text))
+    if situation.leader == member.node:
+        return _transfer_leadership(member, rest, situation)
+    if not member.leaving:
+        return _mark(member, rest, change.lost, situation)
+    return _finish_removal(member, rest, change.lost, situation)
+
+
+def _capacity_verdict(
+    member: RaftMember, rest: MemberList, situation: LeaderView
+) -> Verdict | None:
+    """Return a verdict unless ``rest`` can hold the configured number of replicas."""
+    replication, name = situation.replication, member.name
+    if replication is None:
+        return None
+    replicas = replication.replicas
+    instead = "add a node first, or lower the count with `sos cluster set replicas`"
+    if len(rest.members) < replicas:
+        return refused(
+            f"without {name} there would be {count_members(len(rest.members))}, and each blob "
+            f"needs {replicas} replicas: {instead}"
+        )
+    counted = _counted(rest, replication)
+    sets = replication.sets_of(NodeId(member.node))
+    if sets is None or not counted & situation.connected <= replication.room_bytes.keys():
+        text = f"the replicas and the free space are counted before {name} leaves"
+        return working(text, Wait(reason=text))
+    room = {node: size for node, size in replication.room_bytes.items() if node in counted}
+    needed, lacking = estimate_room(sets, replicas=replicas, counted=counted, room_bytes=room)
+    if not lacking:
+        return None
+    return refused(
+        f"without {name} there would be too little room: {needed / MIB:,.1f} MiB must be copied, "
+        f"and {lacking / MIB:,.1f} MiB of that fit on no member; free disk space, {instead}"
+    )
+
+
+def _counted(rest: MemberList, replication: Replication) -> frozenset[NodeId]:
+    """Return the remaining members whose replicas count."""
+    return frozenset(NodeId(one.node) for one in rest.members if not one.leaving) - replication.out
+
+
+def _mark(member: RaftMember, rest: MemberList, lost: int, situation: LeaderView) -> Verdict:
+    """Decide whether ``member`` can be marked as leaving.
+
+    A leaving member receives no new blobs, but still counts towards the size of the write quorum.
+    With four members, every write then needs all three others. If one of them cannot accept blobs,
+    the mark is delayed until the removal can follow at once.
+    """
+    name = member.name
+    if _may_hold_more(member, rest, situation):
+        text = f"{name} is compared first: it may have blobs that others lack"
+        return working(text, Wait(reason=text))
+    kept = _sole_holder_verdict(member, lost, situation) or _check_verdict(member, rest, situation)
+    if kept is not None:
+        return kept
+    marked = situation.members.with_member(replace(member, leaving=True))
+    copying = [NodeId(m.node) for m in rest.members if _may_miss_blobs(NodeId(m.node), situation)]
+    if situation.stops_writes(marked) and len(rest.members) - len(copying) < rest.blob_majority:
+        text = (
+            f"{name} leaves once more of the others hold every blob: writes would stop until "
+            "then, because "
+            f"{situation.describe_obstacles(rest)}"
+        )
+        etas = [situation.eta_s[node] for node in copying if node in situation.eta_s]
+        return working(text, Wait(reason=text), eta_s=max(etas, default=None))
+    step = ProposeList(members=marked, why=f"{name} is leaving")
+    return working(f"{name} is to be marked as leaving", step)
+
+
+def _check_verdict(member: RaftMember, rest: MemberList, situation: LeaderView) -> Verdict | None:
+    """Return a verdict while the removal check blocks the removal, or None once it has passed.
+
+    ``member`` may hold replicas that the others have lost without noticing.
+    """
+    look, staying = situation.look, [NodeId(one.node) for one in rest.members]
+    names = names_of(staying)
+    if look.is_due:
+        text = f"the replicas of {names} are verified before {member.name} leaves"
+        return working(text, Wait(reason=text, members_to_check=frozenset(staying)))
+    if look.unrepaired:
+        text = (
+            f"{names} repairs its corrupt replicas before {member.name} "
+            f"leaves{obstacle_suffix(rest, situation)}"
+        )
+        return working(text, Wait(reason=text), {"bad copies": look.unrepaired})
+    if look.read_mib is not None:
+        text = (
+            f"{names} reads all its replicas before {member.name} leaves: they will be the only "
+            "ones"
+        )
+        return working(text, Wait(reason=text), {"MiB read": look.read_mib}, look.eta_s)
+    if look.trouble is not None:
+        return refused(
+            f"{names} could not read all its replicas, and they would be the only ones "
+            f"({look.trouble}): fix that, check "
+            "that `sos scrub --now` finds nothing, then repeat this"
+        )
+    return None
+
+
+def _may_miss_blobs(node: NodeId, situation: LeaderView) -> bool:
+    """Return whether ``node`` may be missing a blob that a reachable member holds."""
+    owed = situation.blobs_owed.get(node)
+    has_all = owed is not None and owed <= (situation.unreachable_blobs or 0)
+    return node not in situation.in_sync and not has_all
+
+
+def _sole_holder_verdict(member: RaftMember, lost: int, situation: LeaderView) -> Verdict | None:
+    """Return a verdict if an unreachable ``member`` must stay because it alone holds some blobs.
+
+    Return None if it may be removed. Before those blobs are counted, only a member that became
+    unreachable recently is kept.
+    """
+    node, name = NodeId(member.node), member.name
+    if node in situation.connected:
+        return None
+    away_s = situation.unreachable_s.get(node, 0.0)
+    count = situation.sole_holder_blobs.get(node)
+    if count is None:
+        text = f"{name} cannot be reached: the blobs that only it holds are being counted"
+        is_new = away_s < situation.away_s_min and not member.leaving
+        return working(text, Wait(reason=text)) if is_new else None
+    if count <= lost:
+        return None
+    others = [one for one, held in situation.sole_holder_blobs.items() if held and one != node]
+    here = candidate_of(situation, name)
+    do = "start it" + (", and its removal goes on" if member.leaving else "")
+    if here is not None:  # The node runs under a new incarnation, and may have kept its blobs.
+        do = (
+            f"add it again with `sos member add {name}={member.address}`, because it may have "
+            "kept them"
+        )
+    text = (
+        f"{count} blobs are only on {names_of([node, *others])}, which cannot be reached: {do}; if "
+        f"the disk of {name} is "
+        f"lost for good, repeat this with `--lost {count}`"
+    )
+    if away_s < (MEMBER_GONE_S if member.leaving else situation.away_s_min):
+        return working(text, Wait(reason=text))
+    return replace(refused(text), step=Wait(reason=text))
+
+
+def _may_hold_more(member: RaftMember, rest: MemberList, situation: LeaderView) -> bool:
+    """Return whether ``member`` needs an inventory comparison before it is marked as leaving.
+
+    A leaving member is no longer compared, so a replica that the catalog does not record would be
+    lost with it.
+    """
+    is_compared = member.node in situation.blobs_owed
+    is_here = member.node in situation.connected
+    owed = [situation.blobs_owed.get(NodeId(node)) for node in rest.nodes]
+    # A new leader has not compared any inventory yet.
+    is_unknown = 0 not in owed and situation.in_sync.isdisjoint(rest.nodes)
+    return is_here and not is_compared and (any(owed) or is_unknown)
+
+
+def _transfer_leadership(leader: RaftMember, rest: MemberList, situation: LeaderView) -> Verdict:
+    """Transfer leadership once another member has nearly caught up with the log.
+
+    Writes are blocked during the transfer, so it must be short.
+    """
+    near = situation.commit_index - _NEAR_ENTRIES
+    if any(situation.match_index.get(NodeId(node), -1) >= near for node in rest.voters):
+        return working(
+            f"{leader.name} is the leader and transfers leadership first",
+            TransferLeadership(why=f"{leader.name} is removed"),
+        )
+    text = (
+        f"{leader.name} is the leader and transfers leadership once another member has caught up "
+        "in the log"
+    )
+    return working(text, Wait(reason=text))
+
+
+def _finish_removal(
+    member: RaftMember, rest: MemberList, lost: int, situation: LeaderView
+) -> Verdict:
+    """Remove a leaving member once every older blob has a write quorum among the others.
+
+    That holds when a majority of ``rest`` is in ``situation.whole``. Blobs written after the mark
+    never counted on the leaving member. A member that merely restarts is waited for. Blobs that
+    only an unreachable member holds are given up only with the operator's consent (``lost``).
+    """
+    # Other members may have been removed since the mark.
+    if len(rest.members) == 1 and (checking := _check_verdict(member, rest, situation)) is not None:
+        return checking
+    if situation.replication is not None:
+        return _finish_restoring(member, rest, lost, situation, situation.replication)
+    holding = situation.whole & rest.nodes
+    if len(holding) >= rest.blob_majority:
+        text = f"{member.name} is to be removed"
+        return working(text, ProposeList(members=rest, why=text))
+    kept = _sole_holder_verdict(member, lost, situation)
+    if kept is not None:
+        return kept
+    is_away = member.node not in situation.connected
+    given_up = situation.sole_holder_blobs.get(NodeId(member.node), 0) if is_away else 0
+    if 0 < given_up <= lost:
+        text = f"{member.name} is to be removed, and with it {given_up} blobs that only it had"
+        return working(text, ProposeList(members=rest, why=text))
+    behind = [NodeId(m.node) for m in rest.members if m.node not in holding]
+    owed = [situation.blobs_owed.get(node) for node in behind]
+    names = names_of(behind)
+    etas = [situation.eta_s[node] for node in behind if node in situation.eta_s]
+    return working(
+        f"{names} {'gets' if len(behind) == 1 else 'get'} the blobs that would have too few "
+        f"replicas without {member.name}" + obstacle_suffix(rest, situation),
+        Wait(reason=f"{member.name} is leaving; {names} must hold every blob first"),
+        {"blobs owed": sum(count or 0 for count in owed)} if None not in owed else {},
+        max(etas, default=None),
+    )
+
+
+def _finish_restoring(
+    member: RaftMember, rest: MemberList, lost: int, situation: LeaderView, replication: Replication
+) -> Verdict:
+    """Remove a leaving member once repair has restored its replicas on the others."""
+    name, replicas = member.name, replication.replicas
+    text = f"the other members get the replicas of {name}"
+    wait = Wait(reason=f"{name} is leaving; its blobs need {replicas} replicas elsewhere first")
+    sets = replication.sets_of(NodeId(member.node))
+    if sets is None:
+        return working(text, wait)
+    short, stranded = restoration(
+        sets,
+        replicas=replicas,
+        counted=_counted(rest, replication),
+        compared=situation.connected.intersection(situation.blobs_owed),
+        connected=situation.connected,
+    )
+    if not short and stranded <= lost:
+        given_up = f", and with it {stranded} blobs that only it had" if stranded else ""
+        text = f"{name} is to be removed{given_up}"
+        return working(text, ProposeList(members=rest, why=text))
+    if stranded and (kept := _sole_holder_verdict(member, lost, situation)) is not None:
+        return kept
+    moving = replication.progress
+    but = obstacle_suffix(rest, situation)
+    if moving is not None and moving.phase != "repair":
+        moving = None
+    if moving is not None and moving.last_error:
+        but = but or f", but {moving.last_error}"
+    eta_s = None if moving is None else moving.eta_s
+    return working(text + but, wait, {"blobs left": short + stranded}, eta_s)
+
+
+def _no_majority(rest: MemberList, situation: LeaderView) -> str | None:
+    """Return why ``rest`` could not commit or would lose the write quorum, or None if it works."""
+    if situation.can_commit(rest) and not situation.stops_writes(rest):
+        return None
+    if not situation.can_commit(rest) and rest.voters != rest.nodes:
+        return situation.describe_voters(rest)
+    if situation.can_commit(rest) and situation.replication is not None:
+        quorum = write_quorum(rest.members, situation.replication.replicas)
+        return f"{situation.describe_obstacles(rest)}, and a write needs {count_members(quorum)}"
+    return (
+        f"{situation.describe_obstacles(rest)}, and {rest.blob_majority} of {len(rest.members)} "
+        "are needed"
+    )
+
+
+def _two_left(situation: LeaderView) -> str:
+    members = situation.members
+    if len(members.voters) != 2:
+        return ""
+    noun = "members" if members.voters == members.nodes else "voters"
+    return f". Two {noun} are left: if either fails, nothing is read or written any more"

@@ -1,0 +1,116 @@
+"""The verdict on a membership change, and the lookups and messages that the rules share. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from sos.base.roles import Role
+from sos.base.values import value
+from sos.catalog.schema.model import NodeId
+from sos.cluster.membership.change_types import ChangeResponse, ChangeState
+from sos.cluster.membership.join_candidates import JoinCandidate
+from sos.cluster.membership.promotion import LeaderView, Step, Wait
+from sos.raft.member_list import MemberList, RaftMember
+
+MEMBER_GONE_S: Final = 60.0  # A member that is unreachable for this long is not merely restarting.
+IF_STUCK: Final = "; if `sos doctor` shows that it cannot be admitted, fix that, or stop it"
+BEING_APPLIED: Final = "the last change of members is being applied"
+ROLE_NAMES: Final = {Role.VOTER: "a voter", Role.STORAGE: "a storage node"}
+
+
+@value()
+class Verdict:
+    """The response to a change and the leader's next step, which is None if there is none."""
+
+    answer: ChangeResponse
+    step: Step | None = None
+
+
+def member_of(situation: LeaderView, name: str) -> RaftMember | None:
+    return next((member for member in situation.members.members if member.name == name), None)
+
+
+def candidate_of(situation: LeaderView, name: str) -> JoinCandidate | None:
+    return next((one for one in situation.candidates.values() if one.name == name), None)
+
+
+def was_removed(name: str, situation: LeaderView) -> bool:
+    return any(removal.node.partition("@")[0] == name for removal in situation.removals)
+
+
+def owner_of(address: str, situation: LeaderView, *, other_than: str) -> str | None:
+    owners = (
+        m.name
+        for m in situation.members.members
+        if address in (m.address, m.blob_address, m.s3_address)
+    )
+    return next((name for name in owners if name != other_than), None)
+
+
+def obstacle_suffix(members: MemberList, situation: LeaderView) -> str:
+    """Return a message suffix that names those of ``members`` that cannot accept replicas."""
+    describe_obstacles = situation.describe_obstacles(members)
+    return f", but {describe_obstacles}" if describe_obstacles else ""
+
+
+def count_members(members: int) -> str:
+    return "1 member" if members == 1 else f"{members} members"
+
+
+def names_of(nodes: list[NodeId]) -> str:
+    return ", ".join(node.partition("@")[0] for node in nodes)
+
+
+def lost_disk_text(node: NodeId, situation: LeaderView) -> str:
+    """Return a message suffix about the blobs that ``node`` lacks and no member can supply."""
+    count = situation.blobs_lost.get(node)
+    if not count:
+        return ""
+    return f"; it lacks {count} blobs that no member has a good copy of: `sos scrub` lists them"
+
+
+def unknown_text(name: str, situation: LeaderView) -> str:
+    """Return the reason for refusing a name that is not in the member list."""
+    candidate = candidate_of(situation, name)
+    if candidate is not None:
+        return (
+            f"{name} at {candidate.address} only waits to be admitted: `sos member add "
+            f"{name}={candidate.address}` adds it; "
+            "else stop it, or start it with another --listen"
+        )
+    names = ", ".join(member.name for member in situation.members.members)
+    if was_removed(name, situation):
+        return f"{name} was removed; members are {names}: `sos member add` adds a node"
+    return f"unknown member {name}; members are {names}"
+
+
+def working(
+    step_text: str,
+    step: Step | None = None,
+    progress: Mapping[str, int] | None = None,
+    eta_s: float | None = None,
+) -> Verdict:
+    return Verdict(
+        answer=ChangeResponse(
+            state=ChangeState.WORKING, step=step_text, progress=progress or {}, eta_s=eta_s
+        ),
+        step=step,
+    )
+
+
+def stuck(step_text: str, step: Wait | None = None) -> Verdict:
+    answer = ChangeResponse(state=ChangeState.WORKING, step=step_text, needs_person=True)
+    return Verdict(answer=answer, step=step)
+
+
+def done(reason: str) -> Verdict:
+    return Verdict(answer=ChangeResponse(state=ChangeState.DONE, reason=reason))
+
+
+def refused(reason: str) -> Verdict:
+    return Verdict(answer=ChangeResponse(state=ChangeState.REFUSED, reason=reason))
+
+
+def leaving_of(situation: LeaderView) -> RaftMember | None:
+    return next((member for member in situation.members.members if member.leaving), None)
