@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from itertools import islice
-from typing import Final
 
 from sos.base.metrics import Metrics
 from sos.catalog.rules.feed_state import feed_setting, recording_bucket, retention_s
@@ -13,22 +12,32 @@ from sos.catalog.store.changes import event_times_ms, feeds_from
 from sos.catalog.store.views import View
 from sos.cluster.health.bucket_metrics import BUCKETS_EXPORTED_MAX
 
-_GAUGES: Final = (
-    ("sos_feed_keep_seconds", "How long the bucket keeps the events of its changes"),
-    ("sos_feed_oldest_event_timestamp_seconds", "Unix time of the bucket's oldest kept event"),
-    ("sos_feed_newest_event_timestamp_seconds", "Unix time of the bucket's newest kept event"),
-)
-
 
 class FeedMetrics:
     """Exports the first ``BUCKETS_EXPORTED_MAX`` buckets that record, by time of creation."""
 
     def __init__(self, metrics: Metrics, open_view: Callable[[], View]) -> None:
         self._open_view = open_view
-        # The values in the order of ``_GAUGES``. A feed without events has only the first.
+        # One value for each gauge. A feed without events has only the first.
         self._values: dict[str, list[float]] = {}
-        for column, (name, help_text) in enumerate(_GAUGES):
-            metrics.gauges(name, help_text, ("bucket",), partial(self._samples, column))
+        metrics.gauges(
+            "sos_feed_keep_seconds",
+            "How long the bucket keeps the events of its changes",
+            ("bucket",),
+            partial(self._samples, 0),
+        )
+        metrics.gauges(
+            "sos_feed_oldest_event_timestamp_seconds",
+            "Unix time of the bucket's oldest kept event",
+            ("bucket",),
+            partial(self._samples, 1),
+        )
+        metrics.gauges(
+            "sos_feed_newest_event_timestamp_seconds",
+            "Unix time of the bucket's newest kept event",
+            ("bucket",),
+            partial(self._samples, 2),
+        )
 
     def refresh(self) -> None:
         """Read the feeds. Call this before each scrape."""
