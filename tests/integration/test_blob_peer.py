@@ -728,7 +728,7 @@ def test_full_disks(tmp_path: Path) -> None:
 
     async def test(made: list[Node]) -> None:
         def fill(node: Node) -> None:
-            node.files.has_room = lambda: False
+            node.files.home.has_room = lambda: False
 
         fill(made[2])
         written = await made[0].write(blob(1), body(3 * MIB), made)
@@ -799,7 +799,7 @@ def test_fatal_local_disk_acknowledges_nothing(tmp_path: Path) -> None:
         def broken() -> bool:
             raise OSError(5, "Input/output error")
 
-        made[0].files.has_room = broken
+        made[0].files.home.has_room = broken
         with pytest.raises(FatalStop):
             await made[0].write(blob(1), body(100_000), made)
         assert len(made[0].fatal) == 1

@@ -317,13 +317,6 @@ COMMANDS: dict[str, Command] = {
     "report_holders": ReportHolders(
         node=NODES[0], sequence=3, gained=(blob_id(1), blob_id(2)), lost=(blob_id(3),)
     ),
-    "report_holders_3": ReportHolders(
-        node=NODES[0], sequence=3, gained=(blob_id(1),), lost=(), checked_index=77
-    ),
-    "drop_replicas": DropReplicas(
-        replicas=(Surplus(blob=blob_id(1), node=NODES[0], keep=(NODES[1], NODES[2])),)
-    ),
-    "clear_dropped": ClearDropped(node=NODES[0], round=2, blobs=(blob_id(1),)),
     "raise_sweep_floor": RaiseSweepFloor(floor_index=77),
     "raise_level": RaiseLevel(),
     "delete_bucket_3": DeleteBucket(access_key=ROOT, bucket="bucket", abandons_uploads=True),
@@ -636,6 +629,13 @@ EIGHTH_COMMANDS: dict[str, Command] = {
 
 NINTH_COMMANDS: dict[str, Command] = {
     "raise_level_9": RaiseLevel(level=9),
+    "report_holders_3": ReportHolders(
+        node=NODES[0], sequence=3, gained=(blob_id(1),), lost=(), checked_index=77
+    ),
+    "drop_replicas": DropReplicas(
+        replicas=(Surplus(blob=blob_id(1), node=NODES[0], keep=(NODES[1], NODES[2])),)
+    ),
+    "clear_dropped": ClearDropped(node=NODES[0], round=2, blobs=(blob_id(1),)),
     "record_delivery": RecordDelivery(
         bucket="bucket",
         webhook="hook",

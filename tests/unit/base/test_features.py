@@ -299,7 +299,7 @@ def test_replica_stops_at_a_command_of_a_newer_level(tmp_path: Path, payload: by
 def test_a_list_of_a_newer_release_is_no_damage() -> None:
     """A member list with a newer version comes from a leader that this node cannot follow."""
     with pytest.raises(NewerFormat):
-        decode_members(b"\x02" + pack((1, 3, 0, [], "more")))
+        decode_members(b"\x02" + pack((1, 4, 0, [], "more")))
 
 
 def test_a_catalog_of_a_newer_format_is_left_alone(tmp_path: Path) -> None:

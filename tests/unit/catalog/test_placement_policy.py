@@ -78,7 +78,7 @@ def test_revision_rises_only_with_a_reason_to_rebalance(catalog):
 def test_leader_records_only_real_changes(zone, total_bytes, other_disk, recorded):
     before = PlacementPolicy(replicas=1, nodes=(NodePlacement(name="n1", zone="a", weight=1000),))
     disks = [BlobDisk(path="/a", total_bytes=total_bytes), BlobDisk(path="/b", state=other_disk)]
-    reports = {NODES[0]: StorageReport(zone=zone, disks=disks)}
+    reports = {NODES[0]: StorageReport(zone=zone, disks=disks, capacity_bytes=total_bytes)}
     changed = changed_capacities(before, [member(node) for node in NODES], reports.get)
     assert [(node.zone, node.capacity_bytes) for node in changed] == recorded
 
