@@ -104,6 +104,8 @@ def test_every_admin_command_works_over_https(plain, tmp_path):
         ("key revoke", "application", ""),
         ("member list", "", ""),
         ("member add", "n1={node} --wait 1", ""),
+        ("member promote", "n1", ""),
+        ("member demote", "n1", "n1"),
         ("member remove", "n1", "n1"),
         ("member replace", "n7 n8=127.0.0.1:1 --wait 1", "n7"),
         ("member move", "n7 127.0.0.1:1", "n7"),
