@@ -107,7 +107,7 @@ def test_imported_secret_is_not_sent_in_clear(node):
 
     async def import_through_relay():
         async with await asyncio.start_server(relay, "127.0.0.1", 0) as server:
-            front = SimpleNamespace(admin_port=server.sockets[0].getsockname()[1])
+            front = SimpleNamespace(host="127.0.0.1", admin_port=server.sockets[0].getsockname()[1])
             await asyncio.to_thread(run_json, front, *import_words("relayed"), stdin=AWS_SECRET)
 
     asyncio.run(import_through_relay())

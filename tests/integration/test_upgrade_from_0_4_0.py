@@ -86,6 +86,7 @@ def test_new_operations_wait_for_the_last_member_and_then_work_on_old_objects(tm
         with connect(first.endpoint) as s3, connect(last.endpoint) as old_s3:
             s3.create_bucket(Bucket=BUCKET)
             etag = upload(s3, BUCKET, "old", PARTS)
+            s3.head_object(Bucket=BUCKET, Key="old")  # A read waits for the local catalog.
             old_blobs = {record.blob for record in referenced_blobs(first)}
             assert len(old_blobs) == len(PARTS)
             s3.create_bucket(Bucket=VERSIONED)
@@ -102,7 +103,7 @@ def test_new_operations_wait_for_the_last_member_and_then_work_on_old_objects(tm
             upgrade(cluster, last)
             assert first.status()["level"] == 8
             s3.rename_object(Bucket=BUCKET, Key="renamed", RenameSource=f"{BUCKET}/old")
-            assert first.status()["level"] == 9
+            cluster.wait(lambda: first.status()["level"] == 9, "the rename raises the level")
             run_json(second, "bucket", "changes", "enable", BUCKET)
             assert transact(last, {"op": "copy", "key": "copy", "from": "renamed"}).status == 200
             s3.delete_object(Bucket=BUCKET, Key="renamed")
