@@ -482,6 +482,14 @@ class TestConfig:
             "--test-unlink-delay-s", parsers.SECONDS, "How long the file of a deleted blob is kept."
         ),
     ] = limits.UNLINK_DELAY_S
+    compare_period_s: Annotated[
+        float,
+        Option(
+            "--test-compare-period-s",
+            parsers.SECONDS,
+            "The interval between full comparisons of a member's files with the catalog.",
+        ),
+    ] = limits.COMPARE_PERIOD_S
     downgrade_window_s: Annotated[
         float,
         Option(

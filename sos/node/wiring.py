@@ -180,7 +180,12 @@ def build_replica(
         on_overflow=inventory_generation.advance,
         last_sequence=partial(_last_report_sequence, store, node),
     )
-    resync_scheduler = ResyncScheduler(clock=clock, start_job=jobs.start, cancel_job=jobs.cancel)
+    resync_scheduler = ResyncScheduler(
+        clock=clock,
+        start_job=jobs.start,
+        cancel_job=jobs.cancel,
+        compare_period_s=config.test.compare_period_s,
+    )
     balance = BalanceScheduler(
         clock=clock, open_view=store.view, start_job=jobs.start, cancel_job=jobs.cancel
     )

@@ -131,7 +131,10 @@ class ChaosCluster:
         self.fallbacks: list[str] = []
         self.problems: list[str] = []
         master_key = {"SOS_MASTER_KEY": MASTER_KEY} if encrypts else {}
-        self.cluster = Cluster(directory, count=count, environment=_ENVIRONMENT | master_key)
+        # With a number of replicas, only a comparison finds a file whose report was interrupted.
+        comparisons = {} if replicas is None else {"SOS_TEST_COMPARE_PERIOD_S": "15"}
+        environment = _ENVIRONMENT | master_key | comparisons
+        self.cluster = Cluster(directory, count=count, environment=environment)
         self._encrypts = encrypts
         self.nodes: Sequence[TestNode] = self.cluster.nodes
         self.names = [node.name for node in self.nodes]

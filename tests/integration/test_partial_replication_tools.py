@@ -68,7 +68,7 @@ def test_backup_during_a_rebalancing_restores_every_object(tmp_path):
     """The backup begins as five nodes go from full replication to three replicas."""
     for name in ("old", "new"):
         (tmp_path / name).mkdir()
-    environment = {"SOS_TEST_UNLINK_DELAY_S": "0.2"}
+    environment = {"SOS_TEST_UNLINK_DELAY_S": "0.2", "SOS_TEST_COMPARE_PERIOD_S": "20"}
     with Cluster(tmp_path / "old", count=5, environment=environment) as cluster:
         cluster.start()
         node = cluster.nodes[0]

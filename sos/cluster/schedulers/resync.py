@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from sos.base.clock import Clock
+from sos.base.limits import COMPARE_PERIOD_S
 from sos.base.telemetry import log
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
@@ -43,8 +44,6 @@ _LOST_RETRY_S: Final = 60.0
 _LOST_RETRY_TIMES: Final = 4
 # So few missing replicas are cheap to retry, and one may replace a corrupt replica.
 _FEW_BLOBS: Final = 256
-# Detects replica files that vanished and have not been read since.
-_COMPARE_AGAIN_S: Final = 3600.0
 _SHOWN: Final = ("blobs_done", "blobs_total", "bytes_done", "bytes_total")
 # The limit on concurrent resyncs, which leaves most disk bandwidth to clients.
 _JOBS_MAX: Final = 2
@@ -204,7 +203,15 @@ CancelJob = Callable[[int], None]
 class ResyncScheduler:
     """Starts resync jobs. The leader calls ``update`` twice a second, and ``reset`` at the end."""
 
-    def __init__(self, *, clock: Clock, start_job: StartJob, cancel_job: CancelJob) -> None:
+    def __init__(
+        self,
+        *,
+        clock: Clock,
+        start_job: StartJob,
+        cancel_job: CancelJob,
+        compare_period_s: float = COMPARE_PERIOD_S,
+    ) -> None:
+        self._compare_period_s = compare_period_s
         self._clock = clock
         self._start_job = start_job
         self._cancel_job = cancel_job
@@ -246,7 +253,7 @@ class ResyncScheduler:
                 self._cancel_job(state.job_id)
             state.record_missing(member, now, commit_index)
             state.is_explained = member.is_disk_low or member.misses_only_lost or is_one_away
-            if not member.blobs_owed and not _needs_comparison(state, now):
+            if not member.blobs_owed and not self._needs_comparison(state, now):
                 state.failures = 0  # No further job will run that could reset the count.
             if self._is_due(member, state, now):
                 self._start(member, state, now)
@@ -262,6 +269,9 @@ class ResyncScheduler:
         """Shorten the back-off of failed jobs, because a client is waiting."""
         for state in self._states.values():
             state.retry_at = min(state.retry_at, state.ended + _CLIENT_WAITING_RETRY_S)
+
+    def _needs_comparison(self, state: _ResyncState, now: float) -> bool:
+        return state.compared_at is None or now - state.compared_at >= self._compare_period_s
 
     def _is_due(self, member: MemberView, state: _ResyncState, now: float) -> bool:
         if state.job_id is not None or now < state.retry_at:
@@ -280,11 +290,11 @@ class ResyncScheduler:
         low_disk_pause_s = _RETRY_S_MAX if member.blobs_owed <= _FEW_BLOBS else _LOW_RETRY_S
         is_paused = member.is_disk_low and now - state.ended < low_disk_pause_s
         return running < _JOBS_MAX and (
-            (needs_copy and not is_paused) or _needs_comparison(state, now)
+            (needs_copy and not is_paused) or self._needs_comparison(state, now)
         )
 
     def _start(self, member: MemberView, state: _ResyncState, now: float) -> None:
-        is_full = _needs_comparison(state, now)
+        is_full = self._needs_comparison(state, now)
 
         def ended(is_done: bool, values: dict[str, Any]) -> None:
             failed = values.get("failed", 0) if is_done else 0
@@ -413,7 +423,3 @@ def _is_comparison_valid(state: _ResyncState, member: MemberView) -> bool:
         and member.mode_index == before.mode_index
         and member.inventory_generation == before.inventory_generation
     )
-
-
-def _needs_comparison(state: _ResyncState, now: float) -> bool:
-    return state.compared_at is None or now - state.compared_at >= _COMPARE_AGAIN_S

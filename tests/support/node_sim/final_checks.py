@@ -64,6 +64,7 @@ def run_checks(cluster: Cluster, clients: Clients, checks: Sequence[Turn]) -> No
 def check_at_rest(cluster: Cluster) -> None:
     """Check P11 and P14 on every machine."""
     watch = cluster.watch
+    _compare_if_partial(cluster)
     _wait_clean(cluster, _SWEPT_S, step_s=1.0, with_begun=False)
     _wait_clean(cluster, _FORGOTTEN_S, step_s=10.0, with_begun=True)
     chains: dict[int, bytes] = {}
@@ -123,6 +124,16 @@ def _bad(cluster: Cluster, damaged: set[str]) -> list[str]:
                 if checked.state is not ReplicaState.SOUND:
                     bad.append(f"{name} at {machine.name}: {checked.why}")
     return bad
+
+
+def _compare_if_partial(cluster: Cluster) -> None:
+    """Start the hourly comparison now. Only it finds a file whose report was interrupted."""
+    leader = cluster.leader()
+    if leader is None or leader.member is None:
+        return
+    with leader.member.store.view() as view:
+        if not view.lists_missing_replicas():
+            leader.member.resync_scheduler.compare_again({one.node for one in view.members()})
 
 
 def _should_hold(machine: Machine, view: View, record: BlobRecord) -> bool:
