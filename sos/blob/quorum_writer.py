@@ -77,6 +77,8 @@ class BlobWriter:
         self._room = room or UploadMemory()
         self._slow_peers = SlowPeers(self._clock, buffer_bytes_max=self._room.held_bytes_max)
         self._background: set[asyncio.Task[None]] = set()
+        # The replicas that are still being written after their write has returned.
+        self._late: dict[tuple[BlobId, NodeId], ReplicaStream] = {}
 
     async def write(
         self,
@@ -140,6 +142,9 @@ class BlobWriter:
 
         This is best effort and never raises. Garbage collection removes whatever remains.
         """
+        for member in members:
+            if (stream := self._late.get((blob_id, member.node))) is not None:
+                self._spawn(self._undo_stream(stream, member, blob_id))
         await asyncio.gather(*(self._drop_at(member, blob_id) for member in members))
 
     def drop_later(self, blob_id: BlobId, members: Sequence[PeerAddress]) -> None:
@@ -202,10 +207,12 @@ class BlobWriter:
             if stream.node != self._self_id and (stream.is_alive or stream.was_dropped):
                 self._peers.suspect(addresses[stream.node])
             if stream.is_alive and self._slow_peers.linger(stream):
+                self._late[upload.blob_id, stream.node] = stream
                 self._spawn(self._await_late(stream, upload, quorum_at))
 
     async def _await_late(self, stream: ReplicaStream, upload: FanOut, quorum_at: float) -> None:
         await asyncio.wait((stream.task,), timeout=BLOB_DURABLE_S_MAX)
+        self._late.pop((upload.blob_id, stream.node), None)
         self._slow_peers.finished(stream.node, behind_s=self._clock.monotonic() - quorum_at)
         self._slow_peers.ended(stream)
         if upload.holds(stream):

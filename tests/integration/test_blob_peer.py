@@ -857,8 +857,13 @@ def test_slow_member_is_dropped_in_bounded_memory(tmp_path: Path) -> None:
     run(tmp_path, 3, test)
 
 
-def test_late_holder_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """P12: a member that finishes after the write has returned is reported as a holder."""
+@pytest.mark.parametrize("is_rejected", [False, True])
+def test_late_holder_is_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_rejected: bool
+) -> None:
+    """P12, P14: a member that finishes after the write has returned is reported as a holder. Its
+    replica is deleted if the blob was dropped meanwhile.
+    """
 
     async def test(made: list[Node]) -> None:
         release = asyncio.Event()
@@ -878,10 +883,13 @@ def test_late_holder_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
         monkeypatch.setattr(made[2].files, "create", slow_create)
         written = await made[0].write(blob(1), body(100_000), made)
         late_before = list(made[0].late)
+        if is_rejected:
+            await made[0].writer.drop(blob(1), [node.address for node in made])
         release.set()
         assert set(written.holders) == {made[0].id, made[1].id}
         assert late_before == []
         await until(lambda: made[0].late == [(blob(1), made[2].id)])
+        await until(lambda: made[2].stored() == ([] if is_rejected else [blob(1).hex()]))
 
     run(tmp_path, 3, test)
 
