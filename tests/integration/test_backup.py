@@ -115,3 +115,18 @@ def test_documented_backup_and_restore(tmp_path):
         for line in lines[serve + 1 :]:
             run_line(line, restored)
         new.wait(lambda: not restored.status()["lifecycle_paused"], "lifecycle rules run")
+
+
+def test_backup_uses_the_next_admin_address_if_the_first_node_is_down(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        cluster.start()
+        down, up, _ = cluster.nodes
+        make_bucket(up)
+        put_ok(up, "key", content("key", 100))
+        backups.succeed("backup", "create", tmp_path / "backups", "--json", *backups.admin(up))
+        down.kill()
+
+        admins = (*backups.admin(down), *backups.admin(up))
+        backups.succeed("backup", "create", tmp_path / "backups", "--json", *admins)
+
+    assert len(backups.backup_ids(tmp_path / "backups")) == 2

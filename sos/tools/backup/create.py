@@ -29,7 +29,7 @@ from sos.tools.backup.manifest import Manifest, Run, next_backup_id
 from sos.tools.backup.repository import Repository, require_empty
 from sos.tools.backup.row_copier import CopiedRows, copy_rows
 from sos.tools.backup.runs import runs_to_extend
-from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted
+from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted, BulkUnreachable
 from sos.tools.transfer.destination import Destination
 from sos.tools.transfer.export_client import Export, SnapshotGone, open_export
 from sos.tools.transfer.locks import Lock, LockKind, hold_lock
@@ -125,7 +125,7 @@ class _Backup:
                     async with BulkClient(admin, secret, retry_s_max=_RETRY_S_MAX) as client:
                         manifest = await self._copy_from(client, lost)
                     return await self._complete(manifest, lost)
-            except (SnapshotGone, BulkInterrupted) as error:
+            except (SnapshotGone, BulkInterrupted, BulkUnreachable) as error:
                 failures += 1
                 if failures >= max(_SNAPSHOTS_MAX, len(admins)):
                     raise BackupError(f"{error}; run the backup again to resume it") from error

@@ -59,6 +59,10 @@ class BulkRefused(SosError):
         self.status = status
 
 
+class BulkUnreachable(BulkRefused):
+    """The node has never answered this client. Another node may."""
+
+
 class BulkInterrupted(SosError):
     """The call did not finish, and may have been applied in part. A repetition may succeed."""
 
@@ -232,7 +236,7 @@ class BulkClient:
         except (OSError, UnicodeError, EOFError, asyncio.LimitOverrunError) as error:
             failure = _interrupted(self.address, error)
             # Only a node that has answered before is worth waiting for.
-            raise (failure if self._has_answered else BulkRefused(str(failure))) from error
+            raise (failure if self._has_answered else BulkUnreachable(str(failure))) from error
 
     async def _upgrade(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
