@@ -123,10 +123,10 @@ def test_backup_uses_the_next_admin_address_if_the_first_node_is_down(tmp_path):
         down, up, _ = cluster.nodes
         make_bucket(up)
         put_ok(up, "key", content("key", 100))
-        backups.succeed("backup", "create", tmp_path / "backups", "--json", *backups.admin(up))
+        backups.succeed("backup", "create", tmp_path / "backups", *backups.admin(up))
         down.kill()
 
         admins = (*backups.admin(down), *backups.admin(up))
-        backups.succeed("backup", "create", tmp_path / "backups", "--json", *admins)
+        backups.succeed("backup", "create", tmp_path / "backups", *admins)
 
     assert len(backups.backup_ids(tmp_path / "backups")) == 2
