@@ -10,6 +10,7 @@ from tests.support.cluster.nodes import REPOSITORY
 RELEASE_0_2_0 = "2832716"
 RELEASE_0_3_0 = "be410d41"
 RELEASE_0_4_0 = "a7baeace"
+RELEASE_0_5_0 = "6bad05ac"
 
 
 def checkout(commit, tree):
