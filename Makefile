@@ -1,6 +1,6 @@
 # Short names for what scripts/ does; every one makes its own environment first.
 PARTS = lint type docs unit property sim crash compat integration hostile prove chaos mutants
-LOCK = .venv/bin/pip-compile --quiet --upgrade --generate-hashes --strip-extras --all-build-deps --allow-unsafe --no-header \
+LOCK = .venv-scripts/bin/pip-compile --quiet --upgrade --generate-hashes --strip-extras --all-build-deps --allow-unsafe --no-header \
 	--no-emit-find-links --no-emit-index-url --no-emit-trusted-host
 .PHONY: help check full demo bench lock $(PARTS)
 

@@ -1,4 +1,4 @@
-# Build with `.venv/bin/mkdocs build --strict`, or preview with `.venv/bin/mkdocs serve`.
+# Build with `.venv-scripts/bin/mkdocs build --strict`, or preview with `.venv-scripts/bin/mkdocs serve`.
 site_name: SOS
 site_description: A self-hosted S3 whose compare-and-swap you can trust
 docs_dir: docs

@@ -1,4 +1,4 @@
-"""Creates the project's virtual environment (`.venv`) from a lock file, using only Python 3.11+.
+"""Creates the scripts' virtual environment from a lock file, using only Python 3.11+.
 
 All scripts share this module, so that any of them can be the first command on a fresh machine.
 """
@@ -16,7 +16,8 @@ import tempfile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-VENV = ROOT / ".venv"
+# The scripts erase and rebuild this directory, so it must not be the user's own `.venv`.
+VENV = ROOT / ".venv-scripts"
 PYTHON = VENV / "bin" / "python"
 LOCKS = {"run": ROOT / "requirements.lock", "dev": ROOT / "requirements-dev.lock"}
 
@@ -87,7 +88,7 @@ def install_debian_packages(packages: list[str]) -> bool:
 
 
 def unpack_debian_program(program: str, *, package: str) -> bool:
-    """Copy one program of a Debian package into ``.venv/bin``, and return whether that succeeded.
+    """Copy one program of a Debian package into the environment. Returns whether that succeeded.
 
     Installing the package would start its service.
     """
@@ -130,7 +131,7 @@ def _install_pip() -> None:
 
 
 def ensure_environment(kind: str) -> None:
-    """Install SOS and the packages of the "run" or "dev" lock file into ``.venv``."""
+    """Install SOS and the packages of the "run" or "dev" lock file into ``.venv-scripts``."""
     if sys.version_info < (3, 11):  # noqa: UP036 - this file is what an older Python meets first
         fail(f"SOS needs Python 3.11 or newer, this is {sys.version.split()[0]}")
     if _is_current(kind):

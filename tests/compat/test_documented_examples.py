@@ -195,7 +195,7 @@ def test_links_outside_the_site_resolve(page):
 @runs(demo=block(README, "python3 scripts/demo.py"))
 def test_demo_script_completes_its_walkthrough(machine, demo):
     if not _environment._is_current("run"):
-        pytest.skip("the script would reinstall .venv: run python3 scripts/check.py first")
+        pytest.skip("the script would rebuild its environment: run python3 scripts/check.py first")
     with machine.running(f"{demo.strip()} {machine.demo_ports}", cwd=ROOT):
         machine.wait_for_output("every step passed")
         machine.wait_for_output("secret key")

@@ -3,7 +3,7 @@
 This command compares the checker with brute force on 250,000 histories, and then runs it on 100
 histories with an injected anomaly:
 
-    .venv/bin/python -m tests.support.checkers.random_history 250000
+    .venv-scripts/bin/python -m tests.support.checkers.random_history 250000
 """
 
 from __future__ import annotations
