@@ -25,7 +25,13 @@ from sos.base.clock import SystemClock
 from sos.base.log_text import printable
 from sos.s3.auth.signer import Query, Signer, encode_query
 from sos.s3.auth.sigv4 import EMPTY_SHA256, UNSIGNED_PAYLOAD
-from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused, S3Unreachable
+from sos.tools.transfer.s3_replies import (
+    CredentialsExpired,
+    Reply,
+    S3ClientError,
+    S3Refused,
+    S3Unreachable,
+)
 from sos.tools.transfer.s3_settings import REGION_NAME, S3Settings
 
 _DOCUMENT_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -58,13 +64,16 @@ class _Request:
     query: Query
     headers: Mapping[str, str]
     body: bytes = b""
+    # Some stores decompress an object that is stored with gzip, unless the request accepts gzip.
+    accepts_gzip: bool = False
+    stored_bytes: int | None = None
 
 
 class S3Client:
     """A pool of connections to one store. Use it with ``async with``.
 
-    All methods raise S3Refused for an error reply, and S3Unreachable if no reply arrives. Callers
-    limit their own concurrency.
+    All methods raise S3Refused for an error reply, S3Unreachable if no reply arrives, and
+    CredentialsExpired. Callers limit their own concurrency.
     """
 
     def __init__(self, settings: S3Settings, retry: RetryPolicy | None = None) -> None:
@@ -81,7 +90,7 @@ class S3Client:
                 connect=self._retry.connect_s, sock_read=self._retry.stall_s
             ),
             cookie_jar=aiohttp.DummyCookieJar(),
-            headers={"User-Agent": "sos", "Accept-Encoding": "identity"},
+            headers={"User-Agent": "sos"},
             auto_decompress=False,
             read_bufsize=_SLICE_BYTES,
             max_line_size=_HEADER_BYTES_MAX,
@@ -112,7 +121,7 @@ class S3Client:
             is_large = len(body) > _SLICE_BYTES
             headers["content-md5"] = await asyncio.to_thread(_md5, body) if is_large else _md5(body)
             headers["content-length"] = str(len(body))
-        request = _Request(method, bucket, key, query, headers, body)
+        request = _Request(method, bucket, key, query, headers, body, accepts_gzip=method == "HEAD")
         failures = 0
         while True:
             try:
@@ -123,10 +132,22 @@ class S3Client:
 
     @asynccontextmanager
     async def download(
-        self, bucket: str, key: str, *, query: Query = (), headers: Mapping[str, str] | None = None
+        self,
+        bucket: str,
+        key: str,
+        *,
+        query: Query = (),
+        headers: Mapping[str, str] | None = None,
+        stored_bytes: int | None = None,
     ) -> AsyncIterator[Download]:
-        """Start a GET whose body is streamed. A Range header and ``partNumber`` are allowed."""
-        request = _Request("GET", bucket, key, query, headers or {})
+        """Start a GET of an object's stored bytes. A Range header and ``partNumber`` are allowed.
+
+        ``stored_bytes`` is the object's listed size. It exposes a proxy that compresses replies
+        without marking them.
+        """
+        request = _Request(
+            "GET", bucket, key, query, headers or {}, accepts_gzip=True, stored_bytes=stored_bytes
+        )
         response = await self._open(request)
         chunks = self._stream(request, response)
         try:
@@ -147,6 +168,7 @@ class S3Client:
         """Yield the body. After a broken connection, request the rest of the same object."""
         etag = response.headers.get("etag")
         offset, last = _range_of(response)
+        request = replace(request, accepts_gzip=_is_gzip(response))
         failures = 0
         while True:
             try:
@@ -187,9 +209,15 @@ class S3Client:
             response = await self._send_to(region, request)
             self._has_answered = True
             if 200 <= response.status < 300:
+                if request.accepts_gzip and _is_compressed_in_transit(request, response):
+                    response.release()
+                    request = replace(request, accepts_gzip=False)
+                    continue
                 return response
             reply = await _read_reply(response, _ERROR_BYTES_MAX)
             refusal = S3Refused(self._describe(request), reply)
+            if refusal.is_expired:
+                raise CredentialsExpired(str(refusal)) from refusal
             is_elsewhere = refusal.region != region and REGION_NAME.fullmatch(refusal.region)
             if not is_elsewhere or reply.status not in (301, 307, 400):
                 raise refusal
@@ -219,6 +247,8 @@ class S3Client:
             payload_hash=UNSIGNED_PAYLOAD if request.body else EMPTY_SHA256,
             now_ms=SystemClock().wall_ms(),
         )
+        # Proxies rewrite this header, so the signature does not cover it.
+        signed["accept-encoding"] = "gzip" if request.accepts_gzip else "identity"
         query = f"?{encode_query(request.query)}" if request.query else ""
         stall_s = self._retry.stall_s
         async with asyncio.timeout(self._retry.connect_s + stall_s) as deadline:
@@ -305,6 +335,20 @@ async def _read_reply(response: aiohttp.ClientResponse, bytes_max: int) -> Reply
         raw_headers=response.raw_headers,
         body=b"".join(chunks),
     )
+
+
+def _is_gzip(response: aiohttp.ClientResponse) -> bool:
+    return "gzip" in response.headers.get("content-encoding", "").lower()
+
+
+def _is_compressed_in_transit(request: _Request, response: aiohttp.ClientResponse) -> bool:
+    """Whether a proxy has compressed the body. Most proxies drop the length or change the ETag."""
+    if not _is_gzip(response):
+        return False
+    etag = response.headers.get("etag", "")
+    if response.content_length is None or etag.startswith("W/") or "gzip" in etag:
+        return True
+    return response.status == 200 and request.stored_bytes not in (None, response.content_length)
 
 
 def _range_of(response: aiohttp.ClientResponse) -> tuple[int, str]:

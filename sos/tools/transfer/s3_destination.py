@@ -17,7 +17,7 @@ from sos.tools.transfer.destination import (
     check_name,
 )
 from sos.tools.transfer.s3_client import S3Client
-from sos.tools.transfer.s3_replies import S3ClientError, S3Refused, XmlElement
+from sos.tools.transfer.s3_replies import CredentialsExpired, S3ClientError, S3Refused, XmlElement
 
 _FILE_BYTES_MAX: Final = 1024**3  # Far above the size of any file of a backup.
 
@@ -107,5 +107,5 @@ class S3Destination:
             if error.code == "AccessDenied":
                 raise DestinationDenied(str(error)) from error
             raise DestinationError(str(error)) from error
-        except S3ClientError as error:
+        except (S3ClientError, CredentialsExpired) as error:
             raise DestinationError(str(error)) from error

@@ -22,6 +22,7 @@ _TRANSIENT_CODES: Final = frozenset({"RequestTimeout", "OperationAborted", "Slow
 _FULL_CODES: Final = frozenset(
     {"InsufficientStorage", "QuotaExceeded", "XMinioStorageFull", "XMinioAdminBucketQuotaExceeded"}
 )
+_EXPIRED_CODES: Final = frozenset({"ExpiredToken", "TokenRefreshRequired", "SecurityTokenExpired"})
 _CHECK_KEYS: Final = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
 _NEXT_STEPS: Final = {
     "InvalidAccessKeyId": _CHECK_KEYS,
@@ -36,6 +37,13 @@ _NEXT_STEPS: Final = {
 
 class S3ClientError(SosError):
     """A request failed for good. The message is one line for a person."""
+
+
+class CredentialsExpired(SosError):
+    """The keys are no longer valid and cannot be renewed, so every further request would fail.
+
+    This is no S3ClientError, because it ends the run instead of failing one object.
+    """
 
 
 class S3Unreachable(S3ClientError):
@@ -61,6 +69,11 @@ class S3Refused(S3ClientError):
     def is_full(self) -> bool:
         """Whether the store lacks space or quota."""
         return self.status == 507 or self.code in _FULL_CODES
+
+    @property
+    def is_expired(self) -> bool:
+        """Whether the store says that the session token has expired."""
+        return self.code in _EXPIRED_CODES
 
     @property
     def is_transient(self) -> bool:

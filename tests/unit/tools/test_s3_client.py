@@ -9,7 +9,12 @@ import pytest
 
 from sos.base.errors import StartRefused
 from sos.tools.transfer.s3_client import RetryPolicy, S3Client
-from sos.tools.transfer.s3_replies import S3ClientError, S3Refused, S3Unreachable
+from sos.tools.transfer.s3_replies import (
+    CredentialsExpired,
+    S3ClientError,
+    S3Refused,
+    S3Unreachable,
+)
 from sos.tools.transfer.s3_settings import settings_from_environment
 from tests.support.s3.tls import make_certificate
 
@@ -61,9 +66,9 @@ def get(*replies, key="k", **options):
     return asyncio.run(run())
 
 
-def download(*replies, query=()):
+def download(*replies, **options):
     async def run():
-        async with scripted(*replies) as (s3, heads), s3.download("b", "k", query=query) as got:
+        async with scripted(*replies) as (s3, heads), s3.download("b", "k", **options) as got:
             return b"".join([chunk async for chunk in got.chunks]), heads
 
     return asyncio.run(run())
@@ -79,6 +84,27 @@ def test_body_and_header_bytes_are_not_decoded():
     got, _ = get(reply(200, packed, b"Content-Encoding: gzip", b"X-Amz-Meta-Name: \xe9\xff"))
     assert got.body == packed
     assert (b"X-Amz-Meta-Name", b"\xe9\xff") in got.raw_headers
+
+
+def test_download_accepts_gzip_so_that_the_store_does_not_decompress():
+    packed = gzip.compress(b"text")
+    body, heads = download(reply(200, packed, b"Content-Encoding: gzip"), stored_bytes=len(packed))
+    assert body == packed
+    assert "accept-encoding: gzip" in heads[0]
+
+
+@pytest.mark.parametrize(("etag", "size"), [(b'W/"e"', None), (b'"e-gzip"', None), (b'"e"', 4)])
+def test_body_that_a_proxy_compressed_is_read_again(etag, size):
+    compressed = reply(200, gzip.compress(b"text"), b"Content-Encoding: gzip", b"ETag: " + etag)
+    body, heads = download(compressed, reply(200, b"text"), stored_bytes=size)
+    assert body == b"text"
+    assert "accept-encoding: identity" in heads[1]
+
+
+def test_expired_token_is_not_an_error_of_one_request():
+    with pytest.raises(CredentialsExpired, match="AWS_SESSION_TOKEN") as raised:
+        get(error(400, "ExpiredToken"))
+    assert not isinstance(raised.value, S3ClientError)
 
 
 def test_throttling_and_cut_replies_are_retried():
