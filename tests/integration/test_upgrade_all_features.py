@@ -1,4 +1,4 @@
-"""A rolling upgrade from 0.2.0 under load, with data of every feature of that release.
+"""A rolling upgrade under load, with data of every feature of 0.2.0.
 
 The test sees only what users and other nodes see, so it does not depend on the source layout.
 """
@@ -14,7 +14,7 @@ import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
 from tests.support.cluster.nodes import REPOSITORY, Cluster
-from tests.support.cluster.releases import RELEASE_0_2_0, checkout
+from tests.support.cluster.releases import RELEASE_0_2_0, RELEASE_0_5_0, checkout
 from tests.support.release.features import BLOB, INLINE, Clients, Dataset, admin, content, run_sos
 
 LOAD_BUCKET = "load"
@@ -121,9 +121,10 @@ def wait_for_doctor(cluster, tree, node):
 
 
 @pytest.mark.timeout(600)
-def test_every_feature_survives_a_rolling_upgrade(tmp_path):
+@pytest.mark.parametrize("release", [RELEASE_0_2_0, RELEASE_0_5_0], ids=["0.2.0", "0.5.0"])
+def test_every_feature_survives_a_rolling_upgrade(tmp_path, release):
     (tmp_path / "old").mkdir()
-    old = checkout(RELEASE_0_2_0, tmp_path / "old")
+    old = checkout(release, tmp_path / "old")
     with Cluster(tmp_path) as cluster, closing(Clients()) as clients:
         for node in cluster.nodes:
             node.program = old
@@ -135,7 +136,7 @@ def test_every_feature_survives_a_rolling_upgrade(tmp_path):
         acknowledged, recorded = {}, []
 
         def store(name, node, tree):
-            """Write through ``node``, and record what the last node of 0.2.0 answers."""
+            """Write through ``node``, and record what the last old node answers."""
             dataset = Dataset(name, clients)
             dataset.write(node, tree)
             recorded.append((dataset, dataset.read(old_leader)))
