@@ -273,4 +273,7 @@ def next_steps(survey: Survey, plan: RecoveryPlan) -> list[str]:
         "never start a left-out member with its old directory: it would run until it learns "
         "of this recovery. `sos rejoin DIR` makes it an empty node, which is readmitted "
         "automatically; `sos member add` waits for that",
+        "start emptied seeds only while the survivors run, or with `--join "
+        f"{','.join(member.address for member in plan.survivors.members)}` in place of --seeds: "
+        "seeds that no survivor reaches form a new, empty cluster",
     ]

@@ -542,7 +542,7 @@ class TestConfig:
         Option(
             "--test-alone-s",
             parsers.SECONDS,
-            "How long an empty node waits to be dialed before it forms a cluster of one. Members "
+            "How long the empty first seed waits to be dialed before it forms a cluster. Members "
             "dial a missing peer at least every two seconds.",
         ),
     ] = 3.0

@@ -241,6 +241,7 @@ class Cluster:
         # A single node with a cluster key would wait for peers to dial it.
         if self._count > 1:
             self._variables |= {"SOS_CLUSTER_KEY": secrets.token_hex(32), "SOS_TEST_MODE": "1"}
+            self._variables["SOS_TEST_ALONE_S"] = "0.01"  # A new key has no former peers.
             node_ports = {node.name: node.node_port for node in self._nodes}
             for node in self._nodes:
                 node.environment = self._request("proxy_links", node.name, node_ports)

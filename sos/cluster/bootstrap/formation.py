@@ -214,8 +214,7 @@ class FormationDriver:
             return
         was_member = self._was_member()
         if founder.names == (founder.name,) and not was_member and not self._notices:
-            is_due = self._clock.monotonic() - self._began >= founder.alone_s
-            if is_due and self._transport.dialed_by is None:
+            if self._may_begin_cluster():
                 self._become_formed(self._make_record())
             return
         if may_form(own, self._seen()):
@@ -226,12 +225,19 @@ class FormationDriver:
                 return
         if founder.only_joins or was_member:
             return
+        if own.phase is Phase.EMPTY and not self._may_begin_cluster():
+            return
         if all(self._obstacle_of(name) is None for name in self._others()):
             number = round_to_propose(own, founder.names, self._seen())
             if number is not None:
                 self._prepare(number, self._make_record())
         if founder.name == founder.names[0]:
             self._ask_for_promises()
+
+    def _may_begin_cluster(self) -> bool:
+        """Whether the members of an existing cluster have had time to dial, and none has."""
+        has_listened = self._clock.monotonic() - self._began >= self._founder.alone_s
+        return has_listened and self._transport.dialed_by is None
 
     def _prepare(self, round_number: int, record: FormationRecord) -> None:
         """Make the promise durable, and then report it to all peers."""
@@ -415,10 +421,10 @@ class FormationDriver:
             )
         if self._founder.only_joins:
             return self._join_obstacles()
-        if not self._others() and (claim := self._transport.dialed_by) is not None:
+        obstacles = tuple(filter(None, map(self._obstacle_of, self._others())))
+        if not obstacles and (claim := self._transport.dialed_by) is not None:
             return (_sought_message(claim),)
-        obstacles = (self._obstacle_of(name) for name in self._others())
-        return tuple(obstacle for obstacle in obstacles if obstacle is not None)
+        return obstacles
 
     def _join_obstacles(self) -> tuple[str, ...]:
         unformed = [

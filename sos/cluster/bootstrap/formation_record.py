@@ -24,8 +24,7 @@ class FormationConfig:
 
     The root keys are None unless they are configured. ``join`` lists addresses of an existing
     cluster; an empty node with ``join`` and no seeds never forms a cluster. ``alone_s`` is how long
-    a node that is its own only seed listens for former peers before it forms a cluster (see
-    ``single_node``).
+    the first seed listens for former peers before it forms a cluster.
     """
 
     name: str

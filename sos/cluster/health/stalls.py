@@ -18,6 +18,7 @@ def leader_warnings(leader: LocalMember) -> list[str]:
     """Return the warnings about learners, partitions and stalls that all nodes show."""
     return [
         *leader.reconciler.warnings,
+        *leader.discovery.second_cluster_warnings(),
         *leader.partitions.warnings,
         *leader.resync_scheduler.warnings(),
         *_write_stall_warnings(leader),

@@ -335,6 +335,36 @@ class PeerDiscovery:
         }
         self._dialed = self._addresses()
         self._transport.set_peers(self._dialed)
+        self._transport.excluded.set(self._excluded_addresses() - {*self._dialed.values()})
+
+    def _excluded_addresses(self) -> set[str]:
+        """Return the addresses at which seeds that a recovery excluded may start again.
+
+        Their seed list may name no survivor, so they would form a second cluster unless dialed.
+        """
+        members, config = self._raft.members, self._config.node
+        if not (members.epoch and self.is_listed):
+            return set()
+        with self._store.view() as view:
+            was_leaving = {row.node.partition("@")[0]: row.leaving for row in view.removals()}
+            seeds = {row.name: row.address for row in view.formation().members}
+        seeds |= {seed.name: str(seed.address) for seed in config.seeds}
+        absent = seeds.keys() - {member.name for member in members.members}
+        addresses = {seeds[name] for name in absent if not was_leaving.get(name)}
+        if addresses:  # A seed may have moved since the formation.
+            addresses.update(map(str, config.join))
+        return addresses - {"", self._own.node}
+
+    def second_cluster_warnings(self) -> list[str]:
+        """Warn of excluded seeds that formed a cluster while no survivor could reach them."""
+        return [
+            f"a second cluster runs at {link.address}, the address of a node that `sos recover` "
+            "excluded, and its clients do not see this cluster's data: copy out what they wrote, "
+            "stop all its nodes, and start them empty with `--join`. If that cluster is intended, "
+            "give it another cluster key"
+            for link in self._transport.excluded.status()
+            if link.refusal is RefusalCode.OTHER_CLUSTER
+        ]
 
     def _addresses(self) -> dict[str, str]:
         """Return the address to dial for each peer name.

@@ -1,4 +1,4 @@
-"""Dials the `--join` addresses, whose node names are unknown, until a member is connected."""
+"""Dials addresses whose node names are unknown, such as those of `--join`."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ class _Join:
 
 
 class Joins:
-    """One dialer per join address. Dialing pauses while ``knows_cluster`` returns True."""
+    """One dialer per address. Dialing pauses while ``knows_cluster`` returns True.
+
+    Failures are logged to ``seldom``, unless that is None.
+    """
 
     def __init__(
         self,
@@ -42,7 +45,7 @@ class Joins:
         is_connected: Callable[[str], bool],
         knows_cluster: Callable[[], bool],
         ids: IdSource,
-        seldom: RateLimitedLog,
+        seldom: RateLimitedLog | None,
     ) -> None:
         self._own_name = own_name
         self._credentials = credentials
@@ -115,6 +118,8 @@ class Joins:
             if self._knows_cluster():
                 return
             join.trouble = ended
+            if self._seldom is None:
+                return
             self._seldom.warning(
                 "transport.dial.failed",
                 f"{address} {ended.text}",

@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from typing import Final
 
 from sos.base.clock import Clock, IdSource
@@ -93,15 +94,17 @@ class NodeTransport:
         self._formation: FormationHandler | None = None
         self._dialers: dict[str, Dialer] = {}
         self._seldom = RateLimitedLog(clock)
-        self._joins = Joins(
+        joins = partial(
+            Joins,
             own_name=identity.name,
             credentials=credentials,
             connection=self._new_connection,
             is_connected=self.connections.is_connected,
-            knows_cluster=self._knows_cluster,
             ids=ids,
-            seldom=self._seldom,
         )
+        self._joins = joins(knows_cluster=self._knows_cluster, seldom=self._seldom)
+        # The addresses of nodes that a recovery excluded. Those may be gone for good.
+        self.excluded = joins(knows_cluster=lambda: False, seldom=None)
         self._last_errors: dict[str, Ended] = {}  # The reason why each name is not connected.
         self._timer: asyncio.TimerHandle | None = None
         self._tick_due = 0.0
@@ -177,6 +180,7 @@ class NodeTransport:
         for dialer in self._dialers.values():
             dialer.start(loop)
         self._joins.start(loop)
+        self.excluded.start(loop)
 
     async def close(self) -> None:
         """Close every connection and stop every task. The owner closes the listening socket."""
@@ -184,6 +188,7 @@ class NodeTransport:
         for dialer in dialers.values():
             await dialer.stop()
         await self._joins.stop()
+        await self.excluded.stop()
         await self._listener.stop()
         if self._timer is not None:
             self._timer.cancel()
@@ -447,6 +452,7 @@ class NodeTransport:
         if name in self._dialers:
             self._dialers[name].lost()
         self._joins.lost()
+        self.excluded.lost()
 
     # --- accepting and dialing --------------------------------------------------------------------
     def _new_connection(self, wanted: str | None, role: Role) -> NodeConnection:

@@ -142,6 +142,7 @@ class LocalCluster:
             "SOS_ROOT_ACCESS_KEY": self.credentials.access_key,
             "SOS_ROOT_SECRET_KEY": self.credentials.secret_key,
             "SOS_TEST_MODE": "1",  # allows the dial addresses to be overridden
+            "SOS_TEST_ALONE_S": "0.01",  # a new cluster has no former peers to wait for
         }
         with node.log_path.open("ab") as log:
             node.process = subprocess.Popen(  # noqa: S603 - our own command line

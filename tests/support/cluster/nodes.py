@@ -209,8 +209,10 @@ class Cluster(testing.Cluster):
 
     def new_node(self, name: str, *, join: Sequence[TestNode]) -> TestNode:
         """Add a node that will join through the nodes in ``join``. The node is not started."""
-        (port,) = free_ports(1, in_a_row=2)
-        s3_port, admin_port = free_ports(2, beside=[port])
+        # A node that is stopped or still starting does not hold its ports.
+        taken = [p for one in self.nodes for p in (one.node_port, one.s3_port, one.admin_port)]
+        (port,) = free_ports(1, in_a_row=2, beside=taken)
+        s3_port, admin_port = free_ports(2, beside=[*taken, port])
         addresses = ",".join(f"{node.host}:{node.node_port}" for node in join)
         node = TestNode(
             name=name,
