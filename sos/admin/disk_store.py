@@ -38,8 +38,11 @@ class DiskStore(Protocol):
     def list_all(self) -> list[DiskRow]:
         """Return every disk, starting with the data directory."""
 
-    async def add(self, path: str, *, replaces: bool) -> DiskRow:
-        """Store new blobs in ``path``. ``replaces`` gives up the lost disk that was there."""
+    async def add(self, path: str, *, replaces: bool, takes_back: bool) -> DiskRow:
+        """Store new blobs in ``path``. ``replaces`` gives up the lost disk that was there.
+
+        ``takes_back`` accepts a disk that another data directory has taken over.
+        """
 
     async def drain(self, path: str) -> DiskRow:
         """Begin to move the disk's blobs to the other disks. Raises: NotFound."""

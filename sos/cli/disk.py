@@ -53,14 +53,25 @@ def list_disks(admin: Address, data: str | None, as_json: bool) -> None:
 @data_option
 @_json_option
 @click.option("--replace", is_flag=True, help="Use a new disk in place of the lost one at PATH.")
+@click.option(
+    "--take-back",
+    is_flag=True,
+    help="Use a disk that another data directory of this node has taken over. The blobs that only "
+    "that directory knows are deleted.",
+)
 @_path_argument
-def add(admin: Address, data: str | None, as_json: bool, replace: bool, path: str) -> None:
+def add(
+    admin: Address, data: str | None, as_json: bool, replace: bool, take_back: bool, path: str
+) -> None:
     """Store new blobs in the directory PATH too.
 
-    The node remembers the disk, so it needs no --blob-dir. This command also cancels a drain, and
-    tries a failed disk again.
+    The node remembers the disk, so it needs no --blob-dir. This command also cancels a drain,
+    tries a failed disk again, and follows disks that were mounted in each other's places.
     """
-    row = request_as_root(admin, data, "POST", "/disks/add", {"path": path, "replace": replace})
+    body: JsonObject = {"path": path, "replace": replace}
+    if take_back:  # Earlier releases reject this field.
+        body["take_back"] = True
+    row = request_as_root(admin, data, "POST", "/disks/add", body)
     if row["state"] != "active":
         fail(f"{row['path']} is {row['state']}: {row['reason']}")
     _show(row, f"{row['path']} takes blobs: {format_bytes(row['free_bytes'])} free", as_json)

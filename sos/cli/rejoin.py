@@ -7,6 +7,7 @@ import ssl
 import threading
 from contextlib import closing
 from queue import SimpleQueue
+from shlex import quote
 
 import click
 
@@ -15,6 +16,7 @@ from sos.base.limits import READ_BARRIER_S_MAX
 from sos.catalog.schema.model import NodeId
 from sos.cli.options import DIRECTORY, TRIMMED, confirm
 from sos.cluster.bootstrap.identity import lock_stopped
+from sos.cluster.disks.ownership import disown_if_copied
 from sos.cluster.recovery.force_recover import member_list
 from sos.cluster.recovery.rebuild import declare_moved, rejoin_empty
 from sos.host.disk import OwnerPreservingDisk
@@ -47,6 +49,8 @@ def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool
     With --moved, all data is kept. Use it after you have moved or copied the directory of a stopped
     node to another disk or machine. This is safe if the node has not run since the copy was made.
     Do not use it on an older backup.
+
+    A moved or copied directory uses a blob disk only after --blob-dir or `sos disk add` names it.
     """
     if moved:
         question = (
@@ -60,18 +64,28 @@ def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool
             f"{directory}/quarantine, and its blobs stay. It then rebuilds from the other "
             "members, of which a majority must be running"
         )
-    disk, clock = OwnerPreservingDisk(), SystemClock()
+    disk = OwnerPreservingDisk()
     # Fail before prompting if the node runs or the directory is unusable.
     lock_stopped(disk, directory).close()
     if not yes:
         confirm(question)
-    if moved:
-        click.echo(declare_moved(disk, directory))
-        return
+    with closing(lock_stopped(disk, directory)):
+        blob_dirs = disown_if_copied(disk, directory, ids=SystemIds())
+    click.echo(declare_moved(disk, directory) if moved else _reset(disk, directory, name, force))
+    if blob_dirs:
+        flags = " ".join(f"--blob-dir {quote(path)}" for path in blob_dirs)
+        click.echo(
+            "Its blob disks still belong to the original directory. To take them over, start the "
+            f"node with {flags}. The original then refuses them."
+        )
+
+
+def _reset(disk: OwnerPreservingDisk, directory: str, name: str | None, force: bool) -> str:
+    clock = SystemClock()
     # Reading the list cleans up the directory as a start does.
     with closing(lock_stopped(disk, directory)):
         members = member_list(disk, directory, clock)
-    outcome = rejoin_empty(
+    return rejoin_empty(
         disk,
         directory,
         ids=SystemIds(),
@@ -82,7 +96,6 @@ def rejoin(directory: str, moved: bool, name: str | None, force: bool, yes: bool
         is_served=lambda name: members is not None and is_served_by(members, name),
         is_forced=force,
     )
-    click.echo(outcome)
 
 
 def is_served_by(members: MemberList, name: str) -> bool:

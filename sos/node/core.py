@@ -39,6 +39,7 @@ from sos.cluster.bootstrap.formation_record import FormationConfig, member_nodes
 from sos.cluster.bootstrap.identity import DataDirectory, Formed, damaged_message
 from sos.cluster.disks.monitor import DiskMonitor
 from sos.cluster.disks.requests import NodeDisks
+from sos.cluster.disks.survey import check_flagged_disks
 from sos.cluster.health.disk_latency import MeasuredDisk
 from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.node_tls.local import LocalTls
@@ -197,12 +198,18 @@ class CoreProcess:
     async def _become_member(self) -> None:
         config, directory = self._config, self._directory
         was_formed = directory.is_formed
+        marked_disks = await check_flagged_disks(config, directory)
         if not was_formed:
             await self._transport.start()
-        record = await self._formation_record()
+        record = await self._formation_record(marked_disks)
         if directory.damage is not None:
             await self._quarantine_when_safe()
-        disks = DiskMonitor(config, cluster_id=record.cluster_id, ids=self._ids)
+        disks = DiskMonitor(
+            config,
+            cluster_id=record.cluster_id,
+            incarnation=directory.identity.incarnation,
+            ids=self._ids,
+        )
         await disks.open()
         journal = self._journal
         if journal is None:
@@ -268,7 +275,7 @@ class CoreProcess:
         )
         self._transport.notify_unformed_peers()
 
-    async def _formation_record(self) -> FormationRecord:
+    async def _formation_record(self, marked_disks: dict[str, bytes]) -> FormationRecord:
         """Form or join the cluster. A formed node returns at once, and keeps answering unformed
         peers.
         """
@@ -289,6 +296,7 @@ class CoreProcess:
                 join=tuple(map(str, config.node.join)),
                 alone_s=single_node.listen_duration_s(config),
                 master_keys=MasterKeys(config.secrets.master_key),
+                marked_disks=tuple(marked_disks.items()),
             ),
             codec=codec,
             clock=self._clock,

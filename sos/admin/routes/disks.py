@@ -36,6 +36,9 @@ class NewDisk(NamedDisk, frozen=True, forbid_unknown_fields=True):
     replace: Annotated[
         bool, Meta(description="Use a new disk in place of the lost disk that had this path.")
     ] = False
+    take_back: Annotated[
+        bool, Meta(description="Use a disk that another data directory has taken over.")
+    ] = False
 
 
 @ROUTES.route(
@@ -47,11 +50,14 @@ async def list_disks(call: Call, _: NoArguments) -> Response:
 
 
 @ROUTES.route(
-    "POST", "/disks/add", body=NewDisk, audit=Audit("disk.add", arguments=("path", "replace"))
+    "POST",
+    "/disks/add",
+    body=NewDisk,
+    audit=Audit("disk.add", arguments=("path", "replace", "take_back")),
 )
 async def add_disk(call: Call, disk: NewDisk) -> Response:
     """Store new blobs on a disk. This also cancels its drain. An unusable path gives 409."""
-    row = await call.disks.add(disk.normal_path, replaces=disk.replace)
+    row = await call.disks.add(disk.normal_path, replaces=disk.replace, takes_back=disk.take_back)
     return json_response(asdict(row))
 
 

@@ -2,7 +2,7 @@
 
     DIR/disks                 the record of all known disks; only the core writes it
     DIR/disk-failed-ID-N      a gateway's note that attachment N of a disk gave an error
-    DISK/sos-disk             the marker, which names the disk's cluster, node and id
+    DISK/sos-disk             the marker, which names the disk's cluster, node, id and owner
 
 A node that has only its data directory has none of these files.
 """
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
 import msgspec
@@ -28,13 +29,15 @@ _VERSION: Final = 1
 _T = TypeVar("_T")
 
 
-@value()
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Marker:
-    """The owner of a disk. ``node`` is a name, so that a rebuilt node keeps its disks."""
+    """The identity of a disk. ``node`` is a name, so that a rebuilt node keeps its disks."""
 
     cluster: str
     node: str
     disk_id: str
+    # See ``sos.cluster.disks.ownership``. A disk stays the same disk when its owner changes.
+    owner: str = field(default="", compare=False)
 
 
 @value()

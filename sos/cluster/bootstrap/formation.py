@@ -31,6 +31,7 @@ from sos.cluster.bootstrap.formation_record import (
     check_seeds,
     config_mismatch,
     find_obstacle,
+    lost_directory_message,
     make_record,
     master_key_mismatch,
     member_nodes,
@@ -215,6 +216,8 @@ class FormationDriver:
         was_member = self._was_member()
         if founder.names == (founder.name,) and not was_member and not self._notices:
             if self._may_begin_cluster():
+                if founder.marked_disks:
+                    raise StartRefused(lost_directory_message(founder, self._directory.path))
                 self._become_formed(self._make_record())
             return
         if may_form(own, self._seen()):
@@ -223,7 +226,7 @@ class FormationDriver:
         for notice in tuple(self._notices.values()):
             if self._follow(notice):
                 return
-        if founder.only_joins or was_member:
+        if founder.only_joins or was_member or founder.marked_disks:
             return
         if own.phase is Phase.EMPTY and not self._may_begin_cluster():
             return
@@ -271,9 +274,9 @@ class FormationDriver:
         if own.promise == offer:
             self._transport.send_formation(peer, encode(self._report()))
             return
-        if self._was_member() or not may_prepare(
-            own, self._founder.names, self._seen(), peer, offer
-        ):
+        if self._was_member() or self._founder.marked_disks:
+            return
+        if not may_prepare(own, self._founder.names, self._seen(), peer, offer):
             return
         if (mismatch := master_key_mismatch(self._founder, record)) is not None:
             raise StartRefused(mismatch)
@@ -424,6 +427,8 @@ class FormationDriver:
         obstacles = tuple(filter(None, map(self._obstacle_of, self._others())))
         if not obstacles and (claim := self._transport.dialed_by) is not None:
             return (_sought_message(claim),)
+        if self._founder.marked_disks:
+            return (lost_directory_message(self._founder, self._directory.path), *obstacles)
         return obstacles
 
     def _join_obstacles(self) -> tuple[str, ...]:
@@ -487,7 +492,7 @@ class FormationDriver:
         """Whether the cluster may exist already. Its nodes' root keys can differ after a
         rotation.
         """
-        if self._was_member() or self._notices:
+        if self._was_member() or self._notices or self._founder.marked_disks:
             return True
         has_heard_all = all(name in self._reports for name in self._others())
         return not has_heard_all and self._clock.monotonic() - self._began < PEER_CONFLICT_S_MAX

@@ -37,6 +37,9 @@ class FormationConfig:
     join: tuple[str, ...] = ()
     alone_s: float = 0.0
     master_keys: KeyWrapper | None = None
+    # The path and cluster id of each used blob disk beside a new data directory. Such a node only
+    # joins that cluster.
+    marked_disks: tuple[tuple[str, bytes], ...] = ()
 
     @property
     def master_key_ids(self) -> tuple[str, ...]:
@@ -181,6 +184,12 @@ def is_root_pair_of(
 def config_mismatch(founder: FormationConfig, record: FormationRecord) -> str | None:
     """Return the reason why this node's configuration prevents it from joining, or None."""
     access_key, secret_key = founder.root_access_key, founder.root_secret_key
+    for path, cluster_id in founder.marked_disks:
+        if cluster_id != record.cluster_id:
+            return (
+                f"--blob-dir {path!r} holds blobs of another cluster than the one that this node "
+                "joins: check the mounts, --seeds and --join, or name another directory"
+            )
     if record.sealed_root_secret is not None and not founder.master_key_ids:
         return (
             "the cluster that this node joins has a master key: give this node the same "
@@ -198,6 +207,18 @@ def config_mismatch(founder: FormationConfig, record: FormationRecord) -> str | 
             f"{record.region}: start it with --region {record.region}"
         )
     return None
+
+
+def lost_directory_message(founder: FormationConfig, data: str) -> str:
+    """Say why a node with marked disks and the new data directory ``data`` forms no cluster."""
+    path, cluster_id = founder.marked_disks[0]
+    return (
+        f"the data directory {data} is empty, but --blob-dir {path!r} belongs to cluster "
+        f"{cluster_id.hex()}, so this node forms no new cluster: check that the data directory is "
+        "mounted and that its path is right. If it is lost, keep the disks: the node needs a "
+        "running member to join (--join), or a backup "
+        "(docs/operating/disks.md#when-the-data-directory-is-lost)"
+    )
 
 
 def find_obstacle(

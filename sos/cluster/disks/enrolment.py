@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -41,7 +41,10 @@ def inspect(path: str, *, node: str, cluster: str | None) -> Marker | None:
     try:
         if (marker := read_marker(path)) is not None:
             if (owner := other_owner(marker, node=node, cluster=cluster)) is not None:
-                raise DiskRefused(f"{owner}: check the mount, or empty the disk to use it here")
+                raise DiskRefused(
+                    f"{owner}, and may hold its only replicas: check that the right disk and the "
+                    "right data directory are mounted, or name another directory"
+                )
             return marker
         if (mount_point := unmounted_parent(path)) is not None:
             raise DiskRefused(f"is not mounted, though /etc/fstab lists {mount_point}: mount it")
@@ -63,10 +66,13 @@ def describe(error: Exception) -> str:
     return (error.strerror if isinstance(error, OSError) else None) or str(error)
 
 
-def enrol(record: DiskRecord, path: str, *, data: str, ids: IdSource) -> KnownDisk:
+def enrol(
+    record: DiskRecord, path: str, *, data: str, ids: IdSource, claimable: Set[str] = frozenset()
+) -> KnownDisk:
     """Return the entry for ``path``, after marking the directory if it is unused.
 
-    A marked disk keeps its id and its blobs. Raises: DiskRefused.
+    A marked disk keeps its id and its blobs. A copy of a known disk is refused, unless its id is in
+    ``claimable``: a copied data directory may come with copied disks. Raises: DiskRefused.
     """
     marker = inspect(path, node=record.node, cluster=record.cluster)
     known = next((d for d in record.disks if marker and d.disk_id == marker.disk_id), None)
@@ -74,7 +80,8 @@ def enrol(record: DiskRecord, path: str, *, data: str, ids: IdSource) -> KnownDi
     if (problem := overlap(path, others, data)) is not None:
         raise DiskRefused(problem)
     if known is not None:
-        if not is_same_path(known.path, path) and marker_if_readable(known.path) == marker:
+        is_copy = not is_same_path(known.path, path) and marker_if_readable(known.path) == marker
+        if is_copy and known.disk_id not in claimable:
             raise DiskRefused(f"is the same disk as {known.path!r}, or a copy: name each disk once")
         return replace(known, path=path)
     if marker is not None:
@@ -135,7 +142,12 @@ def check_new_flags(node: NodeConfig) -> None:
 
 
 def apply_flags(
-    found: DiskRecord | None, node: NodeConfig, *, cluster: str, ids: IdSource
+    found: DiskRecord | None,
+    node: NodeConfig,
+    *,
+    cluster: str,
+    ids: IdSource,
+    claimable: Set[str] = frozenset(),
 ) -> DiskRecord:
     """Return the record with the directories of ``--blob-dir``. Raises: StartRefused.
 
@@ -148,8 +160,10 @@ def apply_flags(
         home = DiskState.STANDBY if flags else DiskState.ACTIVE
         record = DiskRecord(cluster=cluster, node=node.name, home=home)
     for path in _new_paths(flags, record.disks, node.data):
+        named = {disk.disk_id for disk in record.disks if is_flagged(disk.path, flags)}
         try:
-            record = with_disk(record, enrol(record, path, data=node.data, ids=ids))
+            disk = enrol(record, path, data=node.data, ids=ids, claimable=claimable - named)
+            record = with_disk(record, disk)
         except DiskRefused as error:
             raise StartRefused(f"--blob-dir {path!r} {error}") from error
     disks = tuple(

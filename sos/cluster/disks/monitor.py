@@ -20,17 +20,15 @@ from sos.base.clock import IdSource
 from sos.base.errors import EXIT_DISK, DiskFull, Shortage, StartRefused, is_shortage
 from sos.base.telemetry import log
 from sos.blob.disks.record import DiskRecord, KnownDisk, failure_note, remove_record, write_record
-from sos.cluster.disks.enrolment import (
-    apply_flags,
-    is_flagged,
-    load_record,
-    marker_if_readable,
-    with_disk,
-)
-from sos.cluster.disks.probe import in_thread, measure, probe
+from sos.cluster.disks.enrolment import apply_flags, is_flagged, load_record, with_disk
+from sos.cluster.disks.lock import DiskLock
+from sos.cluster.disks.ownership import Owner, disk_ids, load_owner, new_owner, write_owner
+from sos.cluster.disks.probe import Claim, in_thread, measure, probe
+from sos.cluster.disks.survey import follow_swapped_mounts, read_markers
 from sos.config.blob_dirs import home_directory, mount_point_of
 from sos.config.disk_sizes import disk_sizes
 from sos.config.model import Config
+from sos.host.disk import SystemDisk
 from sos.host.disk_usage import DiskState, DiskUsage
 
 PROBE_S: Final = 0.5
@@ -46,6 +44,7 @@ class _Watch:
 
     usage: DiskUsage | None = None
     running: asyncio.Future[DiskUsage] | None = None  # A probe, which may hang.
+    is_hung: bool = False  # Whether the last probe has timed out.
     write_at: float = 0.0
     retry_at: float = 0.0
     pause_s: float = _RETRY_S
@@ -54,31 +53,47 @@ class _Watch:
 class DiskMonitor:
     """The disks of this node. It does nothing on a node that has only its data directory."""
 
-    def __init__(self, config: Config, *, cluster_id: bytes, ids: IdSource) -> None:
+    def __init__(
+        self, config: Config, *, cluster_id: bytes, incarnation: str, ids: IdSource
+    ) -> None:
         self.data: Final = config.node.data
         self.home: Final = home_directory(self.data)
         self.record = DiskRecord(cluster=cluster_id.hex(), node=config.node.name)
         self.changes = 0  # Counts the changes of the disks in service.
+        self.owner = new_owner(None, incarnation=incarnation, ids=ids)
+        self._named: set[str] = set()  # The disks that a flag or `sos disk add` has named.
+        self._locks: defaultdict[str, DiskLock] = defaultdict(DiskLock)
         self._config = config
         self._ids = ids
         self._home_reserve_bytes = disk_sizes(config).reserve
         self._home_usage: DiskUsage | None = None
         self._unflagged: set[str] = set()
         self._watches: defaultdict[str, _Watch] = defaultdict(_Watch)
+        self._checking: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
     async def open(self) -> None:
         """Apply ``--blob-dir`` and probe every disk, before the gateways open any.
 
-        Raises: StartRefused, OSError, FatalStop.
+        Raises: StartRefused, OSError, FatalStop, Shortage.
         """
         node, found = self._config.node, load_record(self.data)
         if found is None and not node.blob_dirs:
             return
+        owner = load_owner(
+            SystemDisk(), self.data, found, incarnation=self.owner.incarnation, ids=self._ids
+        )
         try:
             async with asyncio.timeout(self._config.test.disk_hung_s):
                 record = await in_thread(
-                    partial(apply_flags, found, node, cluster=self.record.cluster, ids=self._ids)
+                    partial(
+                        apply_flags,
+                        found,
+                        node,
+                        cluster=self.record.cluster,
+                        ids=self._ids,
+                        claimable=owner.claimable,
+                    )
                 )
         except TimeoutError as error:
             raise StartRefused(
@@ -88,35 +103,46 @@ class DiskMonitor:
             remove_record(self.data)
             return
         self.record = found or self.record
-        self.commit(await self._follow_swapped_mounts(record))
-        self._unflagged = {
-            disk.disk_id
-            for disk in self.record.disks
-            if disk.is_from_flag and not is_flagged(disk.path, node.blob_dirs)
-        }
-        await asyncio.gather(*(self.check(d.disk_id) for d in self.record.disks if d.use.is_read))
+        added = disk_ids(record) - disk_ids(found)
+        self._store_owner(replace(owner, claimable=owner.claimable | added))
+        markers = await read_markers(disk.path for disk in record.disks)
+        self.commit(follow_swapped_mounts(record, markers))
+        disks = self.record.disks
+        self._named = {disk.disk_id for disk in disks if is_flagged(disk.path, node.blob_dirs)}
+        self._unflagged = {disk.disk_id for disk in disks if disk.is_from_flag} - self._named
+        await asyncio.gather(*(self.check(disk.disk_id) for disk in disks if disk.use.is_read))
+        for disk in self.record.disks:
+            if disk.state.is_read and not self.holds(disk.disk_id):
+                raise Shortage(f"the owner of blob disk {quote(disk.path)} could not be checked")
         for warning in self.warnings():
             log.warning("core.disk.warning", text=warning)
 
-    async def _follow_swapped_mounts(self, record: DiskRecord) -> DiskRecord:
-        """Exchange the paths of known disks that were mounted in each other's places."""
-        reads = {d.path: in_thread(partial(marker_if_readable, d.path)) for d in record.disks}
-        await asyncio.wait(reads.values(), timeout=_WRITE_TEST_S)
-        markers = {path: read.result() for path, read in reads.items() if read.done()}
-        for path, marker in markers.items():
-            there = next(d for d in record.disks if d.path == path)
-            owner = next((d for d in record.disks if record.marker_of(d) == marker), there)
-            if markers.get(owner.path) != marker:
-                record = with_disk(record, replace(there, path=owner.path))
-                record = with_disk(record, replace(owner, path=path))
-        return record
+    def permit_claim(self, disk_id: str) -> None:
+        """Let the next probe take the disk over. Raises: OSError, FatalStop."""
+        self._store_owner(replace(self.owner, claimable=self.owner.claimable | {disk_id}))
+        self._named.add(disk_id)
+
+    def _store_owner(self, owner: Owner) -> None:
+        write_owner(SystemDisk(), self.data, owner)
+        self.owner = owner
+
+    def holds(self, disk_id: str) -> bool:
+        """Whether this node holds the lock of the disk."""
+        return disk_id in self._locks and self._locks[disk_id].is_held
+
+    def _release_if_unused(self, disk_id: str) -> None:
+        disk = self.find(disk_id)
+        if disk is None or not disk.state.is_read:
+            self._locks[disk_id].release()
 
     def commit(self, record: DiskRecord) -> None:
         """Store a new record, which the gateways then follow. Raises: OSError, FatalStop."""
         if record != self.record:
             write_record(self.data, record)
             self.changes += _in_service(record) != _in_service(self.record)
-            self.record = record
+            before, self.record = self.record, record
+            for disk_id, _ in _in_service(before):
+                self._release_if_unused(disk_id)
 
     def find(self, disk_id: str) -> KnownDisk | None:
         return next((disk for disk in self.record.disks if disk.disk_id == disk_id), None)
@@ -131,6 +157,11 @@ class DiskMonitor:
 
     async def check(self, disk_id: str) -> None:
         """Probe one disk, and record whether it is lost or has returned."""
+        async with self._checking[disk_id]:  # Two probes would compete for the disk's lock.
+            await self._check(disk_id)
+            self._release_if_unused(disk_id)
+
+    async def _check(self, disk_id: str) -> None:
         disk, watch = self.find(disk_id), self._watches[disk_id]
         if disk is None:
             return
@@ -150,16 +181,22 @@ class DiskMonitor:
             watch.write_at = now + _WRITE_TEST_S if writes else watch.write_at
             if disk.fault is DiskState.FAILED and now < watch.retry_at:
                 prepares = writes = False
-            marker = self.record.marker_of(disk)
+            claim = Claim(
+                marker=self.record.marker_of(disk),
+                owner=self.owner,
+                is_named=disk.disk_id in self._named,
+                lock=self._locks[disk.disk_id],
+            )
             watch.running = in_thread(
-                partial(probe, disk.path, marker, writes=writes, prepares=prepares)
+                partial(probe, disk.path, claim, writes=writes, prepares=prepares)
             )
             is_trial = disk.fault is None or prepares
         else:
             is_trial = False
         running = watch.running
         await asyncio.wait((running,), timeout=hung_s)
-        if not running.done():
+        watch.is_hung = not running.done()
+        if watch.is_hung:
             return _failed(disk, f"it has not responded for {hung_s:.0f} s")
         usage = running.result()
         # Only a probe that began with a write test brings a failed disk back.
@@ -171,7 +208,8 @@ class DiskMonitor:
         if disk.fault is None and not usage.state.is_lost and note.exists():
             usage = _failed(disk, note.read_text(errors="replace") or "a gateway met an error")
         if usage.state.is_lost:
-            if usage.state is not disk.fault:
+            has_new_cause = usage.state is DiskState.MISSING and usage.reason != disk.reason
+            if usage.state is not disk.fault or has_new_cause:
                 lost = replace(disk, fault=usage.state, reason=usage.reason, has_duplicates=True)
                 self.commit(with_disk(self.record, lost))
                 log.error("core.disk.lost", path=disk.path, state=usage.state, why=usage.reason)
@@ -179,6 +217,8 @@ class DiskMonitor:
                     watch.retry_at = asyncio.get_running_loop().time() + watch.pause_s
                     watch.pause_s = min(2 * watch.pause_s, _RETRY_S_MAX)
             return
+        if disk.disk_id in self.owner.claimable:
+            self._store_owner(replace(self.owner, claimable=self.owner.claimable - {disk.disk_id}))
         if usage.device == os.stat(self.data).st_dev:  # The journal and the catalog need more.
             usage = replace(usage, reserve_bytes=self._home_reserve_bytes)
         changed = replace(disk, total_bytes=usage.total_bytes, reserve_bytes=usage.reserve_bytes)
@@ -196,9 +236,12 @@ class DiskMonitor:
 
     def retry_now(self, disk_id: str) -> None:
         """Forget the failures of a disk, because an operator has asked for it."""
-        self._watches.pop(disk_id, None)
+        is_hung = self._watches.pop(disk_id, _Watch()).is_hung
+        if is_hung and (task := self._tasks.get(disk_id)) is not None:
+            task.cancel()
 
     def close(self) -> None:
+        """Stop the probes. The disks stay locked until the process exits."""
         for task in self._tasks.values():
             task.cancel()
 

@@ -8,19 +8,41 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final, TypeVar
 
 from sos.base.errors import Corruption, FatalStop, Shortage, is_shortage
 from sos.base.limits import BLOB_RESERVE_BYTES
-from sos.blob.disks.record import Marker, read_marker
+from sos.base.values import value
+from sos.blob.disks.record import Marker, read_marker, write_marker
 from sos.blob.store.layout import PINS, prepare_directories
 from sos.cluster.disks.enrolment import describe, other_owner
+from sos.cluster.disks.lock import IN_USE, DiskLock
+from sos.cluster.disks.ownership import Owner, Ownership
 from sos.host.disk import FILE_MODE, free_bytes
 from sos.host.disk_usage import DiskState, DiskUsage
-from sos.host.io_errors import is_no_space
+from sos.host.io_errors import is_caused_by_full_disk, is_no_space
 
 _T = TypeVar("_T")
 _RESERVE_SHARE: Final = 32  # A small disk reserves this share of its size.
+TAKEN_OVER: Final = (
+    "was taken over by another data directory of this node: start that directory instead, or run "
+    "`sos disk add --take-back`, which loses the blobs that only that directory knows"
+)
+_NOT_NAMED: Final = (
+    "this data directory is a copy or was rebuilt, and does not own the disk: if no other "
+    "directory needs the disk, name it with --blob-dir or `sos disk add`"
+)
+
+
+@value()
+class Claim:
+    """A node's request to use a disk. ``is_named`` means that an operator has named the disk."""
+
+    marker: Marker
+    owner: Owner
+    is_named: bool
+    lock: DiskLock
 
 
 def in_thread(work: Callable[[], _T]) -> asyncio.Future[_T]:
@@ -55,25 +77,23 @@ def measure(path: str, state: DiskState, reserve_bytes: int | None = None) -> Di
     )
 
 
-def probe(path: str, marker: Marker, *, writes: bool, prepares: bool) -> DiskUsage:
+def probe(path: str, claim: Claim, *, writes: bool, prepares: bool) -> DiskUsage:
     """Return the disk as ACTIVE, MISSING or FAILED. This blocks. Raises: Shortage.
 
-    Nothing is written unless the marker is right. ``writes`` tests a synced write, and ``prepares``
-    creates the subdirectories.
+    Nothing is written unless the marker permits the claim. ``writes`` locks and claims the disk and
+    tests a synced write, and ``prepares`` creates the subdirectories.
     """
 
     def lost(state: DiskState, reason: str) -> DiskUsage:
         return DiskUsage(path=path, state=state, total_bytes=0, reason=reason)
 
     try:
-        found = read_marker(path)
-        if found is None:
-            return lost(DiskState.MISSING, "its marker is not there, as after an unmount")
-        if found != marker:
-            owner = other_owner(found, node=marker.node, cluster=marker.cluster)
-            return lost(DiskState.MISSING, f"the disk there {owner or 'is another of this node'}")
+        if (obstacle := _obstacle(read_marker(path), claim)) is not None:
+            return lost(DiskState.MISSING, obstacle)
         if os.statvfs(path).f_flag & os.ST_RDONLY:
             return lost(DiskState.FAILED, "its file system is read-only")
+        if writes and (obstacle := _take(path, claim)) is not None:
+            return lost(DiskState.MISSING, obstacle)
         if prepares:
             prepare_directories(path)
         if writes:
@@ -83,6 +103,39 @@ def probe(path: str, marker: Marker, *, writes: bool, prepares: bool) -> DiskUsa
         if is_shortage(error):
             raise Shortage(describe(error)) from error
         return lost(DiskState.FAILED, describe(error))
+
+
+def _obstacle(found: Marker | None, claim: Claim) -> str | None:
+    """Say why the node must not use the directory that has the marker ``found``."""
+    if found is None:
+        return "its marker is not there, as after an unmount"
+    if found != claim.marker:
+        owner = other_owner(found, node=claim.marker.node, cluster=claim.marker.cluster)
+        swapped = "is another of this node: run `sos disk add` on this path to follow a swap"
+        return f"the disk there {owner or swapped}"
+    ownership = claim.owner.ownership_of(found)
+    if ownership is Ownership.TAKEN:
+        return f"it {TAKEN_OVER}"
+    return _NOT_NAMED if ownership is Ownership.CLAIMABLE and not claim.is_named else None
+
+
+def _take(path: str, claim: Claim) -> str | None:
+    """Lock the disk and become its owner, or return the obstacle. Raises: OSError, FatalStop."""
+    if not claim.lock.acquire(path):
+        return f"it {IN_USE}"
+    found = read_marker(path)  # The last holder of the lock may have changed the marker.
+    if (obstacle := _obstacle(found, claim)) is not None:
+        return obstacle
+    assert found is not None
+    ownership = claim.owner.ownership_of(found)
+    if ownership is not Ownership.OWNED:
+        try:
+            write_marker(path, replace(found, owner=claim.owner.token))
+        except (OSError, FatalStop) as error:
+            # A full disk must stay readable after an upgrade. A later probe claims it.
+            if ownership is not Ownership.UNOWNED or not is_caused_by_full_disk(error):
+                raise
+    return None
 
 
 def _test_write(path: str) -> None:

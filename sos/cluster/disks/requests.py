@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from typing import Final, TypeVar
@@ -16,9 +17,12 @@ from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
 from sos.blob.disks.record import DiskRecord, KnownDisk
 from sos.cluster.disks.enrolment import DiskRefused, enrol, marker_if_readable, with_disk
+from sos.cluster.disks.lock import IN_USE, is_locked
 from sos.cluster.disks.monitor import PROBE_S, DiskMonitor
 from sos.cluster.disks.moves import DiskMoves, count_blobs
-from sos.cluster.disks.probe import in_thread
+from sos.cluster.disks.ownership import Ownership
+from sos.cluster.disks.probe import TAKEN_OVER, in_thread
+from sos.cluster.disks.survey import follow_swapped_mounts, read_markers
 from sos.cluster.feature_gate import FeatureGate
 from sos.cluster.jobs import Jobs
 from sos.config.blob_dirs import BLOB_DIRS_MAX, is_mounted, is_same_path
@@ -103,13 +107,15 @@ class NodeDisks:
     def _row_of(self, path: str) -> DiskRow:
         return next(row for row in self.list_all() if row.path == path)
 
-    async def add(self, path: str, *, replaces: bool) -> DiskRow:
+    async def add(self, path: str, *, replaces: bool, takes_back: bool) -> DiskRow:
         monitor = self.monitor
         async with self._turn:
             path = await self._known_spelling(path)
             if path == monitor.home:
                 self._commit(replace(monitor.record, home=DiskState.ACTIVE))
                 return self._row_of(path)
+            if self._at(path) is not None:
+                await self._follow_swap()
             gate, before = self._feature_gate, self._at(path)
             if (
                 not before
@@ -119,6 +125,7 @@ class NodeDisks:
             if before is None and len(monitor.record.disks) >= BLOB_DIRS_MAX:
                 raise Conflict(f"a node has at most {BLOB_DIRS_MAX} blob disks")
             try:
+                await _ask(partial(self._check_owner, path, takes_back=takes_back))
                 disk = await _ask(partial(self._enrol, path, before, replaces=replaces))
             except DiskRefused as error:
                 raise Conflict(f"{path!r} {error}") from error
@@ -137,12 +144,37 @@ class NodeDisks:
                     reason="it is being added",
                     is_from_flag=before is not None and before.is_from_flag,
                 )
+                with _writing_record():
+                    monitor.permit_claim(disk.disk_id)
                 kept = tuple(one for one in monitor.record.disks if one.path != path)
                 self._commit(with_disk(replace(monitor.record, disks=kept), disk))
                 monitor.retry_now(disk.disk_id)
                 await monitor.check(disk.disk_id)
                 self.start()
             return self._row_of(path)
+
+    async def _follow_swap(self) -> None:
+        monitor = self.monitor
+        paths = {disk.disk_id: disk.path for disk in monitor.record.disks}
+        markers = await read_markers(paths.values())
+        self._commit(follow_swapped_mounts(monitor.record, markers))
+        for disk in monitor.record.disks:
+            if disk.use.is_read and disk.path != paths[disk.disk_id] and disk.path in markers:
+                monitor.retry_now(disk.disk_id)
+                await monitor.check(disk.disk_id)
+
+    def _check_owner(self, path: str, *, takes_back: bool) -> None:
+        """Refuse a disk that another data directory uses or has taken over."""
+        monitor, marker = self.monitor, marker_if_readable(path)
+        is_known = marker is not None and monitor.find(marker.disk_id) is not None
+        ownership = None if marker is None else monitor.owner.ownership_of(marker)
+        is_held = marker is not None and monitor.holds(marker.disk_id)
+        if not is_held and ownership is not Ownership.OWNED and is_locked(path):
+            raise DiskRefused(IN_USE)
+        if is_known and ownership is Ownership.TAKEN and not takes_back:
+            raise DiskRefused(TAKEN_OVER)
+        if takes_back and not is_known:
+            raise DiskRefused("is not a known disk, so there is nothing to take back")
 
     def _enrol(self, path: str, before: KnownDisk | None, *, replaces: bool) -> KnownDisk:
         record = self.monitor.record
@@ -156,7 +188,8 @@ class NodeDisks:
                 )
         elif replaces and before is None:
             raise DiskRefused("is not a known disk, so there is nothing to replace")
-        return enrol(record, path, data=self.monitor.data, ids=self._ids)
+        claimable = self.monitor.owner.claimable
+        return enrol(record, path, data=self.monitor.data, ids=self._ids, claimable=claimable)
 
     async def drain(self, path: str) -> DiskRow:
         async with self._turn:
@@ -228,10 +261,8 @@ class NodeDisks:
             return self._row_of(disk.path)
 
     def _commit(self, record: DiskRecord) -> None:
-        try:
+        with _writing_record():
             self.monitor.commit(record)
-        except OSError as error:
-            raise Unavailable(f"the record of disks cannot be written: {error.strerror}") from error
 
     def _at(self, path: str) -> KnownDisk | None:
         return next((disk for disk in self.monitor.record.disks if disk.path == path), None)
@@ -248,6 +279,14 @@ class NodeDisks:
         if known != self.monitor.home and self._at(known) is None:
             raise NotFound(f"{path!r} is not a disk of this node: see `sos disk list`")
         return known
+
+
+@contextmanager
+def _writing_record() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise Unavailable(f"the record of disks cannot be written: {error.strerror}") from error
 
 
 async def _ask(work: Callable[[], _T]) -> _T:

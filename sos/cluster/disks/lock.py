@@ -1,0 +1,93 @@
+"""The lock that keeps other processes off a blob disk in use."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import threading
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from sos.blob.store.layout import TEMPORARY
+from sos.cluster.disks.enrolment import marker_if_readable
+
+IN_USE: Final = "is in use by a running node: stop that node, or use another directory"
+
+
+class DiskLock:
+    """An ``flock`` on the directory itself, which needs no free space. Any thread may use it."""
+
+    def __init__(self) -> None:
+        self._held: tuple[int, os.stat_result] | None = None
+        self._mutex = threading.Lock()  # It is never held during I/O.
+
+    @property
+    def is_held(self) -> bool:
+        return self._held is not None
+
+    def acquire(self, path: str) -> bool:
+        """Lock the directory that is now at ``path``. Return False if it has another holder.
+
+        This blocks while the disk hangs. Raises: OSError.
+        """
+        held, found = self._held, os.stat(path)
+        if held is not None and os.path.samestat(held[1], found):
+            return True
+        descriptor = _open_locked(path)
+        if descriptor is not None:
+            self._replace((descriptor, found))
+        return descriptor is not None
+
+    def release(self) -> None:
+        """Unlock the disk, so that it can be unmounted. This does not wait for the disk."""
+        self._replace(None)
+
+    def _replace(self, held: tuple[int, os.stat_result] | None) -> None:
+        with self._mutex:
+            before, self._held = self._held, held
+        if before is None:
+            return
+        with suppress(OSError):
+            fcntl.flock(before[0], fcntl.LOCK_UN)
+        try:  # The last close completes a lazy unmount, which waits for the disk.
+            threading.Thread(target=_close, args=(before[0],), name="disk", daemon=True).start()
+        except RuntimeError:
+            _close(before[0])
+
+
+def is_locked(path: str) -> bool:
+    """Whether any process, including this one, holds the disk. An unusable path is not locked."""
+    marker = marker_if_readable(path)
+    paths = [path]
+    if marker is not None and not marker.owner:
+        with suppress(OSError):  # In 0.5.0, only the gateways hold locks on a disk.
+            paths += map(str, Path(path, TEMPORARY).glob("*.lock"))
+    return any(map(_has_holder, paths))
+
+
+def _has_holder(path: str) -> bool:
+    try:
+        descriptor = _open_locked(path)
+    except OSError:
+        return False
+    if descriptor is not None:
+        _close(descriptor)
+    return descriptor is None
+
+
+def _open_locked(path: str) -> int | None:
+    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError as error:
+        _close(descriptor)
+        if isinstance(error, BlockingIOError):
+            return None
+        raise
+    return descriptor
+
+
+def _close(descriptor: int) -> None:
+    with suppress(OSError):  # Nothing was written through it.
+        os.close(descriptor)

@@ -1,0 +1,79 @@
+"""Helpers for tests of nodes with blob disks."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+
+from sos.blob.store.layout import FAN_OUT
+from tests.support.cluster.objects import (
+    KIB,
+    content,
+    member_row,
+    put_ok,
+    until,
+)
+
+WAIT_S = 90.0
+
+
+def blob_names(*directories):
+    return {
+        file.name for root in directories for name in FAN_OUT for file in (root / name).glob("*")
+    }
+
+
+def disk_flags(*directories):
+    return [text for path in directories for text in ("--blob-dir", str(path))]
+
+
+def run_sos(cluster, node, *arguments):
+    return subprocess.run(
+        [sys.executable, "-m", "sos", *map(str, arguments)],
+        env=cluster.environment(node),
+        capture_output=True,
+        text=True,
+        timeout=2 * WAIT_S,
+        check=False,
+    )
+
+
+def run_disk(cluster, node, *arguments):
+    return run_sos(cluster, node, "disk", *arguments, "--admin", f"127.0.0.1:{node.admin_port}")
+
+
+def disk_ok(cluster, node, *arguments):
+    result = run_disk(cluster, node, *arguments, "--json")
+    assert result.returncode == 0, result.stderr
+    return json.loads(result.stdout)
+
+
+def wait_state(cluster, node, path, state):
+    def has_state():
+        row = member_row(cluster, node.name) or {}
+        disks = (row.get("storage") or {}).get("disks", ())
+        return any(disk["path"] == str(path) and disk["state"] == state for disk in disks)
+
+    until(has_state, f"{path} is {state}", WAIT_S)
+
+
+def store_objects(node, prefix, count, size=32 * KIB):
+    objects = {f"{prefix}{n}": content(f"{prefix}{n}", size) for n in range(count)}
+    for key, body in objects.items():
+        put_ok(node, key, body)
+    return objects
+
+
+def restart(cluster, node, flags):
+    cluster.stop_node(node)
+    node.flags = flags
+    cluster.start_node(node)
+    cluster.wait_ready([node])
+
+
+def unmount(path):
+    """Leave an empty directory at ``path``, as an unmount does. Return where the files are."""
+    away = path.rename(path.with_name(f"{path.name}-away"))
+    path.mkdir()
+    return away
