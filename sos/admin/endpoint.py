@@ -9,6 +9,7 @@ from typing import Final
 from sos.base.values import value
 from sos.host.user_files import clean_pem, read_file
 from sos.net.address import Address
+from sos.net.trust import verifying_context
 
 # OpenSSL's X509_V_ERR_* codes.
 _NOT_YET_VALID: Final = 9
@@ -74,7 +75,7 @@ def client_context(ca_path: str | None) -> ssl.SSLContext:
     Raises: ValueError that names the cause.
     """
     if ca_path is None:
-        return ssl.create_default_context()
+        return verifying_context()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     # The file may hold an intermediate CA, or the node's own certificate.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN

@@ -19,7 +19,7 @@ from rich.console import Console
 from sos.cli.options import TRIMMED, UserPath, require_linux
 from sos.cli.prove_output import PipeSafeOutput, print_report, show_progress
 from sos.cli.signing_options import signing_options
-from sos.host.user_files import clean_pem, read_file
+from sos.net.trust import verifying_context
 from sos.tools.prove.client import Credentials
 from sos.tools.prove.html_report import render
 from sos.tools.prove.json_report import to_document
@@ -233,23 +233,13 @@ def _parse(endpoints: tuple[str, ...], tls: ssl.SSLContext) -> tuple[Endpoint, .
 
 def client_tls_context(ca: str | None, insecure: bool) -> ssl.SSLContext:
     try:
-        context = ssl.create_default_context() if ca is None else _trusting(ca)
+        context = verifying_context(ca)
     except (ssl.SSLError, OSError) as error:
         raise click.UsageError(f"--ca {ca}: no certificates there ({error})") from error
     if insecure:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     return context
-
-
-def _trusting(ca: str) -> ssl.SSLContext:
-    """A context that trusts only the certificates in a file. Raises: SSLError, OSError."""
-    with suppress(ValueError, ssl.SSLError):
-        # An empty ``cadata`` would select the system's certificates.
-        if text := clean_pem(read_file(ca)).decode("ascii", "ignore"):
-            return ssl.create_default_context(cadata=text)
-    # ``cafile`` accepts more kinds of PEM, and otherwise reports the error.
-    return ssl.create_default_context(cafile=ca)
 
 
 async def _run(

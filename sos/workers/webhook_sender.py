@@ -21,12 +21,15 @@ from sos import __version__
 from sos.base.clock import Clock
 from sos.catalog.schema.webhooks import WebhookTarget
 from sos.net.resolver import Resolver, reason_of
+from sos.net.trust import verifying_context
 
 REQUEST_S_MAX: Final = 10.0  # From the DNS lookup to the end of the response.
 REQUESTS_MAX: Final = 16  # Concurrent requests to one webhook, each for a different bucket.
 # A body is read only so that the connection can be reused. A longer one closes the connection.
 _RESPONSE_BYTES_MAX: Final = 64 * 1024
 _RESPONSE_BODY_S_MAX: Final = 1.0
+_TLS: Final = verifying_context()
+_WRONG_HOST_CODES: Final = (62, 64)  # X509_V_ERR_HOSTNAME_MISMATCH and IP_ADDRESS_MISMATCH
 
 
 def sign(secret: str, message_id: str, timestamp_s: int, body: bytes) -> str:
@@ -46,7 +49,7 @@ class WebhookSender:
         self._clock = clock
         self._slots = asyncio.Semaphore(REQUESTS_MAX)
         self._session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(resolver=_OwnThreadResolver()),
+            connector=aiohttp.TCPConnector(resolver=_OwnThreadResolver(), ssl=_TLS),
             cookie_jar=aiohttp.DummyCookieJar(),
             trust_env=False,
             timeout=aiohttp.ClientTimeout(),
@@ -115,8 +118,12 @@ def _cause(error: Exception) -> str:
     match error:
         case TimeoutError():
             return f"no response within {REQUEST_S_MAX:.0f} s"
-        case aiohttp.ClientConnectorCertificateError():
-            return "the TLS certificate is untrusted, expired or for another host"
+        case aiohttp.ClientConnectorCertificateError(
+            certificate_error=ssl.SSLCertVerificationError() as failure
+        ):
+            if failure.verify_code in _WRONG_HOST_CODES:  # Their messages quote the host.
+                return "the TLS certificate is for another host"
+            return f"the TLS certificate is not trusted: {failure.verify_message}"
         case aiohttp.ClientSSLError() | ssl.SSLError():
             return "the TLS connection failed"
         case aiohttp.ClientConnectorDNSError():

@@ -161,7 +161,7 @@ def test_bad_receivers_do_not_hold_up_a_good_one(follower, s3, subscribe, certif
         put(s3, "mixed", "a", "b")
         good.wait_for("b")
         endless.wait_for("b")
-        expected = {"moved": "redirects", "untrusted": "certificate", "silent": "no response"}
+        expected = {"moved": "redirects", "untrusted": "not trusted: self", "silent": "no response"}
         for name, words in expected.items():
             wait_for_status(follower, name, lambda row, w=words: w in (row["last_error"] or ""))
 

@@ -1,0 +1,29 @@
+"""The TLS context with which SOS verifies other programs' servers."""
+
+from __future__ import annotations
+
+import ssl
+from contextlib import suppress
+
+from sos.host.user_files import clean_pem, read_file
+
+
+def verifying_context(ca_path: str | None = None) -> ssl.SSLContext:
+    """A context that trusts the certificates in ``ca_path``, or else those of the system.
+
+    Raises: OSError.
+    """
+    context = ssl.create_default_context() if ca_path is None else _trusting(ca_path)
+    # Python 3.13 sets this flag, which rejects the CA that a plain `openssl req -x509` makes.
+    # The chain, the validity period and the host name are verified without it.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
+
+
+def _trusting(ca_path: str) -> ssl.SSLContext:
+    with suppress(ValueError, ssl.SSLError):
+        # An empty ``cadata`` would select the system's certificates.
+        if text := clean_pem(read_file(ca_path)).decode("ascii", "ignore"):
+            return ssl.create_default_context(cadata=text)
+    # ``cafile`` accepts more kinds of PEM, and otherwise reports the error.
+    return ssl.create_default_context(cafile=ca_path)
