@@ -67,6 +67,7 @@ nav:
       - Membership: operating/membership.md
       - Upgrades: operating/upgrades.md
       - Backup: operating/backup.md
+      - Other S3 stores: operating/other-stores.md
       - Moving in: operating/migration.md
       - Recovery: operating/recovery.md
       - Runbooks: operating/runbooks.md

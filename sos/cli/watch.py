@@ -87,7 +87,7 @@ def watch(
         raise click.UsageError(str(error)) from error
     if after == "":
         raise click.UsageError("--after needs a cursor, or `now`")
-    settings = settings_from_environment(endpoint, os.environ)
+    settings = settings_from_environment(endpoint, os.environ, uses_proxy=False)
     watcher = _Watcher(bucket, prefix, after, follows=not no_follow, as_json=as_json)
     try:
         asyncio.run(watcher.run(settings))

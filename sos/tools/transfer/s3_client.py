@@ -1,7 +1,7 @@
 """An asyncio client for any S3 store, with retries, region discovery and resumed downloads.
 
-The client sends keys exactly as given, in path style, and never decodes a body. It retries every
-request, so callers must send only idempotent ones.
+The client sends keys exactly as given, and never decodes a body. It retries every request,
+so callers must send only idempotent ones.
 """
 
 from __future__ import annotations
@@ -12,19 +12,20 @@ import random
 import re
 from base64 import b64encode
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import Final, Self
-from urllib.parse import quote
 
 import aiohttp
 from aiohttp.http import HttpProcessingError
 from yarl import URL
 
 from sos.base.clock import SystemClock
+from sos.base.errors import StartRefused
 from sos.base.log_text import printable
 from sos.s3.auth.signer import Query, Signer, encode_query
 from sos.s3.auth.sigv4 import EMPTY_SHA256, UNSIGNED_PAYLOAD
+from sos.tools.transfer.s3_keys import KeyCache, Keys
 from sos.tools.transfer.s3_replies import (
     CredentialsExpired,
     Reply,
@@ -40,6 +41,7 @@ _SLICE_BYTES: Final = 256 * 1024
 _HEADER_BYTES_MAX: Final = 64 * 1024
 _HEADERS_MAX: Final = 4096  # Each item of user metadata is a header.
 _REGION_CHANGES_MAX: Final = 2
+_RENEWALS_MAX: Final = 2
 _CONTENT_RANGE: Final = re.compile(r"bytes (\d{1,20})-(\d{1,20})/")
 _NETWORK_ERRORS: Final = (aiohttp.ClientError, HttpProcessingError, OSError)
 
@@ -69,6 +71,13 @@ class _Request:
     stored_bytes: int | None = None
 
 
+class _ProxyRefused(aiohttp.ClientError):
+    """The proxy answered in place of the store."""
+
+    def __init__(self, status: int) -> None:
+        self.status = status
+
+
 class S3Client:
     """A pool of connections to one store. Use it with ``async with``.
 
@@ -83,7 +92,9 @@ class S3Client:
         self._retry = retry or RetryPolicy()
         self._regions: dict[str, str] = {}  # by bucket
         self._signers: dict[str, Signer] = {}  # by region
+        self._keys = KeyCache(settings.keys)
         self._has_answered = False
+        self._has_succeeded = False
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0, ssl=settings.tls or True),
             timeout=aiohttp.ClientTimeout(
@@ -125,7 +136,11 @@ class S3Client:
         failures = 0
         while True:
             try:
-                return await _read_reply(await self._send(request), reply_bytes_max)
+                reply = await _read_reply(await self._send(request), reply_bytes_max)
+                may_be_object = method == "GET" and key
+                if not may_be_object and reply.is_error_document:
+                    raise self._refusal(request, reply)
+                return reply
             except (S3Refused, *_NETWORK_ERRORS) as error:
                 failures += 1
                 await self._back_off(request, error, failures)
@@ -202,45 +217,73 @@ class S3Client:
                 await self._back_off(request, error, failures)
 
     async def _send(self, request: _Request) -> aiohttp.ClientResponse:
-        """Make one attempt, in the bucket's region. Returns a 2xx response with an unread body."""
+        """Make one attempt, with valid keys. Returns a 2xx response with an unread body."""
+        for _ in range(_RENEWALS_MAX + 1):
+            keys = await self._keys.current()
+            try:
+                response = await self._send_in_region(request, keys)
+                if request.accepts_gzip and _is_compressed_in_transit(request, response):
+                    response.release()
+                    return await self._send_in_region(replace(request, accepts_gzip=False), keys)
+                return response
+            except S3Refused as error:
+                if not await self._renew_keys(request, keys, error):
+                    raise
+                refusal = error.without_advice
+        raise CredentialsExpired(refusal, "newer keys failed too", self._settings.keys.origin)
+
+    async def _renew_keys(self, request: _Request, used: Keys, refusal: S3Refused) -> bool:
+        """Replace the keys if they have expired, and return whether there are newer ones."""
+        if refusal.is_expired or (refusal.is_unknown_key and self._has_succeeded):
+            await self._keys.replace(used, refusal.without_advice)
+            return True
+        if request.method == "HEAD" and used.session_token and refusal.status in (400, 403):
+            # The reply to a HEAD has no error code, so a GET has to test the token.
+            with suppress(S3Refused):
+                await self.request("GET", request.bucket, query=[("location", "")])
+            return await self._keys.current() != used
+        return False
+
+    async def _send_in_region(self, request: _Request, keys: Keys) -> aiohttp.ClientResponse:
         changes = 0
         while True:
             region = self._regions.get(request.bucket, self._settings.region)
-            response = await self._send_to(region, request)
-            self._has_answered = True
+            response = await self._send_to(region, request, keys)
             if 200 <= response.status < 300:
-                if request.accepts_gzip and _is_compressed_in_transit(request, response):
-                    response.release()
-                    request = replace(request, accepts_gzip=False)
-                    continue
+                self._has_answered = self._has_succeeded = True
                 return response
-            reply = await _read_reply(response, _ERROR_BYTES_MAX)
-            refusal = S3Refused(self._describe(request), reply)
-            if refusal.is_expired:
-                raise CredentialsExpired(str(refusal)) from refusal
+            refusal = self._refusal(request, await _read_reply(response, _ERROR_BYTES_MAX))
+            self._check_route(request, refusal)
+            self._has_answered = True
             is_elsewhere = refusal.region != region and REGION_NAME.fullmatch(refusal.region)
-            if not is_elsewhere or reply.status not in (301, 307, 400):
+            if not is_elsewhere or refusal.status not in (301, 307, 400):
                 raise refusal
             if changes == _REGION_CHANGES_MAX:
                 raise refusal
             changes += 1
             self._regions[request.bucket] = refusal.region
 
-    async def _send_to(self, region: str, request: _Request) -> aiohttp.ClientResponse:
-        settings = self._settings
+    def _check_route(self, request: _Request, refusal: S3Refused) -> None:
+        """Raise a better error than ``refusal`` if the proxy or the endpoint's path is at fault."""
+        is_from_store = refusal.code or refusal.region or "x-amz-request-id" in refusal.headers
+        if self._settings.proxy and not is_from_store and not self._has_answered:
+            raise _ProxyRefused(refusal.status)
+        if self._settings.has_path and not request.key and refusal.code == "NoSuchKey":
+            raise StartRefused(
+                f"{self.endpoint!r} is not an S3 endpoint: remove the bucket's name from it"
+            )
+
+    async def _send_to(self, region: str, request: _Request, keys: Keys) -> aiohttp.ClientResponse:
         if region not in self._signers:
             self._signers[region] = Signer(region)
-        endpoint = settings.endpoint_for(region)
-        path = f"/{quote(request.bucket, safe='')}"
-        if request.key:
-            path += f"/{quote(request.key)}"
+        scheme, host, path = self._settings.locate(region, request.bucket, request.key)
         headers = request.headers
-        if settings.session_token:
-            headers = {**headers, "x-amz-security-token": settings.session_token}
+        if keys.session_token:
+            headers = {**headers, "x-amz-security-token": keys.session_token}
         signed = self._signers[region].sign(
-            settings.credentials,
+            keys.credentials,
             method=request.method,
-            host=endpoint.partition("://")[2],
+            host=host,
             path=path,
             query=request.query,
             headers=headers,
@@ -249,7 +292,11 @@ class S3Client:
         )
         # Proxies rewrite this header, so the signature does not cover it.
         signed["accept-encoding"] = "gzip" if request.accepts_gzip else "identity"
+        proxy = self._settings.proxy
+        if proxy and scheme == "http":  # With HTTPS, only the CONNECT request is for the proxy.
+            signed |= proxy.headers
         query = f"?{encode_query(request.query)}" if request.query else ""
+        url = URL(f"{scheme}://{host}{path}{query}", encoded=True)  # Keeps "." and ".." segments.
         stall_s = self._retry.stall_s
         async with asyncio.timeout(self._retry.connect_s + stall_s) as deadline:
             is_waiting = True
@@ -265,10 +312,12 @@ class S3Client:
             try:
                 return await self._session.request(
                     request.method,
-                    URL(f"{endpoint}{path}{query}", encoded=True),  # Keeps "." and ".." segments.
+                    url,
                     headers=signed,
                     data=slices() if len(request.body) > _SLICE_BYTES else request.body or None,
                     allow_redirects=False,
+                    proxy=proxy.url if proxy else None,
+                    proxy_headers=proxy.headers if proxy else None,
                 )
             finally:
                 is_waiting = False
@@ -286,11 +335,23 @@ class S3Client:
         pause_s = min(retry.pause_s_max, retry.first_pause_s * 2 ** (failures - 1))
         await asyncio.sleep(pause_s * random.uniform(0.5, 1))  # noqa: S311 - only jitter
 
+    def _refusal(self, request: _Request, reply: Reply) -> S3Refused:
+        return S3Refused(self._describe(request), reply, self._settings.keys.origin)
+
     def _unreachable(self, request: _Request, error: Exception) -> S3Unreachable:
         step = "check the endpoint and that the store is running"
+        if self._settings.is_virtual_hosted:
+            step += ", and that BUCKET.HOST has an address"
+        if self._settings.proxy:
+            step += f"; {self._settings.proxy.advice}"
         if isinstance(error, aiohttp.ClientConnectorCertificateError):
             cause = str(error.certificate_error)
-            step = "for a private certificate authority, set AWS_CA_BUNDLE"
+            step = (
+                "check the certificate's names and dates, and for a private certificate"
+                " authority, set AWS_CA_BUNDLE to its certificate"
+            )
+        elif isinstance(error, _ProxyRefused | aiohttp.ClientHttpProxyError):
+            cause = f"the proxy answered with the status {error.status}"
         elif isinstance(error, aiohttp.ClientSSLError):
             cause, step = "the TLS handshake failed", "check whether the endpoint uses http://"
         elif isinstance(error, TimeoutError):

@@ -16,20 +16,25 @@ from sos.base.log_text import printable
 XmlElement: TypeAlias = "etree._Element"  # noqa: SLF001 - the stubs have no public name
 
 _QUOTED_CHARS_MAX: Final = 300
-_TRANSIENT_STATUSES: Final = frozenset({408, 429, 500, 502, 503, 504})
-_TRANSIENT_CODES: Final = frozenset({"RequestTimeout", "OperationAborted", "SlowDown"})
+# Cloudflare sends 520 to 524 if the store behind it fails.
+_TRANSIENT_STATUSES: Final = frozenset({408, 429, 500, 502, 503, 504, *range(520, 525)})
+_TRANSIENT_CODES: Final = frozenset(
+    {"RequestTimeout", "OperationAborted", "SlowDown", "InternalError", "ServiceUnavailable"}
+)
+_ERROR_DOCUMENT: Final = re.compile(rb"\s*(?:<\?xml[^>]*>\s*)?<Error[\s>]")
 # Codes of SOS, MinIO and Ceph. Some arrive with a 5xx status, but a retry does not help.
 _FULL_CODES: Final = frozenset(
     {"InsufficientStorage", "QuotaExceeded", "XMinioStorageFull", "XMinioAdminBucketQuotaExceeded"}
 )
 _EXPIRED_CODES: Final = frozenset({"ExpiredToken", "TokenRefreshRequired", "SecurityTokenExpired"})
-_CHECK_KEYS: Final = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+_UNKNOWN_KEY_CODES: Final = frozenset({"InvalidAccessKeyId", "InvalidToken", "InvalidTokenId"})
+_USE_VIRTUAL_HOSTS: Final = "set AWS_S3_ADDRESSING_STYLE=virtual"
 _NEXT_STEPS: Final = {
-    "InvalidAccessKeyId": _CHECK_KEYS,
-    "SignatureDoesNotMatch": _CHECK_KEYS,
-    "AccessDenied": "check the permissions of the key in AWS_ACCESS_KEY_ID",
-    "ExpiredToken": "renew AWS_SESSION_TOKEN and its keys",
-    "InvalidToken": "check AWS_SESSION_TOKEN",
+    **dict.fromkeys(_UNKNOWN_KEY_CODES, "check {keys}"),
+    "SignatureDoesNotMatch": "check {keys}",
+    "AccessDenied": "check the permissions of {keys}",
+    "SecondLevelDomainForbidden": _USE_VIRTUAL_HOSTS,
+    "PathStyleDomainForbidden": _USE_VIRTUAL_HOSTS,
     "RequestTimeTooSkewed": "correct this machine's clock",
     "NoSuchBucket": "check the bucket's name, or create the bucket",
 }
@@ -45,6 +50,12 @@ class CredentialsExpired(SosError):
     This is no S3ClientError, because it ends the run instead of failing one object.
     """
 
+    def __init__(self, refusal: str, cause: str, keys: str) -> None:
+        super().__init__(
+            f"the keys have expired or were revoked ({refusal}), and {cause}: renew {keys}, and run"
+            " the command again"
+        )
+
 
 class S3Unreachable(S3ClientError):
     """No complete and valid reply arrived, in spite of retries."""
@@ -53,7 +64,7 @@ class S3Unreachable(S3ClientError):
 class S3Refused(S3ClientError):
     """The store answered with an error. ``code`` is empty if the reply has no error document."""
 
-    def __init__(self, request: str, reply: Reply) -> None:
+    def __init__(self, request: str, reply: Reply, keys: str = "the keys") -> None:
         self.status = reply.status
         self.headers = reply.headers
         self.code = _error_field(reply.body, "Code")
@@ -61,8 +72,9 @@ class S3Refused(S3ClientError):
         text = f"{request}: {reply.status} {self.code}".rstrip()
         if message := _error_field(reply.body, "Message"):
             text += f": {message.rstrip('.')}"
+        self.without_advice = text
         if self.code in _NEXT_STEPS:
-            text += f"; {_NEXT_STEPS[self.code]}"
+            text += f"; {_NEXT_STEPS[self.code].format(keys=keys)}"
         super().__init__(text)
 
     @property
@@ -74,6 +86,11 @@ class S3Refused(S3ClientError):
     def is_expired(self) -> bool:
         """Whether the store says that the session token has expired."""
         return self.code in _EXPIRED_CODES
+
+    @property
+    def is_unknown_key(self) -> bool:
+        """Whether the store does not know the keys. Some stores report expired keys this way."""
+        return self.code in _UNKNOWN_KEY_CODES
 
     @property
     def is_transient(self) -> bool:
@@ -90,6 +107,11 @@ class Reply:
     headers: Mapping[str, str]
     raw_headers: Sequence[tuple[bytes, bytes]]
     body: bytes
+
+    @property
+    def is_error_document(self) -> bool:
+        """Whether the body is an S3 error, which a store may send after the status 200."""
+        return _ERROR_DOCUMENT.match(self.body) is not None
 
     def xml(self, root: str) -> XmlElement:
         """Parse the body, whose top element must be ``root``. Tags lose their namespaces.
@@ -112,7 +134,8 @@ class Reply:
 
 def _unexpected_document(root: str) -> S3ClientError:
     return S3ClientError(
-        f"the reply is not a valid {root} document: check that the endpoint is an S3 port"
+        f"the reply is not a valid {root} document: check that the endpoint is an S3 port,"
+        " without the name of a bucket"
     )
 
 

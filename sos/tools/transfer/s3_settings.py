@@ -1,36 +1,58 @@
-"""The address of an S3 store and the keys for it, from a flag and the standard AWS variables.
-
-No other source is consulted: neither ``~/.aws`` nor an instance metadata service.
-"""
+"""How to reach an S3 store, from a flag, the standard AWS variables and an AWS profile."""
 
 from __future__ import annotations
 
+import os
 import re
 import ssl
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final
+from urllib.parse import quote
 
 from yarl import URL
 
 from sos.base.errors import StartRefused
-from sos.s3.auth.signer import Credentials
+from sos.base.text_input import trim
+from sos.net.trust import verifying_context
+from sos.tools.transfer.s3_keys import KeySource, choose_key_source, has_key_variables
+from sos.tools.transfer.s3_profiles import Profile, chosen_profile, read_profile
+from sos.tools.transfer.s3_proxy import Proxy, choose_proxy
 
 DEFAULT_REGION: Final = "us-east-1"
 REGION_NAME: Final = re.compile(r"[A-Za-z0-9_.-]{1,64}")
 _AWS_HOST: Final = re.compile(r"s3(\.dualstack)?(?:[.-][a-z]+(?:-[a-z]+)+-\d+)?\.amazonaws\.com")
+_HOST_LABEL: Final = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
+_IP_ADDRESS: Final = re.compile(r"[\d.]+|.*:.*")
 _ENDPOINT_FORM: Final = "use http://HOST:PORT or https://HOST, such as https://s3.amazonaws.com"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class S3Settings:
-    """How to reach one S3 store. ``endpoint`` is ``SCHEME://HOST[:PORT]``."""
+    """How to reach one S3 store. ``endpoint`` is ``SCHEME://HOST[:PORT][/PATH]``."""
 
     endpoint: str
-    credentials: Credentials
-    session_token: str = field(default="", repr=False)
-    region: str = DEFAULT_REGION  # A store that names another region for a bucket overrides this.
-    tls: ssl.SSLContext | None = None  # None trusts the system's certificate authorities.
+    keys: KeySource
+    region: str  # A store that names another region for a bucket overrides this.
+    tls: ssl.SSLContext | None  # None if no connection uses TLS.
+    proxy: Proxy | None
+    is_virtual_hosted: bool
+
+    @property
+    def has_path(self) -> bool:
+        return "/" in self.endpoint.partition("://")[2]
+
+    def locate(self, region: str, bucket: str, key: str) -> tuple[str, str, str]:
+        """Return the scheme, the host with its port, and the percent-encoded path of a request."""
+        scheme, _, rest = self.endpoint_for(region).partition("://")
+        host, slash, base = rest.partition("/")
+        # A wildcard certificate covers only one label, so HTTPS allows no dot in the name.
+        labels = [bucket] if scheme == "https" else bucket.split(".")
+        if self.is_virtual_hosted and all(map(_HOST_LABEL.fullmatch, labels)):
+            return scheme, f"{bucket}.{host}", f"{slash}{base}/{quote(key)}"
+        path = f"{slash}{base}/{quote(bucket, safe='')}"
+        return scheme, host, f"{path}/{quote(key)}" if key else path
 
     def endpoint_for(self, region: str) -> str:
         """The endpoint that serves ``region``. Only AWS has one for each region."""
@@ -41,37 +63,54 @@ class S3Settings:
         return f"{scheme}://s3{aws[1] or ''}.{region}.amazonaws.com"
 
 
-def settings_from_environment(endpoint: str | None, environ: Mapping[str, str]) -> S3Settings:
-    """Read the AWS_* variables. ``endpoint`` overrides AWS_ENDPOINT_URL. Raises: StartRefused."""
-    endpoint = endpoint or environ.get("AWS_ENDPOINT_URL_S3") or environ.get("AWS_ENDPOINT_URL")
+def settings_from_environment(
+    endpoint: str | None, environ: Mapping[str, str], *, uses_proxy: bool = True
+) -> S3Settings:
+    """``endpoint`` overrides the variables, which override the profile. Raises: StartRefused."""
+    profile = _applicable_profile(environ)
+
+    def setting(name: str, *variables: str) -> str:
+        given = (trim(environ.get(variable, "")) for variable in variables)
+        return next(filter(None, given), profile.get(name))
+
+    endpoint = endpoint or setting("endpoint_url", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")
     if not endpoint:
         raise StartRefused(
             f"no S3 endpoint is given: pass --endpoint or set AWS_ENDPOINT_URL; {_ENDPOINT_FORM}"
         )
     endpoint = _parse_endpoint(endpoint)
-    access_key = _token(environ, "AWS_ACCESS_KEY_ID")
-    secret_key = _token(environ, "AWS_SECRET_ACCESS_KEY")
-    if not access_key or not secret_key:
+    url = URL(endpoint)
+    region = setting("region", "AWS_REGION", "AWS_DEFAULT_REGION") or DEFAULT_REGION
+    if not REGION_NAME.fullmatch(region):
         raise StartRefused(
-            f"no keys for {endpoint} are given: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+            f"{region!r} is not a region: correct AWS_REGION, AWS_DEFAULT_REGION or the profile"
         )
-    region = _token(environ, "AWS_REGION") or _token(environ, "AWS_DEFAULT_REGION")
-    if region and not REGION_NAME.fullmatch(region):
-        raise StartRefused(f"{region!r} is not a region: correct AWS_REGION or AWS_DEFAULT_REGION")
+    style = setting("addressing_style", "AWS_S3_ADDRESSING_STYLE").lower()
+    if style not in ("", "auto", "path", "virtual"):
+        raise StartRefused(
+            f"{style!r} is not an addressing style: set AWS_S3_ADDRESSING_STYLE or the profile's"
+            " addressing_style to path or virtual"
+        )
+    bundle = setting("ca_bundle", "AWS_CA_BUNDLE")
+    proxy = choose_proxy(url, environ) if uses_proxy else None
     return S3Settings(
         endpoint=endpoint,
-        credentials=Credentials(access_key, secret_key),
-        session_token=_token(environ, "AWS_SESSION_TOKEN"),
-        region=region or DEFAULT_REGION,
-        tls=_load_authorities(environ.get("AWS_CA_BUNDLE")),
+        keys=choose_key_source(environ, profile, endpoint),
+        region=region,
+        tls=_load_authorities(bundle) if bundle or proxy or url.scheme == "https" else None,
+        proxy=proxy,
+        is_virtual_hosted=style == "virtual" and not _IP_ADDRESS.fullmatch(url.raw_host or ""),
     )
 
 
-def _token(environ: Mapping[str, str], name: str) -> str:
-    value = environ.get(name, "").strip()
-    if not value.isprintable():
-        raise StartRefused(f"{name} contains a control character or invalid text: set it again")
-    return value
+def _applicable_profile(environ: Mapping[str, str]) -> Profile:
+    if not has_key_variables(environ):
+        return read_profile(environ)
+    # Keys in variables need no file, and the default profile probably describes another store.
+    if chosen_profile(environ) or environ.get("AWS_CONFIG_FILE"):
+        with suppress(StartRefused):
+            return read_profile(environ)
+    return Profile("default")
 
 
 def _parse_endpoint(text: str) -> str:
@@ -85,17 +124,16 @@ def _parse_endpoint(text: str) -> str:
         (url.raw_host or "").encode("idna")
     except ValueError as error:
         raise refusal from error
-    if url.scheme not in ("http", "https") or not url.raw_host or url.path_qs.strip("/"):
+    if url.scheme not in ("http", "https") or not url.raw_host or url.query_string:
         raise refusal
-    return f"{url.scheme}://{url.host_port_subcomponent}"
+    return f"{url.scheme}://{url.host_port_subcomponent}{url.raw_path.rstrip('/')}"
 
 
-def _load_authorities(path: str | None) -> ssl.SSLContext | None:
-    if not path:
-        return None
+def _load_authorities(path: str) -> ssl.SSLContext:
     try:
-        return ssl.create_default_context(cafile=path)
+        return verifying_context(os.path.expanduser(path) or None)
     except OSError as error:
         raise StartRefused(
-            f"cannot load AWS_CA_BUNDLE {path!r}: {error.strerror}; it must be a PEM file"
+            f"cannot load {path!r}: {error.strerror}; AWS_CA_BUNDLE or the profile's ca_bundle"
+            " must be a PEM file"
         ) from error

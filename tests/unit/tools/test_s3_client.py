@@ -16,7 +16,7 @@ from sos.tools.transfer.s3_replies import (
     S3Unreachable,
 )
 from sos.tools.transfer.s3_settings import settings_from_environment
-from tests.support.s3.tls import make_certificate
+from tests.support.s3.tls import make_signed_certificate
 
 KEYS = {"AWS_ACCESS_KEY_ID": "access", "AWS_SECRET_ACCESS_KEY": "secret"}
 QUICK = RetryPolicy(attempts=4, first_pause_s=0.001)
@@ -103,13 +103,54 @@ def test_body_that_a_proxy_compressed_is_read_again(etag, size):
 
 def test_expired_token_is_not_an_error_of_one_request():
     with pytest.raises(CredentialsExpired, match="AWS_SESSION_TOKEN") as raised:
-        get(error(400, "ExpiredToken"))
+        get(error(400, "ExpiredToken"), environ={"AWS_SESSION_TOKEN": "token"})
     assert not isinstance(raised.value, S3ClientError)
 
 
 def test_throttling_and_cut_replies_are_retried():
     got, _ = get(error(503, "SlowDown"), reply(429), reply(200, b"a", length=2), reply(200, b"ab"))
     assert got.body == b"ab"
+
+
+def test_error_after_the_status_200_is_not_a_success():
+    async def put(*replies):
+        async with scripted(*replies) as (s3, heads):
+            await s3.request("PUT", "b", "k")
+            return len(heads)
+
+    assert asyncio.run(put(error(200, "InternalError"), reply(522), reply(200))) == 3
+    with pytest.raises(S3Refused, match="AccessDenied"):
+        asyncio.run(put(error(200, "AccessDenied")))
+    assert b"stored text" in get(error(200, "stored text"))[0].body
+
+
+@pytest.mark.parametrize(
+    ("method", "expiry"),
+    [
+        ("GET", [error(400, "ExpiredToken")]),
+        ("GET", [error(403, "InvalidAccessKeyId")]),
+        ("HEAD", [reply(400), error(400, "ExpiredToken"), reply(200)]),
+    ],
+)
+def test_expired_keys_are_read_again_from_the_profile(tmp_path, method, expiry):
+    path = tmp_path / "credentials"
+    text = "[default]\naws_access_key_id=a\naws_secret_access_key=s\naws_session_token="
+    path.write_text(text + "old")
+    environ = {"AWS_ACCESS_KEY_ID": "", "AWS_SHARED_CREDENTIALS_FILE": str(path)}
+
+    async def run():
+        async with scripted(reply(200), *expiry, reply(200), *expiry, environ=environ) as (
+            s3,
+            heads,
+        ):
+            await s3.request(method, "b", "k")
+            path.write_text(text + "new")
+            await s3.request(method, "b", "k")
+            assert "x-amz-security-token: new" in heads[-1]
+            with pytest.raises(CredentialsExpired, match="profile 'default'"):
+                await s3.request(method, "b", "k")
+
+    asyncio.run(run())
 
 
 def test_retries_end():
@@ -177,13 +218,19 @@ def test_store_that_stops_reading_an_upload_times_out():
         asyncio.run(run())
 
 
-def test_private_authority_needs_the_bundle(tmp_path):
-    certificate, key = make_certificate(tmp_path)
+def test_private_authority_needs_the_bundle(tmp_path, monkeypatch):
+    def as_since_python_3_13(*arguments, create=ssl.create_default_context, **options):
+        context = create(*arguments, **options)
+        context.verify_flags |= ssl.VERIFY_X509_STRICT
+        return context
+
+    monkeypatch.setattr(ssl, "create_default_context", as_since_python_3_13)
+    authority, certificate, key = make_signed_certificate(tmp_path, "store.test")
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     tls.load_cert_chain(certificate, key)
     with pytest.raises(S3Unreachable, match="set AWS_CA_BUNDLE"):
         get(reply(200), tls=tls)
-    assert get(reply(200), tls=tls, environ={"AWS_CA_BUNDLE": str(certificate)})[0].status == 200
+    assert get(reply(200), tls=tls, environ={"AWS_CA_BUNDLE": str(authority)})[0].status == 200
 
 
 def test_web_page_is_not_taken_for_an_empty_listing():
@@ -198,7 +245,7 @@ def test_web_page_is_not_taken_for_an_empty_listing():
         (None, KEYS, "AWS_ENDPOINT_URL"),
         ("127.0.0.1:9000", KEYS, "not an S3 endpoint"),
         ("http://127.0.0.1:99999", KEYS, "not an S3 endpoint"),
-        ("http://127.0.0.1/bucket", KEYS, "not an S3 endpoint"),
+        ("http://127.0.0.1/?a=b", KEYS, "not an S3 endpoint"),
         ("http://a:b@127.0.0.1", KEYS, "must not contain keys"),
         ("http://127.0.0.1", {}, "AWS_ACCESS_KEY_ID"),
         ("http://127.0.0.1", KEYS | {"AWS_SESSION_TOKEN": "a\nb"}, "control character"),
