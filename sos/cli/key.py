@@ -15,12 +15,11 @@ from sos.admin.messages import JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.base.bucket_names import is_bucket_name
 from sos.base.errors import SosError
-from sos.base.text_input import decode_text
+from sos.base.text_input import decode_text, trim
 from sos.cli.credentials import data_option, list_as_root, request_as_root, root_secret
 from sos.cli.options import TRIMMED, UserPath, admin_option, fail
 from sos.cli.quantities import DURATION_S
 from sos.cli.root_rotation import rotate_root_key
-from sos.config.parsers import parse_root_secret
 from sos.host.user_files import read_file
 from sos.net.address import Address
 
@@ -153,11 +152,14 @@ def _check_buckets(buckets: tuple[str, ...]) -> None:
 def _read_secret(path: str) -> str:
     try:
         content = sys.stdin.buffer.read(_STDIN_BYTES_MAX) if path == "-" else read_file(path)
-        secret = parse_root_secret(decode_text(content))
+        text = decode_text(content)
     except ValueError as error:
         fail(f"--secret-key-file {path}: {error}", 2)
+    secret = trim(text)
     if not 0 < len(secret) < _STDIN_BYTES_MAX:
         fail(f"--secret-key-file {path}: expected one line with the secret key", 2)
+    if secret != text.strip("\n"):
+        click.echo("sos: warning: the blanks around the secret key are not part of it", err=True)
     return secret
 
 

@@ -92,6 +92,11 @@ def test_imported_pair_works_once(cluster, node, tmp_path, access_key, secret_ke
     assert secret_key not in node.log_path.read_text()
 
 
+def test_blanks_around_an_imported_secret_are_dropped(node):
+    run_json(node, *import_words("padded"), stdin=" my-app-secret-key \r\n")
+    assert s3_client(node, "padded", "my-app-secret-key").get_object(**OBJECT)["ETag"]
+
+
 def test_imported_secret_is_not_sent_in_clear(node):
     sent = bytearray()
 
