@@ -70,14 +70,15 @@ def _install_promtool() -> None:
 
 
 def _install_proxies() -> None:
-    """Unpack nginx and HAProxy for the proxy tests. Installing them would start services."""
-    for program in ("nginx", "haproxy"):
+    """Unpack the programs of the proxy tests. Installing them would start services."""
+    packages = {"nginx": "nginx", "haproxy": "haproxy", "tinyproxy": "tinyproxy-bin"}
+    for program, package in packages.items():
         if shutil.which(program) or PYTHON.with_name(program).exists():
             continue
         if is_root_on_debian():
             say(f"unpacking {program} into the environment")
-            if unpack_debian_program(program, package=program):
-                if install_debian_libraries(program):
+            if unpack_debian_program(program, package=package):
+                if install_debian_libraries(package):
                     continue
                 PYTHON.with_name(program).unlink()
         say(f"missing here: {program}; tests that need it will be skipped")

@@ -14,6 +14,7 @@ from sos.s3.protocol.dates import format_iso_ms
 from sos.tools.backup.errors import DamagedFile
 from sos.tools.backup.inventory import Manifests, read_manifests
 from sos.tools.backup.manifest import Manifest
+from sos.tools.backup.repository import DAMAGED
 from sos.tools.transfer.meter import format_bytes
 
 
@@ -24,8 +25,9 @@ from sos.tools.transfer.meter import format_bytes
 def list_backups(
     location: str, endpoint: str | None, passphrase_file: str | None, as_json: bool
 ) -> None:
-    """Show the complete backups in DEST, oldest first.
+    """Show the finished backups in DEST, oldest first.
 
+    A backup is marked as incomplete if the cluster could not supply some of its blobs.
     The exit code is 1 if the description of a backup is damaged.
     """
     manifests = run_tool(_read(location, endpoint, passphrase_file))
@@ -42,6 +44,7 @@ def list_backups(
             "size",
             "added",
             "master key",
+            "",
         )
         lines = [heading, *map(_cells, intact)]
         widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
@@ -56,6 +59,12 @@ def list_backups(
 async def _read(location: str, endpoint: str | None, passphrase_file: str | None) -> Manifests:
     async with open_repository(location, endpoint, passphrase_file) as repository:
         manifests = await read_manifests(repository, await repository.backup_ids())
+        if damaged := [file async for file in repository.files(DAMAGED)]:
+            click.echo(
+                f"sos: warning: damage was found in {len(damaged):,} of the packs:"
+                " `sos backup verify` names the affected backups",
+                err=True,
+            )
         # This command takes no lock, so a prune may have removed some backups meanwhile.
         remaining = set(await repository.backup_ids())
         return {id_: manifest for id_, manifest in manifests.items() if id_ in remaining}
@@ -71,6 +80,7 @@ def _cells(manifest: Manifest) -> tuple[str, ...]:
         format_bytes(manifest.size_bytes),
         format_bytes(manifest.written_bytes),
         ",".join(manifest.master_key_ids) or "none",
+        f"INCOMPLETE: lacks {manifest.lost_count:,} of its blobs" if manifest.lost_count else "",
     )
 
 

@@ -33,14 +33,15 @@ def destination_options(function: Function) -> Function:
         metavar="URL",
         type=TRIMMED,
         help="The S3 store of an s3:// location. Its keys come from AWS_ACCESS_KEY_ID and "
-        "AWS_SECRET_ACCESS_KEY. [default: AWS_ENDPOINT_URL]",
+        "AWS_SECRET_ACCESS_KEY, or from AWS_PROFILE. [default: AWS_ENDPOINT_URL]",
     )(function)
 
 
 def read_passphrase(path: str | None) -> str | None:
     """Return the passphrase from the file ``path`` or the environment, or None if there is none.
 
-    Line ends at its end do not count, so that both sources give the same passphrase.
+    Line ends at its end do not count, so that both sources give the same passphrase. Other blanks
+    remain, because an existing destination may need them: see ``sos.tools.backup.config``.
     """
     if path is None:
         text = os.environ.get(PASSPHRASE_VARIABLE, "")

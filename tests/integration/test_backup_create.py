@@ -253,6 +253,8 @@ def test_other_cluster_with_a_lost_blob(destination, tmp_path):
         assert json.loads(done.stdout)["lost_objects"] == [named]
         assert objects_in(tmp_path / "own") == {**bodies, "lost": None}
         assert other.status()["last_backup"] is None
+        assert "INCOMPLETE: lacks 1 " in backups.run("backup", "list", tmp_path / "own").stdout
+        assert "INCOMPLETE" not in backups.run("backup", "list", destination).stdout
 
 
 def test_backup_continues_through_another_node(tmp_path):

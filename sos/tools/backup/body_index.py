@@ -90,6 +90,7 @@ class BodyIndex:
         self._database = sqlite3.connect("")  # SQLite deletes this file when it is closed.
         self._database.executescript(_SCHEMA)
         self.damaged_files: list[str] = []
+        self.archived_count = 0  # The packs in an archive storage class.
 
     @classmethod
     async def load(cls, repository: Repository) -> BodyIndex:
@@ -225,6 +226,7 @@ class BodyIndex:
                 name = PACKS + file.name.removeprefix(folder)
                 database.execute("INSERT OR IGNORE INTO marked VALUES (?)", (name,))
         async for file in repository.files(PACKS):
+            self.archived_count += file.is_archived
             database.execute(
                 "INSERT OR IGNORE INTO packs VALUES (NULL, :name, :size, :name IN marked, 0)",
                 {"name": file.name, "size": file.size},

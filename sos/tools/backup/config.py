@@ -10,6 +10,7 @@ import msgspec
 
 from sos.base.checksum import crc64nvme
 from sos.base.file_cipher import KEY_BYTES, FileCipher, stretch_passphrase
+from sos.base.text_input import trim
 from sos.tools.backup.errors import BackupRefused, DamagedFile, NewerBackupFormat, WrongPassphrase
 from sos.tools.backup.sealing import Sealing
 
@@ -21,6 +22,8 @@ _SCRYPT_N: Final = 65536
 _SCRYPT_R: Final = 8
 _SCRYPT_P: Final = 2
 _SALT_BYTES: Final = 32
+# An existing config may be locked with blanks around the passphrase that its owner never saw.
+_LIKELY_SPELLINGS: Final = ("{}", "{} ", " {}", "{}  ", "{}\t")
 
 
 class _Header(msgspec.Struct):
@@ -48,12 +51,26 @@ def new_config(passphrase: str | None) -> tuple[bytes, Sealing]:
     """Return the config of a new destination, which is encrypted if there is a passphrase."""
     master_key = encryption = None
     if passphrase is not None:
+        if not (passphrase := trim(passphrase)):
+            raise BackupRefused("the passphrase has only blanks: choose another one")
         master_key = secrets.token_bytes(KEY_BYTES)
         salt = secrets.token_bytes(_SALT_BYTES)
         encryption = _Encryption(_SCRYPT_N, _SCRYPT_R, _SCRYPT_P, salt, b"")
         encryption.wrapped_key = _key_cipher(encryption, passphrase).seal(0, master_key)
     config = _Config(_FORMAT_NAME, FORMAT_VERSION, encryption, _checksum(encryption))
     return msgspec.json.format(msgspec.json.encode(config)) + b"\n", Sealing(master_key)
+
+
+def passphrase_warnings(passphrase: str) -> list[str]:
+    """What the owner of a new config must know to type its passphrase again."""
+    warnings = []
+    if passphrase != trim(passphrase):
+        warnings.append("the blanks around the passphrase are not part of it")
+    if not trim(passphrase).isprintable():
+        warnings.append(
+            "the passphrase has more than one line, or an invisible character: keep an exact copy"
+        )
+    return warnings
 
 
 def unlock_config(content: bytes, passphrase: str | None, place: str) -> Sealing:
@@ -72,10 +89,12 @@ def unlock_config(content: bytes, passphrase: str | None, place: str) -> Sealing
             f"the backups in {place} are encrypted: set SOS_BACKUP_PASSPHRASE or give "
             "--passphrase-file"
         )
-    master_key = _key_cipher(encryption, passphrase).unseal(0, encryption.wrapped_key)
-    if master_key is None:
-        raise WrongPassphrase(f"wrong passphrase for the backups in {place}")
-    return Sealing(master_key)
+    likely = (spelling.format(trim(passphrase)) for spelling in _LIKELY_SPELLINGS)
+    for spelling in dict.fromkeys((passphrase, *likely)):
+        master_key = _key_cipher(encryption, spelling).unseal(0, encryption.wrapped_key)
+        if master_key is not None:
+            return Sealing(master_key)
+    raise WrongPassphrase(f"wrong passphrase for the backups in {place}")
 
 
 def _parse(content: bytes, place: str) -> _Config:

@@ -22,6 +22,7 @@ from sos.catalog.schema.codec import decode_formation
 from sos.net.address import Address
 from sos.tools.backup.body_copier import BodyCopier
 from sos.tools.backup.body_index import BodyIndex
+from sos.tools.backup.config import passphrase_warnings
 from sos.tools.backup.damaged_objects import DamagedObject, DamagedObjects
 from sos.tools.backup.errors import BackupError, BackupRefused, DamagedFile, NoBackups
 from sos.tools.backup.hold import Hold, hold_garbage
@@ -82,6 +83,8 @@ async def create_backup(
         if repository is None:
             repository = await Repository.initialize(destination, request.passphrase)
             failpoints.hit("backup.config.written")
+            for warning in passphrase_warnings(request.passphrase or ""):
+                warn(warning)
         return await _Backup(repository, request, lock, hold, meter, warn).run()
 
 
@@ -167,6 +170,12 @@ class _Backup:
             base = await self._choose_base(backup_ids, lineage, export.info.cluster_id.hex())
             self._meter.begin("reading the destination's index")
             async with await BodyIndex.load(repository) as index:
+                if index.archived_count:
+                    self._warn(
+                        f"the store has archived {index.archived_count:,} of the packs that backups"
+                        " share: restore them there (RestoreObject) before `sos restore` or"
+                        " `sos backup verify`"
+                    )
                 await index.index_loose_packs()
                 rows = await self._copy_rows(export, index, base)
                 bodies = BodyCopier(

@@ -27,9 +27,9 @@ from sos.tools.backup.repository import CONDEMNED, MANIFESTS, PACKS, ROWS, Repos
 from sos.tools.backup.retention import Retention
 from sos.tools.backup.selection import choose_backups, ids_by_cluster
 from sos.tools.backup.uploads import Uploads
-from sos.tools.transfer.destination import TEMPORARY_FOLDER, DestinationFull
+from sos.tools.transfer.destination import TEMPORARY_FOLDER, DestinationFull, FileArchived
 from sos.tools.transfer.locks import Lock
-from sos.tools.transfer.meter import Meter
+from sos.tools.transfer.meter import Meter, format_bytes
 
 _BATCH_FILES: Final = 256
 _BATCH_COPY_BYTES: Final = 8 * PACK_BYTES  # The extra space that rewriting packs may need.
@@ -45,6 +45,7 @@ class PruneSummary:
     deleted_files: int = 0  # Packs, files of rows, and temporary files.
     rewritten_packs: int = 0
     freed_bytes: int = 0
+    retained_bytes: int = 0  # Deleted, but a versioned bucket keeps them as old versions.
     warnings: list[str] = field(default_factory=list)
 
 
@@ -86,6 +87,12 @@ async def prune_backups(
             )
         pruner = _Pruner(repository, index, lock, meter, summary, is_dry_run=is_dry_run)
         await pruner.run(kept)
+    if summary.freed_bytes and await repository.destination.keeps_deleted_files():
+        summary.retained_bytes, summary.freed_bytes = summary.freed_bytes, 0
+        summary.warnings.append(
+            f"the bucket is versioned, so {format_bytes(summary.retained_bytes)} of deleted files"
+            " stay as old versions: a lifecycle rule that expires noncurrent versions frees them"
+        )
     return summary
 
 
@@ -115,6 +122,7 @@ class _Pruner:
         self._summary = summary
         self._is_dry_run = is_dry_run
         self._lacks_bodies = False
+        self._archived_count = 0
 
     async def run(self, kept: Sequence[Manifest]) -> None:
         await self._mark_used(kept)
@@ -135,6 +143,11 @@ class _Pruner:
             self._summary.warnings.append(
                 "the destination is too full to rewrite partly used files: keep fewer backups, or"
                 " add space and prune again"
+            )
+        if self._archived_count:
+            self._summary.warnings.append(
+                f"the store has archived {self._archived_count:,} of the partly used packs, so they"
+                " stay until no backup needs them"
             )
 
     async def _mark_used(self, kept: Sequence[Manifest]) -> None:
@@ -204,7 +217,11 @@ class _Pruner:
         if self._is_dry_run:
             return True
         self._lock.raise_if_lost()
-        pieces = await read_pieces(self._repository, needed)
+        try:
+            pieces = await read_pieces(self._repository, needed)
+        except FileArchived:
+            self._archived_count += 1
+            return False
         self._meter.advance(_stored_bytes(needed))
         if len(pieces) < len(needed):
             await self._repository.mark_damaged(pack.name)

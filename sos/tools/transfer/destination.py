@@ -29,6 +29,10 @@ class FileUnreadable(DestinationError):
     """The disk cannot read this file. Other files may be intact."""
 
 
+class FileArchived(DestinationError):
+    """The file is intact, but the store must restore it from its archive before a read."""
+
+
 class DestinationFull(DestinationError):
     """The destination lacks space or quota. No part of the file was stored."""
 
@@ -44,6 +48,7 @@ class StoredFile:
     name: str
     size: int
     modified_ms: int
+    is_archived: bool = False
 
 
 class Destination(Protocol):
@@ -70,6 +75,9 @@ class Destination(Protocol):
 
     async def delete(self, name: str) -> None:
         """Remove a file. A missing file is no error."""
+
+    async def keeps_deleted_files(self) -> bool:
+        """Whether deleted files still take space, as in a versioned bucket."""
 
 
 def check_name(name: str) -> str:

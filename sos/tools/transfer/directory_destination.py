@@ -64,6 +64,9 @@ class DirectoryDestination:
         with _reporting("remove", path):
             await asyncio.to_thread(_remove, path)
 
+    async def keeps_deleted_files(self) -> bool:
+        return False
+
     def _write(self, path: Path, data: bytes) -> None:
         self._make_folder(path.parent)
         if data:

@@ -8,7 +8,9 @@ Expiry can therefore be wrong, as for a suspended laptop, and safety does not de
 first stores what it is about to rely on, and then calls ``Lock.check``. If its claim still exists,
 every later holder will see what it stored.
 
-Both files are empty, so that a full destination can still be locked and pruned.
+A command that may not delete its claim stores a *release* file beside it instead.
+
+All these files are empty, so that a full destination can still be locked and pruned.
 """
 
 from __future__ import annotations
@@ -38,6 +40,7 @@ EXPIRY_S: Final = 300.0
 WAIT_S_DEFAULT: Final = 600.0  # Longer than the expiry, so that a dead holder fails no command.
 _HEARTBEAT_S: Final = 30.0
 _HEARTBEAT_SUFFIX: Final = ".heartbeat"
+_RELEASED_SUFFIX: Final = ".released"
 _RELEASE_S_MAX: Final = 5.0
 _POLL_S_MIN: Final = 0.1
 _POLL_S_MAX: Final = 5.0
@@ -103,7 +106,8 @@ class Lock:
         try:
             await self.check()
         except LockLost:
-            await self._destination.delete(name)
+            with suppress(DestinationDenied):
+                await self._destination.delete(name)
             raise
 
     async def keep_alive(self) -> None:
@@ -130,15 +134,10 @@ async def hold_lock(
 
     Raises: DestinationBusy, DestinationError.
     """
-    owner = this_process()
-    claim = (
-        f"{LOCKS_FOLDER}{kind.value}-{owner.machine}-{owner.pid}-{owner.start_ticks}"
-        f"-{secrets.token_hex(8)}"
-    )
+    contender = _Contender(destination, kind)
     try:
         try:
-            await _Contender(destination, kind, claim).acquire(wait_s, on_wait)
-            lock = Lock(destination, claim)
+            lock = Lock(destination, await contender.acquire(wait_s, on_wait))
         except (DestinationDenied, DestinationFull):
             if kind is not LockKind.READ:
                 raise
@@ -152,7 +151,7 @@ async def hold_lock(
     finally:
         with suppress(DestinationError, TimeoutError):  # A claim that stays behind expires.
             async with asyncio.timeout(_RELEASE_S_MAX):
-                await _remove(destination, claim)
+                await contender.release()
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,14 +172,16 @@ class _Rival:
 class _Contender:
     """One command's attempts to acquire a lock."""
 
-    def __init__(self, destination: Destination, kind: LockKind, claim: str) -> None:
+    def __init__(self, destination: Destination, kind: LockKind) -> None:
         self._destination = destination
         self._kind = kind
-        self._claim = claim
+        self._claim = ""  # Empty while this command has no claim.
+        self._may_delete = True
         # The monotonic time of each claim's heartbeat, by the claim and the heartbeat's timestamp.
         self._heartbeats: dict[tuple[str, int], float] = {}
 
-    async def acquire(self, wait_s: float, on_wait: Callable[[str], None]) -> None:
+    async def acquire(self, wait_s: float, on_wait: Callable[[str], None]) -> str:
+        """Return the claim that holds the lock."""
         location = self._destination.location
         started = time.monotonic()
         pause_s = _POLL_S_MIN
@@ -198,12 +199,29 @@ class _Contender:
             await asyncio.sleep(pause_s * random.uniform(0.5, 1))  # noqa: S311 - only jitter
             pause_s = min(_POLL_S_MAX, pause_s * 1.5)
             rival = await self._find_rival() or await self._try_claim()
+        # A prune finds out before it changes anything. The heartbeat file does not exist yet.
+        if self._kind is LockKind.PRUNE and not await self._delete(self._claim + _HEARTBEAT_SUFFIX):
+            raise DestinationDenied(
+                f"cannot prune {location} without the permission to delete: use another key or user"
+            )
+        return self._claim
+
+    async def release(self) -> None:
+        if self._claim and not await self._delete(self._claim, self._claim + _HEARTBEAT_SUFFIX):
+            await self._destination.put(self._claim + _RELEASED_SUFFIX, b"")
+        self._claim = ""
 
     async def _try_claim(self) -> _Rival | None:
+        owner = this_process()
+        # A release is final, so each attempt has a new name.
+        self._claim = (
+            f"{LOCKS_FOLDER}{self._kind.value}-{owner.machine}-{owner.pid}-{owner.start_ticks}"
+            f"-{secrets.token_hex(8)}"
+        )
         await self._destination.put(self._claim, b"")
         rival = await self._find_rival()
         if rival is not None:
-            await self._destination.delete(self._claim)
+            await self.release()
         return rival
 
     async def _find_rival(self) -> _Rival | None:
@@ -212,10 +230,10 @@ class _Contender:
         now = time.monotonic()
         rival = None
         for name, claimed_ms in times.items():
-            if name.endswith(_HEARTBEAT_SUFFIX):
-                claim = name.removesuffix(_HEARTBEAT_SUFFIX)
+            if name.endswith((_HEARTBEAT_SUFFIX, _RELEASED_SUFFIX)):
+                claim = name.rpartition(".")[0]
                 if claim not in times and _CLAIM.fullmatch(claim):
-                    await self._destination.delete(name)
+                    await self._delete(name)
             found = _CLAIM.fullmatch(name)
             if found is None or name == self._claim:
                 continue
@@ -226,13 +244,30 @@ class _Contender:
             age_s = max(0, times.get(self._claim, heartbeat_ms) - heartbeat_ms) / 1000
             idle_s = now - self._heartbeats.setdefault((name, heartbeat_ms), now - age_s)
             conflicts = kind.conflicts_with(self._kind)
-            if owner.has_ended() or (conflicts and idle_s >= EXPIRY_S):
-                await _remove(self._destination, name)
+            if name + _RELEASED_SUFFIX in times or owner.has_ended():
+                await self._delete(name, name + _HEARTBEAT_SUFFIX, name + _RELEASED_SUFFIX)
+            elif conflicts and idle_s >= EXPIRY_S:
+                await self._expire(name, kind)
             elif conflicts:
                 rival = _Rival(kind, owner, idle_s)
         return rival
 
+    async def _expire(self, claim: str, kind: LockKind) -> None:
+        is_removed = await self._delete(claim, claim + _HEARTBEAT_SUFFIX)
+        # A holder whose claim remains may resume. That is harmless if both commands only add files.
+        if not is_removed and LockKind.PRUNE in (kind, self._kind):
+            raise DestinationDenied(
+                f"cannot remove the expired lock of {_ACTIVITIES[kind]} from"
+                f" {self._destination.location}: run `sos backup prune` with the permission to"
+                " delete"
+            )
 
-async def _remove(destination: Destination, claim: str) -> None:
-    await destination.delete(claim)
-    await destination.delete(claim + _HEARTBEAT_SUFFIX)
+    async def _delete(self, *names: str) -> bool:
+        """Delete files in order. Returns False, and stops trying, once the destination refuses."""
+        if self._may_delete:
+            try:
+                for name in names:
+                    await self._destination.delete(name)
+            except DestinationDenied:
+                self._may_delete = False
+        return self._may_delete

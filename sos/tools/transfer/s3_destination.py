@@ -12,6 +12,7 @@ from sos.tools.transfer.destination import (
     DestinationDenied,
     DestinationError,
     DestinationFull,
+    FileArchived,
     FileMissing,
     StoredFile,
     check_name,
@@ -19,6 +20,7 @@ from sos.tools.transfer.destination import (
 from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_replies import CredentialsExpired, S3ClientError, S3Refused, XmlElement
 
+_ARCHIVE_CLASSES: Final = ("GLACIER", "DEEP_ARCHIVE")
 _FILE_BYTES_MAX: Final = 1024**3  # Far above the size of any file of a backup.
 
 
@@ -30,10 +32,12 @@ class S3Destination:
         self._client = client
         self._bucket = bucket
         self._prefix = prefix
+        self._has_version_ids = False
 
     async def put(self, name: str, data: bytes) -> None:
         with self._reporting(name):
-            await self._client.request("PUT", self._bucket, self._key(name), body=data)
+            reply = await self._client.request("PUT", self._bucket, self._key(name), body=data)
+        self._has_version_ids = reply.headers.get("x-amz-version-id", "null") != "null"
 
     async def get(self, name: str, offset: int = 0, size: int | None = None) -> bytes:
         headers = {}
@@ -77,6 +81,15 @@ class S3Destination:
         except FileMissing:
             return
 
+    async def keeps_deleted_files(self) -> bool:
+        try:
+            reply = await self._client.request("GET", self._bucket, query=[("versioning", "")])
+            status = reply.xml("VersioningConfiguration").findtext("Status")
+        except S3ClientError as error:
+            # A version id is weaker evidence, because some stores without versions send one.
+            return isinstance(error, S3Refused) and error.status == 403 and self._has_version_ids
+        return status in ("Enabled", "Suspended")
+
     def _key(self, name: str) -> str:
         return self._prefix + check_name(name)
 
@@ -90,7 +103,8 @@ class S3Destination:
                 f"cannot list {self.location}: the entry for {key!r} lacks a valid size or time"
             ) from error
         name = (unquote_plus(key) if is_encoded else key).removeprefix(self._prefix)
-        return StoredFile(name, size, round(modified.timestamp() * 1000))
+        is_archived = entry.findtext("StorageClass") in _ARCHIVE_CLASSES
+        return StoredFile(name, size, round(modified.timestamp() * 1000), is_archived)
 
     @contextmanager
     def _reporting(self, name: str) -> Iterator[None]:
@@ -99,12 +113,18 @@ class S3Destination:
         except S3Refused as error:
             if error.code == "NoSuchKey":
                 raise FileMissing(f"{self.location}/{name} is missing") from error
+            if error.code == "InvalidObjectState":
+                raise FileArchived(
+                    f"{self.location}/{name} is archived, so it cannot be read now: restore the"
+                    f" archived files of {self.location} in that store (RestoreObject), and run"
+                    " the command again"
+                ) from error
             if error.is_full:
                 raise DestinationFull(
                     f"{error}; the destination is full: free space, for example with"
                     " `sos backup prune`"
                 ) from error
-            if error.code == "AccessDenied":
+            if error.code in ("AccessDenied", "MethodNotAllowed"):
                 raise DestinationDenied(str(error)) from error
             raise DestinationError(str(error)) from error
         except (S3ClientError, CredentialsExpired) as error:

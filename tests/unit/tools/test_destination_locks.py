@@ -113,3 +113,35 @@ def test_only_a_reader_runs_on_a_read_only_destination(tmp_path):
     assert asyncio.run(is_free(ReadOnly(str(tmp_path)), READ))
     with pytest.raises(DestinationDenied):
         asyncio.run(is_free(ReadOnly(str(tmp_path)), BACKUP))
+
+
+class AppendOnly(DirectoryDestination):
+    async def delete(self, name):
+        raise DestinationDenied("denied")
+
+
+def test_locks_work_without_the_permission_to_delete(destination, tmp_path):
+    append_only = AppendOnly(str(tmp_path))
+
+    async def run():
+        async with hold_lock(append_only, BACKUP):
+            assert not await is_free(append_only, BACKUP)
+            assert not await is_free(destination, PRUNE)
+        assert await is_free(append_only, BACKUP)
+        assert await is_free(destination, PRUNE)
+
+    asyncio.run(run())
+    assert not os.listdir(tmp_path / "locks")
+
+
+def test_expired_claim_that_cannot_be_deleted_is_passed_unless_it_is_a_prune(tmp_path):
+    append_only = AppendOnly(str(tmp_path))
+
+    def is_free_beside(claim):
+        asyncio.run(append_only.put(claim, b""))
+        age(tmp_path / claim, EXPIRY_S + 1)
+        return asyncio.run(is_free(append_only, BACKUP))
+
+    assert is_free_beside("locks/backup-elsewhere-1-1-0")
+    with pytest.raises(DestinationDenied, match="expired lock of a prune"):
+        is_free_beside("locks/prune-elsewhere-1-1-0")
