@@ -168,6 +168,8 @@ def test_editor_keeps_refused_text_and_saves_every_example(page, s3, bucket, tit
     text.fill(MARKUP)
     press(editor, "Save")
     expect(editor.get_by_role("alert")).to_contain_text(code)
+    editor.get_by_role("group", name="Examples").get_by_role("button").first.click()
+    expect(editor.get_by_role("alert")).to_contain_text("Correct or clear")
     expect(text).to_have_value(MARKUP)
     press(editor, "Discard changes")
     examples = editor.get_by_role("group", name="Examples").get_by_role("button").all()
@@ -178,7 +180,11 @@ def test_editor_keeps_refused_text_and_saves_every_example(page, s3, bucket, tit
         expect(editor.locator("[aria-busy]")).to_have_count(0)
         press(editor, "Save")
         expect(editor.get_by_text("Active", exact=True)).to_be_visible()
-        getattr(s3, getter)(Bucket=bucket)
+        example.click()
+        expect(editor).not_to_contain_text("Unsaved changes")
+    got = getattr(s3, getter)(Bucket=bucket)
+    rules = got.get("Rules") or got.get("CORSRules") or json.loads(got["Policy"])["Statement"]
+    assert len(rules) == len(examples)
     press(editor, "Remove")
     press(page.get_by_role("dialog"), "Remove")
     expect(editor).to_contain_text("Not set")
@@ -208,6 +214,35 @@ def test_publishing_keeps_an_unsaved_policy(page, bucket):
     press(page.get_by_role("dialog"), "Make public")
     expect(page.get_by_role("dialog")).to_have_count(0)
     expect(text).to_have_value(draft)
+    press(card(page, "Bucket policy"), "Save")
+    expect(page.get_by_role("dialog")).to_contain_text("changed while you were editing")
+
+
+def test_example_keeps_a_stored_rule_with_the_same_id(page, s3, bucket):
+    rule = {"ID": "logs", "Status": "Enabled", "Filter": {"Prefix": "a"}, "Expiration": {"Days": 3}}
+    s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
+    visit(page, f"/buckets/{bucket}/settings")
+    press(page, "Delete logs/ after 30 days")
+    press(card(page, "Lifecycle"), "Save")
+    expect(page.get_by_text("Saved the lifecycle configuration.")).to_be_visible()
+    kept, added = s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
+    assert (kept, added["ID"]) == (rule, "logs-2")
+
+
+def test_leaving_with_unsaved_edits_asks(page, bucket):
+    visit(page, f"/buckets/{bucket}/settings")
+    text = card(page, "CORS").get_by_role("textbox")
+    text.fill("draft")
+    objects = page.get_by_role("link", name="Objects", exact=True)
+    question = page.get_by_role("dialog", name="Leave without saving?")
+    for leave in (objects.click, page.go_back, page.get_by_role("button", name="Sign out").click):
+        leave()
+        press(question, "Cancel")
+        expect(page).to_have_url(re.compile("/settings$"))
+        expect(text).to_have_value("draft")
+    objects.click()
+    press(question, "Discard and leave")
+    expect(page.get_by_text("This bucket is empty")).to_be_visible()
 
 
 def test_read_only_key_cannot_change_settings(open_console, s3, admin, bucket):

@@ -267,3 +267,28 @@ def test_rename_moves_an_object_and_never_replaces_another(page, s3, bucket):
     expect(names(page)).to_have_text(["../", "taken"])
     assert stored_keys(s3, bucket) == [new, "taken"]
     assert (read(s3, bucket, new), read(s3, bucket, "taken")) == (old.encode(), b"taken")
+
+
+def test_rename_to_a_folder_keeps_the_name(page, s3, bucket):
+    put(s3, bucket, "contract")
+    for folder, typed, key in (("", "archive/", "archive/contract"), ("archive/", "/", "contract")):
+        browse(page, bucket, folder)
+        click(open_object(page, "contract"), "Rename")
+        page.get_by_label("New key").fill(typed)
+        confirm(page, "Rename")
+        expect(page.get_by_role("dialog")).to_have_count(0)
+        assert stored_keys(s3, bucket) == [key]
+
+
+def test_folder_marker_with_bytes_has_a_row_and_can_get_a_name(page, s3, bucket):
+    s3.put_object(Bucket=bucket, Key="archive/", Body=b"signed")
+    browse(page, bucket, "archive/")
+    click(page, "(no name)")
+    click(page, "Rename")
+    page.get_by_label("New key").fill("other/")
+    confirm(page, "Rename")
+    expect(page.get_by_role("alert")).to_contain_text("Add a name")
+    page.get_by_label("New key").fill("archive/contract")
+    confirm(page, "Rename")
+    expect(names(page)).to_have_text(["contract"])
+    assert read(s3, bucket, "archive/contract") == b"signed"

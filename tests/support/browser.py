@@ -61,13 +61,16 @@ class Visitor:
         defaults = {"viewport": DESKTOP, "locale": "en-US", "reduced_motion": "reduce"}
         self.context = browser.new_context(base_url=origin, **{**defaults, **options})
         self.context.set_default_timeout(TIMEOUT_MS)
-        self.context.expose_function(
-            "reportViolation", lambda text: self.problems.append(f"CSP violation: {text}")
-        )
+        self.context.expose_function("reportViolation", self._note_violation)
         self.context.add_init_script(_REPORT_VIOLATIONS)
         self.context.on("weberror", lambda event: self.problems.append(f"uncaught: {event.error}"))
         self.context.on("request", self._check_host)
         self.page: Page = self.context.new_page()
+
+    def _note_violation(self, text: str) -> None:
+        # For invalid XML, Chromium's DOMParser builds a styled error element, which is never shown.
+        if not (text.startswith("style-src-attr") and text.endswith("/settings/formats.js")):
+            self.problems.append(f"CSP violation: {text}")
 
     def _check_host(self, request: Request) -> None:
         url = urlsplit(request.url)

@@ -6,6 +6,7 @@ import { fill, h } from "./lib/dom.js";
 import { currentRoute } from "./lib/router.js";
 import { toast } from "./lib/toast.js";
 import { button, emptyState, errorState, loadingState } from "./lib/ui.js";
+import { confirmLeaving, hasUnsavedEdits } from "./lib/unsaved.js";
 import { signInPage } from "./pages/sign-in.js";
 import { markSection, shell } from "./shell.js";
 import { abortAbandoned } from "./uploads/multipart.js";
@@ -14,6 +15,7 @@ import { cancelAll, forget, isBusy } from "./uploads/queue.js";
 const app = document.getElementById("app");
 const main = h("main", { tabindex: -1 });
 let pageLifetime = new AbortController();
+let isAskingToLeave = false;
 
 async function start() {
   fill(app, loadingState());
@@ -63,6 +65,21 @@ async function showPage() {
   }
 }
 
+/** The address has changed already, so it is restored if the user stays. */
+async function followAddress({ oldURL }) {
+  if (isAskingToLeave) return;
+  if (hasUnsavedEdits()) {
+    isAskingToLeave = true;
+    const isLeaving = await confirmLeaving();
+    isAskingToLeave = false;
+    if (!isLeaving) {
+      history.pushState(null, "", oldURL);
+      return;
+    }
+  }
+  await showPage();
+}
+
 function showSignIn(options) {
   leavePage();
   for (const name of Object.keys(session)) delete session[name];
@@ -72,6 +89,7 @@ function showSignIn(options) {
 }
 
 async function signOut() {
+  if (hasUnsavedEdits() && !(await confirmLeaving())) return;
   if (isBusy() && !(await confirmCancellingUploads())) return;
   try {
     await api("DELETE", "session");
@@ -98,7 +116,7 @@ for (const type of ["dragover", "drop"]) {
     if (event.dataTransfer?.types.includes("Files")) event.preventDefault();
   });
 }
-window.addEventListener("hashchange", showPage);
+window.addEventListener("hashchange", followAddress);
 window.addEventListener("session-ended", () => {
   // The queue must not continue with the key of whoever signs in next.
   cancelAll();

@@ -8,7 +8,15 @@ import { field } from "../lib/ui.js";
 import { textInput } from "../pages/shared/widgets.js";
 import { folderOf, nameOf } from "./keys.js";
 
-const HINT = "Change the part before a / to move the object to another folder.";
+const HINT = "To move the object into a folder and keep its name, end the key with a /.";
+
+/** Text that ends in "/" names a folder, and "/" alone names the top of the bucket. */
+function destinationOf(key, text) {
+  if (!text.endsWith("/")) return text;
+  const name = key.slice(folderOf(key).length);
+  if (!name) throw new Error("Add a name after the last /.");
+  return text === "/" ? name : text + name;
+}
 
 /** Asks for the new key. Resolves to true after the rename, or to null if the user cancels. */
 export function renameObject({ bucket, key }) {
@@ -22,8 +30,10 @@ export function renameObject({ bucket, key }) {
     content: field("New key", input, HINT),
     submitLabel: "Rename",
     async submit() {
-      const newKey = input.value;
-      if (newKey === unchanged) throw new Error("Enter a key that differs from the current one.");
+      const newKey = destinationOf(key, input.value);
+      if (input.value === unchanged || newKey === key) {
+        throw new Error("Enter a key that differs from the current one.");
+      }
       if (!tokens.has(newKey)) tokens.set(newKey, crypto.getRandomValues(new Uint32Array(4)));
       const headers = {
         "x-amz-rename-source": `/${bucket}/${encodeURIComponent(key)}`,
@@ -33,7 +43,7 @@ export function renameObject({ bucket, key }) {
       try {
         await s3("PUT", { bucket, key: newKey, query: { renameObject: "" }, headers });
       } catch (error) {
-        if (error.status === 412) error.message = "An object with this key exists already.";
+        if (error.status === 412) error.message = `${visible(newKey)} exists already.`;
         throw error;
       }
       toast(`Renamed to ${visible(newKey)}.`);

@@ -16,7 +16,7 @@ const ICONS = { image: "image", pdf: "text", text: "text" };
  */
 export function objectTable(entries, options) {
   const { bucket, folder, hrefOf, selected, onSelect, onOpen, onDelete } = options;
-  const label = (entry) => visible(entry.key.slice(folder.length));
+  const label = (entry) => visible(entry.key.slice(folder.length)) || "(no name)";
   const selectable = entries.filter((entry) => !entry.isDeleted);
   const all = checkbox("Select all on this page", selectable);
   const boxes = new Map(selectable.map((e) => [e, checkbox(`Select ${label(e)}`, [e])]));

@@ -5,6 +5,7 @@ import { fill, h } from "../lib/dom.js";
 import { navigate } from "../lib/router.js";
 import { s3 } from "../lib/s3.js";
 import { bucketHeader, button, card, emptyState, load } from "../lib/ui.js";
+import { forgetEdits } from "../lib/unsaved.js";
 import { deleteBucketDialog } from "./buckets/dialogs.js";
 import { CORS, LIFECYCLE, POLICY } from "./settings/documents.js";
 import { editorCard } from "./settings/editor.js";
@@ -56,7 +57,9 @@ function isMissing(bucket, signal) {
 function deleteCard(name, describe) {
   const onclick = async () => {
     const bucket = await describe().catch(() => ({ name }));
-    if (await deleteBucketDialog(bucket)) navigate("#/buckets");
+    if (!(await deleteBucketDialog(bucket))) return;
+    forgetEdits();
+    navigate("#/buckets");
   };
   return card({
     title: "Delete this bucket",

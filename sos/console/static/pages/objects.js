@@ -130,8 +130,9 @@ class ObjectBrowser {
     this.results.ariaBusy = "true";
     try {
       const { entries, next } = await list(this.bucket, { ...query, signal });
-      // The object that marks this folder is not one of its entries.
-      this.entries = entries.filter((entry) => entry.key !== this.folder);
+      // An empty object that marks this folder is not an entry. A deleted one may have had bytes.
+      const isMarker = ({ key, size, isDeleted }) => key === this.folder && !size && !isDeleted;
+      this.entries = entries.filter((entry) => !isMarker(entry));
       this.next = next;
       if (this.entries.length === 0 && !next && cursors.length > 1) {
         await this.load(cursors.slice(0, -1));

@@ -1,20 +1,7 @@
 /** The documents that configure a bucket: how each is read and indented, and examples of it. */
 
-import { escapeXml, xml } from "../../lib/s3.js";
-
-function indentJson(text) {
-  return text.includes("\n") ? text : JSON.stringify(JSON.parse(text), null, 2);
-}
-
-function indentXml(text) {
-  const lines = (element, indent) => {
-    const name = element.localName;
-    if (element.children.length === 0) return indent + xml(name, escapeXml(element.textContent));
-    const inner = [...element.children].map((child) => lines(child, `${indent}  `));
-    return [`${indent}<${name}>`, ...inner, `${indent}</${name}>`].join("\n");
-  };
-  return lines(new DOMParser().parseFromString(text, "application/xml").documentElement, "");
-}
+import { xml } from "../../lib/s3.js";
+import { JSON_FORMAT, XML_FORMAT } from "./formats.js";
 
 function policy(statement) {
   return JSON.stringify({ Version: "2012-10-17", Statement: [statement] });
@@ -26,7 +13,7 @@ export const POLICY = {
   description: "Grants or denies access to this bucket, in the JSON of S3 policies.",
   subresource: "policy",
   absentCode: "NoSuchBucketPolicy",
-  indent: indentJson,
+  ...JSON_FORMAT,
   examples: (bucket) => ({
     "Public downloads below public/": policy({
       Effect: "Allow",
@@ -61,7 +48,7 @@ export const CORS = {
   description: "Lets web pages on other origins use this bucket, in the XML of the S3 API.",
   subresource: "cors",
   absentCode: "NoSuchCORSConfiguration",
-  indent: indentXml,
+  ...XML_FORMAT,
   examples: () => ({
     "Downloads from any site": cors("*", ["GET", "HEAD"], xml("MaxAgeSeconds", 3600)),
     "Uploads from one site": cors(
@@ -84,7 +71,7 @@ export const LIFECYCLE = {
   description: "Deletes old objects, versions and unfinished uploads, in the XML of the S3 API.",
   subresource: "lifecycle",
   absentCode: "NoSuchLifecycleConfiguration",
-  indent: indentXml,
+  ...XML_FORMAT,
   examples: () => ({
     "Delete logs/ after 30 days": lifecycle("logs", "logs/", xml("Expiration", xml("Days", 30))),
     "Delete old versions after 90 days": lifecycle(

@@ -4,7 +4,8 @@ import { formDialog } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
 import { s3 } from "../../lib/s3.js";
 import { toast } from "../../lib/toast.js";
-import { badge, button, card } from "../../lib/ui.js";
+import { badge, button, card, notice } from "../../lib/ui.js";
+import { watchEdits } from "../../lib/unsaved.js";
 import { attempt } from "../shared/widgets.js";
 import { section } from "./section.js";
 
@@ -26,9 +27,12 @@ export function editorCard(bucket, kind, signal, onChange = () => {}) {
   const discard = button("Discard changes", { onclick: () => edit(stored) });
   const remove = button("Remove", { kind: "ghost danger", onclick: confirmRemoval });
   let stored = "";
+  /** The stored document from which the text in the editor started. */
+  let base = "";
   const isChanged = () => text.value !== stored;
 
   function showState() {
+    if (!isChanged()) base = stored;
     text.rows = Math.min(Math.max(text.value.split("\n").length, ROWS_MIN), ROWS_MAX);
     const saved = stored ? badge("Active", "ok") : badge("Not set");
     fill(state, isChanged() ? badge("Unsaved changes", "warning") : saved);
@@ -58,9 +62,23 @@ export function editorCard(bucket, kind, signal, onChange = () => {}) {
   async function store() {
     const body = text.value;
     if (!body.trim()) throw new Error(`The ${kind.noun} is empty, so there is nothing to save.`);
+    await refresh(null);
+    if (stored !== base && !(await confirmOverwriting())) return;
     await s3("PUT", { ...target, body });
     toast(`Saved the ${kind.noun}.`);
     await Promise.all([refresh(body), onChange()]);
+    base = stored;
+  }
+
+  function confirmOverwriting() {
+    const warning = `The stored ${kind.noun} changed while you were editing. Saving undoes that.`;
+    return formDialog({
+      title: `Overwrite the ${kind.noun}?`,
+      content: h("p", {}, warning),
+      submitLabel: "Overwrite",
+      isDanger: true,
+      submit: () => true,
+    });
   }
 
   async function confirmRemoval() {
@@ -79,28 +97,26 @@ export function editorCard(bucket, kind, signal, onChange = () => {}) {
     edit("");
   }
 
-  async function insert(example) {
-    const question = {
-      title: "Replace your text",
-      content: h("p", {}, "The example replaces the unsaved text in the editor."),
-      submitLabel: "Replace",
-      submit: () => true,
-    };
-    const isDisposable = [stored, "", ...Object.values(examples).map(kind.indent)];
-    if (isDisposable.includes(text.value) || (await formDialog(question))) {
-      edit(kind.indent(example));
+  function insert(example) {
+    const merged = text.value.trim() ? kind.merge(text.value, example) : kind.indent(example);
+    if (merged === null) {
+      fill(failure, notice("danger", "Correct or clear the text before you add an example."));
+    } else if (merged === text.value) {
+      toast(`The ${kind.noun} has this rule already.`);
+    } else {
+      edit(merged);
+      text.scrollTop = text.scrollHeight;
     }
   }
 
   const examples = kind.examples(bucket);
   const exampleButton = ([label, example]) =>
     button(label, { kind: "small", onclick: () => insert(example) });
-  const warnIfChanged = (event) => isChanged() && event.preventDefault();
-  window.addEventListener("beforeunload", warnIfChanged, { signal });
+  watchEdits(kind.title, isChanged, signal);
 
   const body = section(async () => {
     await refresh();
-    const label = h("span", { class: "hint" }, "Examples:");
+    const label = h("span", { class: "hint" }, "Add an example:");
     const buttons = Object.entries(examples).map(exampleButton);
     return [
       h("div", { class: "row", role: "group", "aria-label": "Examples" }, label, buttons),
