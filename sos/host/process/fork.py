@@ -20,7 +20,6 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, Final, Protocol
 
-from sos.host.allocator import fill_heap_gaps
 from sos.host.process.child import die_with_parent
 
 _PR_SET_NAME: Final = 15
@@ -117,7 +116,6 @@ def fork_main(
     main = importlib.import_module(module).main
     gc.collect()  # Leave no garbage for the child to finalize.
     gc.freeze()  # Keep the child's collections from writing to shared pages.
-    fill_heap_gaps()
     sys.stdout.flush()
     sys.stderr.flush()
     parent = os.getpid()
