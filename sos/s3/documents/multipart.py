@@ -80,21 +80,24 @@ def render_copy_part(stored: Stored) -> bytes:
     )
 
 
-def render_complete(bucket: str, key: str, location: str, stored: Stored) -> bytes:
+def render_complete(
+    bucket: str, key: str, location: str, stored: Stored, *, shows_checksum: bool
+) -> bytes:
     """Render a ``CompleteMultipartUploadResult``."""
     parts = int(stored.etag.rpartition("-")[2]) if stored.composite else 0
-    return document(
-        "CompleteMultipartUploadResult",
+    elements = [
         element("Location", location),
         element("Bucket", bucket),
         element("Key", key),
         element("ETag", f'"{stored.etag}"'),
-        element(
-            f"{_ELEMENT_PREFIX}{stored.checksum.algorithm.name}",
-            checksum_text(stored.checksum, parts),
-        ),
-        element("ChecksumType", COMPOSITE if stored.composite else FULL_OBJECT),
-    )
+    ]
+    if shows_checksum:
+        name = f"{_ELEMENT_PREFIX}{stored.checksum.algorithm.name}"
+        elements += [
+            element(name, checksum_text(stored.checksum, parts)),
+            element("ChecksumType", COMPOSITE if stored.composite else FULL_OBJECT),
+        ]
+    return document("CompleteMultipartUploadResult", *elements)
 
 
 def render_list_parts(

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from sos.base.limits import OBJECT_BYTES_MAX, PART_BYTES_MIN
 from sos.catalog.rules.multipart import part_refusal, whole_algorithm
-from sos.catalog.schema.model import ALWAYS, Stored
+from sos.catalog.schema.model import ALWAYS, EncryptionMode, Stored
 from sos.catalog.schema.results import Done, PartFault, PartRefused, Rejection, UploadCreated
+from sos.catalog.store.views import View
 from sos.s3.documents.lifecycle import abort_headers, expiration_headers
 from sos.s3.documents.multipart import (
     parse_complete,
@@ -205,10 +208,7 @@ class MultipartHandlers:
         target = ObjectRef(
             access_key=exchange.access_key, bucket=operation.bucket, key=operation.key
         )
-        if operation.encryption is not None:
-            upload = await self._uploads.find(exchange.session, target, operation.upload)
-            if not isinstance(upload, Rejection):  # Otherwise this may be a repeated completion.
-                check_upload_encryption(upload.encryption, operation.encryption)
+        is_key_verified = await self._check_completion_key(exchange, operation, target)
         result = await self._uploads.complete(
             exchange.session,
             CompleteRequest(
@@ -229,11 +229,31 @@ class MultipartHandlers:
         location = object_url(
             self._settings, exchange.client.scheme, operation.host, target.bucket, target.key
         )
-        document = render_complete(target.bucket, target.key, location, result)
+        shows_checksum = is_key_verified or result.encryption_mode is not EncryptionMode.SSE_C
+        document = render_complete(
+            target.bucket, target.key, location, result, shows_checksum=shows_checksum
+        )
         headers = expiration_headers(result.expiry)
         headers += encryption_headers(result.encryption_mode, operation.encryption)
         headers += self._cluster.written_version_headers(result.version)
         return xml_response(document, headers)
+
+    async def _check_completion_key(
+        self, exchange: Exchange, operation: CompleteMultipartUpload, target: ObjectRef
+    ) -> bool:
+        """Return whether encryption headers were sent and verified. Raises: InvalidRequest."""
+        session = exchange.session
+        if operation.encryption is None:
+            # An upload's encryption and algorithm never change, so a stale view is good enough.
+            query = partial(View.upload, upload=operation.upload)
+            known = session.peek(query) or await session.read_unauthorized(query)
+            if known is None or not _always_needs_key(known):
+                return False
+        upload = await self._uploads.find(session, target, operation.upload)
+        if isinstance(upload, Rejection):
+            return False  # This may be a repeated completion.
+        check_upload_encryption(upload.encryption, operation.encryption)
+        return True
 
     async def abort(self, exchange: Exchange, operation: AbortMultipartUpload) -> Response:
         """AbortMultipartUpload (S3 API)."""
@@ -261,13 +281,16 @@ class MultipartHandlers:
         )
         if isinstance(found, Rejection):
             raise self._rejected(found, exchange, target, upload_id=operation.upload.hex())
-        if operation.encryption is not None:
+        parts = found.parts
+        if operation.encryption is not None or _always_needs_key(found.record):
             check_upload_encryption(found.record.encryption, operation.encryption)
+        elif _has_customer_key(found.record):
+            parts = [replace(part, sent=None) for part in parts]  # They describe the plaintext.
         authorization = exchange.authorization
         document = render_list_parts(
             operation,
             found.record,
-            found.parts,
+            parts,
             owner_id=authorization.owner_id(),
             others=authorization.other_initiators([found.record]),
         )
@@ -345,6 +368,15 @@ class MultipartHandlers:
             upload=upload_id,
         )
         return s3_error_for(result, subject)
+
+
+def _has_customer_key(upload: UploadRecord) -> bool:
+    return upload.encryption is not None and upload.encryption.mode is EncryptionMode.SSE_C
+
+
+def _always_needs_key(upload: UploadRecord) -> bool:
+    """Whether listing and completing need the customer key too (S3 API, ListParts)."""
+    return _has_customer_key(upload) and upload.algorithm is not None
 
 
 def _bad_span(operation: UploadPartCopy, size_bytes: int) -> S3Error:
