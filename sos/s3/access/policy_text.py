@@ -24,6 +24,8 @@ from sos.s3.errors import MalformedPolicy, PolicyTooLarge
 
 # UTF-32 takes four bytes for an ASCII character, and four for the byte order mark.
 _ENCODED_BYTES_MAX: Final = 4 * POLICY_BYTES_MAX + 4
+_LISTEN: Final = "s3:ListenBucketNotification"
+_LIST: Final = "s3:ListBucket"
 
 
 def normalize_policy(data: bytes, bucket: str, *, minio_compat: bool) -> bytes:
@@ -106,7 +108,21 @@ def _respell_statement(value: object) -> object:
     for name in ("Principal", "NotPrincipal"):
         if isinstance(statement.get(name), dict):
             statement[name] = _respell(statement[name], PRINCIPAL_FIELDS)
+    _drop_listen_action(statement)
     return statement
+
+
+def _drop_listen_action(statement: dict[str, Any]) -> None:
+    """Remove MinIO's action for listeners, which s3:ListBucket covers. Raises: MalformedPolicy."""
+    given = statement.get("Action")
+    actions = given if isinstance(given, list) else [given]
+    if _LISTEN not in actions:
+        return
+    if _LIST not in actions:
+        raise MalformedPolicy(
+            message=f"Policy has invalid action: {_LISTEN!r}. In SOS, listening needs {_LIST}."
+        )
+    statement["Action"] = [action for action in actions if action != _LISTEN]
 
 
 def _respell(fields: dict[str, Any], known: frozenset[str]) -> dict[str, Any]:

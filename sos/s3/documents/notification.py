@@ -40,6 +40,10 @@ _TAGS_MAX: Final = 64 * NOTIFICATION_RULES_MAX
 _EXCERPT_CHARS_MAX: Final = 120
 # The catalog stores a form upload as a put, so this type is accepted only beside that of a put.
 _POST: Final = "s3:ObjectCreated:Post"
+_MINIO_ALIASES: Final = {
+    "s3:ObjectCreated:PutTagging": f"s3:{EventName.PUT_TAGS}",
+    "s3:ObjectCreated:DeleteTagging": f"s3:{EventName.DELETE_TAGS}",
+}
 
 
 class _Elements(NamedTuple):
@@ -65,7 +69,7 @@ def parse_notification(data: bytes, *, minio_compat: bool) -> tuple[Notification
     if len(top) > NOTIFICATION_RULES_MAX:
         message = f"A bucket can have at most {NOTIFICATION_RULES_MAX} notification configurations."
         raise InvalidArgument(_ROOT, message=message)
-    rules = tuple(map(_parse_rule, top))
+    rules = tuple(_parse_rule(node, minio_compat) for node in top)
     names = {rule: _selected_names(rule.event_types) for rule in rules}
     for one, other in combinations(rules, 2):
         may_overlap = minio_compat and one.webhook != other.webhook
@@ -81,7 +85,7 @@ def parse_notification(data: bytes, *, minio_compat: bool) -> tuple[Notification
     return rules
 
 
-def _parse_rule(node: XmlNode) -> NotificationRule:
+def _parse_rule(node: XmlNode, minio_compat: bool) -> NotificationRule:
     destination = _DESTINATIONS[local_name(node)]
     fields = child_texts(node)
     arn = fields[_ELEMENTS[destination].arn]
@@ -91,7 +95,10 @@ def _parse_rule(node: XmlNode) -> NotificationRule:
     rule_id = fields.get("Id", "")
     if len(rule_id) > _ID_CHARS_MAX:
         raise InvalidArgument("Id", message=f"An ID can have at most {_ID_CHARS_MAX} characters.")
-    event_types = tuple(dict.fromkeys(each.text or "" for each in children_named(node, "Event")))
+    given = [each.text or "" for each in children_named(node, "Event")]
+    if minio_compat:
+        given = [_MINIO_ALIASES.get(each, each) for each in given]
+    event_types = tuple(dict.fromkeys(given))
     _check_event_types(event_types)
     filters = _parse_filters(node)
     rule = NotificationRule(

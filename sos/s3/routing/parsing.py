@@ -6,13 +6,16 @@ of checks" and "Unsupported features" in docs/internals/s3-rules.md.
 
 from __future__ import annotations
 
+from typing import Any
+
 from sos.base.bucket_names import is_bucket_name
 from sos.s3.auth.sigv4 import Payload
 from sos.s3.documents.tagging import TAGGING_HEADER
 from sos.s3.errors import FeatureNotImplemented
 from sos.s3.http.head import RequestHead, with_query_headers
-from sos.s3.routing.declaration import Request
-from sos.s3.routing.operations import Operation
+from sos.s3.protocol.encryption import AES256, SSE_HEADER
+from sos.s3.routing.declaration import Declaration, Request
+from sos.s3.routing.operations import DeleteObjects, Operation
 from sos.s3.routing.operations.common import streaming_refused
 from sos.s3.routing.registry import COPIES
 from sos.s3.routing.target import Target
@@ -45,7 +48,10 @@ def parse_operation(
         declaration = COPIES.get(declaration, declaration)
     if TAGGING_HEADER in headers and TAGGING_HEADER not in declaration.headers:
         raise FeatureNotImplemented(TAGGING_HEADER)
-    is_conditional = refuse_headers(headers, declaration.headers)
+    accepted = declaration.headers
+    if settings.minio_compat and headers.get(SSE_HEADER) == AES256 and _stores_nothing(declaration):
+        accepted |= {SSE_HEADER}  # Some clients add this header to every request.
+    is_conditional = refuse_headers(headers, accepted)
     owner = headers.get("x-amz-expected-bucket-owner")
     assert declaration.parse is not None, "the handler of a form parses it"
     operation: Operation = declaration.parse(
@@ -68,3 +74,7 @@ def parse_operation(
     if bucket and not is_bucket_name(bucket):
         raise declaration.invalid_name_error(bucket)
     return operation
+
+
+def _stores_nothing(declaration: Declaration[Any]) -> bool:
+    return declaration.method in ("GET", "HEAD", "DELETE") or declaration.operation is DeleteObjects

@@ -32,6 +32,11 @@ _REFUSED_PREFIXES: Final = (
 # them, and its answer stays correct: deleting a bucket that has objects is a 409 BucketNotEmpty.
 FORCE_CREATE: Final = frozenset({"x-minio-force-create"})
 FORCE_DELETE: Final = frozenset({"x-minio-force-delete"})
+# Tigris's extensions change what an operation means: DeleteBucket can delete only a snapshot. They
+# are refused with any value, except these, without which the answer stays correct.
+_HARMLESS_TIGRIS: Final = frozenset(
+    {"x-tigris-consistent", "x-tigris-force-delete", "x-tigris-regions"}
+)
 _AUTO_EXTRACT: Final = "x-amz-meta-snowball-auto-extract"
 
 
@@ -53,6 +58,9 @@ def refuse_headers(headers: Mapping[str, str], accepted: frozenset[str]) -> bool
             if name not in accepted:
                 raise FeatureNotImplemented(name)
             is_conditional = True
+        elif name.startswith("x-tigris-"):
+            if name not in _HARMLESS_TIGRIS:
+                raise FeatureNotImplemented(name)
         elif (
             name.startswith("x-minio-")
             and name not in accepted

@@ -121,3 +121,12 @@ def test_record_has_the_fields_of_aws():
     }
     delete = FeedEntry(EventPosition(256, 0), event(Cause.DELETE, is_permanent=True))
     assert event_record(delete, SOURCE, "rule")["s3"]["object"].keys() == {"key", "sequencer"}
+
+
+def test_minio_mode_translates_minios_name_for_a_change_of_tags():
+    data = (
+        b"<NotificationConfiguration><QueueConfiguration><Queue>arn:sos:sqs::a:webhook</Queue>"
+        b"<Event>s3:ObjectCreated:PutTagging</Event></QueueConfiguration></NotificationConfiguration>"
+    )
+    (parsed,) = parse_notification(data, minio_compat=True)
+    assert parsed.event_types == ("s3:ObjectTagging:Put",)
