@@ -535,7 +535,7 @@ class ConditionalRequestConflict(
     " resource.",
     fields=("Condition", "Key"),
 ):
-    """The key was written or deleted after its multipart upload began."""
+    """The key was written or deleted while a conditional write was in progress."""
 
 
 # --- bucket and object configuration --------------------------------------------------------------

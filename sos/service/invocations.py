@@ -20,6 +20,7 @@ from sos.catalog.schema.fields import (
     lock_fields,
     source_condition_fields,
 )
+from sos.service.unless_etag import UnlessETag
 
 if TYPE_CHECKING:
     from sos.catalog.schema.commands import DeleteEntry
@@ -114,7 +115,8 @@ def of_delete(
 def _head(
     invocation: Invocation, operation: str, target: ObjectRef, condition: WriteCondition
 ) -> bytes:
-    return _digest(invocation.id, operation, target, condition_fields(condition))
+    fields = condition.etag if isinstance(condition, UnlessETag) else condition_fields(condition)
+    return _digest(invocation.id, operation, target, fields)
 
 
 def _digest(*fields: object) -> bytes:

@@ -26,6 +26,7 @@ from sos.catalog.schema.model import ALWAYS, WriteCondition
 from sos.catalog.schema.results import Rejection
 from sos.service import invocations
 from sos.service.requests import ObjectRef
+from sos.service.unless_etag import UnlessETag
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -308,7 +309,10 @@ def _predict_rejection(
         return Rejection.NO_SUCH_BUCKET
     refusal = None
     if condition is not ALWAYS:
-        refusal = write_refusal(condition, view.object(bucket.bucket_id, target.key))
+        current = view.object(bucket.bucket_id, target.key)
+        if isinstance(condition, UnlessETag):
+            condition = condition.pinned(current)
+        refusal = write_refusal(condition, current)
     if refusal is None and size_bytes is not None:
         refusal = put_quota_refusal(view, bucket, target.key, size_bytes)
     return refusal

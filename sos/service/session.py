@@ -21,6 +21,7 @@ from sos.base.features import LEVEL_IDEMPOTENT_WRITES, StorageClassNotEnabled
 from sos.base.limits import COMMIT_S_MAX
 from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.commands import (
+    CompleteUpload,
     ConditionalWrite,
     CopyObject,
     CreateUpload,
@@ -33,11 +34,13 @@ from sos.catalog.schema.model import STANDARD_CLASS, Stored
 from sos.catalog.schema.results import Rejection, Transacted
 from sos.catalog.schema.transaction import Transact
 from sos.catalog.store.views import View
+from sos.service.unless_etag import CONDITION_REJECTIONS, UnlessETag
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 
     from sos.catalog.schema.commands import Command
+    from sos.catalog.schema.model import ObjectRecord
     from sos.catalog.schema.results import Result
     from sos.service.catalog_client import CatalogClient
     from sos.service.encryption.keys import DataKeys
@@ -46,6 +49,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _FENCED_BUCKETS_MAX: Final = 4096
+_ObjectWrite = PutObject | CopyObject | CompleteUpload
 
 
 class Authorization(Protocol):
@@ -232,6 +236,8 @@ class CatalogSession:
         With an ``attempt``, the result may be the saved one of an earlier attempt of the same call.
         Raises: Unavailable, OutcomeUnknown, NotAllowed.
         """
+        if isinstance(command, _ObjectWrite) and isinstance(command.condition, UnlessETag):
+            return await self._propose_unless(command, command.condition, attempt)
         authorization = self._authorization
         try:
             if authorization is None:
@@ -250,6 +256,29 @@ class CatalogSession:
         # Only these results carry their log index.
         self.served_index = result.commit_index if isinstance(result, (Stored, Transacted)) else 0
         return result
+
+    async def _propose_unless(
+        self, command: _ObjectWrite, condition: UnlessETag, attempt: Attempt | None
+    ) -> Result:
+        """Propose a compare-and-swap on the key's ETag. Each proposal authorizes the request."""
+
+        def find(view: View) -> ObjectRecord | None:
+            bucket = self.lookups.bucket(view, command.bucket)
+            return None if bucket is None else view.object(bucket.bucket_id, command.key)
+
+        current = await self.read_unauthorized(find)
+        for _ in conflict_attempts():
+            pinned = replace(command, condition=condition.pinned(current))
+            result = await self.propose(pinned, attempt)
+            if result not in CONDITION_REJECTIONS:
+                return result
+            if condition.holds(current):  # Another write came first.
+                current = await self.read_unauthorized(find)
+            if not condition.holds(current):
+                return Rejection.PRECONDITION_FAILED_IF_NONE_MATCH
+            if attempt is not None:
+                break  # Apply has saved the rejection, and would repeat it.
+        return Rejection.KEY_CHANGED_DURING_UPLOAD
 
     async def _rewrapped(self, command: Command) -> Command | None:
         """Return ``command`` under the current master key. A rotation can end during an upload."""

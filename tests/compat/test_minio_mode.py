@@ -5,16 +5,19 @@ from __future__ import annotations
 import contextlib
 import functools
 import itertools
+import json
 from functools import partial
 
 import boto3
 import pytest
 from botocore.config import Config
+from botocore.exceptions import ClientError
 
 from sos.s3.settings import S3Settings
 from tests.compat.conftest import Site
 from tests.compat.test_access import ENFORCED, WRITER, anonymous, policy
 from tests.compat.test_multipart import refused
+from tests.integration.test_sse_api import sse_c
 from tests.support.s3 import endpoint as s3_single
 from tests.support.s3.raw_client import Credentials
 
@@ -22,6 +25,7 @@ AWS = S3Settings()
 ANY_REGION = S3Settings(any_region=True)
 MINIO = S3Settings(minio_compat=True, superset=True, opens_new_buckets=True)
 ORIGIN = "http://localhost:3000"
+SSE_C = sse_c(b"k" * 32)
 NUMBERS = itertools.count()
 
 
@@ -256,3 +260,130 @@ def test_only_the_owner_sees_the_cause_of_a_denial(start):
             anonymous(site, "PUT", f"/{name}?policy", body=policy(name).encode()),
         ):
             assert (response.status, response.xml().findtext("Message")) == (403, "Access Denied")
+
+
+@contextlib.contextmanager
+def sending(s3, name, value):
+    """Add a header to every request."""
+
+    def add(request, **_):
+        request.headers[name] = value
+
+    s3.meta.events.register("before-sign.s3", add)
+    try:
+        yield
+    finally:
+        s3.meta.events.unregister("before-sign.s3", add)
+
+
+@pytest.mark.parametrize("operation", ["put", "copy", "complete"])
+def test_write_with_if_none_match_and_an_etag(start, operation):
+    _, s3, bucket = start(MINIO)
+    at = {"Bucket": bucket, "Key": "k"}
+    etag = s3.put_object(**at, Body=b"old")["ETag"]
+    if operation == "put":
+        write = partial(s3.put_object, **at, Body=b"new")
+    elif operation == "copy":
+        s3.put_object(Bucket=bucket, Key="source", Body=b"new")
+        write = partial(s3.copy_object, **at, CopySource=f"{bucket}/source")
+    else:
+        upload = at | {"UploadId": s3.create_multipart_upload(**at)["UploadId"]}
+        part = s3.upload_part(**upload, PartNumber=1, Body=b"new")
+        parts = {"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]}
+        write = partial(s3.complete_multipart_upload, **upload, MultipartUpload=parts)
+
+    with pytest.raises(ClientError, match="PreconditionFailed"):
+        write(IfNoneMatch=etag)
+    assert s3.get_object(**at)["Body"].read() == b"old"
+    write(IfNoneMatch='"other"')
+    assert s3.get_object(**at)["Body"].read() == b"new"
+
+
+def test_an_etag_does_not_satisfy_a_policy_that_forbids_overwrites(start):
+    _, s3, bucket = start(MINIO)
+    statement = {
+        "Effect": "Deny",
+        "Principal": "*",
+        "Action": "s3:PutObject",
+        "Resource": f"arn:aws:s3:::{bucket}/*",
+        "Condition": {"Null": {"s3:if-none-match": "true"}},
+    }
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [statement]}))
+    s3.put_object(Bucket=bucket, Key="k", IfNoneMatch="*")
+    with pytest.raises(ClientError, match="AccessDenied"):
+        s3.put_object(Bucket=bucket, Key="k", IfNoneMatch='"other"')
+
+
+def test_sse_s3_header_is_accepted_on_a_listing_and_a_delete(start):
+    _, s3, bucket = start(MINIO)
+    for key in "ab":
+        s3.put_object(Bucket=bucket, Key=key)
+    with sending(s3, "x-amz-server-side-encryption", "AES256"):
+        s3.delete_object(Bucket=bucket, Key="a")
+        s3.delete_objects(Bucket=bucket, Delete={"Objects": [{"Key": "b"}]})
+        assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
+        with pytest.raises(ClientError, match="NotImplemented"):
+            s3.create_bucket(Bucket="not-encrypted")
+
+
+def test_listen_action_is_accepted_beside_the_action_that_implies_it(start):
+    _, s3, bucket = start(MINIO)
+
+    def allow(*actions):
+        resource = f"arn:aws:s3:::{bucket}"
+        statement = {"Effect": "Allow", "Principal": "*", "Action": actions, "Resource": resource}
+        s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [statement]}))
+
+    with pytest.raises(ClientError, match="s3:ListBucket"):
+        allow("s3:ListenBucketNotification")
+    allow("s3:ListBucket", "s3:ListenBucketNotification")
+    stored = json.loads(s3.get_bucket_policy(Bucket=bucket)["Policy"])
+    assert stored["Statement"][0]["Action"] == ["s3:ListBucket"]
+
+
+@pytest.mark.parametrize("settings", [AWS, MINIO])
+def test_tigris_extensions_are_refused(start, settings):
+    _, s3, bucket = start(settings)
+    create = partial(s3.create_bucket, Bucket="fork")
+    for name, value, call in (
+        ("Enable-Snapshot", "true", create),
+        ("Fork-Source-Bucket", bucket, create),
+        ("Snapshot", bucket, s3.list_buckets),
+        ("Snapshot-Version", "1", partial(s3.list_objects_v2, Bucket=bucket)),
+        ("Snapshot-Version", "1", partial(s3.delete_bucket, Bucket=bucket)),
+        ("Snapshot-Version", "", partial(s3.delete_bucket, Bucket=bucket)),
+        ("Soft-Delete", "true", partial(s3.delete_object, Bucket=bucket, Key="k")),
+    ):
+        with sending(s3, f"X-Tigris-{name}", value), pytest.raises(ClientError, match="NotImpl"):
+            call()
+    with sending(s3, "X-Tigris-Consistent", "true"):
+        s3.head_bucket(Bucket=bucket)
+
+
+def upload_with_customer_key(s3, bucket, **more):
+    at = {"Bucket": bucket, "Key": "k"}
+    at["UploadId"] = s3.create_multipart_upload(**at, **SSE_C, **more)["UploadId"]
+    part = s3.upload_part(**at, **SSE_C, PartNumber=1, Body=b"hello", ChecksumAlgorithm="SHA256")
+    return at, {"PartNumber": 1, "ETag": part["ETag"], "ChecksumSHA256": part["ChecksumSHA256"]}
+
+
+def test_sse_c_upload_with_a_checksum_needs_its_key(start):
+    _, s3, bucket = start(MINIO)
+    at, part = upload_with_customer_key(s3, bucket, ChecksumAlgorithm="SHA256")
+    complete = partial(s3.complete_multipart_upload, MultipartUpload={"Parts": [part]})
+    for call in (s3.list_parts, complete):
+        with pytest.raises(ClientError, match="InvalidRequest"):
+            call(**at)
+    assert s3.list_parts(**at, **SSE_C)["Parts"][0]["ChecksumSHA256"] == part["ChecksumSHA256"]
+    assert "ChecksumSHA256" in complete(**at, **SSE_C)
+
+
+def test_other_sse_c_upload_shows_no_digest_without_its_key(start):
+    _, s3, bucket = start(MINIO)
+    at, part = upload_with_customer_key(s3, bucket)
+    del part["ChecksumSHA256"]
+    assert part["ETag"] != s3.put_object(Bucket=bucket, Key="clear", Body=b"hello")["ETag"]
+    complete = partial(s3.complete_multipart_upload, **at, MultipartUpload={"Parts": [part]})
+    wrong_key = sse_c(b"w" * 32)
+    for answer in (s3.list_parts(**at)["Parts"][0], complete(), complete(**wrong_key)):
+        assert not [name for name in answer if name.startswith("Checksum")]

@@ -130,7 +130,10 @@ def test_repeated_field_of_an_operation(client, unchanged):
         {"key": "a"},
         {"if_match": "*"},
         {"key": "a", "if-match": "*"},
-        *(matches("a", etag) for etag in ("", '""', None, 'W/"a"', '"a", "b"', "a" * 200)),
+        *(
+            matches("a", etag)
+            for etag in ("", '""', None, " ", '"* "', "W/a", 'W/"a"', '"a", "b"', "a" * 200)
+        ),
     ],
     ids=lambda each: str(each)[:40],
 )
@@ -192,7 +195,7 @@ def test_header_that_would_have_no_effect_is_refused(client, unchanged, header):
 @pytest.mark.parametrize(
     ("source", "headers"),
     [
-        *((each, {}) for each in ("", "/", f"{BUCKET}/", "%ff", "100%", "k" * 1025, "new")),
+        *((each, {}) for each in ("", "/", f"{BUCKET}/", "%ff", "k" * 1025, "new")),
         ("there?versionId=null", {}),
         ("there", {"if-match": ""}),
         ("there", {"if-unmodified-since": "yesterday"}),

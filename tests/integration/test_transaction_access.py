@@ -184,3 +184,11 @@ def test_permission_that_is_revoked_before_the_commit_is_not_used(
     assert revoker.left <= 0, "the permission was never revoked"
     assert response.status == 403
     assert bucket.owner.request("HEAD", f"/{name}/stolen").status == 404
+
+
+def test_rename_is_authorized_for_the_reading_that_it_moves(bucket):
+    results(transact(bucket.owner, bucket.name, put("a b")))
+    bucket.allow(GET, PUT)
+    assert rename(bucket.guest, bucket.name, "new", "a+b").status == 403
+    bucket.allow(GET, PUT, DELETE)
+    assert rename(bucket.guest, bucket.name, "new", "a+b").status == 200

@@ -1,6 +1,7 @@
 """Transactions and RenameObject on three real nodes."""
 
 import datetime
+import hashlib
 import itertools
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -9,9 +10,11 @@ import pytest
 
 from tests.integration.test_quotas import set_quota
 from tests.integration.test_sdk_retries import connect, error_of, retried
+from tests.integration.test_upgrade_from_0_3_0 import have_equal_digests
 from tests.support.cluster.encryption import BUCKET_DEFAULT, SSE_C
 from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import blobs_on_disk, content
+from tests.support.cluster.releases import RELEASE_0_5_0, checkout
 from tests.support.faults.dropping_proxy import DroppingProxy
 from tests.support.s3.raw_client import Credentials, RawClient
 from tests.support.s3.transactions import (
@@ -272,3 +275,75 @@ def test_rename_is_applied_once(cluster, s3, bucket):
     assert contents(s3, bucket) == {"a": b"2", "b": b"1"}
     with pytest.raises(s3.exceptions.IdempotencyParameterMismatch):
         s3.rename_object(**call | {"Key": "c"})
+
+
+@pytest.mark.parametrize("etag", ["* ", "\t*", f" {ETAG}\n", ETAG.replace('"', "&quot;")])
+def test_condition_accepts_the_spellings_of_a_header(s3, raw, bucket, etag):
+    results(transact(raw[0], bucket, put("a")))
+    unless = {"key": "a", "if_none_match": etag}
+    assert transact(raw[0], bucket, put("a", b"2"), conditions=[unless]).status == 412
+    results(transact(raw[0], bucket, put("a", b"3"), conditions=[matches("a", etag)]))
+
+
+@pytest.mark.parametrize(
+    ("spelling", "key"), [("a+b", "a b"), ("100%.txt", "100%.txt"), ("d%2Fa+%2B", "d/a +")]
+)
+def test_rename_accepts_the_spellings_of_a_copy_source(s3, bucket, spelling, key):
+    for start in ("", f"{bucket}/", f"%2F{bucket}%2F" if "%2F" in spelling else "/"):
+        s3.put_object(Bucket=bucket, Key=key, Body=b"x")
+        s3.rename_object(Bucket=bucket, Key="new", RenameSource=start + spelling)
+        assert contents(s3, bucket) == {"new": b"x"}
+
+
+def test_repeated_rename_does_not_move_another_reading_of_its_source(s3, raw, bucket):
+    results(transact(raw[0], bucket, put("a+b", b"plus"), put("a b", b"space")))
+    for _ in range(2):
+        s3.rename_object(Bucket=bucket, Key="new", RenameSource="a+b", ClientToken="once")
+    for key, source in (("new", "a%2Bb"), ("a b", "a+b")):
+        error = error_of(s3.rename_object, Bucket=bucket, Key=key, RenameSource=source)
+        assert error["Code"] == "NoSuchKey"
+    assert contents(s3, bucket) == {"a b": b"space", "new": b"plus"}
+
+
+@pytest.mark.parametrize("size", [10, 50_000])
+def test_write_unless_etag_is_atomic_across_nodes(s3, raw, bucket, size):
+    def race(bodies, etag):
+        def write(client, body):
+            headers = {"if-none-match": etag}
+            return client.request("PUT", f"/{bucket}/k", headers=headers, body=body).status
+
+        with ThreadPoolExecutor(len(raw)) as pool:
+            return sorted(pool.map(write, raw, bodies))
+
+    for number in range(5):
+        body = content(f"same {number}", size)
+        etag = hashlib.md5(body, usedforsecurity=False).hexdigest()
+        assert race([body] * 3, etag) == [200, 412, 412]
+        bodies = [content(f"{name} {number}", size) for name in "abc"]
+        assert race(bodies, '"other"') == [200, 200, 200]
+        assert contents(s3, bucket)["k"] in bodies
+
+
+def test_retried_write_unless_etag_does_not_fail_on_its_own_object(cluster, s3, bucket):
+    ports = [node.s3_port for node in cluster.nodes]
+    with DroppingProxy(ports) as proxy, connect(proxy.endpoint) as lossy:
+        proxy.drop_next_response()
+        retried(lossy.put_object(Bucket=bucket, Key="k", Body=b"x", IfNoneMatch=ETAG))
+    assert contents(s3, bucket) == {"k": b"x"}
+
+
+def test_members_of_0_5_0_apply_a_write_unless_etag(tmp_path):
+    (tmp_path / "old").mkdir()
+    old = checkout(RELEASE_0_5_0, tmp_path / "old")
+    with Cluster(tmp_path, flags=["--s3-compat", "minio"]) as mixed:
+        for node in mixed.nodes[1:]:
+            node.program = old
+        mixed.start()
+        with connect(mixed.nodes[0].endpoint) as s3, connect(mixed.nodes[1].endpoint) as old_s3:
+            s3.create_bucket(Bucket="mixed")
+            call = {"Bucket": "mixed", "Key": "k", "IfNoneMatch": ETAG}
+            s3.put_object(**call, Body=b"first")
+            s3.put_object(**call, Body=b"x")
+            assert error_of(s3.put_object, **call, Body=b"late")["Code"] == "PreconditionFailed"
+            assert contents(old_s3, "mixed") == {"k": b"x"}
+        mixed.wait(lambda: have_equal_digests(mixed), "both releases agree")

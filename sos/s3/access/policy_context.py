@@ -81,6 +81,9 @@ def context_of_request(
         found["s3:authtype"] = auth_type
         found |= context_of_signature(head, is_form=auth_type == FORM, now_ms=now_ms)
     found |= {key: head.headers[name] for name, key in _HEADERS.items() if name in head.headers}
+    if head.method in ("PUT", "POST") and found.get("s3:if-none-match") != "*":
+        # Policies require this key in order to forbid overwrites, which only "*" prevents.
+        found.pop("s3:if-none-match", None)
     found |= {
         f"s3:{name.lower()}": head.params[name] for name in _PARAMETERS if name in head.params
     }

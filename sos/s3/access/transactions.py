@@ -114,20 +114,7 @@ class TransactionAuthorizer:
 
     def _copy(self, view: View, step: CopyKey) -> CopyKey:
         tested, condition = self._write_condition(step.key, is_delete=False)
-        copy = ops.CopyObject(
-            bucket=self._bucket,
-            key=step.key,
-            source=CopySource(self._bucket, step.source, None),
-            source_condition=SOURCE_ALWAYS,
-            source_condition_names=(),
-            expected_source_owner=None,
-            condition=condition,
-            headers=None,
-            algorithm=None,
-            changes_something=False,
-            storage_class=STANDARD_CLASS,
-            acl=self._acl,
-        )
+        copy = equivalent_copy(self._bucket, step.key, step.source, condition, self._acl)
         source = self._current(view, step.source)
         token = self._write(view, copy, tested, _context_of(condition) | _context_of_source(source))
         own_objects_only = token.own_objects_only
@@ -169,6 +156,26 @@ class TransactionAuthorizer:
         bucket = self._lookups.bucket(view, self._bucket)
         record = None if bucket is None else view.object(bucket.bucket_id, key)
         return None if record is None or record.is_marker else record
+
+
+def equivalent_copy(
+    bucket: str, key: str, source: str, condition: WriteCondition, acl: str
+) -> ops.CopyObject:
+    """Return the CopyObject as which a copy, a move or a rename is authorized."""
+    return ops.CopyObject(
+        bucket=bucket,
+        key=key,
+        source=CopySource(bucket, source, None),
+        source_condition=SOURCE_ALWAYS,
+        source_condition_names=(),
+        expected_source_owner=None,
+        condition=condition,
+        headers=None,
+        algorithm=None,
+        changes_something=False,
+        storage_class=STANDARD_CLASS,
+        acl=acl,
+    )
 
 
 def _seen(token: FencingToken, record: ObjectRecord | None) -> SeenVersion | None:

@@ -8,9 +8,17 @@ from __future__ import annotations
 
 import binascii
 import json
+import re
+from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from sos.base.limits import INLINE_BYTES_MAX, KEY_BYTES_MAX, KIB, TRANSACTION_OPERATIONS_MAX
+from sos.base.limits import (
+    INLINE_BYTES_MAX,
+    KEY_BYTES_MAX,
+    KIB,
+    METADATA_BYTES_MAX,
+    TRANSACTION_OPERATIONS_MAX,
+)
 from sos.catalog.schema.fields import NO_HEADERS
 from sos.catalog.schema.model import CopySourceCondition
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition
@@ -23,6 +31,7 @@ from sos.s3.errors import (
     S3Error,
 )
 from sos.s3.http.head import check_header
+from sos.s3.protocol.conditional import parse_single_etag
 from sos.s3.protocol.metadata import META_PREFIX, parse_stored_headers
 from sos.s3.protocol.strict_json import (
     fields_of,
@@ -35,7 +44,7 @@ from sos.s3.protocol.strict_json import (
 from sos.service.transaction_requests import PutData, TransactionRequest
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Awaitable, Callable, Sequence
 
     from sos.catalog.schema.model import StoredHeaders
     from sos.service.transaction_requests import Step
@@ -43,7 +52,7 @@ if TYPE_CHECKING:
 _Item = TypeVar("_Item")
 TOKEN_CHARS_MAX: Final = 128
 _CONTENT_TYPE_BYTES_MAX: Final = KIB
-_ETAG_CHARS_MAX: Final = 128
+_ETAG: Final = re.compile(r"[!#-~]{1,128}")  # RFC 9110, 8.8.3
 _NAMED_CONDITIONS_MAX: Final = 10  # in the message; ``FailedConditions`` has all indexes
 _DOCUMENT_FIELDS: Final = frozenset({"conditions", "operations", "token"})
 _CONDITION_FIELDS: Final = frozenset({"key", "if_match", "if_none_match"})
@@ -55,12 +64,19 @@ _OPERATION_FIELDS: Final = {
 }
 
 
-def parse_transaction(document: bytes) -> TransactionRequest:
-    """Parse and check a request. Raises: an S3Error with the status 400."""
+async def parse_transaction(
+    document: bytes, pause: Callable[[], Awaitable[None]]
+) -> TransactionRequest:
+    """Parse and check a request, awaiting ``pause`` after each operation and condition.
+
+    Raises: an S3Error with the status 400.
+    """
     fields = fields_of(parse_json(document), "The transaction")
     refuse_unknown(fields, _DOCUMENT_FIELDS)
-    steps = _parse_items(list_field(fields, "operations"), "Operation", _parse_step)
-    conditions = _parse_items(list_field(fields, "conditions"), "Condition", _parse_condition)
+    steps = await _parse_items(list_field(fields, "operations"), "Operation", _parse_step, pause)
+    conditions = await _parse_items(
+        list_field(fields, "conditions"), "Condition", _parse_condition, pause
+    )
     if not (steps or conditions):
         raise InvalidRequest(message="A transaction needs an operation or a condition.")
     _refuse_repeated_writes(steps)
@@ -70,8 +86,11 @@ def parse_transaction(document: bytes) -> TransactionRequest:
     return TransactionRequest(steps, conditions, token)
 
 
-def _parse_items(
-    nodes: list[object], kind: str, parse: Callable[[dict[str, object]], _Item]
+async def _parse_items(
+    nodes: list[object],
+    kind: str,
+    parse: Callable[[dict[str, object]], _Item],
+    pause: Callable[[], Awaitable[None]],
 ) -> tuple[_Item, ...]:
     if len(nodes) > TRANSACTION_OPERATIONS_MAX:
         message = f"A transaction has at most {TRANSACTION_OPERATIONS_MAX} {kind.lower()}s."
@@ -86,6 +105,7 @@ def _parse_items(
             key = fields.get("key")
             _located(error, kind, index, quoted(key) if isinstance(key, str) else "")
             raise
+        await pause()
     return tuple(items)
 
 
@@ -142,7 +162,8 @@ def _parse_headers(fields: dict[str, object]) -> StoredHeaders:
                 " characters."
             )
     metadata = fields_of(fields.get("metadata", ()), 'The field "metadata"')
-    for name in metadata:
+    # Each name has at least one byte, so this many already exceed the limit on metadata.
+    for name in islice(metadata, METADATA_BYTES_MAX + 1):
         header = META_PREFIX + name.lower()
         if not name or not name.isascii() or header in headers:
             raise MalformedJSON(message=f"The metadata name {quoted(name)} is invalid or repeated.")
@@ -166,8 +187,8 @@ def _parse_condition(fields: dict[str, object]) -> KeyCondition:
 def _parse_etag(fields: dict[str, object], name: str) -> tuple[str] | None:
     if name not in fields:
         return None
-    etag = text_field(fields, name).removeprefix('"').removesuffix('"')
-    if not 0 < len(etag) <= _ETAG_CHARS_MAX or '"' in etag or "," in etag:
+    etag = parse_single_etag(text_field(fields, name))
+    if etag is None or not _ETAG.fullmatch(etag):
         raise MalformedJSON(message=f'The field {quoted(name)} must be one ETag or "*".')
     return (etag,)
 

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
+from contextlib import nullcontext
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from sos.base.errors import NotAllowed
@@ -43,7 +46,7 @@ if TYPE_CHECKING:
     from sos.service.encryption.defaults import EncryptionDefaults
     from sos.service.encryption.key_requests import EncryptionRequest
     from sos.service.transaction_requests import Step
-    from sos.service.transactions import TransactionService
+    from sos.service.transactions import Call, TransactionService
 
 _Part = TypeVar("_Part")
 _Answer = TypeVar("_Answer")
@@ -77,15 +80,17 @@ class TransactionHandlers:
         self._cluster = cluster
         self._clock = clock
         self._admission = admission
+        self._large_parse = asyncio.Lock()
 
     async def transact(self, exchange: Exchange, operation: Transaction) -> Response:
         """``POST /BUCKET?sos-transaction``. See docs/guides/transactions.md."""
         self._transactions.check_level(exchange.session)
         await self._checker.check_access(exchange, operation)
         document = await read_document(exchange, operation.body)
-        with self._admission.document(len(document)):
-            request = parse_transaction(document)
-            result = await self._commit(exchange, operation, request, len(document))
+        with self._admission.document(len(document), values=document.count(b",")):
+            request = await self._parse(document)
+            call = await self._identify(exchange, operation.bucket, request)
+            result = await self._commit(exchange, operation, request, call, len(document))
         if isinstance(result, TransactionRefused) and result.conditions:
             raise conditions_failed(request.conditions, result.conditions)
         if not isinstance(result, Transacted):
@@ -106,7 +111,10 @@ class TransactionHandlers:
         )
         conditions = tuple([KeyCondition(operation.key, each) for _, each in operation.conditions])
         request = TransactionRequest((move,), conditions, operation.token)
-        result = await self._commit(exchange, operation, request, 0)
+        # A retry is the same call, although its source may now resolve to another reading.
+        literal = request._replace(steps=(replace(move, source=operation.readings[0]),))
+        call = await self._identify(exchange, operation.bucket, literal)
+        result = await self._commit(exchange, operation, request, call, 0)
         if isinstance(result, TransactionRefused) and result.conditions:
             header, _ = operation.conditions[result.conditions[0]]
             raise PreconditionFailed(header)
@@ -115,19 +123,30 @@ class TransactionHandlers:
         headers = [("ETag", f'"{result.copied_etags[0]}"')]
         return Response(headers=headers + self._cluster.written_version_headers(result.version))
 
+    async def _parse(self, document: bytes) -> TransactionRequest:
+        """Parse in time slices. Only one large JSON tree is in memory at a time."""
+        async with self._large_parse if len(document) > _SMALL_DOCUMENT_BYTES else nullcontext():
+            return await parse_transaction(document, TimeSlicer(self._clock).yield_if_due)
+
+    async def _identify(
+        self, exchange: Exchange, bucket: str, request: TransactionRequest
+    ) -> Call | None:
+        invocation = parse_invocation(exchange.head.headers)
+        invocation_id = invocation.id if invocation else ""
+        return await self._transactions.identify(
+            exchange.session, exchange.access_key, bucket, request, invocation_id
+        )
+
     async def _commit(
         self,
         exchange: Exchange,
         operation: Transaction | RenameObject,
         request: TransactionRequest,
+        call: Call | None,
         document_bytes: int,
     ) -> Result:
         """Authorize and propose the request until apply decides on it, or the deadline passes."""
         service, session, access_key = self._transactions, exchange.session, exchange.access_key
-        invocation = parse_invocation(exchange.head.headers)
-        call = await service.identify(
-            session, access_key, operation.bucket, request, invocation.id if invocation else ""
-        )
         for _ in conflict_attempts():
             try:
                 allowed = await self._authorize(exchange, operation, request)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from concurrent.futures import Executor
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import contextmanager
 from typing import Final
 
 from sos.base.limits import BLOCK_BYTES, KIB, MIB
@@ -21,6 +21,11 @@ _QUEUED_BYTES: Final = 32 * MIB  # The total that all uploads may buffer while t
 _QUEUED_BYTES_MIN: Final = 128 * KIB
 # A document exists as text, values, command and frames, in both gateway and core.
 _DOCUMENT_COPIES: Final = 8
+# The Python objects of one small value, such as a metadata entry, in each of those copies.
+_VALUE_BYTES: Final = 48
+# Every member also spends CPU time on each value, so a longer queue would miss commit deadlines.
+_PENDING_VALUES_MAX: Final = 250_000
+_CHARGED_VALUES_MAX: Final = 100_000  # The largest documents leave room for ordinary ones.
 _SLOTS: Final = 16  # Each slot holds up to two blocks.
 
 
@@ -34,6 +39,7 @@ class UploadAdmission:
         self._queued_bytes = min(_QUEUED_BYTES, budget_bytes // 4)
         self._uploads = 0
         self._documents = MemoryBudget(budget_bytes // _DOCUMENT_COPIES)
+        self._values = MemoryBudget(_PENDING_VALUES_MAX * _VALUE_BYTES)
 
     @contextmanager
     def upload(self) -> Iterator[None]:
@@ -44,12 +50,18 @@ class UploadAdmission:
         finally:
             self._uploads -= 1
 
-    def document(self, size_bytes: int) -> AbstractContextManager[None]:
+    @contextmanager
+    def document(self, size_bytes: int, values: int = 0) -> Iterator[None]:
         """Reserve memory while a command as large as its request document is pending.
 
-        A sole document is always admitted. Raises: QueueFull.
+        ``values`` counts the document's values, if they can be much smaller than their parsed
+        form. A sole document is always admitted. Raises: QueueFull.
         """
-        return self._documents.admit(size_bytes, "document")
+        with (
+            self._documents.admit(size_bytes + values * _VALUE_BYTES, "document"),
+            self._values.admit(min(values, _CHARGED_VALUES_MAX) * _VALUE_BYTES, "document"),
+        ):
+            yield
 
     @property
     def queue_bytes(self) -> int:

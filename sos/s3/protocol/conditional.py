@@ -22,6 +22,7 @@ from sos.s3.errors import (
     PreconditionFailed,
 )
 from sos.s3.protocol.dates import parse_http_date
+from sos.service.unless_etag import UnlessETag
 
 ANY: Final = "*"
 PART_NUMBER_MAX: Final = 10_000
@@ -288,25 +289,33 @@ def parse_write_condition(
         if name.startswith("if-") and name not in ("if-match", "if-none-match"):
             raise FeatureNotImplemented(_title(name))
     if if_none_match is not None:
-        if is_delete or if_match is not None or if_none_match != ANY:
-            raise FeatureNotImplemented(
-                "If-None-Match",
-                "We don't accept the provided value of If-None-Match header for this API",
-            )
-        return WriteCondition(if_none_match_any=True)
+        etag = parse_single_etag(if_none_match)
+        if is_delete or if_match is not None or not etag or not (superset or if_none_match == ANY):
+            raise _unsupported_value("If-None-Match")
+        return WriteCondition(if_none_match_any=True) if etag == ANY else UnlessETag(etag=etag)
     if if_match is None:
         return ALWAYS
-    etags = _etags(if_match, weak=True)
-    is_any = if_match == ANY
-    if is_any and (is_delete or superset):
-        return WriteCondition(if_match=ANY)
-    # Lists and weak ETags are valid HTTP, but S3 does not support them on writes. Reject them
-    # instead of evaluating a part of the condition.
-    if is_any or not etags or len(etags) > 1 or if_match.startswith("W/"):
-        raise FeatureNotImplemented(
-            "If-Match", "We don't accept the provided value of If-Match header for this API"
-        )
-    return WriteCondition(if_match=etags[0])
+    etag = parse_single_etag(if_match)
+    if etag is None or (if_match == ANY and not (is_delete or superset)):
+        raise _unsupported_value("If-Match")
+    return WriteCondition(if_match=etag)
+
+
+def parse_single_etag(text: str) -> str | None:
+    """Return the unquoted ETag or ``*`` of a write's condition, or None for any other form.
+
+    Lists and weak ETags are valid HTTP, but S3 does not support them on writes.
+    """
+    etags = _etags(text, weak=True)
+    if not etags or len(etags) > 1 or not _etags(text, weak=False):
+        return None
+    return etags[0]
+
+
+def _unsupported_value(header: str) -> FeatureNotImplemented:
+    return FeatureNotImplemented(
+        header, f"We don't accept the provided value of {header} header for this API"
+    )
 
 
 def _title(name: str) -> str:

@@ -130,6 +130,9 @@ class Handlers:
         if isinstance(operation, WITH_SOURCE) and operation.source.alternatives and auth_type:
             choosing = self._resolver.choose_source(exchange, operation, auth_type)
             return self._start_resolved(exchange, choosing, auth_type)
+        if isinstance(operation, ops.RenameObject) and len(operation.readings) > 1 and auth_type:
+            renaming = self._resolver.choose_rename_source(exchange, operation, auth_type)
+            return self._start_resolved(exchange, renaming, auth_type)
         if self._settings.minio_compat and isinstance(operation, _DELETES) and operation.bypasses:
             dropping = self._resolver.drop_needless_bypass(operation)
             return self._start_resolved(exchange, dropping, auth_type)

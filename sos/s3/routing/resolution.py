@@ -9,9 +9,11 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from sos.catalog.rules.versions import has_lock
+from sos.catalog.schema.model import ALWAYS
 from sos.s3.access.authorize import RequestAuthorization
 from sos.s3.access.evaluation import SourceAccess
 from sos.s3.access.limited_keys import allows_key
+from sos.s3.access.transactions import equivalent_copy
 
 if TYPE_CHECKING:
     from sos.catalog.store.views import View
@@ -57,6 +59,16 @@ class Resolver:
             return missing[0] if missing else operation
 
         return await self._catalog.read(choose)
+
+    async def choose_rename_source(
+        self, exchange: Exchange, rename: ops.RenameObject, auth_type: str
+    ) -> ops.RenameObject:
+        """Return the rename with the reading of its source that a copy would choose."""
+        copy = equivalent_copy(rename.bucket, rename.key, rename.source, ALWAYS, rename.acl)
+        others = tuple(copy.source._replace(key=key) for key in rename.readings[1:])
+        copy = replace(copy, source=copy.source._replace(alternatives=others))
+        chosen = await self.choose_source(exchange, copy, auth_type)
+        return replace(rename, source=chosen.source.key)
 
     async def drop_needless_bypass(
         self, operation: ops.DeleteObject | ops.DeleteObjects

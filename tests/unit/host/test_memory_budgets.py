@@ -178,3 +178,23 @@ def test_large_deletes_that_wait_share_a_budget() -> None:
             pass
     with admission.document(9 * MIB):
         pass
+
+
+def test_document_of_many_small_values_is_charged_for_its_parsed_form() -> None:
+    admission = UploadAdmission(Executor(), 64 * MIB)
+
+    with admission.document(MIB, values=100_000):
+        with admission.document(MIB, values=1000):
+            pass
+        with pytest.raises(QueueFull), admission.document(MIB, values=100_000):
+            pass
+
+
+def test_pending_values_are_limited_on_a_large_machine_too() -> None:
+    admission = UploadAdmission(Executor(), 8192 * MIB)
+
+    with admission.document(MIB, values=150_000), admission.document(MIB, values=150_000):
+        with admission.document(MIB, values=5000):
+            pass
+        with pytest.raises(QueueFull), admission.document(MIB, values=150_000):
+            pass

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from sos.base.limits import KEY_BYTES_MAX, MIB
+from sos.base.limits import MIB
 from sos.base.values import value
 from sos.catalog.schema.model import CopySourceCondition
 from sos.s3.access.acl import parse_acl
@@ -14,19 +14,16 @@ from sos.s3.errors import (
     FeatureNotImplemented,
     InvalidArgument,
     InvalidRequest,
-    InvalidURI,
-    KeyTooLongError,
 )
-from sos.s3.http.head import percent_decode
 from sos.s3.protocol.body_plan import BodyPlan, has_body, plan_document
 from sos.s3.protocol.conditional import parse_strict_condition
+from sos.s3.protocol.copy_source import RENAME_SOURCE_HEADER, parse_rename_source
 from sos.s3.protocol.encryption import SSE_HEADER, parse_encryption
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
 from sos.s3.routing.operations.common import BucketOperation, ObjectOperation, streaming_refused
 from sos.service.encryption.key_requests import EncryptionRequest
 
 _DOCUMENT_BYTES_MAX: Final = MIB
-_SOURCE_HEADER: Final = "x-amz-rename-source"
 _TOKEN_HEADER: Final = "x-amz-client-token"  # noqa: S105 - the name of a header
 _CLIENT_TOKEN: Final = re.compile(r"[!-~]{1,64}")
 _TESTS: Final = ("if-match", "if-none-match", "if-modified-since", "if-unmodified-since")
@@ -91,10 +88,12 @@ declare(
 class RenameObject(ObjectOperation):
     """A move of ``source`` to ``key``. It is authorized like a copy and a delete.
 
+    ``source`` is one of the header's ``readings``, of which the first is the literal one.
     ``conditions`` test the destination, and each comes with the name of its header.
     """
 
     source: str
+    readings: tuple[str, ...]
     source_condition: CopySourceCondition
     conditions: tuple[tuple[str, CopySourceCondition], ...]
     token: str
@@ -112,7 +111,9 @@ def _parse_rename(request: Request) -> RenameObject:
             request.params["versionId"],
             message="This operation does not accept a version-id.",
         )
-    source = _parse_source(headers.get(_SOURCE_HEADER, ""), request.bucket)
+    source, *alternatives = parse_rename_source(
+        headers.get(RENAME_SOURCE_HEADER, ""), request.bucket
+    )
     if source == request.key:
         raise InvalidRequest(message="The source and the destination are the same key.")
     token = headers.get(_TOKEN_HEADER)
@@ -125,32 +126,12 @@ def _parse_rename(request: Request) -> RenameObject:
         expected_owner=request.expected_owner,
         key=request.key,
         source=source,
-        source_condition=parse_strict_condition(headers, f"{_SOURCE_HEADER}-"),
+        readings=(source, *(each for each in alternatives if each != request.key)),
+        source_condition=parse_strict_condition(headers, f"{RENAME_SOURCE_HEADER}-"),
         conditions=_split_by_header(parse_strict_condition(headers, "")),
         token=token or "",
         acl=parse_acl(headers),
     )
-
-
-def _parse_source(text: str, bucket: str) -> str:
-    """Return the source key. The S3 API reference gives ``bucket/key``, but clients send ``key``.
-
-    Raises: InvalidArgument, KeyTooLongError.
-    """
-    try:
-        key = percent_decode(text).removeprefix("/").removeprefix(f"{bucket}/")
-    except InvalidURI:
-        key = ""
-    if not key or "?versionId=" in text:
-        raise InvalidArgument(
-            _SOURCE_HEADER,
-            text,
-            message=f"{_SOURCE_HEADER} must be a percent-encoded key of this bucket, without a"
-            " version.",
-        )
-    if (size_bytes := len(key.encode())) > KEY_BYTES_MAX:
-        raise KeyTooLongError(str(size_bytes), str(KEY_BYTES_MAX))
-    return key
 
 
 def _split_by_header(whole: CopySourceCondition) -> tuple[tuple[str, CopySourceCondition], ...]:
@@ -174,7 +155,7 @@ declare(
         resource=Resource.OBJECT,
         selector="renameObject",
         headers=frozenset(
-            {_SOURCE_HEADER, *_TESTS, *(f"{_SOURCE_HEADER}-{test}" for test in _TESTS)}
+            {RENAME_SOURCE_HEADER, *_TESTS, *(f"{RENAME_SOURCE_HEADER}-{test}" for test in _TESTS)}
         ),
         parse=_parse_rename,
         actions=(),
