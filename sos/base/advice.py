@@ -19,7 +19,8 @@ OTHER_REPLICAS_ADVICE: Final = (
     "first mount any disk that `sos status` shows as missing or failed; "
     "a former member may still have them: start any node that went down while it was "
     "rebuilding; on a node that was removed or left out by `sos recover`, run "
-    "`sos rejoin DIR`, start it, and run `sos member add`"
+    "`sos rejoin DIR`, start it, and run `sos member add`; "
+    "`sos restore SRC --missing` restores them from a backup, also after --metadata-only"
 )
 
 # For a node that holds acknowledged writes which a majority has lost.

@@ -118,6 +118,10 @@ class Corruption(SosError):
     """Stored bytes fail their checksum. The replica is quarantined and another is read."""
 
 
+class BlobLost(Corruption):
+    """No member has an intact replica of a blob. Only a backup can bring its bytes back."""
+
+
 class CorruptRow(Corruption):
     """A catalog row fails its checksum. Unlike a lost or stale page, every read detects this."""
 

@@ -74,6 +74,7 @@ NAMES: Final = frozenset(
         "restore.rows.written",
         "restore.before_identity",
         "restore.before_complete",
+        "restore.missing.sent",
         "restore.bucket.created",
         "restore.bucket.stored",
         "restore.bucket.before_settings",

@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import ExitStack, aclosing, asynccontextmanager, suppress
 from typing import Final
 
-from sos.base.errors import Corruption, ReplicasUnreachable, Unavailable
+from sos.base.errors import BlobLost, Corruption, ReplicasUnreachable, Unavailable
 from sos.base.limits import BLOCK_BYTES, KIB, PEER_DEAD_S
 from sos.blob.rate_limit import Throttle
 from sos.blob.rpc.client import PeerClient
@@ -173,7 +173,7 @@ class BlockFetcher:
                 message = (
                     f"blob {wanted.blob_id.hex()}: no valid replica of block {index}: {last_error}"
                 )
-                raise ReplicasUnreachable(message) if unreachable else Corruption(message)
+                raise ReplicasUnreachable(message) if unreachable else BlobLost(message)
 
     async def _follow_move(self, wanted: BlobRead) -> bool:
         """Look up the holders again, and return whether one is new. Raises: Unavailable."""

@@ -15,6 +15,7 @@ from sos.config.disk_sizes import disk_sizes
 from sos.node.gateway_jobs import run_in_background
 from sos.node.gateway_services import Gateway
 from sos.node.ingest_routes import IngestRoutes
+from sos.node.missing_routes import MissingRoutes
 from sos.s3.imports import BucketImports
 from sos.service.services import Services
 
@@ -44,5 +45,6 @@ def open_bulk(
     opens_new_buckets = gateway.config.s3.new_bucket_acl == "open"
     buckets = BucketImports(services.buckets, gateway.clock, opens_new_buckets=opens_new_buckets)
     IngestRoutes(services, buckets).serve(server)
+    MissingRoutes(gateway, services.placed_writer).serve(server)
     server.start()
     stack.push_async_callback(server.close)

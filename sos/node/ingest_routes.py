@@ -6,35 +6,29 @@ one bucket, and its response holds the outcome of each.
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING
 
 from sos.admin.messages import Conflict, NotFound
 from sos.base.errors import FeatureNotEnabled, StorageFull
 from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.schema.fields import bucket_name
 from sos.catalog.schema.results import VersionPosition
+from sos.node.bulk_changes import BodyStream, changes_of, invalid
 from sos.s3.errors import S3Error
 from sos.s3.imports import check_revision, check_target, check_version
 from sos.service.ingest.messages import (
-    CHANGES_MAX,
-    WHOLE_BYTES_MAX,
     ImportedVersion,
     NewBucket,
     NewVersion,
     Outcome,
     Revision,
     Setting,
-    Status,
     decode,
     encode,
 )
 from sos.service.ingest.operator import OperatorAuthorization
-from sos.service.ingest.outcomes import ChangeRefused
-from sos.service.server_side_copy import one_piece
 
 if TYPE_CHECKING:
     from sos.admin.bulk.server import BulkCall, BulkHandler, BulkServer
@@ -42,11 +36,6 @@ if TYPE_CHECKING:
     from sos.s3.imports import BucketImports
     from sos.service.services import Services
     from sos.service.session import CatalogSession
-
-_Message = TypeVar("_Message")
-
-# The changes of one request that run at once. With ``WHOLE_BYTES_MAX``, they hold at most 16 MiB.
-_CONCURRENT_MAX: Final = 64
 
 
 class IngestRoutes:
@@ -111,24 +100,18 @@ class IngestRoutes:
 
     async def _store(self, call: BulkCall) -> None:
         session, bucket = await self._open(call)
-        async with _changes_of(call) as changes:
+        async with changes_of(call) as changes:
             while (message := await call.receive()) is not None:
                 data, body = message
-                if body is not None and (type(body) is not bytes or len(body) > WHOLE_BYTES_MAX):
-                    raise ValueError("a large body must be sent as a stream")
-                stream = _BodyStream(call) if body is None else None
                 if (version := changes.validate(NewVersion, data, check_version)) is not None:
-                    chunks = stream or one_piece(body or b"")
-                    store = partial(self._ingest.store, session, bucket, version, chunks)
-                    storing = await changes.start(version.key, store)
-                    if stream is not None:
-                        await storing
-                if stream is not None:
-                    await stream.discard()
+                    store = partial(self._ingest.store, session, bucket, version)
+                    await changes.start_with_body(version.key, body, store)
+                elif body is None:
+                    await BodyStream(call).discard()
 
     async def _revise(self, call: BulkCall) -> None:
         session, bucket = await self._open(call)
-        async with _changes_of(call) as changes:
+        async with changes_of(call) as changes:
             while (message := await call.receive()) is not None:
                 (data,) = message
                 if (revision := changes.validate(Revision, data, check_revision)) is not None:
@@ -137,117 +120,12 @@ class IngestRoutes:
 
     async def _delete(self, call: BulkCall) -> None:
         session, bucket = await self._open(call)
-        async with _changes_of(call) as changes:
+        async with changes_of(call) as changes:
             while (message := await call.receive()) is not None:
                 (data,) = message
                 if (target := changes.validate(ImportedVersion, data, check_target)) is not None:
                     delete = partial(self._ingest.delete, session, bucket.name, target)
                     await changes.start(target.key, delete)
-
-
-class _Changes:
-    """Runs the changes of one request concurrently, except that those of a key run in order."""
-
-    def __init__(self) -> None:
-        self._outcomes: list[Outcome | asyncio.Task[Outcome]] = []
-        self._running: set[asyncio.Task[Outcome]] = set()
-        self._last_of_key: dict[str, asyncio.Task[Outcome]] = {}
-
-    def validate(
-        self,
-        kind: type[_Message],
-        data: Any,  # noqa: ANN401 - from the client
-        check: Callable[[_Message], None],
-    ) -> _Message | None:
-        """Decode and check the next change. If it is invalid, record that and return None."""
-        if len(self._outcomes) >= CHANGES_MAX:
-            raise ValueError(f"a request holds at most {CHANGES_MAX} changes")
-        try:
-            change = decode(kind, data)
-            check(change)
-        except (ValueError, S3Error) as error:
-            self._outcomes.append(_invalid(error))
-            return None
-        return change
-
-    async def start(self, key: str, run: Callable[[], Awaitable[Outcome]]) -> asyncio.Task[Outcome]:
-        """Start a change once there is room. Raises: the error of an earlier change."""
-        if len(self._running) >= _CONCURRENT_MAX:
-            done, self._running = await asyncio.wait(
-                self._running, return_when=asyncio.FIRST_COMPLETED
-            )
-            for task in done:
-                task.result()
-        task = asyncio.create_task(_after(self._last_of_key.get(key), run))
-        self._last_of_key[key] = task
-        self._running.add(task)
-        self._outcomes.append(task)
-        return task
-
-    async def outcomes(self) -> list[Outcome]:
-        """Wait for all changes. Raises: the error of the first that failed."""
-        return [one if isinstance(one, Outcome) else await one for one in self._outcomes]
-
-    async def cancel(self) -> None:
-        """Stop the changes that are still running."""
-        tasks = [one for one in self._outcomes if not isinstance(one, Outcome)]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
-
-
-@asynccontextmanager
-async def _changes_of(call: BulkCall) -> AsyncIterator[_Changes]:
-    """Respond with the outcomes of the changes that the block starts."""
-    changes = _Changes()
-    try:
-        yield changes
-        await call.send_message([encode(outcome) for outcome in await changes.outcomes()])
-    finally:
-        await changes.cancel()
-
-
-async def _after(
-    earlier: asyncio.Task[Outcome] | None, run: Callable[[], Awaitable[Outcome]]
-) -> Outcome:
-    if earlier is not None:
-        await earlier
-    return await run()
-
-
-class _BodyStream:
-    """The chunks of one body. A message ends them, and says whether the body is complete."""
-
-    def __init__(self, call: BulkCall) -> None:
-        self._call = call
-        self._end: object = None
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> bytes:
-        chunk = await self._next()
-        if chunk is not None:
-            return chunk
-        if self._end != [True]:
-            raise ChangeRefused(Status.BODY_FAILED, "the client could not read the body")
-        raise StopAsyncIteration
-
-    async def discard(self) -> None:
-        """Skip the chunks that are still unread."""
-        while await self._next() is not None:
-            pass
-
-    async def _next(self) -> bytes | None:
-        if self._end is not None:
-            return None
-        item = await self._call.receive()
-        if item is None:
-            raise ValueError("the request ends within a body")
-        if isinstance(item, list):
-            self._end = item
-            return None
-        return item
 
 
 async def _with_final_errors(handler: BulkHandler, call: BulkCall) -> None:
@@ -262,8 +140,4 @@ async def _or_invalid(change: Awaitable[Outcome]) -> Outcome:
     try:
         return await change
     except (ValueError, S3Error) as error:
-        return _invalid(error)
-
-
-def _invalid(error: ValueError | S3Error) -> Outcome:
-    return Outcome(status=Status.INVALID, reason=str(error))
+        return invalid(error)

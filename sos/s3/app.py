@@ -11,7 +11,7 @@ import time
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Final, Protocol
 
-from sos.base.errors import Corruption, NotAllowed, OutcomeUnknown, Unavailable
+from sos.base.errors import BlobLost, Corruption, NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.limits import GIB, MIB, STREAMED_BYTES_MAX
 from sos.base.telemetry import REQUEST_ID, log
 from sos.catalog.schema.model import ANONYMOUS, AccessKeyId
@@ -66,6 +66,10 @@ _STATUSES_WITH_REGION: Final = (400, 403)
 _BODYLESS: Final = frozenset({204, 304})  # RFC 9110, 15.3.5, 15.4.5
 # AWS SDKs ignore Retry-After. They read this header, in milliseconds, and retry twice by default.
 _WAIT_FOR_START: Final = (("x-amz-retry-after", "3000"),)
+_BLOB_LOST: Final = (
+    "The object's data is missing or damaged on every node. An operator can restore it from a "
+    "backup with `sos restore --missing`."
+)
 _OUT_OF_MEMORY: Final = "This node is out of memory. Please try again, or ask another node."
 
 
@@ -401,6 +405,8 @@ def _as_s3_error(error: Exception, wire: WireHead, record: RequestRecord) -> S3E
             log.warning("s3.request.unknown", operation=record.operation, reason=str(error))
         case Corruption():
             log.error("s3.object.damaged", resource=record.resource, reason=str(error))
+            if isinstance(error, BlobLost):
+                return InternalError(message=_BLOB_LOST)
         case MemoryError():
             log.error("s3.request.memory", operation=record.operation)
             if wire.method in ("GET", "HEAD"):  # a read has changed nothing, so a retry is safe

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import aclosing
 from typing import TYPE_CHECKING
 
-from sos.base.errors import Corruption, NotAllowed
+from sos.base.errors import BlobLost, Corruption, NotAllowed
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
 from sos.catalog.rules.conditions import without_future
 from sos.catalog.rules.versions import put_quota_refusal
@@ -127,7 +127,7 @@ class CopyService:
 
         blob = session.peek(without_replicas) and await session.read(without_replicas)
         if blob is not None and await self._reader.is_lost(blob):
-            raise Corruption("no member has the source's bytes")
+            raise BlobLost("no member has the source's bytes")
 
     async def _copy_bytes(
         self, session: CatalogSession, request: CopyRequest, found: FoundObject

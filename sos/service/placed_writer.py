@@ -13,7 +13,7 @@ from sos.base.errors import Corruption, NoMajority, Unavailable
 from sos.base.limits import MIB
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Sequence
+    from collections.abc import AsyncIterator, Collection, Sequence
 
     from sos.blob.fanout import WrittenBlob
     from sos.blob.quorum_writer import BlobWriter
@@ -36,15 +36,20 @@ class PlacedWriter:
         self._reader = reader
 
     async def write(
-        self, blob: BlobId, chunks: AsyncIterator[bytes | memoryview], placement: Placement
+        self,
+        blob: BlobId,
+        chunks: AsyncIterator[bytes | memoryview],
+        placement: Placement,
+        *,
+        without_room: Collection[NodeId] = (),
     ) -> WrittenBlob:
-        """Store ``chunks`` under a policy with a number of replicas.
+        """Store ``chunks`` on the blob's targets, passing over the members ``without_room``.
 
         Raises: Unavailable, and the errors of ``chunks``. No replica remains after an error.
         """
         quorum, replicas = placement.write_quorum, placement.policy.replicas
         addresses = {member.node: member for member in self._members.staying()}
-        avoid = self._avoided()
+        avoid = self._avoided().union(without_room)
         ranked = placement.rank(blob, avoid=avoid)
         usable = [node for node in ranked if node not in avoid]
         # As a last resort the avoided members are tried too, because one may just have come back.
@@ -59,6 +64,10 @@ class PlacedWriter:
         if not written.failed:
             return written
         return await self._substitute(written, placement, addresses, tried={*chosen})
+
+    async def drop(self, blob: BlobId) -> None:
+        """Ask all members to delete a blob that nothing references. This is best effort."""
+        await self._writer.drop(blob, self._members.all())
 
     async def open(self, source: WrittenBlob) -> BlobStream:
         """Open a blob that no command references yet. Raises: Unavailable, Corruption."""

@@ -16,6 +16,7 @@ from sos.service.multipart import UploadService
 from sos.service.object_copy import CopyService
 from sos.service.object_reader import ObjectReader
 from sos.service.objects import ObjectService
+from sos.service.placed_writer import PlacedWriter
 from sos.service.session import SessionFactory
 from sos.service.transactions import TransactionService
 
@@ -46,6 +47,7 @@ class Services:
     uploads: UploadService
     transactions: TransactionService
     ingest: IngestService  # Only the bulk routes call it.
+    placed_writer: PlacedWriter  # For the blobs that a restore stores under their old ids.
 
     @classmethod
     def build(
@@ -108,6 +110,7 @@ class Services:
                 encryption=encryption,
                 clock=clock,
             ),
+            placed_writer=PlacedWriter(members, blob_writer, blob_reader),
             ingest=IngestService(
                 bodies=bodies,
                 uploads=uploads,

@@ -6,7 +6,7 @@ import hashlib
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.checksum import crc64nvme
-from sos.base.errors import Corruption, FeatureNotEnabled, NotAllowed, Unavailable
+from sos.base.errors import BlobLost, FeatureNotEnabled, NotAllowed, Unavailable
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import COMMAND_BYTES_MAX, KIB
 from sos.base.packing import pack
@@ -212,7 +212,7 @@ class TransactionService:
         if session.peek(without_replicas):
             for blob in await session.read_unauthorized(without_replicas):
                 if await self._reader.is_lost(blob):
-                    raise Corruption("no member has the source's bytes")
+                    raise BlobLost("no member has the source's bytes")
 
 
 class _Data:

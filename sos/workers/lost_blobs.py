@@ -2,24 +2,21 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Set
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sos.base.telemetry import log
 from sos.catalog.schema.model import Versioning, VersionNumber
+from sos.service.missing_blobs import AffectedObject, affected_objects
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.model import BlobId, BlobRecord, BucketRecord, UploadId
-    from sos.catalog.store.views import View
+    from sos.catalog.schema.model import BlobId, BlobRecord
     from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
 
 # Computes a version's S3 id from the cluster secret (``sos.s3.protocol.version_ids``).
 VersionId = Callable[[bytes, VersionNumber], str]
 
-_PAGE: Final = 500  # Rows decoded between two yields to the event loop.
 _NAMED_MAX: Final = 16  # The status shows this many. The log lists all.
 _LISTED_MAX: Final = 100_000
 
@@ -73,34 +70,24 @@ class LostBlobs:
         wanted = frozenset(self._blobs)
         if wanted == self._named and not anew:
             return
-        found: list[str] = []
         logged = frozenset(() if anew else self._objects)
-        uploads = await self._find_uploads(wanted) if wanted else set()
-        sought = wanted | uploads
-        for bucket in self._access.peek(lambda view: view.buckets()) if wanted else ():
-            after: tuple[str, int] | None = ("", 0)
-            while after is not None:
-                versions, after = self._access.peek(
-                    partial(_objects, bucket.bucket_id, sought, after)
-                )
-                found += [self._describe(bucket, key, version, logged) for key, version in versions]
-                await asyncio.sleep(0)  # Yield to client requests.
-        for upload in sorted(uploads):
-            if (name := self._access.peek(partial(_unfinished, upload))) is not None:
-                if name not in logged:
-                    log.error("scrub.upload.damaged", upload=name)
-                found.append(name)
-        self._objects, self._named = found, wanted
+        affected = affected_objects(self._access, wanted)
+        self._objects = [self._describe(one, logged) async for one in affected]
+        self._named = wanted
 
-    def _describe(
-        self, bucket: BucketRecord, key: str, version: VersionNumber, logged: Set[str]
-    ) -> str:
+    def _describe(self, affected: AffectedObject, logged: Set[str]) -> str:
         """Return the object's display name, and log it unless it is in ``logged``.
 
         In a versioned bucket the name includes the version, because neither an overwrite nor a
         delete marker releases the lost blob.
         """
+        bucket, key, version, upload = affected
         name, fields = f"{bucket.name}/{key}", {"bucket": bucket.name, "key": key}
+        if upload is not None:
+            name += f" (unfinished upload {upload.hex()})"
+            if name not in logged:
+                log.error("scrub.upload.damaged", upload=name)
+            return name
         if bucket.versioning is not Versioning.NEVER:
             secret = self._access.peek(lambda view: view.formation().token_secret)
             fields["version_id"] = version_id = self._version_id(secret, version)
@@ -108,34 +95,3 @@ class LostBlobs:
         if name not in logged:
             log.error("scrub.object.damaged", **fields)
         return name
-
-    async def _find_uploads(self, wanted: frozenset[BlobId]) -> set[UploadId]:
-        """Return the uploads that have a part in ``wanted``. Multipart objects reference them."""
-        found: set[UploadId] = set()
-        after: bytes | None = b""
-        while after is not None:
-            uploads, after = self._access.peek(partial(_uploads, wanted, after))
-            found |= uploads
-            await asyncio.sleep(0)
-        return found
-
-
-def _objects(
-    bucket_id: int, wanted: frozenset[BlobId | UploadId], after: tuple[str, int], view: View
-) -> tuple[list[tuple[str, VersionNumber]], tuple[str, int] | None]:
-    return view.objects_of(bucket_id, wanted, after, _PAGE)
-
-
-def _unfinished(upload: UploadId, view: View) -> str | None:
-    """Return the name that an operator needs to abort ``upload``, or None if it is complete."""
-    record = view.upload(upload)
-    if record is None:
-        return None
-    bucket = next((one.name for one in view.buckets() if one.bucket_id == record.bucket_id), None)
-    return None if bucket is None else f"{bucket}/{record.key} (unfinished upload {upload.hex()})"
-
-
-def _uploads(
-    wanted: frozenset[BlobId], after: bytes, view: View
-) -> tuple[set[UploadId], bytes | None]:
-    return view.uploads_with(wanted, after, _PAGE)

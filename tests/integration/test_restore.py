@@ -9,7 +9,8 @@ import pytest
 
 from sos.base.limits import KIB
 from sos.config.root_keys_file import read_file
-from sos.tools.restore.target import Target, TooLittleSpace
+from sos.tools.restore.staging import TooLittleSpace
+from sos.tools.restore.target import Target
 from tests.support.cluster.membership import address_of, join
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import check_disk, content
@@ -241,6 +242,10 @@ def test_damaged_objects_are_named_and_the_rest_needs_a_flag(old, tmp_path):
         (("--data", "DIR", "--name", "../x"), "node name"),
         (("--data", "DIR", "--backup", "../config"), "backup"),
         (("--bucket", "data"), "needs --into"),
+        (("--missing", "--metadata-only"), "--metadata-only applies only"),
+        (("--missing", "--bucket", "data"), "leave out --bucket"),
+        (("--data", "DIR", "--blob-dir", "DIR"), "overlaps the data directory"),
+        (("--data", "DIR", "--reuse-disks"), "needs a --blob-dir"),
     ],
 )
 def test_bad_arguments_change_nothing(old, tmp_path, words, message):

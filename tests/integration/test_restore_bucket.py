@@ -133,6 +133,18 @@ def test_damaged_version_holds_back_newer_ones_unless_it_is_skipped(site, tmp_pa
     assert versions(site.s3, "rest", with_ids=False) == expected
 
 
+def test_key_whose_newest_version_is_damaged_is_reported_as_gone_back(site, tmp_path):
+    backup = damaged_copy(site.backup, tmp_path / "damaged", site.versions["big"][0]["body"])
+    words = command(site, "data", "older", "--skip-damaged", backup=backup)
+
+    omitted = sos_json(*words)["omitted"]
+
+    assert {row["key"]: row["has_gone_back"] for row in omitted} == {"big": True, "copy": False}
+    assert site.s3.get_object(Bucket="older", Key="big")["Body"].read() == LARGE
+    run_json(site.node, "bucket", "quota", "older", "--objects", "100")
+    assert sos(*words).stdout.count("the key has gone back") == 1
+
+
 @pytest.mark.parametrize("more", [("missing", "new"), ("data", "new", "--prefix", "nothing")])
 def test_nothing_to_restore_creates_no_bucket(site, more):
     assert sos(*command(site, *more)).returncode == 2

@@ -168,6 +168,7 @@ class Status(Enum):
     NOT_FOUND = 9  # The bucket or the version does not exist.
     BODY_FAILED = 10  # The caller's body raised an exception. Nothing was stored.
     NO_MASTER_KEY = 11  # The cluster lacks the master key that the version needs.
+    NO_SPACE = 12  # The targets of a missing blob are full. No ingest route returns this.
 
 
 @value()

@@ -1,9 +1,12 @@
-"""`sos restore`: builds a data directory from a backup, or returns one bucket to a cluster.
+"""`sos restore`: builds a data directory, or returns a bucket or blobs to a cluster.
 
 - ``node``: the steps of a full restore. ``target`` guards its directory, ``catalog`` rewrites the
   rows for the new cluster, and ``bodies`` writes the inline bodies and blob files.
+  ``disks`` prepares the directories for those files.
+- ``missing``: the restore of the blobs that a running cluster lacks. ``missing_list`` holds their
+  ids, and ``blob_sender`` streams them.
 - ``bucket``: the restore of one bucket, through the ingest routes.
-- ``staging``: a local copy of a backup's rows, in which both forms look up objects.
+- ``staging``: a local copy of a backup's rows, in which ``node`` and ``bucket`` look up objects.
 
 See docs/internals/recovery.md, "Restoring a backup".
 """

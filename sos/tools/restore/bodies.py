@@ -6,8 +6,9 @@ import os
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, closing, suppress
 from dataclasses import replace
+from pathlib import Path
 
-from sos.base.errors import Corruption, Unavailable
+from sos.base.errors import Corruption
 from sos.base.failpoints import hit
 from sos.base.features import LEVEL_PAGED_INLINE
 from sos.base.limits import INLINE_BYTES_MAX
@@ -20,51 +21,64 @@ from sos.host.disk import SystemDisk
 from sos.tools.backup.body_index import BodyIndex
 from sos.tools.backup.body_reader import Piece, Unreadable, read_bodies
 from sos.tools.backup.repository import Repository
+from sos.tools.restore.disks import BlobDisks
 from sos.tools.restore.pieces import next_body, whole_body
 from sos.tools.restore.staging import InvalidCatalog, Row, check_row, decoding_rows
 from sos.tools.transfer.meter import Meter
 
 
 class BodyRestorer:
-    """Restores bodies for ``node``. ``lost_count`` counts those that the backup cannot supply."""
+    """Restores bodies for ``node``. ``lost`` are those that the backup cannot supply.
+
+    With ``defers_blobs``, it writes no files, and counts the blobs that are left for `--missing`.
+    """
 
     def __init__(
         self,
         repository: Repository,
         index: BodyIndex,
         *,
-        directory: str,
+        disks: BlobDisks,
+        defers_blobs: bool,
         node: NodeId,
         level: int,
         meter: Meter,
     ) -> None:
         self._repository = repository
         self._index = index
-        self._directory = directory
+        self._disks = disks
+        self._defers_blobs = defers_blobs
         self._node = node
         self._is_paged = level >= LEVEL_PAGED_INLINE
         self._meter = meter
         self._disk = SystemDisk()
-        self.lost_count = 0
+        self.lost: set[BlobId] = set()
+        self.deferred_count = self.deferred_bytes = 0
 
     async def restore_blobs(self, rows: Sequence[Row]) -> list[Row]:
         """Write the files of blob rows, and return the rows with this node as their only holder.
 
-        A blob that is lost gets no holder. An intact file from an earlier attempt is kept.
+        A blob that is lost or deferred gets no holder. An intact file on a disk is kept.
         """
         with decoding_rows():
             blobs = {_blob_id(*row): records.decode_blob(*row) for row in rows}
         wanted = [blob for blob, record in blobs.items() if not self._has_file(record)]
-        lost = set()
-        async with aclosing(read_bodies(self._repository, self._index, wanted)) as items:
+        if self._defers_blobs:
+            absent = set(wanted)
             for blob in wanted:
-                if not await self._write_file(blobs[blob], next_body(items)):
-                    lost.add(blob)
-        self.lost_count += len(lost)
+                self._defer(blobs[blob])
+        else:
+            absent = self.lost
+            async with aclosing(read_bodies(self._repository, self._index, wanted)) as items:
+                for blob in wanted:
+                    if not await self._write_file(blobs[blob], next_body(items)):
+                        self.lost.add(blob)
         return [
             _sealed(
                 keys.blob_key(blob),
-                records.encode_blob(replace(record, holders=() if blob in lost else (self._node,))),
+                records.encode_blob(
+                    replace(record, holders=() if blob in absent else (self._node,))
+                ),
             )
             for blob, record in blobs.items()
         ]
@@ -80,34 +94,45 @@ class BodyRestorer:
                 data = await whole_body(items, INLINE_BYTES_MAX)
                 self._meter.advance(len(data or b""), 1)
                 if data is None:
-                    self.lost_count += 1
+                    self.lost.add(blob)
                     continue
                 cut = records.inline_cut(len(data)) if self._is_paged else len(data)
                 body = records.encode_inline(count, data[:cut])
                 restored.append(_sealed(keys.inline_key(blob, data[cut:]), body))
         return restored
 
+    def _defer(self, record: BlobRecord) -> None:
+        self._meter.add_total(-record.size_bytes, -1)
+        if self._index.has(record.blob):
+            self.deferred_count += 1
+            self.deferred_bytes += record.size_bytes
+        else:
+            self.lost.add(record.blob)
+
     def _has_file(self, record: BlobRecord) -> bool:
-        """Whether the blob has an intact file. A damaged or partial one is deleted."""
-        path = blob_path(self._directory, record.blob)
+        paths = (blob_path(directory, record.blob) for directory in self._disks.directories)
+        return any(self._is_intact(path, record) for path in paths)
+
+    def _is_intact(self, path: str, record: BlobRecord) -> bool:
+        """Whether ``path`` is an intact file of the blob. A damaged or partial one is removed."""
         if not os.path.lexists(path):
             return False
         with (
-            suppress(Corruption, Unavailable),
+            suppress(Corruption),
             closing(OpenedFile(self._disk, path, record.blob)) as file,
         ):
             if _matches(record, file.layout.size_bytes, file.layout.crc64):
                 file.verify_all()
                 self._meter.advance(record.size_bytes, 1)
                 return True
-        os.unlink(path)
+        self._disks.discard(Path(path))
         return False
 
     async def _write_file(
         self, record: BlobRecord, items: AsyncIterator[Piece | Unreadable]
     ) -> bool:
         """Write one blob file. Return False, and leave none, if the bytes differ from the row."""
-        path, checksums = blob_path(self._directory, record.blob), BlockChecksums()
+        path, checksums = blob_path(self._disks.roomiest(), record.blob), BlockChecksums()
         is_intact = True
         with closing(self._disk.create(path)) as file:
             async for item in items:

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import tempfile
+from collections.abc import Iterator
+from contextlib import closing
+from http import HTTPStatus
 from pathlib import Path
 
 from sos.base.errors import StartRefused
 from sos.base.features import check_level
 from sos.base.values import value
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.model import BucketRecord
+from sos.catalog.schema.model import BlobId, BucketRecord, ObjectRecord
 from sos.catalog.store.row_reader import RowReader
 from sos.net.address import Address
 from sos.tools.backup.body_index import BodyIndex
@@ -17,16 +20,19 @@ from sos.tools.backup.manifest import Manifest
 from sos.tools.backup.repository import Repository
 from sos.tools.backup.runs import read_row_batches, read_rows
 from sos.tools.restore.bucket_setup import BucketSetup
+from sos.tools.restore.missing import BlobRepair, read_status
 from sos.tools.restore.staging import (
+    Omission,
     OnOmission,
     Staging,
+    blobs_of,
     current_versions,
     decoding_rows,
     history,
     open_staging,
 )
 from sos.tools.restore.versions import VersionCopier
-from sos.tools.transfer.bulk_client import BulkClient
+from sos.tools.transfer.bulk_client import BulkClient, BulkRefused
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
 
@@ -53,6 +59,7 @@ class RestoredBucket:
     restored_count: int
     restored_bytes: int
     present_count: int  # The versions that the bucket already had.
+    repaired_count: int  # The blobs of those versions that were missing, and are back.
     notes: tuple[str, ...]
 
 
@@ -106,6 +113,12 @@ async def restore_bucket(
                         on_omission=on_omission,
                     )
                     await copier.copy(request.prefix)
+                    repaired_count = 0
+                    if copier.present_count:
+                        with closing(BlobRepair(repository, index, bulk, meter)) as repair:
+                            repaired_count = await _repair_present(
+                                repair, bulk, rows, source, request=request, on_omission=on_omission
+                            )
         await setup.finish()
     return RestoredBucket(
         bucket=request.bucket,
@@ -114,8 +127,52 @@ async def restore_bucket(
         restored_count=copier.restored_count,
         restored_bytes=copier.restored_bytes,
         present_count=copier.present_count,
+        repaired_count=repaired_count,
         notes=tuple(setup.notes),
     )
+
+
+async def _repair_present(
+    repair: BlobRepair,
+    bulk: BulkClient,
+    rows: RowReader,
+    source: BucketRecord,
+    *,
+    request: BucketRequest,
+    on_omission: OnOmission,
+) -> int:
+    """Restore the missing blobs of the versions that were already there, and return their number.
+
+    The versions that stay unreadable are omissions.
+    """
+
+    def selection() -> Iterator[BlobId]:
+        if request.into == request.bucket:  # The versions in a restored copy have other blobs.
+            for record in _versions(rows, source, request.prefix):
+                yield from blobs_of(rows, record)
+
+    try:
+        result = await repair.run(selection)
+    except BulkRefused as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
+        if count := (await read_status(bulk)).unreachable_blobs:
+            reason = (
+                f"the cluster lacks {count:,} blobs, and the node's release cannot restore them or "
+                "name their objects: ask an upgraded node"
+            )
+            on_omission(Omission(bucket=request.into, reason=reason))
+        return 0
+    async for lost in repair.unreadable_objects():
+        is_selected = lost.bucket == request.into and lost.key.startswith(request.prefix)
+        if is_selected and lost.version_id and rows.object(source.bucket_id, lost.key):
+            on_omission(lost)
+    return result.restored_count
+
+
+def _versions(rows: RowReader, source: BucketRecord, prefix: str) -> Iterator[ObjectRecord]:
+    for key, current in current_versions(rows, source.bucket_id, prefix):
+        yield from history(rows, source.bucket_id, key, current)
 
 
 async def _find_bucket(repository: Repository, manifest: Manifest, name: str) -> BucketRecord:
@@ -155,10 +212,9 @@ def _totals(rows: RowReader, source: BucketRecord, request: BucketRequest) -> tu
     if not request.prefix:
         return source.object_count + source.version_count, source.size_bytes
     count = size_bytes = 0
-    for key, current in current_versions(rows, source.bucket_id, request.prefix):
-        for record in history(rows, source.bucket_id, key, current):
-            count += 1
-            size_bytes += record.size_bytes
+    for record in _versions(rows, source, request.prefix):
+        count += 1
+        size_bytes += record.size_bytes
     if not count:
         raise StartRefused(
             f"in this backup, no key of the bucket {source.name} starts with {request.prefix!r}"

@@ -7,7 +7,7 @@ copied, even those of tables that this module does not know.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Set
 from dataclasses import replace
 from itertools import groupby
 from typing import Final
@@ -31,6 +31,7 @@ from sos.catalog.schema.commands import Position
 from sos.catalog.schema.drop_tables import DROP_PROGRESS, DROPPED
 from sos.catalog.schema.holder_sets import BLOBS_BY_HOLDERS, HOLDER_INDEX, HOLDER_SETS
 from sos.catalog.schema.model import (
+    BlobId,
     BucketSetting,
     FormationRecord,
     Member,
@@ -38,6 +39,7 @@ from sos.catalog.schema.model import (
     PartRecord,
 )
 from sos.catalog.schema.notifications import unpack_notifications, webhooks_of
+from sos.catalog.schema.placement import FULL_REPLICATION, PlacementPolicy
 from sos.catalog.schema.records import CatalogState
 from sos.catalog.schema.tables import (
     BACKUPS,
@@ -104,14 +106,17 @@ class NewCluster:
     state: CatalogState
     level: int
     member: Member
+    old_policy: PlacementPolicy  # The backup's, which one member cannot follow.
 
 
 async def plan_cluster(
-    repository: Repository, manifest: Manifest, member: Member, ids: IdSource
+    repository: Repository, manifest: Manifest, member: Member, cluster_id: bytes, ids: IdSource
 ) -> NewCluster:
     """Derive the new cluster from the backup's metadata. Raises: InvalidCatalog, NewerFormat."""
     rows = read_rows(repository, manifest, keys.META, keys.behind(keys.META))
     meta = {row_key: stored async for row_key, stored in rows}
+    rows = read_rows(repository, manifest, PLACEMENT.prefix, keys.successor(PLACEMENT.prefix))
+    policies = [row async for row in rows]
     with decoding_rows():
         version, _ = records.decode_number_and_bytes(keys.FORMAT_KEY, meta[keys.FORMAT_KEY])
         check_version("the backup's catalog", version, FORMAT_VERSION)
@@ -120,6 +125,7 @@ async def plan_cluster(
             level = records.decode_level(keys.LEVEL_KEY, meta[keys.LEVEL_KEY])
         check_level("the backup's catalog", level)
         formation = decode_formation(records.unseal(keys.FORMATION_KEY, meta[keys.FORMATION_KEY]))
+        old_policy = PLACEMENT.decode(*policies[0]) if policies else FULL_REPLICATION
         REGION.parse(formation.region)
         state = records.decode_state(keys.STATE_KEY, meta[keys.STATE_KEY])
         _, members = records.decode_number_and_bytes(keys.MEMBERS_KEY, meta[keys.MEMBERS_KEY])
@@ -130,11 +136,11 @@ async def plan_cluster(
         index = last + _INDEX_GAP + int.from_bytes(ids.random_bytes(4), "big")
     if not _INDEX_GAP < index < _INDEX_MAX:
         raise InvalidCatalog(f"its log index {last} is out of range")
-    cluster_id = ids.random_bytes(16)
     # The record never changes, and nodes that join would dial any address in it.
     founder = replace(member, address="", blob_address="", s3_address="")
     return NewCluster(
         member=member,
+        old_policy=old_policy,
         formation=replace(formation, cluster_id=cluster_id, members=(founder,)),
         state=replace(
             state,
@@ -178,7 +184,7 @@ def complete_catalog(
     cluster: NewCluster,
     *,
     now_ms: int,
-    has_lost_bodies: bool,
+    has_absent_bodies: bool,
     on_rows: Callable[[int], None],
 ) -> None:
     """Add the new cluster's rows, and audit the catalog as `sos verify` does.
@@ -193,15 +199,15 @@ def complete_catalog(
         rows.set_copies(member.node, (index, 0, 0, 0))
         pause = LifecyclePause(reason=PauseReason.RESTORE, since_ms=now_ms)
         rows.replace(LIFECYCLE_PAUSES.row_key(WHOLE_CLUSTER), LIFECYCLE_PAUSES.encode(pause))
-        if has_lost_bodies:
-            _record_lost_bodies(rows, member)
+        if has_absent_bodies:
+            _record_absent_bodies(rows, member)
         rows.finish()
         rows.root_key()  # Without this row, the node could not start.
         audit(transaction, _refuse, on_rows)
 
 
-def _record_lost_bodies(rows: RowWriter, member: Member) -> None:
-    """Make each lost body a missing replica without holders, as a salvage does."""
+def _record_absent_bodies(rows: RowWriter, member: Member) -> None:
+    """Make each absent body a missing replica without holders, as a salvage does."""
     blobs = BlobRowWriter(rows)
     for row in rows.scan_rows(keys.BLOB, keys.BLOB):
         blob = records.decode_blob(*row)
@@ -214,11 +220,11 @@ def _refuse(where: str, what: str) -> None:
     raise InvalidCatalog(f"{where} {what}".strip())
 
 
-def damaged_objects(rows: RowReader) -> Iterator[Omission]:
+def damaged_objects(rows: RowReader, lost: Set[BlobId]) -> Iterator[Omission]:
     """Yield the versions and unfinished uploads of a completed catalog that have a lost body."""
 
     def is_lost(record: ObjectRecord | PartRecord) -> bool:
-        return record.blob is not None and not record.inline and not rows.holders(record.blob)
+        return record.blob in lost
 
     secret = rows.formation().token_secret
     for row in rows.scan_rows(keys.BUCKET, keys.BUCKET):

@@ -14,7 +14,6 @@ from sos.base.failpoints import hit
 from sos.base.features import check_level
 from sos.base.key_wrapping import KeyWrapper
 from sos.base.values import value
-from sos.blob.store.layout import prepare_directories
 from sos.catalog.schema.codec import encode_formation
 from sos.catalog.schema.master_keys import with_plain_secret
 from sos.catalog.schema.model import AccessKeyRecord, Member, NodeId
@@ -48,13 +47,33 @@ from sos.tools.restore.catalog import (
     plan_cluster,
     webhook_warnings,
 )
-from sos.tools.restore.staging import ROW_BYTES, DamagedBackup, OnOmission, Staging, open_staging
+from sos.tools.restore.disks import BlobDisks
+from sos.tools.restore.staging import (
+    BODY_OVERHEAD_BYTES,
+    ROW_BYTES,
+    DamagedBackup,
+    OnOmission,
+    Staging,
+    open_staging,
+)
 from sos.tools.restore.target import Target
 from sos.tools.transfer.meter import Meter
 
 _GENERATION: Final = 1
 _DEFAULTS: Final = S3Config(superset=False, new_bucket_acl="enforced", any_region=True)
-_BODY_OVERHEAD_BYTES: Final = 2048  # A body takes whole pages or blocks.
+
+
+@value()
+class NodeRequest:
+    """The node to build. ``master_keys`` may be empty: they only serve to write `root-keys`."""
+
+    data: str
+    name: str
+    blob_dirs: tuple[str, ...]
+    reuses_disks: bool
+    is_metadata_only: bool
+    skips_damaged: bool
+    master_keys: KeyWrapper
 
 
 @value()
@@ -70,36 +89,32 @@ class RestoredNode:
     has_root_keys_file: bool
     lost_count: int
     warnings: tuple[str, ...]
+    blob_dirs: tuple[str, ...]
+    backup_replicas: int | str  # A number, or "all". The restored node starts with "all".
+    backup_repair_after_s: int
+    missing_count: int  # The blobs that are left for `--missing`.
+    missing_bytes: int
 
 
 async def restore_node(
     repository: Repository,
     manifest: Manifest,
-    data: str,
+    request: NodeRequest,
     *,
-    name: str,
-    master_keys: KeyWrapper,
-    skips_damaged: bool,
     meter: Meter,
     on_omission: OnOmission,
 ) -> RestoredNode:
-    """Fill the new or empty directory ``data``. No node can start on it unless this returns.
-
-    ``master_keys`` may be empty. They are needed only to write an encrypted root secret to
-    `root-keys`.
+    """Fill a new or empty data directory. No node can start on it unless this returns.
 
     Raises: DamagedBackup, after ``on_omission`` has named every damaged object; StartRefused,
     SosError, OSError.
     """
+    name, master_keys = request.name, request.master_keys
     check_name(name)
     check_level(f"the backup {manifest.backup_id}", manifest.feature_level)
     _check_master_keys(manifest, master_keys)
-    target = Target(data, manifest.backup_id)
-    target.check_space(
-        manifest.body_bytes
-        + manifest.body_count * _BODY_OVERHEAD_BYTES
-        + manifest.row_count * ROW_BYTES
-    )
+    target = Target(request.data, manifest.backup_id)
+    disks = BlobDisks(target, request.blob_dirs, node=name, reuses=request.reuses_disks)
     ids = SystemIds()
     identity = Identity(
         name=name,
@@ -108,16 +123,18 @@ async def restore_node(
         epoch=0,
         formation=Empty(),
     )
-    cluster = await plan_cluster(repository, manifest, _member(identity.node, name), ids)
+    member = _member(identity.node, name)
+    cluster = await plan_cluster(repository, manifest, member, target.cluster_id, ids)
+    _check_space(disks, manifest, cluster, is_metadata_only=request.is_metadata_only)
     meter.begin("reading the backup's index")
     async with await BodyIndex.load(repository) as index:
-        with target.filling():
-            blobs, catalog = str(target.path / "blobs"), target.path / "catalog"
-            prepare_directories(blobs)
+        with target.filling(), disks.filling():
+            catalog = target.path / "catalog"
             bodies = BodyRestorer(
                 repository,
                 index,
-                directory=blobs,
+                disks=disks,
+                defers_blobs=request.is_metadata_only,
                 node=identity.node,
                 level=cluster.level,
                 meter=meter,
@@ -131,17 +148,18 @@ async def restore_node(
                 )
                 await copy_rows(read_rows(repository, manifest), staging, bodies)
                 meter.begin("checking the catalog", total_count=manifest.row_count, unit="rows")
-                await _complete(staging, cluster, bodies.lost_count, meter, on_omission)
+                await _complete(staging, cluster, bodies, meter, on_omission)
+                if bodies.lost and not request.skips_damaged:
+                    raise DamagedBackup(
+                        "the backup is damaged, so the restore is unfinished: try another "
+                        "--backup, or add --skip-damaged to restore everything except the objects "
+                        "listed"
+                    )
                 with staging.reading() as rows:
                     root = rows.root_key()
-                    warnings = webhook_warnings(rows)
+                    warnings = webhook_warnings(rows) + disks.set_aside(rows.has_blob_file)
             if master_keys.key_ids():
                 root = with_plain_secret(root, master_keys)
-            if bodies.lost_count and not skips_damaged:
-                raise DamagedBackup(
-                    "the backup is damaged, so the restore is unfinished: try another --backup, "
-                    "or add --skip-damaged to restore everything except the objects listed"
-                )
             meter.begin("syncing the disk")
             write_pointer(catalog, _GENERATION)
             _write_node(target, identity, cluster, root)
@@ -153,8 +171,24 @@ async def restore_node(
         region=cluster.formation.region,
         root_access_key=root.access_key,
         has_root_keys_file=bool(root.secret_key),
-        lost_count=bodies.lost_count,
+        lost_count=len(bodies.lost),
         warnings=(*target.warnings, *warnings),
+        blob_dirs=disks.flags,
+        backup_replicas=cluster.old_policy.replicas or "all",
+        backup_repair_after_s=cluster.old_policy.away_s,
+        missing_count=bodies.deferred_count,
+        missing_bytes=bodies.deferred_bytes,
+    )
+
+
+def _check_space(
+    disks: BlobDisks, manifest: Manifest, cluster: NewCluster, *, is_metadata_only: bool
+) -> None:
+    body_bytes = manifest.body_bytes + manifest.body_count * BODY_OVERHEAD_BYTES
+    blob_bytes = cluster.state.blob_bytes + cluster.state.blob_count * BODY_OVERHEAD_BYTES
+    disks.check_space(
+        catalog_bytes=manifest.row_count * ROW_BYTES + max(body_bytes - blob_bytes, 0),
+        blob_bytes=0 if is_metadata_only else blob_bytes,
     )
 
 
@@ -180,7 +214,11 @@ def _member(node: NodeId, name: str) -> Member:
 
 
 async def _complete(
-    staging: Staging, cluster: NewCluster, lost_count: int, meter: Meter, on_omission: OnOmission
+    staging: Staging,
+    cluster: NewCluster,
+    bodies: BodyRestorer,
+    meter: Meter,
+    on_omission: OnOmission,
 ) -> None:
     """Complete the catalog and name its damaged objects, in a thread that a signal can stop."""
     is_cancelled = threading.Event()
@@ -192,12 +230,13 @@ async def _complete(
 
     def complete() -> None:
         now_ms = SystemClock().wall_ms()
+        has_absent = bool(bodies.lost or bodies.deferred_count)
         complete_catalog(
-            staging, cluster, now_ms=now_ms, has_lost_bodies=lost_count > 0, on_rows=on_rows
+            staging, cluster, now_ms=now_ms, has_absent_bodies=has_absent, on_rows=on_rows
         )
-        if lost_count:
+        if bodies.lost:
             with staging.reading() as rows:
-                for omission in damaged_objects(rows):
+                for omission in damaged_objects(rows, bodies.lost):
                     on_omission(omission)
 
     with ThreadPoolExecutor(1) as pool:  # Its exit waits, because the thread uses the environment.

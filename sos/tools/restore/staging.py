@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
@@ -12,7 +12,7 @@ from sos.base.limits import INLINE_BYTES_MAX
 from sos.base.packing import PackingError
 from sos.base.values import value
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.model import ObjectRecord, PartRecord
+from sos.catalog.schema.model import BlobId, ObjectRecord, PartRecord
 from sos.catalog.store.environment import Environment, LmdbError, Transaction, begin, open_writer
 from sos.catalog.store.list_objects import rows_under
 from sos.catalog.store.row_reader import RowReader
@@ -20,6 +20,7 @@ from sos.s3.protocol.version_ids import version_id
 from sos.tools.backup.manifest import Manifest
 
 ROW_BYTES: Final = 256  # An estimate of the space that a row takes without its body.
+BODY_OVERHEAD_BYTES: Final = 2048  # A body takes whole pages or blocks.
 _ROW_KEY_BYTES_MAX: Final = 511  # LMDB's limit.
 # What the catalog's decoders raise for a row that has a valid checksum but invalid fields.
 _DECODING_ERRORS: Final = (Corruption, PackingError, ValueError, LookupError, TypeError)
@@ -31,6 +32,10 @@ Row = tuple[bytes, bytes]
 
 class DamagedBackup(SosError):
     """The backup lacks bodies, and the operator has not agreed to go on without them."""
+
+
+class TooLittleSpace(SosError):
+    """The restored data would not fit on its disks."""
 
 
 class InvalidCatalog(SosError):
@@ -49,6 +54,7 @@ class Omission:
     version_id: str = ""  # The id in the backup, or "" for an unfinished upload.
     reason: str
     is_damaged: bool = False  # The backup lacks its bytes.
+    has_gone_back: bool = False  # An older version of the key is now its current one.
 
 
 OnOmission = Callable[[Omission], None]
@@ -157,6 +163,12 @@ def parts_of(rows: RowReader, record: ObjectRecord) -> list[PartRecord]:
     with decoding_rows():
         parts = rows.parts(record.manifest)
         return [parts[number] for number in rows.manifest(record.manifest).numbers]
+
+
+def blobs_of(rows: RowReader, record: ObjectRecord) -> list[BlobId]:
+    """Return the ids of a version's bodies, in the order of its bytes."""
+    owners: Sequence[ObjectRecord | PartRecord] = parts_of(rows, record) or [record]
+    return [owner.blob for owner in owners if owner.blob]
 
 
 def omitted_version(

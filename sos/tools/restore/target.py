@@ -1,22 +1,26 @@
 """The directory that a restore fills, and the marker that keeps it from starting until then.
 
-The marker names the backup. A repeated restore of the same backup keeps the blob files, and
-deletes everything else that the earlier attempt wrote.
+The marker names the backup and the new cluster. A repeated restore keeps the cluster id, by which
+it recognizes its blob disks. It keeps the blob files of the same backup, and deletes everything
+else that the earlier attempt wrote here.
 """
 
 from __future__ import annotations
 
 import ctypes
 import os
+import re
+import secrets
 import shutil
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
-from sos.base.errors import SosError, StartRefused
+from sos.base.errors import StartRefused
 from sos.base.failpoints import hit
 from sos.base.limits import MIB
+from sos.blob.disks.record import RECORD_NAME
 from sos.cluster.bootstrap.identity import IDENTITY_NAME, LOCK_NAME, PARTS, RESTORING_NAME
 from sos.cluster.recovery import only_member
 from sos.config import region_file, root_keys_file
@@ -26,9 +30,11 @@ from sos.config.model import TestConfig
 from sos.host.atomic_file import write_file
 from sos.host.disk import OwnerPreservingDisk, free_bytes, give_all_to_owner
 from sos.node.launcher import prepare_directory
+from sos.tools.restore.staging import TooLittleSpace
 
 _FILES: Final = (
     IDENTITY_NAME,
+    RECORD_NAME,
     only_member.MARK_NAME,
     region_file.FILE_NAME,
     root_keys_file.FILE_NAME,
@@ -38,21 +44,20 @@ _WRITTEN: Final = frozenset({*PARTS, *_FILES, *(f"{name}.tmp" for name in _FILES
 _HARMLESS: Final = frozenset({"lost+found", LOCK_NAME, f"{RESTORING_NAME}.tmp"})
 
 
-class TooLittleSpace(SosError):
-    """The restored directory would not fit on its disk."""
-
-
 class Target:
     """The directory ``path``. Creating this object changes nothing. Raises: StartRefused."""
 
     def __init__(self, path: str, backup_id: str) -> None:
         self.path = Path(path).absolute()
         self.disk = OwnerPreservingDisk()
-        self._mark = f"{backup_id}\n".encode()
+        self._backup_line = f"{backup_id}\n".encode()
+        self.kept_free_bytes = 0  # The space that blobs must leave, once it has been checked.
         problems, self.warnings = check_data_path(str(self.path), ())
         if problems:
             raise StartRefused(problems[0])
         self._check_unused()
+        earlier = re.search(rb"\n([0-9a-f]{32})\n", self._read_marker())
+        self.cluster_id = bytes.fromhex(earlier[1].decode()) if earlier else secrets.token_bytes(16)
 
     def _check_unused(self) -> None:
         try:
@@ -69,30 +74,32 @@ class Target:
                 "give a new or empty directory"
             )
 
-    def _is_resumed(self) -> bool:
+    def _read_marker(self) -> bytes:
         marker = self.path / RESTORING_NAME
-        return marker.is_file() and marker.read_bytes() == self._mark
+        return marker.read_bytes() if marker.is_file() else b""
 
-    def _nearest_existing(self) -> Path:
-        return next(path for path in (self.path, *self.path.parents) if path.exists())
+    def _is_resumed(self) -> bool:
+        return self._read_marker().startswith(self._backup_line)
 
     def sizes(self) -> DiskSizes:
         """Return the sizes that a node will use on this disk."""
-        space = os.statvfs(self._nearest_existing())
+        space = os.statvfs(nearest_existing(self.path))
         return sizes_for(space.f_blocks * space.f_frsize, TestConfig())
 
-    def check_space(self, needed_bytes: int) -> None:
-        """Check that ``needed_bytes`` fit beside the node's reserve. Raises: TooLittleSpace."""
+    def check_space(self, needed_bytes: int) -> int:
+        """Return the space beside ``needed_bytes`` and the reserve. Raises: TooLittleSpace."""
         sizes = self.sizes()
         needed_bytes += sizes.reserve + sizes.segment
         # The files of an earlier attempt are either kept or deleted.
-        available = free_bytes(self._nearest_existing())
-        available += sum(_used_bytes(self.path / part) for part in PARTS)
+        available = free_bytes(nearest_existing(self.path))
+        available += sum(used_bytes(self.path / part) for part in PARTS)
         if available < needed_bytes:
             raise TooLittleSpace(
                 f"--data {self.path} has {available // MIB:,} MiB of free space, but this backup "
                 f"needs about {-(-needed_bytes // MIB):,} MiB, including the node's reserve"
             )
+        self.kept_free_bytes = needed_bytes
+        return available - needed_bytes
 
     @contextmanager
     def filling(self) -> Iterator[None]:
@@ -106,19 +113,15 @@ class Target:
         with closing(disk.lock(str(path / LOCK_NAME))):
             self._check_unused()  # A node may have started and stopped since the first check.
             self._remove(_WRITTEN - {"blobs"} if self._is_resumed() else _WRITTEN)
-            write_file(disk, str(path), RESTORING_NAME, self._mark)
+            mark = self._backup_line + f"{self.cluster_id.hex()}\n".encode()
+            write_file(disk, str(path), RESTORING_NAME, mark)
             hit("restore.after_marker")
             for part in PARTS:
                 (path / part).mkdir(mode=0o700, exist_ok=True)
-            # ``syncfs`` reports the write errors that occurred since the descriptor was opened.
-            descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-            try:
+            with syncing_file_system(path):
                 yield
                 for part in PARTS:
                     give_all_to_owner(str(path / part))
-                _sync_file_system(descriptor, path)
-            finally:
-                os.close(descriptor)
             hit("restore.before_complete")
             disk.unlink(str(path / RESTORING_NAME))
             disk.fsync_directory(str(path))
@@ -131,7 +134,11 @@ class Target:
                 path.unlink(missing_ok=True)
 
 
-def _used_bytes(path: Path) -> int:
+def nearest_existing(path: Path) -> Path:
+    return next(one for one in (path, *path.parents) if one.exists())
+
+
+def used_bytes(path: Path) -> int:
     return sum(
         os.lstat(os.path.join(directory, name)).st_blocks * 512
         for directory, _, names in os.walk(path)
@@ -139,8 +146,15 @@ def _used_bytes(path: Path) -> int:
     )
 
 
-def _sync_file_system(descriptor: int, path: Path) -> None:
-    """Sync all files at once (syncfs(2)), which is much faster than one fsync for each blob."""
-    if ctypes.CDLL(None, use_errno=True).syncfs(descriptor) != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number), str(path))
+@contextmanager
+def syncing_file_system(path: Path) -> Iterator[None]:
+    """Sync all files after the block (syncfs(2)), which is much faster than an fsync for each."""
+    # ``syncfs`` reports the write errors that occurred since the descriptor was opened.
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        yield
+        if ctypes.CDLL(None, use_errno=True).syncfs(descriptor) != 0:
+            number = ctypes.get_errno()
+            raise OSError(number, os.strerror(number), str(path))
+    finally:
+        os.close(descriptor)

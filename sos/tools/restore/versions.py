@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
@@ -18,7 +18,7 @@ from sos.base.errors import SosError, first_error
 from sos.base.failpoints import hit
 from sos.base.limits import MIB
 from sos.catalog.schema.encryption import body_size
-from sos.catalog.schema.model import BlobId, BucketRecord, ObjectRecord, PartRecord
+from sos.catalog.schema.model import BucketRecord, ObjectRecord, PartRecord
 from sos.catalog.store.row_reader import RowReader
 from sos.s3.access.acl import OWNER_ONLY_ACLS
 from sos.service.ingest.messages import (
@@ -41,6 +41,7 @@ from sos.tools.restore.staging import (
     DAMAGED,
     Omission,
     OnOmission,
+    blobs_of,
     current_versions,
     decoding_rows,
     history,
@@ -70,6 +71,8 @@ class _Key:
     done_count: int = 0  # The number of its oldest versions that need no storing.
     follows: bytes | None = None
     is_held_back: bool = False
+    is_occupied: bool = False  # A client wrote the key during the restore.
+    newest_omission: Omission | None = None  # It is reported once the older versions are settled.
 
 
 class _Version(NamedTuple):
@@ -186,6 +189,10 @@ class VersionCopier:
                     await self._copy_batch(batch)
                     batch, size_bytes = [], 0
         await self._copy_batch(batch)
+        for key in group:
+            if key.newest_omission is not None:
+                has_gone_back = key.follows is not None and not key.is_occupied
+                self._on_omission(replace(key.newest_omission, has_gone_back=has_gone_back))
 
     async def _copy_batch(self, batch: list[_Version]) -> None:
         """Store a batch. The versions behind a skipped one are sent again, to follow another."""
@@ -234,6 +241,7 @@ class VersionCopier:
             else:
                 failed.add(key.name)
                 is_damaged = outcome.status in (Status.BODY_FAILED, Status.BAD_DIGEST)
+                key.is_occupied = outcome.status in (Status.CLIENT_WROTE, Status.OUT_OF_ORDER)
                 key.is_held_back = not (is_damaged and self._skips_damaged)
                 self._omit(version, DAMAGED if is_damaged else outcome.reason or _OCCUPIED)
         return again
@@ -274,7 +282,11 @@ class VersionCopier:
     def _omit(self, version: _Version, reason: str) -> None:
         key, record = version
         secret = self._formation.token_secret
-        self._on_omission(omitted_version(secret, self._source.name, key.name, record, reason))
+        omission = omitted_version(secret, self._source.name, key.name, record, reason)
+        if record is key.current and reason != _OCCUPIED:
+            key.newest_omission = omission
+        else:
+            self._on_omission(omission)
         self._meter.add_total(-record.size_bytes, -1)
 
     # --- bodies -----------------------------------------------------------------------------------
@@ -294,9 +306,7 @@ class VersionCopier:
 
     async def _stream(self, record: ObjectRecord) -> AsyncGenerator[bytes, None]:
         try:
-            owners: Sequence[ObjectRecord | PartRecord] = parts_of(self._rows, record) or [record]
-            blobs: list[BlobId] = [owner.blob for owner in owners if owner.blob]
-            async with aclosing(self._read_bodies(blobs)) as items:
+            async with aclosing(self._read_bodies(blobs_of(self._rows, record))) as items:
                 async for item in items:
                     if isinstance(item, Unreadable):
                         break

@@ -123,7 +123,7 @@ class IngestClient:
         async with self._bulk.call(route, [bucket]) as call:
             for change in changes:
                 await call.send_message([_encoded(change)])
-            return await _outcomes(call)
+            return await receive_outcomes(call)
 
     async def _store(
         self, bucket: str, versions: Sequence[tuple[NewVersion, Body]]
@@ -133,7 +133,7 @@ class IngestClient:
             for at, (version, body) in enumerate(versions):
                 if (error := await _send_version(call, version, body)) is not None:
                     failures[at] = Outcome(status=Status.BODY_FAILED, reason=str(error))
-            outcomes = await _outcomes(call)
+            outcomes = await receive_outcomes(call)
         return [
             outcome if outcome.is_ok else failures.get(at, outcome)
             for at, outcome in enumerate(outcomes)
@@ -182,6 +182,9 @@ def _encoded(change: object) -> bytes:
         return b""
 
 
-async def _outcomes(call: ClientCall) -> list[Outcome]:
+async def receive_outcomes(call: ClientCall) -> list[Outcome]:
+    """End a request, and return the outcomes of its changes."""
     await call.finish()
-    return [decode(Outcome, outcome) for outcome in await call.receive_message()]
+    outcomes = await call.receive_message()
+    await call.receive()  # After the end of the response, the session can carry another call.
+    return [decode(Outcome, outcome) for outcome in outcomes]

@@ -78,6 +78,9 @@ REACHED_BY: Final = {
         "restore.bucket.stored",
         "restore.rows.written",
     },
+    "integration/test_restore_missing.py": {
+        "restore.missing.sent",
+    },
     "crash/test_compaction_kill.py": {
         "catalog.compact.copied",
     },

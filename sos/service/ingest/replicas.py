@@ -1,0 +1,127 @@
+"""Stores replicas of missing blobs from a backup, under the ids that the catalog has for them.
+
+Each member reports its new replica as it does a late one, so no object's row changes. See
+docs/internals/recovery.md, "Restoring missing blobs".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Mapping
+from typing import TYPE_CHECKING, Final
+
+from sos.base.errors import StorageFull, Unavailable
+from sos.blob.store.format import BlockChecksums
+from sos.catalog.rules.placement import placement_policy
+from sos.catalog.schema.placement import write_quorum
+from sos.service.ingest.messages import Outcome, Status
+from sos.service.ingest.outcomes import UNCHANGED, ChangeRefused
+
+if TYPE_CHECKING:
+    from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
+    from sos.catalog.store.views import View
+    from sos.service.catalog_client import CatalogClient
+    from sos.service.missing_blobs import MissingBlobs
+    from sos.service.peers import MemberAddresses
+    from sos.service.placed_writer import PlacedWriter
+
+_POLL_S: Final = 0.1
+_POLLS_PER_NOTICE: Final = 20
+# A member that was told to drop its replica of a blob reports a new one only after up to 20 s.
+_POLLS_MAX: Final = 300
+
+
+class ReplicaRestore:
+    """Stores the blobs of one request, and then waits until the catalog lists their replicas."""
+
+    def __init__(
+        self,
+        catalog: CatalogClient,
+        *,
+        members: MemberAddresses,
+        missing: MissingBlobs,
+        writer: PlacedWriter,
+        notify: Callable[[BlobId, NodeId], None],
+        room_bytes: Mapping[NodeId, int],
+    ) -> None:
+        """``notify`` asks a member to report a replica. ``room_bytes`` may omit members."""
+        self._catalog = catalog
+        self._members = members
+        self._missing = missing
+        self._writer = writer
+        self._notify = notify
+        self._room_bytes = room_bytes
+        self._unlisted: dict[BlobId, tuple[NodeId, ...]] = {}
+
+    async def store(self, blob: BlobId, chunks: AsyncIterator[bytes | memoryview]) -> Outcome:
+        """Write a blob to a write quorum of its targets, if it is still missing.
+
+        ``chunks`` may stay partly unread. Raises: Unavailable.
+        """
+        record = self._catalog.peek(lambda view: view.blob_file(blob))
+        if record is None or not await self._missing.is_missing(blob):
+            return UNCHANGED
+        placement = self._members.placement(self._catalog.link.state.policy)
+        # The id decides the targets, so a repetition would meet the same full member again.
+        full = {node for node, room in self._room_bytes.items() if room < record.size_bytes}
+        try:
+            written = await self._writer.write(
+                blob, _verified(record, chunks), placement, without_room=full
+            )
+        except ChangeRefused as refusal:
+            return refusal.outcome
+        except StorageFull as error:
+            return Outcome(status=Status.NO_SPACE, reason=str(error))
+        # Garbage collection may have handled a deletion before these files arrived. During a hold,
+        # a backup may need them, and the sweep deletes them later.
+        if await self._catalog.read(lambda view: _is_garbage(view, blob)):
+            await self._writer.drop(blob)
+            return UNCHANGED
+        self._unlisted[blob] = written.holders
+        self._announce(blob)
+        return Outcome(status=Status.DONE)
+
+    async def wait_until_listed(self) -> None:
+        """Wait until each stored blob has a write quorum of holders. Raises: Unavailable."""
+        for poll in range(1, _POLLS_MAX + 1):
+            for blob in self._catalog.peek(self._settled):
+                del self._unlisted[blob]
+            if not self._unlisted:
+                return
+            if poll % _POLLS_PER_NOTICE == 0:  # A notice can get lost.
+                for blob in self._unlisted:
+                    self._announce(blob)
+            await asyncio.sleep(_POLL_S)
+        raise Unavailable(f"the members have not reported {len(self._unlisted)} restored blobs")
+
+    def _announce(self, blob: BlobId) -> None:
+        for node in self._unlisted[blob]:
+            self._notify(blob, node)
+
+    def _settled(self, view: View) -> list[BlobId]:
+        members = view.members()
+        nodes = {member.node for member in members}
+        quorum = write_quorum(members, placement_policy(view).replicas)
+        return [
+            blob
+            for blob in self._unlisted
+            if not view.has_blob_file(blob) or len(nodes.intersection(view.holders(blob))) >= quorum
+        ]
+
+
+def _is_garbage(view: View, blob: BlobId) -> bool:
+    return not view.has_blob_file(blob) and view.hold_index() is None
+
+
+async def _verified(
+    record: BlobRecord, chunks: AsyncIterator[bytes | memoryview]
+) -> AsyncIterator[bytes | memoryview]:
+    """Yield ``chunks``, and fail before any member commits if they are not the blob's bytes."""
+    seen = BlockChecksums()
+    async for chunk in chunks:
+        seen.update(chunk)
+        if seen.size_bytes > record.size_bytes:
+            break
+        yield chunk
+    if (seen.size_bytes, seen.crc64.to_bytes(8, "big")) != (record.size_bytes, record.crc64):
+        raise ChangeRefused(Status.BAD_DIGEST, "the bytes differ from the catalog's checksum")

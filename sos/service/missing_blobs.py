@@ -1,0 +1,186 @@
+"""Finds the blobs that no reachable member can supply, and the objects that use them."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from sos.base.errors import Corruption, ReplicasUnreachable
+from sos.catalog.schema.model import BlobId, BlobRecord, NodeId, UploadId, VersionNumber
+from sos.catalog.store.views import View
+
+if TYPE_CHECKING:
+    from sos.blob.reader import BlobReader
+    from sos.blob.rpc.client import PeerClient
+    from sos.blob.rpc.handshake import PeerAddress
+    from sos.blob.store.files import BlobFiles
+    from sos.catalog.schema.model import BucketRecord, UploadRecord
+    from sos.service.catalog_client import CatalogClient
+    from sos.service.peers import MemberAddresses
+
+_PAGE_ROWS: Final = 500  # Rows decoded between two yields to the event loop.
+_INVENTORY_IDS: Final = 4096
+
+
+class SurveyPage(NamedTuple):
+    """The result for ``checked_count`` consecutive blobs, of which ``last`` has the highest id."""
+
+    missing: list[BlobRecord]
+    checked_count: int
+    last: BlobId
+
+
+class MissingBlobs:
+    """Compares the catalog with the members' files, since a loss may not be reported yet."""
+
+    def __init__(
+        self,
+        catalog: CatalogClient,
+        *,
+        members: MemberAddresses,
+        files: BlobFiles,
+        peers: PeerClient,
+        reader: BlobReader,
+    ) -> None:
+        self._catalog = catalog
+        self._members = members
+        self._files = files
+        self._peers = peers
+        self._reader = reader
+
+    async def survey(self, after: bytes) -> AsyncIterator[SurveyPage]:
+        """Check the blobs with ids above ``after``, in order. Raises: Unavailable."""
+        end = await self._catalog.read(View.last_blob)
+        inventories = {one.node: self._inventory(one) for one in self._reachable()}
+        while after < end:
+            page = self._catalog.peek(partial(View.blobs, after=after, limit=_PAGE_ROWS))
+            if not page:
+                return
+            unseen = [record for record in page if not await _has_file(record, inventories)]
+            # A blob that was written or moved after the inventories began is in none of them.
+            missing = [record for record in unseen if await self.is_missing(record.blob)]
+            after = page[-1].blob
+            yield SurveyPage(missing, len(page), page[-1].blob)
+
+    async def is_missing(self, blob: BlobId) -> bool:
+        """Return whether a blob is referenced, but cannot be opened. Raises: Unavailable.
+
+        A holder that lacks the file reports the loss, as it does for a client's read.
+        """
+        record = self._catalog.peek(lambda view: view.blob_file(blob))
+        if record is None:
+            return False
+        holders = [one for one in self._reachable() if one.node in record.holders]
+        if not holders:
+            return True
+        try:
+            stream = await self._reader.open(
+                blob_id=blob, size_bytes=record.size_bytes, crc64=record.crc64, holders=holders
+            )
+        except (Corruption, ReplicasUnreachable):
+            return True
+        await stream.aclose()
+        return False
+
+    def _reachable(self) -> list[PeerAddress]:
+        down = {one.node for one in self._catalog.link.state.members if not one.is_reachable}
+        return [one for one in self._members.all() if one.node not in down]
+
+    def _inventory(self, member: PeerAddress) -> _Inventory:
+        token = secrets.token_hex(8)
+        if member.node == self._catalog.link.state.node:
+            return _Inventory(partial(self._files.inventory, comparison=token))
+        return _Inventory(partial(self._peers.inventory, member, comparison=token))
+
+
+class _Inventory:
+    """One member's blob files, which are looked up in ascending order."""
+
+    def __init__(self, read_page: Callable[[BlobId | None, int], Awaitable[list[BlobId]]]) -> None:
+        self._read_page = read_page
+        self._ids: deque[BlobId] = deque()
+        self._after: BlobId | None = None
+        self._has_more = True
+
+    async def has(self, blob: BlobId) -> bool:
+        while True:
+            while self._ids and self._ids[0] < blob:
+                self._after = self._ids.popleft()
+            if self._ids:
+                return self._ids[0] == blob
+            if not self._has_more:
+                return False
+            self._ids.extend(await self._read_page(self._after, _INVENTORY_IDS))
+            self._has_more = len(self._ids) == _INVENTORY_IDS
+
+
+async def _has_file(record: BlobRecord, inventories: dict[NodeId, _Inventory]) -> bool:
+    for node in record.holders:
+        if node in inventories and await inventories[node].has(record.blob):
+            return True
+    return False
+
+
+class AffectedObject(NamedTuple):
+    """A version, or an unfinished ``upload``, that uses a missing blob."""
+
+    bucket: BucketRecord
+    key: str
+    version: VersionNumber = VersionNumber(0)
+    upload: UploadId | None = None
+
+
+async def affected_objects(
+    catalog: CatalogClient, blobs: frozenset[BlobId]
+) -> AsyncIterator[AffectedObject]:
+    """Yield the versions and then the unfinished uploads that use ``blobs``. Raises: Unavailable.
+
+    The catalog has no index from blobs to objects, so this scans all keys.
+    """
+    if not blobs:
+        return
+    uploads = await _uploads_with(catalog, blobs)
+    sought = blobs | uploads
+    buckets = {one.bucket_id: one for one in catalog.peek(lambda view: view.buckets())}
+    for bucket_id, bucket in buckets.items():
+        after: tuple[str, int] | None = ("", 0)
+        while after is not None:
+            versions, after = catalog.peek(partial(_versions_page, bucket_id, sought, after))
+            for key, version in versions:
+                yield AffectedObject(bucket, key, version)
+            await asyncio.sleep(0)  # Yield to client requests.
+    for upload in sorted(uploads):
+        record = catalog.peek(partial(_unfinished, upload))
+        if record is not None and record.bucket_id in buckets:
+            yield AffectedObject(buckets[record.bucket_id], record.key, upload=upload)
+
+
+async def _uploads_with(catalog: CatalogClient, blobs: frozenset[BlobId]) -> set[UploadId]:
+    """Return the uploads that have a part in ``blobs``. Multipart objects reference them."""
+    found: set[UploadId] = set()
+    after: bytes | None = b""
+    while after is not None:
+        uploads, after = catalog.peek(partial(_uploads_page, blobs, after))
+        found |= uploads
+        await asyncio.sleep(0)
+    return found
+
+
+def _versions_page(
+    bucket_id: int, sought: frozenset[BlobId | UploadId], after: tuple[str, int], view: View
+) -> tuple[list[tuple[str, VersionNumber]], tuple[str, int] | None]:
+    return view.objects_of(bucket_id, sought, after, _PAGE_ROWS)
+
+
+def _uploads_page(
+    blobs: frozenset[BlobId], after: bytes, view: View
+) -> tuple[set[UploadId], bytes | None]:
+    return view.uploads_with(blobs, after, _PAGE_ROWS)
+
+
+def _unfinished(upload: UploadId, view: View) -> UploadRecord | None:
+    return view.upload(upload)

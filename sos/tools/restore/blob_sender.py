@@ -1,0 +1,132 @@
+"""Streams blobs from a backup to a running cluster, in concurrent batches."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import aclosing
+from functools import partial
+from typing import Final
+
+from sos.base.errors import first_error
+from sos.base.failpoints import hit
+from sos.base.limits import MIB
+from sos.catalog.schema.model import BlobId
+from sos.cluster.health.status_types import ClusterStatus
+from sos.service.ingest.messages import WHOLE_BYTES_MAX, Status
+from sos.tools.backup.body_index import BodyIndex
+from sos.tools.backup.body_reader import Piece, Unreadable, read_bodies
+from sos.tools.backup.repository import Repository
+from sos.tools.restore.staging import TooLittleSpace
+from sos.tools.transfer.bulk_client import ClientCall
+from sos.tools.transfer.export_client import BodyRef
+from sos.tools.transfer.meter import Meter
+from sos.tools.transfer.missing_client import MissingClient
+
+_WORKERS: Final = 4
+_BATCH_BLOBS: Final = 512
+_BATCH_BYTES: Final = 64 * MIB
+_SPACE_ATTEMPTS: Final = 4
+_SPACE_REPORT_S: Final = 1.5  # The status shows a member's free space within this time.
+
+
+class BlobSender:
+    """Sends blobs, and counts those that the cluster stored."""
+
+    def __init__(
+        self,
+        repository: Repository,
+        index: BodyIndex,
+        client: MissingClient,
+        *,
+        read_status: Callable[[], Awaitable[ClusterStatus]],
+        on_damaged: Callable[[BlobId], None],
+        meter: Meter,
+    ) -> None:
+        self._read_bodies = partial(read_bodies, repository, index)
+        self._client = client
+        self._read_status = read_status
+        self._on_damaged = on_damaged
+        self._meter = meter
+        self._room_bytes: dict[str, int] = {}  # Empty until a member has run out of space.
+        self.restored_count = self.restored_bytes = 0
+
+    async def send(self, blobs: Iterable[BodyRef]) -> None:
+        """Raises: TooLittleSpace, SosError, OSError."""
+        batches = _batches(blobs)
+
+        async def work() -> None:
+            for batch in batches:
+                await self._store(batch)
+
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                for _ in range(_WORKERS):
+                    tasks.create_task(work())
+        except ExceptionGroup as errors:
+            raise first_error(errors) from None
+
+    async def _store(self, batch: Sequence[BodyRef]) -> None:
+        """Store a batch. A blob whose targets are full is sent again, to members with room."""
+        for _ in range(_SPACE_ATTEMPTS):
+            if not (batch := await self._store_once(batch)):
+                return
+            self._meter.add_total(sum(one.size_bytes for one in batch))
+            await asyncio.sleep(_SPACE_REPORT_S)
+            members = (await self._read_status()).members
+            self._room_bytes = {row.node: row.storage.room_bytes for row in members if row.storage}
+        raise TooLittleSpace(
+            "the restore is unfinished, because the members' disks are full: add a node or a "
+            "disk, and run the same command again"
+        )
+
+    async def _store_once(self, batch: Sequence[BodyRef]) -> list[BodyRef]:
+        """Return the blobs that found no space."""
+        outcomes = await self._client.store(partial(self._send_batch, batch), self._room_bytes)
+        without_space = []
+        for body, outcome in zip(batch, outcomes, strict=True):
+            if outcome.status is Status.DONE:
+                self.restored_count += 1
+                self.restored_bytes += body.size_bytes
+            elif outcome.status is Status.NO_SPACE:
+                without_space.append(body)
+            elif not outcome.is_ok:
+                self._on_damaged(body.blob)
+        self._meter.advance(count=len(batch) - len(without_space))
+        return without_space
+
+    async def _send_batch(self, batch: Sequence[BodyRef], call: ClientCall) -> None:
+        async with aclosing(self._read_bodies([one.blob for one in batch])) as items:
+            for body in batch:
+                await self._send_blob(call, body.blob, items)
+                hit("restore.missing.sent")
+
+    async def _send_blob(
+        self, call: ClientCall, blob: BlobId, items: AsyncIterator[Piece | Unreadable]
+    ) -> None:
+        item = await anext(items)
+        if isinstance(item, Piece) and item.is_last and len(item.data) <= WHOLE_BYTES_MAX:
+            await call.send_message([blob, bytes(item.data)])
+            self._meter.advance(len(item.data))
+            return
+        await call.send_message([blob, None])
+        while isinstance(item, Piece):
+            await call.send_bytes(item.data)
+            self._meter.advance(len(item.data))
+            if item.is_last:
+                break
+            item = await anext(items)
+        await call.send_message([isinstance(item, Piece)])
+
+
+def _batches(blobs: Iterable[BodyRef]) -> Iterator[list[BodyRef]]:
+    batch: list[BodyRef] = []
+    size_bytes = 0
+    for body in blobs:
+        batch.append(body)
+        size_bytes += body.size_bytes
+        if len(batch) >= _BATCH_BLOBS or size_bytes >= _BATCH_BYTES:
+            yield batch
+            batch, size_bytes = [], 0
+    if batch:
+        yield batch

@@ -1,0 +1,173 @@
+"""Restores the blobs that a running cluster lacks. No key, version id or time changes.
+
+The cluster says what is missing, so an interrupted run resumes without any state of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import closing
+from functools import partial
+from itertools import chain
+from typing import Final
+
+from sos.admin.client import AdminRefused, AdminUnreachable, request_json
+from sos.base.errors import StartRefused
+from sos.base.values import value
+from sos.catalog.schema.model import BlobId
+from sos.cluster.health.status_types import ClusterStatus, parse_status
+from sos.net.address import Address
+from sos.tools.backup.body_index import BodyIndex
+from sos.tools.backup.manifest import Manifest
+from sos.tools.backup.repository import Repository
+from sos.tools.restore.blob_sender import BlobSender
+from sos.tools.restore.missing_list import MissingList, State
+from sos.tools.restore.staging import BODY_OVERHEAD_BYTES, Omission, OnOmission, TooLittleSpace
+from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted
+from sos.tools.transfer.meter import Meter, format_bytes
+from sos.tools.transfer.missing_client import MissingClient
+
+_PASSES_MAX: Final = 3  # A member can fail, or report an older loss, after it has stored a blob.
+_REASONS: Final = {
+    State.WANTED: "the cluster did not keep its restored bytes: run `sos doctor`",
+    State.NOT_SELECTED: "the cluster has lost its bytes: run `sos restore --missing`",
+    State.NOT_IN_BACKUP: "the cluster has lost its bytes, and no backup here has that copy of them",
+    State.DAMAGED: "the cluster has lost its bytes, and those in the backup fail verification",
+}
+
+
+@value()
+class RestoredBlobs:
+    """The result of `--missing`. The last two counts come from a survey after the last write."""
+
+    restored_count: int
+    restored_bytes: int
+    checked_count: int
+    missing_count: int
+
+
+async def restore_missing(
+    repository: Repository,
+    manifest: Manifest,
+    *,
+    admin: Address,
+    root_secret: str,
+    meter: Meter,
+    on_omission: OnOmission,
+) -> RestoredBlobs:
+    """Restore every missing blob that any backup in ``repository`` has, and name what remains.
+
+    Raises: StartRefused, TooLittleSpace, SosError, OSError.
+    """
+    async with BulkClient(admin, root_secret) as bulk:
+        if (await MissingClient(bulk).cluster()).lineage != manifest.lineage:
+            raise StartRefused(
+                f"these are not backups of the cluster at {admin}, nor of one that it was restored "
+                "from: check SRC and --admin, or copy a bucket with --bucket"
+            )
+        meter.begin("reading the backup's index")
+        async with await BodyIndex.load(repository) as index:
+            with closing(BlobRepair(repository, index, bulk, meter)) as repair:
+                result = await repair.run()
+                async for omission in repair.unreadable_objects():
+                    on_omission(omission)
+    return result
+
+
+class BlobRepair:
+    """Alternates surveys of the cluster and transfers, until no restorable blob is missing."""
+
+    def __init__(
+        self, repository: Repository, index: BodyIndex, bulk: BulkClient, meter: Meter
+    ) -> None:
+        self._index = index
+        self._client = MissingClient(bulk)
+        self._read_status = partial(read_status, bulk)
+        self._meter = meter
+        self._missing = MissingList()
+        self._sender = BlobSender(
+            repository,
+            index,
+            self._client,
+            read_status=self._read_status,
+            on_damaged=self._missing.mark_damaged,
+            meter=meter,
+        )
+
+    def close(self) -> None:
+        self._missing.close()
+
+    async def run(self, selection: Callable[[], Iterable[BlobId]] | None = None) -> RestoredBlobs:
+        """Restore the missing blobs, or only those that ``selection`` yields."""
+        checked_count = await self._survey("finding the missing blobs", selection)
+        for _ in range(_PASSES_MAX):
+            count, size_bytes = self._missing.totals(State.WANTED)
+            if not count:
+                break
+            _check_room(await self._read_status(), size_bytes + count * BODY_OVERHEAD_BYTES)
+            self._meter.begin("restoring", total_bytes=size_bytes, total_count=count, unit="blobs")
+            await self._sender.send(chain.from_iterable(self._missing.pages(State.WANTED)))
+            checked_count = await self._survey("checking the result", selection)
+        return RestoredBlobs(
+            restored_count=self._sender.restored_count,
+            restored_bytes=self._sender.restored_bytes,
+            checked_count=checked_count,
+            missing_count=sum(self._missing.totals(state)[0] for state in State),
+        )
+
+    async def unreadable_objects(self) -> AsyncIterator[Omission]:
+        """Yield the objects whose blobs were still missing at the end of ``run``."""
+        self._meter.begin("finding the unreadable objects")
+        for state, reason in _REASONS.items():
+            for page in self._missing.pages(state):
+                for name in await self._client.objects([one.blob for one in page]):
+                    yield Omission(
+                        bucket=name.bucket,
+                        key=name.key,
+                        version_id=name.version_id,
+                        reason=reason if name.version_id else f"an unfinished upload: {reason}",
+                        is_damaged=state is State.DAMAGED,
+                    )
+
+    async def _survey(self, phase: str, selection: Callable[[], Iterable[BlobId]] | None) -> int:
+        """List the missing blobs anew, and return how many blobs were checked."""
+        cluster = await self._client.cluster()
+        self._meter.begin(phase, total_count=cluster.blob_count, unit="blobs")
+        self._missing.clear()
+        if_found = State.WANTED if selection is None else State.NOT_SELECTED
+        async for bodies, checked_count in self._client.blobs():
+            for body in bodies:
+                is_found = self._index.has(body.blob)
+                self._missing.add(body, if_found if is_found else State.NOT_IN_BACKUP)
+            self._meter.advance(count=checked_count)
+        if selection is not None and self._missing.totals(State.NOT_SELECTED)[0]:
+            self._missing.select(selection())
+        return self._meter.done_count
+
+
+async def read_status(bulk: BulkClient) -> ClusterStatus:
+    """Return the cluster's status, once it has the free space. Raises: BulkInterrupted."""
+
+    async def attempt() -> ClusterStatus:
+        try:
+            document = await asyncio.to_thread(request_json, bulk.address, "GET", "/status")
+        except (AdminUnreachable, AdminRefused) as error:
+            raise BulkInterrupted(str(error)) from error
+        status = parse_status(document)
+        if not isinstance(status, ClusterStatus) or status.usable_bytes is None:
+            raise BulkInterrupted(f"the node at {bulk.address} does not know the free space")
+        return status
+
+    return await bulk.retrying(attempt)
+
+
+def _check_room(status: ClusterStatus, needed_bytes: int) -> None:
+    assert status.usable_bytes is not None
+    if needed_bytes > status.usable_bytes:
+        raise TooLittleSpace(
+            f"the missing blobs need {format_bytes(needed_bytes)}, but with `replicas "
+            f"{status.replica_number or 'all'}` the reachable members have room for "
+            f"{format_bytes(status.usable_bytes)}: add nodes or disks, or store fewer replicas "
+            "with `sos cluster set replicas N`"
+        )

@@ -1,0 +1,79 @@
+"""The client of the routes that find a cluster's missing blobs and store them again.
+
+Every method retries while the cluster is unavailable, and raises as ``BulkClient.call`` does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from typing import NamedTuple
+
+from sos.catalog.schema.model import BlobId
+from sos.service.ingest.messages import Outcome
+from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted, ClientCall
+from sos.tools.transfer.export_client import BodyRef
+from sos.tools.transfer.ingest_client import receive_outcomes
+
+
+class ClusterFacts(NamedTuple):
+    lineage: str  # As in a backup's manifest.
+    blob_count: int
+
+
+class ObjectName(NamedTuple):
+    bucket: str
+    key: str
+    version_id: str  # "" for an unfinished upload.
+
+
+class MissingClient:
+    """Makes the ``missing.*`` calls."""
+
+    def __init__(self, bulk: BulkClient) -> None:
+        self._bulk = bulk
+
+    async def cluster(self) -> ClusterFacts:
+        return ClusterFacts(*await self._bulk.request("missing.cluster", []))
+
+    async def blobs(self) -> AsyncIterator[tuple[list[BodyRef], int]]:
+        """Yield batches of missing blobs, each with the number of blobs that were checked."""
+        after, backoff = b"", self._bulk.backoff()
+        while True:
+            try:
+                async with self._bulk.call("missing.blobs", [after]) as call:
+                    await call.finish()
+                    while isinstance(message := await call.receive(), list):
+                        missing, checked_count, after = message
+                        backoff = self._bulk.backoff()
+                        yield [BodyRef(*one) for one in missing], checked_count
+                    return
+            except BulkInterrupted as error:
+                await backoff.wait(error)
+
+    async def objects(self, blobs: Sequence[BlobId]) -> list[ObjectName]:
+        """Return the versions and unfinished uploads that use ``blobs``."""
+
+        async def attempt() -> list[ObjectName]:
+            names = []
+            async with self._bulk.call("missing.objects", [list(blobs)]) as call:
+                await call.finish()
+                while isinstance(message := await call.receive(), list):
+                    names.append(ObjectName(*message))
+            return names
+
+        return await self._bulk.retrying(attempt)
+
+    async def store(
+        self, send: Callable[[ClientCall], Awaitable[None]], room_bytes: Mapping[str, int]
+    ) -> list[Outcome]:
+        """Store the blobs that ``send`` writes to the call, and return the outcome of each.
+
+        A blob avoids the members that have too little ``room_bytes`` for it.
+        """
+
+        async def attempt() -> list[Outcome]:
+            async with self._bulk.call("missing.store", [dict(room_bytes)]) as call:
+                await send(call)
+                return await receive_outcomes(call)
+
+        return await self._bulk.retrying(attempt)
