@@ -13,6 +13,7 @@ from tests.support.cluster.nodes import ROOT_SECRET_KEY
 
 def run_import(node, url, keys, *words):
     kept = {name: text for name, text in os.environ.items() if not name.startswith("AWS_")}
+    kept |= {"AWS_CONFIG_FILE": os.devnull, "AWS_SHARED_CREDENTIALS_FILE": os.devnull}
     command = [sys.executable, "-m", "sos", "import", "--from", url, *words]
     done = subprocess.run(
         [*command, "--admin", f"127.0.0.1:{node.admin_port}"],
