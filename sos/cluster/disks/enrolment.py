@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Sequence, Set
 from dataclasses import replace
@@ -25,6 +26,7 @@ from sos.config.model import NodeConfig
 from sos.host.disk import DIRECTORY_MODE, SystemDisk
 from sos.host.disk_usage import DiskState
 
+READ_ONLY: Final = "its file system is read-only (under systemd, list it in ReadWritePaths)"
 _HARMLESS_NAMES: Final = frozenset({"lost+found", f"{MARKER_NAME}.tmp"})
 _ID_BYTES: Final = 8
 
@@ -63,6 +65,8 @@ def other_owner(marker: Marker, *, node: str, cluster: str | None) -> str | None
 
 
 def describe(error: Exception) -> str:
+    if isinstance(error, OSError) and error.errno == errno.EROFS:
+        return READ_ONLY
     return (error.strerror if isinstance(error, OSError) else None) or str(error)
 
 

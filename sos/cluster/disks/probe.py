@@ -16,7 +16,7 @@ from sos.base.limits import BLOB_RESERVE_BYTES
 from sos.base.values import value
 from sos.blob.disks.record import Marker, read_marker, write_marker
 from sos.blob.store.layout import PINS, prepare_directories
-from sos.cluster.disks.enrolment import describe, other_owner
+from sos.cluster.disks.enrolment import READ_ONLY, describe, other_owner
 from sos.cluster.disks.lock import IN_USE, DiskLock
 from sos.cluster.disks.ownership import Owner, Ownership
 from sos.host.disk import FILE_MODE, free_bytes
@@ -91,7 +91,7 @@ def probe(path: str, claim: Claim, *, writes: bool, prepares: bool) -> DiskUsage
         if (obstacle := _obstacle(read_marker(path), claim)) is not None:
             return lost(DiskState.MISSING, obstacle)
         if os.statvfs(path).f_flag & os.ST_RDONLY:
-            return lost(DiskState.FAILED, "its file system is read-only")
+            return lost(DiskState.FAILED, READ_ONLY)
         if writes and (obstacle := _take(path, claim)) is not None:
             return lost(DiskState.MISSING, obstacle)
         if prepares:

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import pytest
+import yaml
 
 from sos.base.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_REMOVED
 from sos.cli.commands import serve
@@ -65,6 +66,26 @@ def test_systemd_understands_the_service(tmp_path: Path) -> None:
 
     assert [line for line in done.stderr.splitlines() if "sos.service" in line] == []
     assert done.returncode == 0
+
+
+def test_service_can_write_to_the_blob_disks_of_the_manual() -> None:
+    (listed,) = re.findall(r"^ReadWritePaths=(.+)$", (DEPLOY / "sos.service").read_text(), re.M)
+    writable = tuple(f"{path.lstrip('-')}/" for path in listed.split())
+    manual = "".join(page.read_text() for page in DEPLOY.parent.glob("operating/*.md"))
+
+    disks = re.findall(r"--blob-dir (/\S+)", manual)
+
+    assert disks
+    assert [disk for disk in disks if not disk.startswith(writable)] == []
+
+
+def test_pod_has_a_temporary_directory_on_its_read_only_root() -> None:
+    documents = yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
+    (pod,) = (one["spec"]["template"]["spec"] for one in documents if one["kind"] == "StatefulSet")
+
+    mounts = {one["mountPath"]: one["name"] for one in pod["containers"][0]["volumeMounts"]}
+
+    assert {"name": mounts["/tmp"], "emptyDir": {}} in pod["volumes"]
 
 
 def test_containers_use_valid_settings() -> None:
