@@ -111,6 +111,41 @@ tests:
           - {labels: '{alertname="SosDiskFillsUp"}', value: 1}
           - {labels: '{alertname="SosWarnings"}', value: 1}
 
+  - name: one blob disk fills up and another is nearly full, beside a roomy data disk
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'sos_disk_free_bytes{process="core",instance="n1"}', values: 900000x70}
+      - {series: 'sos_blob_disk_free_bytes{instance="n1",path="/a"}', values: 1000000-1000x70}
+      - {series: 'sos_blob_disk_total_bytes{instance="n1",path="/a"}', values: 1000000x70}
+      - {series: 'sos_blob_disk_free_bytes{instance="n1",path="/b"}', values: 60000x70}
+      - {series: 'sos_blob_disk_total_bytes{instance="n1",path="/b"}', values: 1000000x70}
+      - {series: 'sos_survives_disk_loss{cluster="single"}', values: 0x70}
+      - {series: 'sos_survives_disk_loss{cluster="restarting"}', values: 1x50 0x20}
+    promql_expr_test:
+      - expr: group by (alertname, path, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 65m
+        exp_samples:
+          - {labels: '{alertname="SosDiskFillsUp",path="/a"}', value: 1}
+          - {labels: '{alertname="SosDiskNearlyFull",path="/b"}', value: 1}
+          - {labels: '{alertname="SosNoRedundancy",cluster="single"}', value: 1}
+
+  - name: certificates expire soon or have expired, and derived ones never do
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'sos_certificate_expiry_timestamp_seconds{instance="soon"}', values: 1000000x20}
+      - {series: 'sos_certificate_expiry_timestamp_seconds{instance="late"}', values: 2000000x20}
+      - {series: 'sos_node_tls_certificate_expiry_timestamp_seconds{instance="past"}', values: 60x20}
+      - {series: 'sos_node_tls_certificate_expiry_timestamp_seconds{instance="late"}', values: 2000000x20}
+      - {series: 'sos_node_tls_certificate_expiry_timestamp_seconds{instance="derived"}', values: 0x20}
+    promql_expr_test:
+      - expr: group by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="SosCertificateExpires",instance="soon"}', value: 1}
+          - {labels: '{alertname="SosNodeCertificateExpires",instance="past"}', value: 1}
+
   - name: frequent elections and gateway exits cause errors and slow requests
     interval: 1m
     input_series:

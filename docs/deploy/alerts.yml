@@ -46,8 +46,8 @@ groups:
         for: 10s
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} is below its disk reserve: new writes are refused"
-          action: "Delete objects (or versions, in a versioned bucket) or enlarge the disk. Writes resume automatically."
+          summary: "{{ $labels.instance }} is below its disk reserve, or has no working blob disk: new writes are refused"
+          action: "Run sos doctor. Mount a missing disk; otherwise delete objects (or versions, in a versioned bucket) or enlarge the disk. Writes resume automatically."
           runbook: docs/operating/runbooks.md#disk-is-low
       - alert: SosDiskFull
         expr: sos_disk_full == 1
@@ -65,13 +65,34 @@ groups:
           action: "Find out what else uses that disk, or replace it."
           runbook: docs/operating/runbooks.md#disk-is-slow
       - alert: SosDiskFillsUp
-        expr: predict_linear(sos_disk_free_bytes{process="core"}[6h], 3 * 86400) < 0
+        # The blob disks include the data directory. The second line covers nodes that list none.
+        expr: >
+          (predict_linear(sos_blob_disk_free_bytes[6h], 3 * 86400) or on (cluster, instance)
+          predict_linear(sos_disk_free_bytes{process="core"}[6h], 3 * 86400)) < 0
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: "The disk of {{ $labels.instance }} will be full within three days at this rate"
+          summary: "The disk {{ $labels.path }} of {{ $labels.instance }} will be full within three days at this rate"
           action: "Plan to add disk capacity."
           runbook: docs/operating/runbooks.md#disk-is-filling-up
+      - alert: SosDiskNearlyFull
+        # A disk that refuses large uploads stops filling, so no trend shows it.
+        expr: sos_blob_disk_free_bytes / sos_blob_disk_total_bytes < 0.1
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The disk {{ $labels.path }} of {{ $labels.instance }} has {{ $value | humanizePercentage }} free"
+          action: "Add disk capacity or delete objects. Large uploads fail first."
+          runbook: docs/operating/runbooks.md#disk-is-filling-up
+      - alert: SosNoRedundancy
+        # SOS cannot see RAID or ZFS. Remove this rule if they protect a single node.
+        expr: min by (cluster) (sos_survives_disk_loss) == 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "The loss of one disk can lose data"
+          action: "Run sos doctor. Add nodes or replicas, or use RAID or ZFS, and keep a backup."
+          runbook: docs/operating/runbooks.md#disk-loss-would-lose-data
       - alert: SosCapacityFillsUp
         expr: predict_linear(min by (cluster) (sos_capacity_usable_bytes)[6h:5m], 3 * 86400) < 0
         for: 1h
@@ -86,7 +107,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The disk {{ $labels.path }} of {{ $labels.instance }} has failed or is missing"
-          action: "Check the mount and dmesg, then mount or replace the disk. SOS restores its replicas."
+          action: "Check the mount and dmesg, then mount or replace the disk. SOS restores the replicas that other members have."
           runbook: docs/operating/runbooks.md#blob-disk-has-failed
       - alert: SosUnderReplicated
         expr: max by (cluster) (sos_under_replicated_blobs and sos_repair_needed == 1) > 0
@@ -184,6 +205,23 @@ groups:
           summary: "p99 of object requests is over one second (large objects count too)"
           action: "If sos_barrier_seconds is high too, check the network and the leader. Otherwise, check the disks."
           runbook: docs/operating/runbooks.md#requests-are-slow
+      - alert: SosCertificateExpires
+        expr: sos_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The certificate of the {{ $labels.port }} port of {{ $labels.instance }} expires within 14 days, or has expired"
+          action: "Replace the certificate files. The node loads them without a restart."
+          runbook: docs/operating/runbooks.md#certificate-expires
+      - alert: SosNodeCertificateExpires
+        # The timestamp is 0 for certificates that are derived from the cluster key.
+        expr: (sos_node_tls_certificate_expiry_timestamp_seconds != 0) - time() < 14 * 86400
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The --node-tls-cert of {{ $labels.instance }} expires within 14 days, or has expired"
+          action: "Replace the certificate files. Other members refuse an expired certificate."
+          runbook: docs/operating/runbooks.md#certificate-expires
       - alert: SosBackupTooOld
         # The timestamp is 0 until the first backup. Remove `!= 0` to alert on that too.
         expr: time() - (max by (cluster) (sos_backup_last_success_timestamp_seconds) != 0) > 2 * 86400

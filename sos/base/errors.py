@@ -87,7 +87,7 @@ class QueueFull(Unavailable):
 
 
 class StorageFull(Unavailable):
-    """Too many disks are full or nearly full. Nothing was stored."""
+    """Too many disks are full, nearly full or out of service. Nothing was stored."""
 
 
 class Shortage(Unavailable):

@@ -15,6 +15,7 @@ from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.status_types import ClusterStatus, parse_status
+from sos.cluster.health.tolerance import describe_disk_loss
 from sos.net.address import Address
 
 
@@ -61,6 +62,8 @@ def doctor(admin: Address, data: str | None, as_json: bool) -> None:
 def _show_facts(status: ClusterStatus, findings: list[Finding]) -> None:
     if status.tolerance is not None and status.is_member:
         click.echo(status.tolerance.describe())
+    if risk := describe_disk_loss(status):
+        click.echo(risk)
     tls = status.node_tls
     if tls is not None and all(finding.what != tls.describe() for finding in findings):
         click.echo(tls.describe())

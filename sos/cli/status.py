@@ -223,13 +223,19 @@ def _role_suffix(row: MemberStatus) -> str:
     return "" if row.voter else " (no vote)"
 
 
+def _free_space(row: MemberStatus) -> str:
+    if row.has_no_blob_disk:
+        return "NO DISK"
+    low = " FULL" if row.disk_full else " LOW" if row.disk_low else ""
+    return "?" if row.blob_free_bytes is None else f"{row.blob_free_bytes / 1e9:.1f} GB{low}"
+
+
 def _member_table(rows: list[MemberStatus], *, is_narrow: bool) -> Table:
     table = Table(box=None, pad_edge=False)
     columns = ("member", "address", "reachable", "in sync", "blobs owed", "eta", "free")
     for column in columns if is_narrow else (*columns, "applied", "s3", "version"):
         table.add_column(column, overflow="fold")  # A truncated address would be useless.
     for row in rows:
-        low = " FULL" if row.disk_full else " LOW" if row.disk_low else ""
         cells = [
             row.name + _role_suffix(row),
             row.address,
@@ -237,7 +243,7 @@ def _member_table(rows: list[MemberStatus], *, is_narrow: bool) -> Table:
             "yes" if row.in_sync else "no",
             "?" if row.blobs_owed is None else str(row.blobs_owed),
             "" if row.eta_s is None else f"{row.eta_s:.0f} s",
-            "?" if row.free_bytes is None else f"{row.free_bytes / 1e9:.1f} GB{low}",
+            _free_space(row),
             "?" if row.applied_index is None else str(row.applied_index),
             _dialable(row.s3, row.address),
             row.version or "?",

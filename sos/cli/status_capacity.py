@@ -12,6 +12,7 @@ from rich.text import Text
 from sos.base.log_text import printable
 from sos.cluster.health.capacity_types import BlobDisk, ReplicationStatus
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus
+from sos.cluster.health.tolerance import describe_disk_loss
 
 
 def capacity_parts(state: ClusterStatus) -> Iterator[RenderableType]:
@@ -24,6 +25,8 @@ def capacity_parts(state: ClusterStatus) -> Iterator[RenderableType]:
         yield Text(replication.progress.describe())
     if state.tolerance is not None and state.leader is not None:
         yield Text(state.tolerance.describe())
+    if risk := describe_disk_loss(state):
+        yield Text(risk)
     rows = state.members
     if replication.number is not None or any(row.zone or row.role == "storage" for row in rows):
         yield _balance_table(rows)
@@ -67,14 +70,13 @@ def _balance_table(rows: list[MemberStatus]) -> Table:
 
 
 def _has_notable_disks(row: MemberStatus) -> bool:
-    disks = [] if row.storage is None else row.storage.disks
-    return len(disks) > 1 or any(disk.state != "active" for disk in disks)
+    return len(row.disks) > 1 or any(d.state != "active" or d.is_nearly_full for d in row.disks)
 
 
 def _disk_table(rows: list[MemberStatus]) -> Table:
     table = _table("member", "disk", "state", "size", "free", "used")
     for row in rows:
-        for disk in [] if row.storage is None else row.storage.disks:
+        for disk in row.disks:
             _add_row(table, row.name, printable(disk.path), *_disk_cells(disk))
     return table
 
@@ -82,7 +84,11 @@ def _disk_table(rows: list[MemberStatus]) -> Table:
 def _disk_cells(disk: BlobDisk) -> tuple[str, ...]:
     if disk.is_broken:
         return (disk.state.upper(),)
+    if not disk.is_in_service:
+        return (disk.state,)
     used = f"{disk.used_bytes / (disk.total_bytes or 1):.0%}"
+    if disk.is_nearly_full:
+        used += " NEARLY FULL"
     return disk.state, decimal(disk.total_bytes), decimal(disk.free_bytes), used
 
 

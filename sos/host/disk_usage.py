@@ -41,6 +41,7 @@ class DiskUsage:
     reserve_bytes: int = 0  # Blobs leave this much free.
     device: int = 0  # Directories on one file system have the same number. 0 means unknown.
     reason: str = ""  # Why the disk is lost.
+    is_unflagged: bool = False  # The disk is active, although its ``--blob-dir`` was dropped.
 
     @property
     def used_bytes(self) -> int:

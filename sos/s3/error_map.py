@@ -105,8 +105,9 @@ def _cause_and_advice(error: Unavailable) -> tuple[str, str]:
             )
         case StorageFull():
             return (
-                "The disk of this node, or the disks of too many others, are nearly full",
-                "Use another node; if all say so, delete objects or add space",
+                "The disk of this node, or the disks of too many others, are missing, failed or"
+                " nearly full",
+                "Use another node; if all say so, sos doctor names the disks and the remedy",
             )
         case MasterKeyUnavailable():
             return (

@@ -93,7 +93,11 @@ def test_repair_and_a_failed_disk_show_as_text(page):
         status = overview["status"]
         progress = {"phase": "repair", "blobs_done": 1, "blobs_total": 4, "bytes_s": 1024}
         status["replication"]["progress"] = progress | {"eta_s": 180, "last_error": MARKUP}
-        status["members"][0]["storage"]["disks"].append({"path": MARKUP, "state": "failed"})
+        space = {"total_bytes": 100, "used_bytes": 95, "free_bytes": 5}
+        status["members"][0]["storage"]["disks"] += [
+            {"path": MARKUP, "state": "failed", "error": f"cause {MARKUP}"},
+            {"path": "/mnt/a", "state": "active", **space},
+        ]
         route.fulfill(json=overview)
 
     page.route("**/api/cluster", with_repair)
@@ -101,7 +105,9 @@ def test_repair_and_a_failed_disk_show_as_text(page):
     expect(card(page, "Capacity and replication")).to_contain_text(
         f"Repair: 1 of 4 blobs1 KiB/s, 3 min left{MARKUP}"
     )
-    expect(card(page, "Node n1")).to_contain_text(f"{MARKUP}failed")
+    expect(card(page, "Node n1")).to_contain_text(f"{MARKUP}failedcause {MARKUP}")
+    expect(card(page, "Node n1")).to_contain_text("/mnt/a: nearly full")
+    expect(card(page, "Capacity and replication")).to_contain_text("one disk can lose data")
     expect(page.locator("main img")).to_have_count(0)
     page.unroute_all(behavior="ignoreErrors")
 

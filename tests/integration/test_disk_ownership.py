@@ -15,18 +15,18 @@ from tests.support.cluster.disks import (
     run_sos,
     store_objects,
     unmount,
+    wait_readable,
     wait_state,
 )
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import (
     delete_ok,
-    get,
     make_bucket,
     pulled_blobs,
     until,
     wait_in_sync,
 )
-from tests.support.cluster.operator import refusal, run_json
+from tests.support.cluster.operator import refusal, run, run_json
 from tests.support.cluster.releases import RELEASE_0_5_0, checkout
 
 pytestmark = pytest.mark.timeout(400)  # Each test restarts nodes several times.
@@ -58,13 +58,6 @@ def _states(node):
     return [row["state"] for row in run_json(node, "disk", "list")[1:]]
 
 
-def _wait_readable(node, objects):
-    def reads_all():
-        return all(get(node, key).body == body for key, body in objects.items())
-
-    until(reads_all, "every object is read", WAIT_S)
-
-
 def test_copied_directory_takes_only_a_named_disk_of_a_stopped_original(tmp_path):
     disk = tmp_path / "disk"
     with (
@@ -87,14 +80,14 @@ def test_copied_directory_takes_only_a_named_disk_of_a_stopped_original(tmp_path
         delete_ok(copy, "a0")
         assert "in use by a running node" in refusal(copy, "disk", "add", str(disk))
         assert _files(disk) == files
-        _wait_readable(original, objects)
+        wait_readable(original, objects)
 
         del objects["a0"]
         first.stop_node(original)
         restart(second, copy, [])
         assert _states(copy) == ["missing"]
         run_json(copy, "disk", "add", str(disk))
-        _wait_readable(copy, objects)
+        wait_readable(copy, objects)
         second.stop_node(copy)
 
         files = _files(disk)
@@ -103,7 +96,7 @@ def test_copied_directory_takes_only_a_named_disk_of_a_stopped_original(tmp_path
         assert "was taken over" in refusal(original, "disk", "add", str(disk))
         assert _files(disk) == files
         run_json(original, "disk", "add", "--take-back", str(disk))
-        _wait_readable(original, objects)
+        wait_readable(original, objects)
 
 
 def test_disks_of_0_5_0_survive_an_upgrade_a_downgrade_and_a_cold_copy(tmp_path):
@@ -129,7 +122,7 @@ def test_disks_of_0_5_0_survive_an_upgrade_a_downgrade_and_a_cold_copy(tmp_path)
         second.start()
         assert _states(copy) == ["missing"]
         restart(second, copy, disk_flags(copied_disk))
-        _wait_readable(copy, objects)
+        wait_readable(copy, objects)
         second.stop_node(copy)
 
         node.flags = []
@@ -137,7 +130,7 @@ def test_disks_of_0_5_0_survive_an_upgrade_a_downgrade_and_a_cold_copy(tmp_path)
             node.program = program
             first.start()
             objects |= store_objects(node, f"b{number}", 1)
-            _wait_readable(node, objects)
+            wait_readable(node, objects)
             first.stop_node(node)
         assert len(blob_names(disk)) == len(objects)
 
@@ -155,6 +148,10 @@ def test_single_node_survives_an_unmounted_then_moved_directory_and_swapped_disk
         cluster.start()
         make_bucket(node)
         objects = store_objects(node, "a", 16)
+        until(lambda: run(node, "doctor").exit_code == 0, "the node is healthy", WAIT_S)
+        assert "RAID" in run(node, "doctor").stdout
+        for command in ("doctor", "status"):
+            assert "the loss of one disk would lose data" in run(node, command).stdout
         cluster.stop_node(node)
         away, files = unmount(node.data), _files(one)
         assert f"the data directory {node.data} is empty" in _refused_start(cluster, node)
@@ -165,14 +162,14 @@ def test_single_node_survives_an_unmounted_then_moved_directory_and_swapped_disk
         _accept_copy(cluster, node)
         swap()
         cluster.start()
-        _wait_readable(node, objects)
+        wait_readable(node, objects)
 
         for options in ((), ("--replace",)):
             swap()
             wait_state(cluster, node, one, "missing")
             run_json(node, "disk", "add", *options, str(one))
             assert _states(node) == ["active", "active"]
-            _wait_readable(node, objects)
+            wait_readable(node, objects)
 
 
 def test_seeds_with_marked_disks_wait_for_their_cluster_and_rebuilt_ones_keep_them(tmp_path):
@@ -212,4 +209,4 @@ def test_seeds_with_marked_disks_wait_for_their_cluster_and_rebuilt_ones_keep_th
         cluster.start_node(first)
         cluster.wait_ready(deadline_s=WAIT_S)
         assert _states(first) == ["active"]
-        _wait_readable(first, objects)
+        wait_readable(first, objects)

@@ -260,7 +260,9 @@ class DiskMonitor:
     def usage_of(self, disk: KnownDisk) -> DiskUsage:
         measured = self._watches[disk.disk_id].usage
         if measured is not None and disk.state.is_read:
-            return replace(measured, path=disk.path, state=disk.state)
+            return replace(
+                measured, path=disk.path, state=disk.state, is_unflagged=self._is_unflagged(disk)
+            )
         reason = disk.reason if disk.state.is_lost else ""
         return DiskUsage(
             path=disk.path, state=disk.state, total_bytes=disk.total_bytes, reason=reason
@@ -272,8 +274,11 @@ class DiskMonitor:
             f"blob disk {quote(disk.path)} is no longer in --blob-dir, but stays in use because it "
             f"is not drained: run `sos disk drain {quote(disk.path)}`, or restore the flag"
             for disk in self.record.disks
-            if disk.state is DiskState.ACTIVE and disk.disk_id in self._unflagged
+            if self._is_unflagged(disk)
         ]
+
+    def _is_unflagged(self, disk: KnownDisk) -> bool:
+        return disk.state is DiskState.ACTIVE and disk.disk_id in self._unflagged
 
 
 def _failed(disk: KnownDisk, reason: str) -> DiskUsage:

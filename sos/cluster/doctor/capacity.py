@@ -1,4 +1,4 @@
-"""Findings about the number of replicas, repair, balance, zones and blob disks."""
+"""Findings about the number of replicas, repair, balance and zones."""
 
 from __future__ import annotations
 
@@ -17,7 +17,6 @@ _FILL_SPREAD_MAX: Final = 0.2
 
 
 def check_capacity(status: ClusterStatus) -> Iterator[Finding]:
-    yield from _check_blob_disks(status)
     replication = status.replication
     if replication is None or status.leader is None:
         return
@@ -28,20 +27,6 @@ def check_capacity(status: ClusterStatus) -> Iterator[Finding]:
         yield from _check_number(status, replication.number)
         if replication.progress is None:
             yield from _check_balance(status)
-
-
-def _check_blob_disks(status: ClusterStatus) -> Iterator[Finding]:
-    for row in status.members:
-        for disk in row.broken_disks:
-            state = "is missing" if disk.state == "missing" else "has failed"
-            yield Finding(
-                severity=Severity.AT_RISK,
-                runbook=Runbook.BLOB_DISK_FAILED,
-                what=f"the disk {disk.path} of {row.name} {state}"
-                + (f": {disk.error}" if disk.error else ""),
-                do="the node goes on without it, and restores the replicas that other members "
-                "have; check the mount and dmesg, then mount or replace the disk",
-            )
 
 
 def _check_repair(status: ClusterStatus, replication: ReplicationStatus) -> Iterator[Finding]:

@@ -10,6 +10,7 @@ from sos import __version__
 from sos.admin.authentication import ROOT_REVOKED_WORDS
 from sos.base.advice import DAMAGED_BLOBS_TEXT, STALLED_LEADER_TEXT
 from sos.cluster.doctor.capacity import check_capacity
+from sos.cluster.doctor.disks import check_disks
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.master_keys import check_master_keys
 from sos.cluster.doctor.members import check_cluster_size, check_members, own_name
@@ -69,6 +70,7 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
         *check_members(status),
         *check_cluster_size(status),
         *_check_replicas(status),
+        *check_disks(status),
         *check_capacity(status),
         *_check_versions(status),
         *_check_settings(status),
@@ -241,7 +243,8 @@ def _check_replicas(status: ClusterStatus) -> Iterator[Finding]:
             do="start the nodes that hold them",
         )
     if at_risk > 0:
-        full = [row.name for row in status.members if not row.in_sync and row.is_short_of_space]
+        behind = [row for row in status.members if not row.in_sync and not row.has_no_blob_disk]
+        full = [row.name for row in behind if row.is_short_of_space]
         first = f"make room on {', '.join(full)}, then wait" if full else "wait"
         is_partial = status.replica_number is not None
         yield Finding(

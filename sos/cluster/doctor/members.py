@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from sos.base.limits import DISK_RESERVE_BYTES
+from sos.base.log_text import printable
 from sos.catalog.schema.placement import write_quorum
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook
@@ -17,8 +18,6 @@ from sos.cluster.health.status_types import (
 
 # At this sync latency a leader transfers leadership, if another member is clearly faster.
 _SLOW_SYNC_MS: Final = 100.0
-# Below this share of free space the doctor advises more capacity, long before writes are rejected.
-_FREE_SHARE_MIN: Final = 0.1
 
 
 def own_name(status: ClusterStatus | UnformedStatus) -> str:
@@ -176,6 +175,8 @@ def _unreachable_advice(row: MemberStatus, status: ClusterStatus) -> str:
 
 
 def _out_of_sync_advice(row: MemberStatus) -> str:
+    if row.has_no_blob_disk:
+        return "it receives no replicas before one of its blob disks is back"
     if row.is_short_of_space:
         return "it receives no replicas before its disk has room"
     if row.catalog_copy is not None and row.catalog_copy.last_error:
@@ -184,8 +185,15 @@ def _out_of_sync_advice(row: MemberStatus) -> str:
             f"or in the log of {row.name}"
         )
     # A download that reaches the reserve is deleted, so a disk that is too small may never be low.
-    missing, free = row.bytes_owed, row.free_bytes
-    if not missing or free is None or missing + DISK_RESERVE_BYTES <= free:
+    missing, free = row.bytes_owed, row.blob_free_bytes
+    if not missing or free is None:
+        return "wait"
+    room = free - DISK_RESERVE_BYTES if row.storage is None else row.storage.room_bytes
+    if row.blobs_owed and row.storage is not None and row.storage.file_systems:
+        roomiest = max(disk.room_bytes for disk in row.storage.file_systems)
+        if roomiest < missing // row.blobs_owed:  # A replica must fit on one disk.
+            room = roomiest
+    if missing <= room:
         return "wait"
     return (
         f"it has {missing / 1e6:.0f} MB to get and {free / 1e6:.0f} MB free, including its "
@@ -231,8 +239,9 @@ def _do_others_take_writes(status: ClusterStatus) -> bool:
 
 
 def _check_disk_space(row: MemberStatus, status: ClusterStatus) -> Iterator[Finding]:
-    own_disk = status.disk if row.name == own_name(status) else None
-    if not row.is_listed and row.is_short_of_space:
+    if row.has_no_blob_disk and not row.disk_full:
+        yield _no_blob_disk(row, status)
+    elif not row.is_listed and row.is_short_of_space:
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.DISK_LOW,
@@ -266,11 +275,17 @@ def _check_disk_space(row: MemberStatus, status: ClusterStatus) -> Iterator[Find
             "objects up to 16 KiB remain, deleting some of them frees space only for objects of "
             "that size)",
         )
-    elif own_disk is not None and own_disk.free_bytes < _FREE_SHARE_MIN * own_disk.total_bytes:
-        yield Finding(
-            severity=Severity.NOTE,
-            runbook=Runbook.DISK_FILLING,
-            what=f"{row.name} has {own_disk.free_bytes / 1e9:.1f} GB free of "
-            f"{own_disk.total_bytes / 1e9:.1f} GB",
-            do="plan for more room before the reserve is reached",
-        )
+
+
+def _no_blob_disk(row: MemberStatus, status: ClusterStatus) -> Finding:
+    """Such a member reports that it is low on space, but deleting objects would not help."""
+    paths = ", ".join(printable(disk.path) for disk in row.broken_disks)
+    severity, effect = Severity.BROKEN, "it refuses new objects above 16 KiB"
+    if _do_others_take_writes(status):
+        severity, effect = Severity.AT_RISK, "other members take the new replicas"
+    return Finding(
+        severity=severity,
+        runbook=Runbook.BLOB_DISK_FAILED,
+        what=f"every blob disk of {row.name} is missing or has failed ({paths}): {effect}",
+        do="mount the disks, or correct the cause that the finding about each disk gives",
+    )

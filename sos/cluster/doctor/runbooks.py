@@ -32,6 +32,7 @@ class Runbook(Enum):
     UNDER_REPLICATED = "blobs-are-under-replicated"
     REPAIR_STALLED = "repair-is-stalled"
     TOO_FEW_REPLICAS = "blobs-have-one-replica"
+    NO_REDUNDANCY = "disk-loss-would-lose-data"
     ZONES = "zone-failure-is-not-survived"
     DAMAGED_DIRECTORY = "data-directory-is-damaged"
     QUARANTINE = "data-is-in-quarantine"

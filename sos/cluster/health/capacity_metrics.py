@@ -56,6 +56,12 @@ _CLUSTER: Final[tuple[_Gauge[CapacitySummary], ...]] = (
         (),
         lambda s: s.replication.surplus_blobs,
     ),
+    _Gauge(
+        "sos_survives_disk_loss",
+        "0 if the loss of one disk can lose data",
+        (),
+        lambda s: s.survives_disk_loss,
+    ),
 )
 _MOVES: Final[tuple[_Gauge[MoveProgress], ...]] = (
     _Gauge(
@@ -108,14 +114,18 @@ _DISKS: Final[tuple[_Gauge[BlobDisk], ...]] = (
         "sos_blob_disk_total_bytes",
         "Size of the blob directory's file system",
         ("path",),
-        lambda d: None if d.is_broken else d.total_bytes,
+        lambda d: d.total_bytes if d.is_in_service else None,
     ),
     _Gauge(
         "sos_blob_disk_free_bytes",
         "Free bytes of the blob directory's file system",
         ("path",),
-        lambda d: None if d.is_broken else d.free_bytes,
+        lambda d: d.free_bytes if d.is_in_service else None,
     ),
+)
+_MEMBER_DISKS: Final = tuple(
+    _Gauge(name.replace("sos_", "sos_member_"), f"{text}, by member", ("member", *labels), read)
+    for name, text, labels, read in _DISKS
 )
 
 
@@ -125,7 +135,7 @@ class CapacityMetrics:
     def __init__(self, metrics: Metrics, member: LocalMember) -> None:
         self._member = member
         self._samples: dict[str, _Samples] = {}
-        for name, help_text, labels, _ in (*_CLUSTER, *_NODE, *_MOVES, *_DISKS):
+        for name, help_text, labels, _ in (*_CLUSTER, *_NODE, *_MOVES, *_DISKS, *_MEMBER_DISKS):
             metrics.gauges(name, help_text, labels, partial(self._read, name))
         metrics.gauges(
             "sos_failures_tolerated",
@@ -146,6 +156,11 @@ class CapacityMetrics:
                     self._add(name, of_move(progress), progress.phase)
             for scope in ("blobs", "catalog", "zones"):
                 self._add("sos_failures_tolerated", getattr(summary.tolerance, scope), scope)
+            # A rebuilt member can have two rows, but a series must be unique.
+            disks = {(row.name, disk.path): disk for row in rows for disk in row.disks}
+            for labels, disk in disks.items():
+                for name, _, _, of_disk in _MEMBER_DISKS:
+                    self._add(name, of_disk(disk), *labels)
         if (storage := member.peers.storage(member.node)) is not None:
             for name, _, _, of_node in _NODE:
                 self._add(name, of_node(storage))

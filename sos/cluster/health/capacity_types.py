@@ -11,6 +11,7 @@ from typing import Final
 from msgspec import Struct
 
 _MIB: Final = 1 << 20
+FREE_SHARE_MIN: Final = 0.1  # The threshold of the alert SosDiskNearlyFull.
 
 
 class BlobDisk(Struct, frozen=True, kw_only=True):
@@ -24,6 +25,16 @@ class BlobDisk(Struct, frozen=True, kw_only=True):
     reserve_bytes: int = 0  # The part of the free space that takes no blobs.
     device: int = 0  # Equal for the directories of a node that share a file system, or 0.
     error: str = ""
+    is_unflagged: bool = False  # The disk is active, although its ``--blob-dir`` was dropped.
+
+    @property
+    def is_in_service(self) -> bool:
+        """Whether the node reads the disk. Only such a disk has a measured free space."""
+        return self.state in ("active", "standby", "draining")
+
+    @property
+    def is_nearly_full(self) -> bool:
+        return self.is_in_service and self.free_bytes < FREE_SHARE_MIN * self.total_bytes
 
     @property
     def is_broken(self) -> bool:

@@ -30,7 +30,11 @@ from sos.cluster.health.status_types import (
     to_document,
 )
 from sos.cluster.health.summary import health_of
-from sos.cluster.health.tolerance import failure_tolerance, with_missing_replica_counts
+from sos.cluster.health.tolerance import (
+    failure_tolerance,
+    survives_disk_loss,
+    with_missing_replica_counts,
+)
 from sos.cluster.health.under_replication import UnderReplication
 from sos.cluster.local_member import LocalMember
 from sos.cluster.master_keys.status import master_key_status
@@ -47,6 +51,7 @@ class CapacitySummary(NamedTuple):
     usable_bytes: int | None
     replication: ReplicationStatus
     tolerance: FailureTolerance
+    survives_disk_loss: bool | None
 
 
 def formed_status(
@@ -123,6 +128,7 @@ def formed_status(
         raw_used_bytes=capacity.raw_used_bytes,
         replication=capacity.replication,
         tolerance=capacity.tolerance,
+        survives_disk_loss=capacity.survives_disk_loss,
         storage=member.peers.storage(member.node),
     )
     return to_document(replace(status, health=health_of(status)))
@@ -179,6 +185,7 @@ def capacity_summary(member: LocalMember, rows: list[MemberStatus]) -> CapacityS
         usable_bytes=usable_bytes(rows, reserve_bytes=reserve_bytes, replicas=replication.number),
         replication=replication,
         tolerance=failure_tolerance(rows, replication) if has_leader else FailureTolerance(),
+        survives_disk_loss=survives_disk_loss(rows, replication),
     )
 
 

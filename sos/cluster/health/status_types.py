@@ -106,7 +106,24 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
 
     @property
     def broken_disks(self) -> list[BlobDisk]:
-        return [] if self.storage is None else [d for d in self.storage.disks if d.is_broken]
+        return [disk for disk in self.disks if disk.is_broken]
+
+    @property
+    def disks(self) -> list[BlobDisk]:
+        """The blob directories, with that of the data directory first. Empty if unknown."""
+        return [] if self.storage is None else self.storage.disks
+
+    @property
+    def blob_free_bytes(self) -> int | None:
+        """The free space of the disks that take blobs. ``free_bytes`` is that of the data disk."""
+        if self.storage is None:
+            return self.free_bytes
+        return sum(disk.free_bytes for disk in self.storage.file_systems)
+
+    @property
+    def has_no_blob_disk(self) -> bool:
+        """Whether every disk that should take blobs is missing or has failed."""
+        return bool(self.broken_disks) and all(disk.state != "active" for disk in self.disks)
 
     @property
     def is_short_of_space(self) -> bool:
@@ -299,6 +316,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     replication: ReplicationStatus | None = None
     tolerance: FailureTolerance | None = None
     storage: StorageReport | None = None  # Of the node that answered.
+    survives_disk_loss: bool | None = None  # Whether any one disk can be lost without losing data.
 
     @property
     def replica_number(self) -> int | None:

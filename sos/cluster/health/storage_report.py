@@ -31,5 +31,6 @@ def _blob_disk(disk: DiskUsage) -> BlobDisk:
         free_bytes=disk.free_bytes,
         reserve_bytes=disk.reserve_bytes,
         device=disk.device,
+        is_unflagged=disk.is_unflagged,
         error=disk.reason.encode(errors="backslashreplace").decode(),
     )

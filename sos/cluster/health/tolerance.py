@@ -9,7 +9,7 @@ from itertools import accumulate
 from msgspec.structs import replace
 
 from sos.cluster.health.capacity_types import FailureTolerance, ReplicationStatus
-from sos.cluster.health.status_types import MemberStatus
+from sos.cluster.health.status_types import ClusterStatus, MemberStatus
 from sos.cluster.health.under_replication import UnderReplication, count_under_replicated
 
 
@@ -29,6 +29,39 @@ def failure_tolerance(
     return FailureTolerance(
         blobs=None if fewest is None else max(fewest - 1, 0), catalog=spare, zones=zones
     )
+
+
+def survives_disk_loss(
+    members: Sequence[MemberStatus], replication: ReplicationStatus | None
+) -> bool | None:
+    """Return whether any one disk can be lost without losing data, or None if that is unknown.
+
+    A node holds one replica of a blob, however many disks it has.
+    """
+    if replication is None or not members:
+        return None
+    if _is_unreplicated(members, replication):
+        return False
+    if replication.fewest_replicas is None:
+        return None
+    if replication.fewest_replicas > 1:
+        return True
+    # ``fewest_replicas`` is only a lower bound while the count is unknown.
+    return False if replication.under_replicated_blobs else None
+
+
+def _is_unreplicated(members: Sequence[MemberStatus], replication: ReplicationStatus) -> bool:
+    return replication.number == 1 or sum(row.is_listed for row in members) == 1
+
+
+def describe_disk_loss(status: ClusterStatus) -> str:
+    """Return a sentence if the loss of one disk can lose data, or else an empty string."""
+    members, replication = status.members, status.replication
+    if replication is None or survives_disk_loss(members, replication) is not False:
+        return ""
+    if _is_unreplicated(members, replication):
+        return "the loss of one disk would lose data: each blob is stored on one disk only"
+    return "the loss of one disk can lose data: some blobs have no second reachable replica"
 
 
 def with_missing_replica_counts(

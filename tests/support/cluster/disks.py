@@ -10,6 +10,7 @@ from sos.blob.store.layout import FAN_OUT
 from tests.support.cluster.objects import (
     KIB,
     content,
+    get,
     member_row,
     put_ok,
     until,
@@ -77,3 +78,10 @@ def unmount(path):
     away = path.rename(path.with_name(f"{path.name}-away"))
     path.mkdir()
     return away
+
+
+def wait_readable(node, objects):
+    def reads_all():
+        return all(get(node, key).body == body for key, body in objects.items())
+
+    until(reads_all, "every object is read", WAIT_S)

@@ -16,7 +16,7 @@ from sos.cluster.health.capacity_types import (
 )
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus, to_document
 from sos.cluster.health.summary import health_of
-from sos.cluster.health.tolerance import failure_tolerance
+from sos.cluster.health.tolerance import failure_tolerance, survives_disk_loss
 
 DISK = BlobDisk(path="/a", total_bytes=1000, used_bytes=100, free_bytes=900)
 STORAGE = StorageReport(disks=[DISK], capacity_bytes=1000)
@@ -111,6 +111,33 @@ def test_margin_after_a_failure_follows_the_blobs_and_the_voters(voters, fewest,
     down, short = findings(state)
     assert margin in down.what
     assert short.do.startswith("start n5, or wait: repair begins after an absence of 10 min")
+
+
+@pytest.mark.parametrize(
+    ("state", "survives"),
+    [
+        (status(), True),
+        (status(**SHORT), True),
+        (status(replicas=1, fewest_replicas=1), False),
+        (status(**SHORT | {"fewest_replicas": 1}), False),
+        (status(fewest_replicas=None), None),
+        (status(fewest_replicas=0, under_replicated_blobs=None), None),
+    ],
+)
+def test_disk_loss_is_survived_only_with_a_second_replica(state, survives):
+    assert survives_disk_loss(state.members, state.replication) is survives
+
+
+def test_resync_advice_counts_the_blob_disks_and_not_the_data_disk():
+    behind = {"in_sync": False, "blobs_owed": 1, "bytes_owed": 1000, "free_bytes": 10**12}
+    storage = replace(STORAGE, disks=[DISK, replace(DISK, path="/b")])
+    (finding,) = findings(status(behind | {"storage": storage}))
+    assert "enlarge the disk" in finding.do
+
+
+def test_drained_disk_does_not_count_as_full():
+    drained = BlobDisk(path="/b", state="drained", total_bytes=1000)
+    assert findings(status({"storage": replace(STORAGE, disks=[DISK, drained])})) == []
 
 
 def test_status_shows_progress_balance_and_disks_as_text():

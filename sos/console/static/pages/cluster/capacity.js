@@ -24,10 +24,19 @@ export function capacityCard() {
       underReplicated(replication),
       tolerance(status.tolerance),
     );
-    refill(activity, replication.progress && progress(replication.progress));
+    refill(
+      activity,
+      replication.progress && progress(replication.progress),
+      status.survives_disk_loss === false && diskLossNotice(),
+    );
   }
 
   return { element, update };
+}
+
+function diskLossNotice() {
+  const cause = "A node holds one replica of a blob, however many disks it has.";
+  return notice("warning", h("b", {}, "The loss of one disk can lose data. "), cause);
 }
 
 function replicas(replication) {

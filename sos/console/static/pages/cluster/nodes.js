@@ -4,9 +4,11 @@ import { session } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
 import { formatBytes, plural, visible } from "../../lib/format.js";
 import { badge, facts } from "../../lib/ui.js";
-import { meter, timeLeft } from "../shared/widgets.js";
+import { meter, timeLeft, withCode } from "../shared/widgets.js";
 import { demoButton } from "./demo.js";
 import { refill } from "./poll.js";
+
+const FREE_SHARE_MIN = 0.1; // As in `sos doctor`.
 
 export function nodeCards() {
   const element = h("div", { class: "grid nodes" });
@@ -100,17 +102,27 @@ function blobDisk(disk, member) {
   const name = member.storage.disks.length > 1 ? visible(disk.path) : "Disk";
   const label = `Use of ${visible(disk.path)}`;
   if (disk.state === "failed" || disk.state === "missing") {
-    return meter({ label, text: name, aside: badge(disk.state, "danger"), share: 0 });
+    const bar = meter({ label, text: name, aside: badge(disk.state, "danger"), share: 0 });
+    return h("div", {}, bar, disk.error && h("p", { class: "hint" }, withCode(disk.error)));
   }
-  const shortage = member.disk_full ? "full" : member.disk_low ? "low" : "";
-  const state = disk.state === "active" ? shortage : disk.state;
+  if (disk.state === "drained" || disk.state === "removed") {
+    return meter({ label, text: name, aside: badge(disk.state), share: 0 });
+  }
+  const shortage = shortageOf(disk, member);
+  const state = [disk.state !== "active" && disk.state, shortage].filter(Boolean).join(", ");
   return meter({
     label,
     text: state ? `${name}: ${state}` : name,
     aside: `${formatBytes(disk.free_bytes)} free`,
     share: disk.used_bytes / (disk.total_bytes || 1),
-    tone: { full: "danger", low: "warning" }[state],
+    tone: shortage && (shortage === "full" ? "danger" : "warning"),
   });
+}
+
+function shortageOf(disk, member) {
+  if (disk.state === "active" && member.disk_full) return "full";
+  if (disk.state === "active" && member.disk_low) return "low";
+  return disk.free_bytes < FREE_SHARE_MIN * disk.total_bytes ? "nearly full" : "";
 }
 
 /** For a node that reports no disks: it is down, or runs a release that stores all data. */

@@ -1,0 +1,95 @@
+"""Findings about each blob directory of each member."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from sos.base.log_text import printable
+from sos.cluster.doctor.findings import Finding, Severity
+from sos.cluster.doctor.members import own_name
+from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.health.capacity_types import FREE_SHARE_MIN
+from sos.cluster.health.status_types import ClusterStatus, MemberStatus
+
+
+def check_disks(status: ClusterStatus) -> Iterator[Finding]:
+    for row in status.members:
+        yield from _check_broken(row, status)
+        if not row.is_short_of_space:  # ``check_members`` reports that.
+            yield from _check_filling(row, status)
+        if row.name != own_name(status):  # The node that answered has a warning instead.
+            yield from _check_flags(row)
+    if len(status.members) == 1:
+        yield from _check_single_node(status.members[0])
+
+
+def _check_broken(row: MemberStatus, status: ClusterStatus) -> Iterator[Finding]:
+    do = (
+        "the node goes on without it, and restores the replicas that other members have; check "
+        "the mount and dmesg, then mount or replace the disk"
+    )
+    if len(status.members) == 1 or status.replica_number == 1:
+        do = (
+            "it has the only replicas of its blobs, so do not erase it: check the mount and dmesg; "
+            "if it is lost for good, replace it and restore its objects from a backup"
+        )
+    for disk in row.broken_disks:
+        state = "is missing" if disk.state == "missing" else "has failed"
+        cause = f": {disk.error}" if disk.error else ""
+        yield Finding(
+            severity=Severity.AT_RISK,
+            runbook=Runbook.BLOB_DISK_FAILED,
+            what=printable(f"the disk {disk.path} of {row.name} {state}{cause}"),
+            do=do,
+        )
+
+
+def _check_filling(row: MemberStatus, status: ClusterStatus) -> Iterator[Finding]:
+    """Report each nearly full file system once."""
+    nearly_full = {disk.device or disk.path: disk for disk in row.disks if disk.is_nearly_full}
+    for disk in nearly_full.values():
+        subject = f"the disk {printable(disk.path)} of {row.name}"
+        yield _filling(subject, disk.free_bytes, disk.total_bytes)
+    # Releases before 0.5.0 report only the data disk of the node that answered.
+    own = status.disk if not row.disks and row.name == own_name(status) else None
+    if own is not None and own.free_bytes < FREE_SHARE_MIN * own.total_bytes:
+        yield _filling(row.name, own.free_bytes, own.total_bytes)
+
+
+def _filling(subject: str, free_bytes: int, total_bytes: int) -> Finding:
+    return Finding(
+        severity=Severity.NOTE,
+        runbook=Runbook.DISK_FILLING,
+        what=f"{subject} has {_size(free_bytes)} free of {_size(total_bytes)}",
+        do="plan for more room before the reserve is reached; an upload that fits on none of a "
+        "node's disks is refused even before that",
+    )
+
+
+def _size(size_bytes: int) -> str:
+    return f"{size_bytes / 1e9:.1f} GB" if size_bytes >= 1e9 else f"{size_bytes / 1e6:.1f} MB"
+
+
+def _check_flags(row: MemberStatus) -> Iterator[Finding]:
+    for disk in row.disks:
+        if disk.is_unflagged:
+            yield Finding(
+                severity=Severity.NOTE,
+                runbook=Runbook.OTHER_WARNINGS,
+                what=f"the disk {printable(disk.path)} of {row.name} is no longer in --blob-dir, "
+                "but stays in use because it is not drained",
+                do=f"restore the flag, or run `sos disk drain` on {row.name}",
+            )
+
+
+def _check_single_node(row: MemberStatus) -> Iterator[Finding]:
+    """Several disks look like redundancy. This is only a note, because each may be a RAID."""
+    if sum(disk.is_in_service for disk in row.disks) > 1:
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.NO_REDUNDANCY,
+            what=f"the disks of {row.name} give no redundancy: a lost blob disk loses its objects, "
+            "and a lost data directory loses all objects",
+            do="put the data directory and the blobs on RAID or a redundant ZFS pool, or add "
+            "nodes; keep a backup",
+        )
