@@ -23,7 +23,7 @@ RESOURCES = {
 STATEFUL_SET = RESOURCES["StatefulSet", "sos"]
 POD = STATEFUL_SET["template"]["spec"]
 (CONTAINER,) = POD["containers"]
-(MOUNT,) = CONTAINER["volumeMounts"]
+MOUNT, TEMPORARY_MOUNT = CONTAINER["volumeMounts"]
 PORTS = {port["name"]: port["containerPort"] for port in CONTAINER["ports"]}
 POD_NAMES = [f"sos-{ordinal}" for ordinal in range(STATEFUL_SET["replicas"])]
 
@@ -98,6 +98,13 @@ def test_pods_start_together_and_resolve_each_other_before_they_are_ready():
     assert STATEFUL_SET["podManagementPolicy"] == "Parallel"
     assert (headless["clusterIP"], headless["publishNotReadyAddresses"]) == ("None", True)
     assert "publishNotReadyAddresses" not in RESOURCES["Service", "sos"]
+
+
+def test_pod_has_a_temporary_directory_on_its_read_only_root():
+    volumes = STATEFUL_SET["template"]["spec"]["volumes"]
+
+    assert TEMPORARY_MOUNT["mountPath"] == "/tmp"
+    assert {"name": TEMPORARY_MOUNT["name"], "emptyDir": {}} in volumes
 
 
 def test_resources_refer_to_each_other():

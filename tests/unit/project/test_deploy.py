@@ -11,7 +11,6 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import pytest
-import yaml
 
 from sos.base.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_REMOVED
 from sos.cli.commands import serve
@@ -77,15 +76,6 @@ def test_service_can_write_to_the_blob_disks_of_the_manual() -> None:
 
     assert disks
     assert [disk for disk in disks if not disk.startswith(writable)] == []
-
-
-def test_pod_has_a_temporary_directory_on_its_read_only_root() -> None:
-    documents = yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
-    (pod,) = (one["spec"]["template"]["spec"] for one in documents if one["kind"] == "StatefulSet")
-
-    mounts = {one["mountPath"]: one["name"] for one in pod["containers"][0]["volumeMounts"]}
-
-    assert {"name": mounts["/tmp"], "emptyDir": {}} in pod["volumes"]
 
 
 def test_containers_use_valid_settings() -> None:
