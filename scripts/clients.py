@@ -150,7 +150,7 @@ def install(group: str) -> Path:
         return home
     shutil.rmtree(home, ignore_errors=True)
     say(f"installing the clients of {pins.name}")
-    if group == "conda":
+    if group in ("conda", "stores"):
         channel = ("--override-channels", "-c", "conda-forge")
         _run(["micromamba", "create", "-y", "-q", "-p", str(home), *channel, "-f", str(pins)])
     elif group == "javascript":

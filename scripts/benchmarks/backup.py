@@ -34,7 +34,7 @@ from sos.tools.transfer.ingest_client import IngestClient
 from tests.support.cluster import backups
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.s3.load_client import Connection, Credentials
-from tests.support.s3.minio import PROGRAM, Minio, serve_minio
+from tests.support.s3.minio import PROGRAM, Store, serve_minio
 
 _SOS: Final = (sys.executable, "-m", "sos")
 # With its default of four transfers, rclone would be an easier baseline.
@@ -94,7 +94,7 @@ def _new_cluster(parent: Path) -> Iterator[Cluster]:
         yield cluster
 
 
-def _remotes(cluster: Cluster, minio: Minio) -> dict[str, str]:
+def _remotes(cluster: Cluster, minio: Store) -> dict[str, str]:
     """Return the variables that define the rclone remotes ``sos`` and ``minio``."""
     variables = {"RCLONE_CONFIG": os.devnull}
     for remote, *values in (

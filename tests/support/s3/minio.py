@@ -25,7 +25,7 @@ PROGRAM: Final = REPOSITORY / ".clients" / "conda" / "bin" / "minio"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Minio:
+class Store:
     """The address and root keys of a running server."""
 
     port: int
@@ -54,10 +54,10 @@ class Minio:
 
 
 @contextmanager
-def serve_minio(directory: Path, settings: Mapping[str, str] | None = None) -> Iterator[Minio]:
+def serve_minio(directory: Path, settings: Mapping[str, str] | None = None) -> Iterator[Store]:
     """Run a server below ``directory``. ``settings`` are further ``MINIO_*`` variables."""
     (port,) = free_ports(1)
-    server = Minio(port=port)
+    server = Store(port=port)
     variables = {
         "PATH": os.environ["PATH"],
         "HOME": str(directory),
