@@ -5,7 +5,7 @@
     python3 scripts/clients.py --tls          over HTTPS, with the CA set as each client documents
     python3 scripts/clients.py --encrypt      with SSE-S3 as the cluster's default
     python3 scripts/clients.py --virtual      virtual-hosted style, for clients that support it
-    python3 scripts/clients.py --install      only install the clients that tests/compat runs
+    python3 scripts/clients.py --install      only install the clients and stores that tests run
     python3 scripts/clients.py --list         list the clients
     python3 scripts/clients.py --markdown     print the results as a Markdown table
 
@@ -167,8 +167,8 @@ def install(group: str) -> Path:
 
 
 def install_for_checks() -> None:
-    """Install the clients that ``tests/compat/test_real_clients.py`` runs, where possible."""
-    for group in ("small", "conda", "javascript"):
+    """Install the clients and the other stores that the tests run, where possible."""
+    for group in ("small", "conda", "stores", "javascript"):
         try:
             install(group)
         except NotInstalled as error:

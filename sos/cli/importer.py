@@ -2,25 +2,26 @@
 
 from __future__ import annotations
 
-import json
 import os
 from contextlib import closing
-from dataclasses import asdict, fields
+from typing import Final
 
 import click
 
 from sos.base.bucket_names import is_bucket_name
-from sos.base.log_text import printable
 from sos.cli.credentials import data_option, list_as_root, root_secret
+from sos.cli.import_report import print_json, print_text
 from sos.cli.options import TRIMMED, CommandFailed, admin_option
 from sos.cli.progress import TransferProgress
 from sos.cli.tool_runner import run_tool
 from sos.net.address import Address
 from sos.tools.importer.bucket import Options
-from sos.tools.importer.report import Counts, Problem, Report
+from sos.tools.importer.report import Report
 from sos.tools.importer.run import run_import
-from sos.tools.transfer.meter import format_bytes
 from sos.tools.transfer.s3_settings import settings_from_environment
+
+_IMPORT_INTERRUPTED: Final = "the import was interrupted: run it again to continue"
+_COMPARISON_INTERRUPTED: Final = "the comparison was interrupted"
 
 
 @click.command("import")
@@ -49,6 +50,14 @@ from sos.tools.transfer.s3_settings import settings_from_environment
 )
 @click.option("--dry-run", is_flag=True, help="Print counts and sizes, and change nothing.")
 @click.option(
+    "--verify",
+    is_flag=True,
+    help="Only compare the source with SOS: name every difference, and exit with 1 on any.",
+)
+@click.option(
+    "--deep", is_flag=True, help="In the comparison, also read and compare the bytes of both sides."
+)
+@click.option(
     "--parallel",
     metavar="N",
     type=click.IntRange(1, 256),
@@ -68,6 +77,8 @@ def import_buckets(
     delete: bool,
     recheck: bool,
     dry_run: bool,
+    verify: bool,
+    deep: bool,
     parallel: int,
     admin: Address,
     data: str | None,
@@ -77,10 +88,17 @@ def import_buckets(
 
     The source's keys are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. A second run copies
     only the difference, and never overwrites what clients wrote to SOS. The command ends with a
-    report, and exits with 1 if anything was not carried over. See docs/operating/migration.md.
+    comparison of both sides and a report, and exits with 1 if anything was not carried over. See
+    docs/operating/migration.md.
     """
     if not url:
         raise click.UsageError("--from is empty: give the source's endpoint, as http://HOST:PORT")
+    if verify and (account is not None or decrypt or delete or dry_run):
+        raise click.UsageError(
+            "--verify only compares: leave out --account, --decrypt, --delete and --dry-run"
+        )
+    if deep and dry_run:
+        raise click.UsageError("--dry-run makes no comparison: use --verify --deep")
     for name in buckets:
         if not is_bucket_name(name):
             raise click.UsageError(f"--bucket {name!r} is not a valid bucket name")
@@ -92,17 +110,19 @@ def import_buckets(
         delete=delete,
         dry_run=dry_run,
         recheck=recheck,
+        verify=verify,
+        deep=deep,
         parallel=parallel,
     )
     secret = root_secret(data)
     accounts = list_as_root(admin, data, "accounts", by="number")
-    show = _print_json if as_json else _print_text
+    show = print_json if as_json else print_text
     with closing(Report()) as report:
         try:
             with TransferProgress() as meter:
                 run_tool(
                     run_import(settings, admin, secret, accounts, options, report, meter),
-                    interrupted="the import was interrupted: run it again to continue",
+                    interrupted=_COMPARISON_INTERRUPTED if verify else _IMPORT_INTERRUPTED,
                 )
         except CommandFailed:
             # The next run skips the copied versions, and would not report their lost attributes.
@@ -111,89 +131,3 @@ def import_buckets(
         show(report, options, is_finished=True)
         if report.problem_count:
             raise SystemExit(1)
-
-
-def _totals(report: Report) -> Counts:
-    names = [field.name for field in fields(Counts)]
-    rows = report.buckets.values()
-    return Counts(**{name: sum(getattr(row, name) for row in rows) for name in names})
-
-
-def _notes(report: Report, options: Options) -> list[str]:
-    """Return the information that is no failure."""
-    totals, notes = _totals(report), list(report.notes)
-    if totals.copied:
-        notes.append("Version ids change: SOS gives each version an id of its own.")
-    if totals.deletions_not_applied:
-        notes.append(
-            f"SOS keeps {totals.deletions_not_applied:,} versions that the source has deleted."
-            " --delete deletes them."
-        )
-    if totals.unchanged and not options.recheck:
-        notes.append(
-            "Listings do not show changed tags, retention or legal holds of versions that were"
-            " copied before. --recheck compares them."
-        )
-    if totals.verified_by_size_only:
-        notes.append(
-            f"Only the size of {totals.verified_by_size_only:,} versions was verified, because they"
-            " have no checksum and their ETags cannot be computed."
-        )
-    if options.dry_run:
-        notes.append(
-            "This was a dry run. It does not find unreadable objects or documents that SOS refuses."
-        )
-    return notes
-
-
-def _print_json(report: Report, options: Options, *, is_finished: bool) -> None:
-    """Print the problems one by one, because there may be millions."""
-    summary = {
-        "dry_run": options.dry_run,
-        "finished": is_finished,
-        "totals": asdict(_totals(report)),
-        "buckets": {name: asdict(counts) for name, counts in report.buckets.items()},
-        "notes": _notes(report, options),
-    }
-    click.echo(json.dumps(summary, indent=2).removesuffix("\n}") + ',\n  "problems": [', nl=False)
-    for at, problem in enumerate(report.problems()):
-        click.echo(f"{',' if at else ''}\n    {json.dumps(problem._asdict())}", nl=False)
-    click.echo("\n  ]\n}")
-
-
-def _print_text(report: Report, options: Options, *, is_finished: bool) -> None:
-    for problem in report.problems():
-        click.echo(printable(_describe_problem(problem)))
-    for name, counts in report.buckets.items():
-        click.echo(printable(f"{name}: {_describe_counts(counts, options.dry_run)}"))
-    if len(report.buckets) != 1:
-        totals = _describe_counts(_totals(report), options.dry_run)
-        click.echo(f"{len(report.buckets)} buckets: {totals}")
-    for note in _notes(report, options):
-        click.echo(printable(f"note: {note}"))
-    if report.problem_count:
-        verb = "that would not be" if options.dry_run else "not"
-        click.echo(f"Items {verb} carried over, as listed above: {report.problem_count:,}.")
-    elif is_finished and not options.dry_run:
-        click.echo("Everything was carried over.")
-
-
-def _describe_problem(problem: Problem) -> str:
-    subject = problem.bucket
-    if problem.key is not None:
-        subject += f" {problem.key!r}"
-    if problem.version_id not in (None, "null"):
-        subject += f" version {problem.version_id}"
-    return f"[{problem.kind}] {subject}: {problem.message}"
-
-
-def _describe_counts(counts: Counts, is_dry_run: bool) -> str:
-    verb = "would copy" if is_dry_run else "copied"
-    text = f"{verb} {counts.copied:,} versions ({format_bytes(counts.copied_bytes)})"
-    more = {
-        "of them delete markers": counts.delete_markers,
-        "unchanged": counts.unchanged,
-        "to update" if is_dry_run else "updated": counts.updated,
-        "to delete" if is_dry_run else "deleted": counts.deleted,
-    }
-    return ", ".join([text, *(f"{count:,} {label}" for label, count in more.items() if count)])

@@ -14,6 +14,7 @@ from sos.admin.messages import Conflict, NotFound
 from sos.base.errors import FeatureNotEnabled, StorageFull
 from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.schema.fields import bucket_name
+from sos.catalog.schema.model import AccessKeyId, VersionNumber
 from sos.catalog.schema.results import VersionPosition
 from sos.node.bulk_changes import BodyStream, changes_of, invalid
 from sos.s3.errors import S3Error
@@ -29,6 +30,9 @@ from sos.service.ingest.messages import (
     encode,
 )
 from sos.service.ingest.operator import OperatorAuthorization
+from sos.service.ingest.outcomes import ChangeRefused
+from sos.service.ingest.read_back import sha256_of
+from sos.service.requests import ObjectRef
 
 if TYPE_CHECKING:
     from sos.admin.bulk.server import BulkCall, BulkHandler, BulkServer
@@ -44,6 +48,7 @@ class IngestRoutes:
     def __init__(self, services: Services, buckets: BucketImports) -> None:
         self._sessions = services.sessions
         self._ingest = services.ingest
+        self._reader = services.reader
         self._buckets = buckets
 
     def serve(self, server: BulkServer) -> None:
@@ -53,6 +58,7 @@ class IngestRoutes:
             "create_bucket": self._create_bucket,
             "put_setting": self._put_setting,
             "list": self._list,
+            "sha256": self._sha256,
             "store": self._store,
             "revise": self._revise,
             "delete": self._delete,
@@ -97,6 +103,21 @@ class IngestRoutes:
         start = None if after is None else decode(VersionPosition, after)
         listed, end = await self._ingest.list_versions(*await self._open(call), prefix, start)
         await call.send_message([[encode(one) for one in listed], end and encode(end)])
+
+    async def _sha256(self, call: BulkCall) -> None:
+        _, key, version = call.arguments
+        if not isinstance(key, str) or not 0 < len(key.encode()) <= KEY_BYTES_MAX:
+            raise ValueError(f"a key has 1 to {KEY_BYTES_MAX} bytes")
+        if not isinstance(version, int) or version < 0:
+            raise ValueError("invalid version number")
+        session, bucket = await self._open(call)
+        target = ObjectRef(AccessKeyId(call.access_key), bucket.name, key, VersionNumber(version))
+        try:
+            digest = await sha256_of(self._reader, session, target)
+        except ChangeRefused as refusal:
+            await call.send_message([None, str(refusal)])
+        else:
+            await call.send_message([digest, ""])
 
     async def _store(self, call: BulkCall) -> None:
         session, bucket = await self._open(call)

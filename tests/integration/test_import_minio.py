@@ -1,5 +1,6 @@
 """`sos import` from a real MinIO server, directly and through a proxy that misbehaves."""
 
+import gzip
 import json
 import os
 import re
@@ -19,7 +20,13 @@ from tests.support.s3.imports import (
     run_import,
     versioned_bucket,
 )
-from tests.support.s3.source_proxy import refuse, source_proxy, with_body
+from tests.support.s3.source_proxy import (
+    refuse,
+    source_proxy,
+    with_body,
+    with_headers,
+    without_entries,
+)
 
 MIB = 1024 * 1024
 ODD_KEYS = (
@@ -197,7 +204,7 @@ def test_faulty_listing_deletes_nothing(old, new, bucket, run):
         return request.forward()
 
     assert problems(run("--delete", through=second_page_fails)) == [("listing", "b")]
-    assert problems(run("--delete", through=reversed_without_c)) == [("listing", "c")]
+    assert problems(run("--delete", through=reversed_without_c)) == []
     assert problems(run("--delete", through=repeats_its_page)) == [("listing", "b")]
     assert histories(new, bucket) == histories(old, bucket)
 
@@ -268,7 +275,11 @@ def test_object_that_changes_during_the_import_is_never_mixed(old, new, bucket, 
         old.delete_object(Bucket=bucket, Key="vanishes")
         return answer
 
-    assert problems(run(through=races)) == [("unreadable", "changes")]
+    report = run(through=races)
+
+    assert report["problems"] == []
+    assert report["comparison"]["totals"]["changed_during_run"] == 1
+    assert "import again to copy 1 version ('changes')" in str(report["notes"])
     assert keys_of(new, bucket) == []
 
 
@@ -371,7 +382,231 @@ def test_bad_input_gets_a_clear_error(node, minio, run):
         ("minio:9000", minio.variables, (), 2, "is not an S3 endpoint"),
         (minio.endpoint, minio.variables, ("--account", "nobody"), 2, "no account"),
         (minio.endpoint, minio.variables, ("--bucket", "a/b"), 2, "not a valid bucket name"),
+        (minio.endpoint, minio.variables, ("--verify", "--delete"), 2, "only compares"),
+        (minio.endpoint, minio.variables, ("--deep", "--dry-run"), 2, "use --verify --deep"),
     ):
         done = run_import(node, url, keys, *words)
         assert (done.returncode, text in done.stderr) == (code, True), done.stderr
     assert problems(run()) == [("bucket", "")]
+
+
+# --- imperfect sources ----------------------------------------------------------------------------
+def as_if_later(answer):
+    """Move the source's clock on, so that nothing seems to be written during the run."""
+    return with_headers(answer, {"date": "Fri, 01 Jan 2100 00:00:00 GMT"})
+
+
+def test_keys_that_the_version_listing_omits_arrive_with_their_history(old, new, bucket, run):
+    versioned_bucket(old, bucket)
+    put(old, bucket, "a", "dir/live", "dir/live", "dir/deleted", "never")
+    old.delete_object(Bucket=bucket, Key="dir/deleted")
+
+    def omits(request):
+        answer = as_if_later(request.forward())
+        if "versions" not in request.query:
+            return answer
+        answer = without_entries(answer, "never")
+        return answer if "prefix" in request.query else without_entries(answer, "dir")
+
+    report = run(through=omits)
+
+    assert report["problems"] == []
+    assert histories(new, bucket) == histories(old, bucket)
+    assert "1 key ('never'), whose older versions cannot be known" in str(report["notes"])
+
+
+def test_source_without_a_second_listing_gets_a_note(old, bucket, run):
+    old.create_bucket(Bucket=bucket)
+    put(old, bucket, "k")
+
+    def only_versions(request):
+        is_plain = request.is_listing and "versions" not in request.query
+        return refuse(403, "AccessDenied") if is_plain else None
+
+    report = run(through=only_versions)
+
+    assert (report["problems"], report["comparison"]["totals"]["equal"]) == ([], 1)
+    assert "no second listing" in str(report["notes"])
+
+
+def test_second_read_accepts_contradictions_and_refuses_corruption(old, new, bucket, run):
+    old.create_bucket(Bucket=bucket)
+    put(old, bucket, "bad-checksum", "no-if-match", "corrupt", "other-version")
+    for key in ("whole-parts", "unstable", "corrupt-parts"):
+        put_in_parts(old, bucket, key, [bytes(5 * MIB), b"end"], "CRC32")
+
+    def misbehaves(request):
+        key = request.key
+        if key in ("whole-parts", "unstable") and request.query.pop("partNumber", None):
+            return with_headers(request.forward(), {"x-amz-mp-parts-count": "2"})
+        if not request.is_download:
+            return None
+        if key in ("no-if-match", "corrupt") and "if-match" in request.headers:
+            return refuse(412, "PreconditionFailed")
+        answer = request.forward()
+        changed_headers = {
+            "bad-checksum": {"x-amz-checksum-crc32": "AAAAAA=="},
+            "other-version": {"etag": '"other"', "x-amz-version-id": "other"},
+        }
+        if key.startswith("corrupt"):
+            return with_body(answer, b"12345678" + answer.body[8:])
+        if key == "unstable":
+            return with_body(answer, os.urandom(8) + answer.body[8:])
+        return with_headers(answer, changed_headers.get(key, {}))
+
+    report = run(through=misbehaves)
+
+    refused = ("corrupt", "corrupt-parts", "other-version", "unstable")
+    assert problems(report) == [("unreadable", key) for key in refused]
+    assert report["totals"]["verified_by_second_read"] == 3
+    assert report["comparison"]["totals"]["missing"] == len(refused)
+    intact = {key: one for key, one in histories(old, bucket).items() if key not in refused}
+    assert histories(new, bucket) == intact
+
+
+def test_gzip_body_arrives_from_a_store_that_would_decompress_it(old, new, bucket, run):
+    old.create_bucket(Bucket=bucket)
+    old.put_object(Bucket=bucket, Key="k", Body=gzip.compress(bytes(99)), ContentEncoding="gzip")
+
+    def decompresses(request):
+        answer = request.forward()
+        is_decoded = request.is_download and not request.accepts_gzip
+        return with_body(answer, bytes(99)) if is_decoded else answer
+
+    assert run("--deep", through=decompresses)["problems"] == []
+    assert histories(new, bucket) == histories(old, bucket)
+
+
+def test_hidden_key_arrives_once_the_key_above_it_is_deleted(old, new, bucket, run):
+    old.create_bucket(Bucket=bucket)
+    put(old, bucket, "a", "a/b")
+    assert "MinIO hides `a/b`" in str(run()["notes"])
+    assert keys_of(new, bucket) == ["a"]
+
+    old.delete_object(Bucket=bucket, Key="a")
+
+    assert run()["problems"] == []
+    assert keys_of(new, bucket) == ["a", "a/b"]
+
+
+def test_event_hold_is_reported(old, bucket, run):
+    old.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
+    put(old, bucket, "k")
+
+    def holds(request):
+        return with_headers(request.forward(), {"x-amz-object-lock-event-hold": "ON"})
+
+    assert problems(run(through=holds)) == [("attribute", "k")]
+
+
+def test_expired_token_ends_the_run(old, bucket, run):
+    old.create_bucket(Bucket=bucket)
+    put(old, bucket, *"abc")
+
+    def expired(request):
+        return refuse(400, "ExpiredToken") if request.is_download else None
+
+    first, second = run("--bucket", "next", through=expired)["problems"]
+
+    assert "ExpiredToken" in first["message"]
+    assert "stopped earlier" in second["message"]
+
+
+def test_dry_run_names_archived_versions_that_are_not_restored(old, bucket, run):
+    old.create_bucket(Bucket=bucket)
+    put(old, bucket, "archived", "restored")
+
+    def archives(request):
+        if request.is_listing:
+            answer = request.forward()
+            return with_body(answer, answer.body.replace(b"STANDARD", b"GLACIER"))
+        return refuse(403, "InvalidObjectState") if request.key == "archived" else None
+
+    assert problems(run("--dry-run", through=archives)) == [("unreadable", "archived")]
+
+
+def test_unfinished_upload_is_noted_only_for_its_bucket(old, bucket, run):
+    for name in (bucket, "uploading"):
+        old.create_bucket(Bucket=name)
+    old.create_multipart_upload(Bucket="uploading", Key="unfinished")
+
+    notes = run("--bucket", "uploading")["notes"]
+
+    assert [note.partition(":")[0] for note in notes if "unfinished" in note] == ["uploading"]
+
+
+# --- the comparison -------------------------------------------------------------------------------
+def test_final_comparison_finds_what_the_copy_missed(old, new, bucket, run):
+    old.create_bucket(Bucket=bucket)
+    put(old, bucket, "removed", "replaced")
+    run()
+    put(old, bucket, "copied", "unlisted")
+    put(new, bucket, "only-here")
+    downloads = []
+
+    def interferes(request):
+        if request.is_download:
+            downloads.append(request.key)
+            new.delete_object(Bucket=bucket, Key="removed")
+            put(new, bucket, "replaced")
+        answer = as_if_later(request.forward())
+        return answer if downloads else without_entries(answer, "unlisted")
+
+    report = run(through=interferes)
+
+    expected = [("different", "replaced"), ("missing", "removed"), ("missing", "unlisted")]
+    assert problems(report) == expected
+    assert "only SOS has 1 version ('only-here')" in str(report["notes"])
+
+
+def test_verify_names_every_difference_and_changes_nothing(node, minio, old, new, bucket, run):
+    old.create_bucket(Bucket=bucket)
+    put(old, bucket, "changed", "retagged")
+    assert problems(run("--verify")) == [("missing", key) for key in ("", "changed", "retagged")]
+    assert error_code(new.head_bucket, Bucket=bucket) == "404"
+    run()
+    for s3 in (old, new):
+        s3.put_object(Bucket=bucket, Key="by-hand", Body=b"same")
+    assert run("--verify", "--deep", "--recheck")["problems"] == []
+    put(old, bucket, "changed", "added")
+    put(new, bucket, "only-here")
+    tagging = {"TagSet": [{"Key": "a", "Value": "b"}]}
+    old.put_object_tagging(Bucket=bucket, Key="retagged", Tagging=tagging)
+    before = histories(new, bucket)
+
+    done = run_import(node, minio.endpoint, minio.variables, "--bucket", bucket, "--verify")
+
+    assert done.returncode == 1
+    for kind, key in (("different", "changed"), ("missing", "added"), ("extra", "only-here")):
+        assert f"[{kind}] {bucket} '{key}'" in done.stdout
+    assert "with 4 in SOS: 2 equal, 1 missing, 1 different, 1 only in SOS" in done.stdout
+    assert "MinIO hides" in done.stdout
+    assert ("different", "retagged") in problems(run("--verify", "--recheck"))
+    assert histories(new, bucket) == before
+
+
+def test_verify_finds_versions_in_another_order(old, new, bucket, run):
+    for s3, bodies in ((old, "12"), (new, "21")):
+        versioned_bucket(s3, bucket)
+        for body in bodies:
+            s3.put_object(Bucket=bucket, Key="k", Body=body)
+
+    assert problems(run("--verify")) == [("different", "k")]
+
+
+def test_deep_comparison_finds_other_bytes_and_a_lost_blob(node, old, bucket, run):
+    old.create_bucket(Bucket=bucket)
+    put(old, bucket, "differs", "same")
+    body = os.urandom(MIB)
+    old.put_object(Bucket=bucket, Key="lost", Body=body)
+    run()
+    files = [path for path in (node.data / "blobs").rglob("*") if path.is_file()]
+    (blob,) = [path for path in files if body[:64] in path.read_bytes()]
+    blob.unlink()
+
+    def other_bytes(request):
+        return with_body(request.forward(), b"123456789") if request.key == "differs" else None
+
+    report = run("--verify", "--deep", through=other_bytes)
+
+    assert problems(report) == [("different", "differs"), ("different", "lost")]

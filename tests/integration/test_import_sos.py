@@ -47,7 +47,7 @@ def test_histories_checksums_and_cors_are_carried_over(source, node):
     rules = [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]
     old.put_bucket_cors(Bucket="data", CORSConfiguration={"CORSRules": rules})
 
-    assert import_report(node, source.endpoint, KEYS, "data")["problems"] == []
+    assert import_report(node, source.endpoint, KEYS, "data", "--deep")["problems"] == []
 
     assert histories(new, "data") == histories(old, "data")
     assert new.get_bucket_cors(Bucket="data")["CORSRules"] == rules
@@ -81,7 +81,7 @@ def test_public_acls_are_kept_and_grants_to_accounts_are_reported(source, node):
     old.put_object(Bucket="acls", Key="shared", GrantRead=f"id={friend}")
     run_json(node, "account", "create", "team")
 
-    report = import_report(node, source.endpoint, KEYS, "acls", "--account", "team")
+    report = import_report(node, source.endpoint, KEYS, "acls", "--account", "team", "--deep")
 
     assert problems(report) == [("acl", "shared")]
     assert run_json(node, "bucket", "info", "acls")["account"] == "team"

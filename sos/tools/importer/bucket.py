@@ -1,4 +1,4 @@
-"""Imports one bucket: lists both sides, stores the settings, copies, and then deletes."""
+"""Imports one bucket: lists both sides, stores the settings, copies, deletes and compares."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from sos.base.errors import SosError
 from sos.base.values import value
 from sos.catalog.schema.model import BucketSetting, Versioning
 from sos.service.ingest.messages import BucketInfo, NewBucket
+from sos.tools.importer.comparison import Comparison
 from sos.tools.importer.copier import Copier
 from sos.tools.importer.deletions import apply_deletions, count_deletions
 from sos.tools.importer.inventory import Inventory, State
-from sos.tools.importer.listing import NoVersionListing, is_utf8, list_pages
-from sos.tools.importer.report import BucketReport, Kind
+from sos.tools.importer.report import BucketReport, Kind, Report
+from sos.tools.importer.scan import Scan
 from sos.tools.importer.settings import SourceSettings, read_settings, store_settings
 from sos.tools.importer.source import SourceBucket
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.s3_client import S3Client
-from sos.tools.transfer.s3_replies import S3ClientError
 
 # Sends a signed request to an admin route, given its method, path and body.
 AdminRequest = Callable[[str, str, JsonObject], Awaitable[JsonObject]]
@@ -50,6 +50,8 @@ class Options:
     delete: bool
     dry_run: bool
     recheck: bool
+    verify: bool
+    deep: bool
     parallel: int
 
 
@@ -73,41 +75,26 @@ class BucketImport:
         self._name = name
         self._created_ms = created_ms
         self._report = report
-        self._has_version_listing = True
-        self._has_version_ids = False
-        self._is_listing_complete = True
 
     async def run(self) -> None:
         """Raises: SosError or sqlite3.Error if the import of the bucket cannot continue."""
         job, options = self._job, self._job.options
-        job.meter.begin(f"listing {self._name}", unit="versions")
+        if options.verify:
+            await self._verify()
+            return
         before = (await job.ingest.find_bucket(self._name)).bucket
         if before is not None and options.account is not None and before.owner != job.owner:
             raise SosError(f"the bucket exists in SOS, and {options.account} does not own it")
-        settings = await read_settings(
-            job.source, self._name, self._report, keeps_encryption=not options.decrypt
-        )
+        source = await self._open_source(self._report)
         with closing(Inventory()) as inventory:
-            await self._list_source(inventory, settings)
-            if before is not None:
-                async for listed in job.ingest.list_versions(self._name):
-                    inventory.add_target(listed)
-                    job.meter.advance(count=1)
+            scan = await self._list(source, inventory, has_target=before is not None)
             count, size_bytes = await self._plan(inventory)
-            may_be_public = not options.dry_run and await self._prepare(settings, before, inventory)
-            source = SourceBucket(
-                job.source,
-                self._name,
-                settings,
-                self._report,
-                has_versions=self._has_version_listing,
-                may_be_public=may_be_public,
-                keeps_encryption=not options.decrypt,
-            )
+            if not options.dry_run:
+                source.may_be_public = await self._prepare(source.settings, before, scan)
             copier = Copier(
                 source,
                 job.ingest,
-                self._name,
+                inventory,
                 self._report,
                 job.meter,
                 parallel=options.parallel,
@@ -117,12 +104,14 @@ class BucketImport:
             job.meter.begin(
                 f"copying {self._name}", total_bytes=size_bytes, total_count=count, unit="versions"
             )
-            await copier.run(inventory)
-            await self._delete(source, inventory)
-        if options.dry_run:
-            return
-        has_rules = BucketSetting.LIFECYCLE in settings.documents
-        if has_rules and not (copier.is_complete and self._is_listing_complete):
+            await copier.run()
+            await self._delete(source, scan)
+            if options.dry_run:
+                return
+            # Lifecycle rules are still paused, so they cannot remove what is compared.
+            is_confirmed = await self._compare(source, scan)
+        has_rules = BucketSetting.LIFECYCLE in source.settings.documents
+        if has_rules and not (copier.is_complete and scan.is_complete and is_confirmed):
             self._report.note(
                 "its lifecycle rules stay paused until an import completes, or until"
                 f" `sos lifecycle resume {self._name}`"
@@ -131,43 +120,59 @@ class BucketImport:
             failpoints.hit("import.before_resume")
             await self._set_lifecycle("resume")
 
-    async def _list_source(self, inventory: Inventory, settings: SourceSettings) -> None:
-        try:
-            await self._add_pages(inventory)
-        except NoVersionListing as error:
-            self._has_version_listing = False
-            if settings.versioning is not Versioning.NEVER:
-                self._listing_failed(f"only current versions can be listed: {error}")
-            await self._add_pages(inventory)
+    async def _verify(self) -> None:
+        with closing(Report()) as discarded:  # Settings are no part of the comparison.
+            source = await self._open_source(BucketReport(discarded, self._name))
+        await self._compare(source, None)
 
-    async def _add_pages(self, inventory: Inventory) -> None:
-        """Add the listing to the inventory. After a failure, the keys listed so far remain."""
-        last_key = None
-        pages = list_pages(self._job.source, self._name, has_versions=self._has_version_listing)
-        try:
-            async for page in pages:
-                valid = []
-                for version in page:
-                    if not is_utf8(version.key):
-                        self._report.problem(Kind.REFUSED, "the key is not UTF-8", version.key)
-                        continue
-                    if version.is_latest and version.key == last_key:
-                        message = "the source lists its current version after an older one"
-                        self._report.problem(Kind.ORDER, message, version.key)
-                    self._has_version_ids |= not version.is_null
-                    last_key = version.key
-                    valid.append(version)
-                inventory.add_source(valid)
-                self._job.meter.advance(count=len(page))
-        except S3ClientError as error:
-            if last_key is None:
-                raise
-            inventory.forget_source(last_key)
-            self._listing_failed(f"the listing failed at this key: {error}", last_key)
+    async def _open_source(self, settings_report: BucketReport) -> SourceBucket:
+        client, keeps_encryption = self._job.source, not self._job.options.decrypt
+        self._job.meter.begin(f"reading the settings of {self._name}")
+        settings = await read_settings(
+            client, self._name, settings_report, keeps_encryption=keeps_encryption
+        )
+        return SourceBucket(
+            client, self._name, settings, self._report, keeps_encryption=keeps_encryption
+        )
 
-    def _listing_failed(self, message: str, key: str | None = None) -> None:
-        self._is_listing_complete = False
-        self._report.problem(Kind.LISTING, f"{message}; no deletion was applied", key)
+    async def _list(
+        self,
+        source: SourceBucket,
+        inventory: Inventory,
+        *,
+        has_target: bool,
+        earlier: Scan | None = None,
+    ) -> Scan:
+        """Fill both sides of an inventory."""
+        job, parallel = self._job, self._job.options.parallel
+        job.meter.begin(f"listing {self._name}{' again' if earlier else ''}", unit="entries")
+        scan = Scan(source, inventory, self._report, job.meter, parallel=parallel, earlier=earlier)
+        await scan.run()
+        if has_target:
+            async for listed in job.ingest.list_versions(self._name):
+                inventory.add_target(listed)
+                job.meter.advance(count=1)
+        return scan
+
+    async def _compare(self, source: SourceBucket, earlier: Scan | None) -> bool:
+        """List and compare both sides. Return False if that adds a problem to the report."""
+        job, options = self._job, self._job.options
+        has_target = (await job.ingest.find_bucket(self._name)).bucket is not None
+        if not has_target:
+            self._report.problem(Kind.MISSING, "SOS lacks the bucket")
+        comparison = Comparison(
+            source,
+            job.ingest,
+            self._report,
+            job.meter,
+            imported=None if earlier is None else earlier.inventory,
+            compares_bytes=options.deep,
+            compares_attributes=options.verify and options.recheck,
+        )
+        with closing(Inventory()) as inventory:
+            scan = await self._list(source, inventory, has_target=has_target, earlier=earlier)
+            await comparison.run(scan, options.parallel)
+        return has_target and scan.is_complete and not comparison.has_new_problems
 
     async def _plan(self, inventory: Inventory) -> tuple[int, int]:
         """Mark the keys that need work, and return the number of versions and bytes to do."""
@@ -181,10 +186,12 @@ class BucketImport:
                     count += options.recheck and listed is not None and not version.is_marker
                 elif state is not State.MISSING:
                     self._report.problem(*_OBSTACLES[state], key, version.version_id)
+                    inventory.mark_reported(key, version.version_id)
                 elif options.dry_run:
                     counts.copied += 1
                     counts.copied_bytes += version.size_bytes
                     counts.delete_markers += version.is_marker
+                    count += version.is_archived
                 else:
                     count += 1
                     size_bytes += version.size_bytes
@@ -196,12 +203,12 @@ class BucketImport:
         return count, size_bytes
 
     async def _prepare(
-        self, settings: SourceSettings, before: BucketInfo | None, inventory: Inventory
+        self, settings: SourceSettings, before: BucketInfo | None, scan: Scan
     ) -> bool:
         """Create and configure the bucket. Return whether public ACLs may be stored."""
         job = self._job
         versioning = settings.versioning or Versioning.NEVER
-        if versioning is Versioning.NEVER and self._has_version_ids:
+        if versioning is Versioning.NEVER and scan.is_versioned:
             versioning = Versioning.ENABLED
         outcome = await job.ingest.create_bucket(
             NewBucket(
@@ -230,16 +237,16 @@ class BucketImport:
             settings,
             before,
             self._report,
-            has_client_objects=inventory.has_client_objects,
+            has_client_objects=scan.inventory.has_client_objects,
         )
 
     async def _set_lifecycle(self, action: str) -> None:
         body = {"bucket": self._name, "reason": "import"}
         await self._job.admin("POST", f"/lifecycle/{action}", body)
 
-    async def _delete(self, source: SourceBucket, inventory: Inventory) -> None:
-        job, counts = self._job, self._report.counts
-        count = await count_deletions(inventory) if self._is_listing_complete else 0
+    async def _delete(self, source: SourceBucket, scan: Scan) -> None:
+        job, counts, inventory = self._job, self._report.counts, scan.inventory
+        count = await count_deletions(inventory) if scan.is_complete else 0
         if not job.options.delete:
             counts.deletions_not_applied = count
         elif job.options.dry_run:
@@ -247,11 +254,5 @@ class BucketImport:
         elif count:
             job.meter.begin(f"deleting in {self._name}", total_count=count, unit="versions")
             await apply_deletions(
-                source,
-                job.ingest,
-                self._name,
-                inventory,
-                self._report,
-                job.meter,
-                job.options.parallel,
+                source, job.ingest, inventory, self._report, job.meter, job.options.parallel
             )

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 from collections.abc import AsyncGenerator, Iterator
-from contextlib import aclosing
+from contextlib import nullcontext
 from typing import Final
 
 from sos.base import failpoints
@@ -20,14 +21,15 @@ from sos.service.ingest.messages import (
     Revision,
     Status,
 )
+from sos.tools.importer.digests import BodyCheck, Contradiction, Digests, etag_of, stated_digests
 from sos.tools.importer.inventory import Inventory, State
-from sos.tools.importer.listing import SourceVersion
-from sos.tools.importer.report import BucketReport, Kind
-from sos.tools.importer.source import SourceBucket
+from sos.tools.importer.listing import SourceVersion, is_outage
+from sos.tools.importer.report import BucketReport, Kind, Sample
+from sos.tools.importer.source import SourceBucket, merge_headers
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.s3_client import Download
-from sos.tools.transfer.s3_replies import S3ClientError, S3Refused, S3Unreachable
+from sos.tools.transfer.s3_replies import S3ClientError, S3Refused
 
 # Keys in progress. Most wait for their batch, each with a body of up to ``WHOLE_BYTES_MAX``.
 _KEYS_MAX: Final = 256
@@ -37,6 +39,7 @@ _STREAMS_MAX: Final = 8
 _OUTAGES_MAX: Final = 16
 # The refusals of archived, forbidden and SSE-C versions, which another run would get again.
 _PERMANENT_CODES: Final = frozenset({"InvalidObjectState", "AccessDenied", "InvalidRequest"})
+_ARCHIVED: Final = "it is archived (InvalidObjectState): restore it at the source first"
 _KINDS: Final = {
     Status.CLIENT_WROTE: Kind.CONFLICT,
     Status.OUT_OF_ORDER: Kind.CONFLICT,
@@ -55,13 +58,13 @@ def kind_of(outcome: Outcome) -> Kind:
 
 
 class Copier:
-    """Applies the pending keys of an inventory. With ``dry_run`` it only counts revisions."""
+    """Applies the pending keys of an inventory. With ``dry_run`` it changes nothing."""
 
     def __init__(
         self,
         source: SourceBucket,
         ingest: IngestClient,
-        bucket: str,
+        inventory: Inventory,
         report: BucketReport,
         meter: Meter,
         *,
@@ -72,7 +75,8 @@ class Copier:
         self.is_complete = True  # False if another run may copy versions that this one did not.
         self._source = source
         self._ingest = ingest
-        self._bucket = bucket
+        self._bucket = source.name
+        self._inventory = inventory
         self._report = report
         self._meter = meter
         self._recheck = recheck
@@ -82,26 +86,28 @@ class Copier:
         self._queue: asyncio.Queue[tuple[NewVersion, bytes, asyncio.Future[Outcome]]]
         self._queue = asyncio.Queue()
         self._outages = 0
+        self._gone = Sample()
 
-    async def run(self, inventory: Inventory) -> None:
+    async def run(self) -> None:
         """Raises: SourceDown, SosError without a master key, and the ingest client's errors."""
-        keys = inventory.pending_keys()
+        keys = self._inventory.pending_keys()
         try:
             async with asyncio.TaskGroup() as tasks:
                 senders = [tasks.create_task(self._send_batches()) for _ in range(_BATCHES_MAX)]
-                await asyncio.wait(
-                    [tasks.create_task(self._work(inventory, keys)) for _ in range(_KEYS_MAX)]
-                )
+                await asyncio.wait([tasks.create_task(self._work(keys)) for _ in range(_KEYS_MAX)])
                 for sender in senders:
                     sender.cancel()
         except ExceptionGroup as group:
             raise first_error(group) from None
+        if self._gone.count:
+            gone = self._gone.describe("version")
+            self._report.note(f"during the run, the source deleted or overwrote {gone}")
 
-    async def _work(self, inventory: Inventory, keys: Iterator[str]) -> None:
+    async def _work(self, keys: Iterator[str]) -> None:
         for key in keys:
-            follows = inventory.current_origin(key)
+            follows = self._inventory.current_origin(key)
             is_held_back = False
-            for step in inventory.history(key):
+            for step in self._inventory.history(key):
                 version = step.version
                 if step.state is State.MISSING and not self._dry_run:
                     if is_held_back:
@@ -110,6 +116,9 @@ class Copier:
                     else:
                         follows, is_held_back = await self._copy(version, follows)
                         self.is_complete &= not is_held_back
+                    self._meter.advance(count=1)
+                elif step.state is State.MISSING and version.is_archived:
+                    await self._check_restored(version)
                     self._meter.advance(count=1)
                 elif self._recheck and not version.is_marker and (copy := step.copy):
                     await self._revise(version, copy)
@@ -137,6 +146,9 @@ class Copier:
             raise SosError(
                 f"{outcome.reason}, or give --decrypt to store encrypted objects in clear"
             )
+        if outcome.status is Status.BODY_FAILED and await self._is_gone(version):
+            self._gone.add(version.key)
+            return follows, False
         if not outcome.is_ok:
             self._problem(kind_of(outcome), version, outcome.reason)
             return follows, outcome.status is not Status.INVALID
@@ -157,47 +169,84 @@ class Copier:
                 is_marker=True,
             )
             return await self._store_in_batch(marker, b"")
-        if version.size_bytes > WHOLE_BYTES_MAX:
-            async with self._streams, self._requests:
-                parts = await self._source.parts(version)
-                async with self._source.download(version) as download:
-                    new = await self._source.describe(version, download, parts, follows)
-                    outcome = await self._store_stream(version, new, download)
-        else:
-            async with self._requests:
-                parts = await self._source.parts(version)
-                async with self._source.download(version) as download:
-                    body = b"".join([chunk async for chunk in self._chunks(version, download)])
-                new = await self._source.describe(version, download, parts, follows)
-            outcome = await self._store_in_batch(new, body)
-        if outcome.is_ok and not new.is_etag_digest and new.checksum is None:
+        try:
+            outcome = await self._store(version, follows, None)
+            if outcome.status is not Status.BAD_DIGEST:
+                return outcome
+            self._meter.add_total(version.size_bytes)
+        except Contradiction:
+            if await self._is_gone(version):
+                raise
+        return await self._store(version, follows, await self._check_body(version))
+
+    async def _check_body(self, version: SourceVersion) -> Digests:
+        """Read a body without storing it. Raises: S3ClientError, also if it is corrupt."""
+        source = self._source
+        self._meter.add_total(version.size_bytes)
+        async with self._streams, self._requests:
+            etag = await source.served_etag(version) or version.etag
+            try:
+                sizes = await source.part_sizes(version, etag)
+            except Contradiction:
+                sizes = ()
+            async with source.download(version, trusts_etag=False) as download:
+                check = BodyCheck(version.etag, merge_headers(download.raw_headers), sizes)
+                async for chunk in self._chunks(version, download, None):
+                    check.update(chunk)
+        return check.conclude()
+
+    async def _store(
+        self, version: SourceVersion, follows: bytes | None, checked: Digests | None
+    ) -> Outcome:
+        """Read and store a version. ``checked`` comes from an earlier read, if there was one."""
+        source, outcome, body = self._source, None, b""
+        is_large = version.size_bytes > WHOLE_BYTES_MAX
+        async with self._streams if is_large else nullcontext(), self._requests:
+            sizes = () if checked else await source.part_sizes(version, version.etag)
+            async with source.download(version, trusts_etag=not checked) as download:
+                headers = merge_headers(download.raw_headers)
+                etag = version.etag or etag_of(headers)
+                digests = checked or stated_digests(etag, headers, sizes)
+                new = await source.describe(version, headers, digests, follows)
+                if is_large:
+                    outcome = await self._store_stream(version, new, download, checked)
+                else:
+                    body = b"".join([one async for one in self._chunks(version, download, checked)])
+        outcome = outcome or await self._store_in_batch(new, body)
+        if outcome.is_ok and checked:
+            self._report.counts.verified_by_second_read += 1
+        elif outcome.is_ok and not new.is_etag_digest and new.checksum is None:
             self._report.counts.verified_by_size_only += 1
         return outcome
 
     async def _chunks(
-        self, version: SourceVersion, download: Download
+        self, version: SourceVersion, download: Download, checked: Digests | None
     ) -> AsyncGenerator[bytes, None]:
-        size_bytes = 0
+        size_bytes, sha256 = 0, hashlib.sha256()
         async for chunk in download.chunks:
             size_bytes += len(chunk)
             if size_bytes > version.size_bytes:
                 raise S3ClientError("the body is longer than the listing says")
+            if checked:
+                sha256.update(chunk)
             self._meter.advance(len(chunk))
             yield chunk
+        if checked and sha256.digest() != checked.sha256:
+            raise S3ClientError("two reads of it returned different bytes")
 
     async def _store_stream(
-        self, version: SourceVersion, new: NewVersion, download: Download
+        self, version: SourceVersion, new: NewVersion, download: Download, checked: Digests | None
     ) -> Outcome:
         unread = [download]
 
         async def body() -> AsyncGenerator[bytes, None]:
             if unread:
-                async for chunk in self._chunks(version, unread.pop()):
+                async for chunk in self._chunks(version, unread.pop(), checked):
                     yield chunk
                 return
             self._meter.add_total(version.size_bytes)  # The ingest client repeats its request.
-            async with self._source.download(version) as again:
-                async for chunk in self._chunks(version, again):
+            async with self._source.download(version, trusts_etag=not checked) as again:
+                async for chunk in self._chunks(version, again, checked):
                     yield chunk
 
         (outcome,) = await self._ingest.store(self._bucket, [(new, body)])
@@ -251,29 +300,31 @@ class Copier:
         self._report.counts.updated += is_updated
         self._report.counts.unchanged -= is_updated
 
+    async def _check_restored(self, version: SourceVersion) -> None:
+        """Report an archived version, unless the source serves it."""
+        try:
+            async with self._requests, self._source.download(version, trusts_etag=False):
+                self._outages = 0
+        except S3ClientError as error:
+            await self._report_unreadable(version, error)
+
     async def _report_unreadable(self, version: SourceVersion, error: S3ClientError) -> bool:
-        """Report a failed read and return True, unless the source has deleted the version."""
-        status = error.status if isinstance(error, S3Refused) else None
-        is_transient = isinstance(error, S3Refused) and error.is_transient
-        if status == 404 and await self._is_deleted(version):
+        """Report a failed read and return True, unless the source no longer has the version."""
+        if not is_outage(error) and await self._is_gone(version):
+            self._gone.add(version.key)
             return False
-        message = "it changed during the import: import again" if status == 412 else str(error)
-        self._problem(Kind.UNREADABLE, version, message)
-        if isinstance(error, S3Unreachable) or is_transient:
+        is_archived = isinstance(error, S3Refused) and error.code == "InvalidObjectState"
+        self._problem(Kind.UNREADABLE, version, _ARCHIVED if is_archived else str(error))
+        if is_outage(error):
             self._outages += 1
             if self._outages >= _OUTAGES_MAX:
                 raise SourceDown(f"the source has stopped answering: {error}") from error
         return True
 
-    async def _is_deleted(self, version: SourceVersion) -> bool:
-        try:
-            async with self._requests, aclosing(self._source.versions_of(version.key)) as versions:
-                async for listed in versions:
-                    if listed.version_id == version.version_id:
-                        return False
-        except S3ClientError:
-            return False
-        return True
+    async def _is_gone(self, version: SourceVersion) -> bool:
+        async with self._requests:
+            return await self._source.is_gone(version)
 
     def _problem(self, kind: Kind, version: SourceVersion, message: str) -> None:
         self._report.problem(kind, message, version.key, version.version_id)
+        self._inventory.mark_reported(version.key, version.version_id)

@@ -3,24 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
 from itertools import islice
 
-from sos.base.errors import first_error
 from sos.service.ingest.messages import CHANGES_MAX
 from sos.tools.importer.copier import kind_of
 from sos.tools.importer.inventory import Inventory
+from sos.tools.importer.listing import is_outage
 from sos.tools.importer.report import BucketReport, Kind
 from sos.tools.importer.source import SourceBucket
+from sos.tools.importer.workers import for_each
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
-from sos.tools.transfer.s3_replies import S3Refused
+from sos.tools.transfer.s3_replies import S3ClientError
 
 
 async def apply_deletions(
     source: SourceBucket,
     ingest: IngestClient,
-    bucket: str,
     inventory: Inventory,
     report: BucketReport,
     meter: Meter,
@@ -28,28 +27,20 @@ async def apply_deletions(
 ) -> None:
     """Delete the surplus versions, after the source has confirmed each key's absence."""
 
-    async def work(keys: Iterator[str]) -> None:
-        for key in keys:
-            await asyncio.sleep(0)
-            if not _count(inventory, key) or not await _confirm(source, inventory, key, report):
-                continue
-            surplus = inventory.surplus(key)
-            while versions := list(islice(surplus, CHANGES_MAX)):
-                for outcome in await ingest.delete(bucket, versions):
-                    if outcome.is_ok:
-                        report.counts.deleted += 1
-                    else:
-                        message = f"a version that the source deleted was kept: {outcome.reason}"
-                        report.problem(kind_of(outcome), message, key)
-                meter.advance(count=len(versions))
+    async def delete(key: str) -> None:
+        if not _count(inventory, key) or not await _confirm(source, inventory, key, report):
+            return
+        surplus = inventory.surplus(key)
+        while versions := list(islice(surplus, CHANGES_MAX)):
+            for outcome in await ingest.delete(source.name, versions):
+                if outcome.is_ok:
+                    report.counts.deleted += 1
+                else:
+                    message = f"a version that the source deleted was kept: {outcome.reason}"
+                    report.problem(kind_of(outcome), message, key)
+            meter.advance(count=len(versions))
 
-    keys = inventory.target_keys()
-    try:
-        async with asyncio.TaskGroup() as tasks:
-            for _ in range(parallel):
-                tasks.create_task(work(keys))
-    except ExceptionGroup as group:
-        raise first_error(group) from None
+    await for_each(inventory.target_keys(), delete, parallel)
 
 
 async def count_deletions(inventory: Inventory) -> int:
@@ -76,8 +67,8 @@ async def _confirm(
             inventory.confirm(version)
             is_listed = True
         was_skipped = _count(inventory, key) < count or (not is_listed and await source.exists(key))
-    except S3Refused as error:
-        if error.is_transient:
+    except S3ClientError as error:
+        if is_outage(error):
             raise
         report.problem(
             Kind.UNREADABLE, f"cannot confirm its deletion, so it was kept: {error}", key

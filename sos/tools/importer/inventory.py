@@ -21,23 +21,45 @@ from sos.service.ingest.messages import (
     is_from_backup,
 )
 from sos.tools.importer.listing import SourceVersion
+from sos.tools.importer.pairs import Pairs
 
 # A lower ``position`` is a newer version of its key.
 _SCHEMA: Final = """
 PRAGMA journal_mode = OFF;
 CREATE TABLE source (
     key TEXT, version_id TEXT, is_latest, is_marker, etag TEXT, size_bytes, modified_ms,
-    origin BLOB, position INTEGER PRIMARY KEY, UNIQUE (key, version_id));
+    is_archived, origin BLOB, position INTEGER PRIMARY KEY, UNIQUE (key, version_id));
 CREATE INDEX source_by_key ON source (key);
 CREATE TABLE target (
-    key TEXT, origin BLOB, version, is_marker, listed BLOB, position INTEGER PRIMARY KEY);
+    key TEXT, origin BLOB, version, is_marker, etag TEXT, size_bytes, modified_ms, listed BLOB,
+    position INTEGER PRIMARY KEY);
 CREATE INDEX target_by_key ON target (key);
 CREATE INDEX target_by_origin ON target (key, origin);
+CREATE TABLE plain (
+    key TEXT PRIMARY KEY, version_id TEXT, is_latest, is_marker, etag TEXT, size_bytes, modified_ms,
+    is_archived) WITHOUT ROWID;
+CREATE TABLE disputed (key TEXT);
+CREATE TABLE folders (prefix TEXT UNIQUE);
+CREATE TABLE reported (key TEXT, version_id TEXT, PRIMARY KEY (key, version_id));
 CREATE TABLE pending (key TEXT);
 CREATE TABLE confirmed (key TEXT, origin BLOB, PRIMARY KEY (key, origin));
 """
+# With min(), SQLite takes the other columns from the row that has the minimum.
+_DISPUTE: Final = """
+INSERT INTO disputed
+SELECT s.key
+FROM (SELECT key, is_marker, etag, size_bytes, min(position) FROM source GROUP BY key) s
+LEFT JOIN plain p ON p.key = s.key
+WHERE CASE WHEN s.is_marker THEN p.key IS NOT NULL
+    ELSE p.etag IS NOT s.etag OR p.size_bytes != s.size_bytes END
+UNION ALL SELECT key FROM plain p WHERE NOT EXISTS (SELECT 1 FROM source s WHERE s.key = p.key)
+"""
+_MAKE_NEWEST: Final = """
+UPDATE source SET position = (SELECT min(position) - 1 FROM source) WHERE key = ? AND version_id = ?
+"""
 _HISTORY: Final = """
-SELECT s.key, version_id, is_latest, s.is_marker, etag, size_bytes, modified_ms, s.position,
+SELECT s.key, version_id, is_latest, s.is_marker, etag, size_bytes, modified_ms, is_archived,
+    s.position,
     (SELECT listed FROM target t INDEXED BY target_by_origin
      WHERE t.key = s.key AND t.origin = s.origin)
 FROM source s INDEXED BY source_by_key WHERE s.key = ? ORDER BY s.position DESC
@@ -95,7 +117,7 @@ class Inventory:
     def add_source(self, versions: Iterable[SourceVersion]) -> None:
         """Add versions in the order of the listing. A repeated entry is ignored."""
         self._database.executemany(
-            "INSERT OR IGNORE INTO source VALUES (?, ?, ?, ?, ?, ?, ?, ?, NULL)",
+            "INSERT OR IGNORE INTO source VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, NULL)",
             [(*version, version.origin) for version in versions],
         )
 
@@ -107,11 +129,62 @@ class Inventory:
         """Add a version of the cluster. A restored version counts as written by a client."""
         origin = None if listed.origin is None or is_from_backup(listed.origin) else listed.origin
         self.has_client_objects |= origin is None and not listed.is_marker
+        content = (listed.is_marker, listed.etag, listed.size_bytes, listed.modified_ms)
         self._database.execute(
-            "INSERT INTO target VALUES (?, ?, ?, ?, ?, NULL)",
-            (listed.key, origin, listed.version, listed.is_marker, encode(listed)),
+            "INSERT INTO target VALUES (?, ?, ?, ?, ?, ?, ?, ?, NULL)",
+            (listed.key, origin, listed.version, *content, encode(listed)),
         )
 
+    # --- the cross-check --------------------------------------------------------------------------
+    def add_plain(self, versions: Iterable[SourceVersion]) -> None:
+        """Add entries of the source's second listing, which has only current versions."""
+        query = "INSERT OR IGNORE INTO plain VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
+        self._database.executemany(query, versions)
+
+    def find_disputes(self) -> int:
+        """Record the keys whose current version differs between the listings, and count them."""
+        return self._database.execute(_DISPUTE).rowcount
+
+    def disputed_keys(self) -> Iterator[str]:
+        return self._keys("SELECT key FROM disputed")
+
+    def plain_entry(self, key: str) -> SourceVersion | None:
+        return self._version("SELECT * FROM plain WHERE key = ?", key)
+
+    def newest(self, key: str) -> SourceVersion | None:
+        return self._version("SELECT * FROM source WHERE key = ? ORDER BY position LIMIT 1", key)
+
+    def make_newest(self, version: SourceVersion) -> None:
+        self._database.execute(_MAKE_NEWEST, (version.key, version.version_id))
+
+    def find(self, version: SourceVersion) -> SourceVersion | None:
+        """Return the source's entry with the same key and version id."""
+        query = "SELECT * FROM source WHERE key = ? AND version_id = ?"
+        return self._version(query, version.key, version.version_id)
+
+    def _version(self, query: str, *values: str) -> SourceVersion | None:
+        row = self._database.execute(query, values).fetchone()
+        return None if row is None else SourceVersion(*row[: len(SourceVersion._fields)])
+
+    def add_folders(self, prefixes: Iterable[str]) -> None:
+        self._database.executemany("INSERT OR IGNORE INTO folders VALUES (?)", zip(prefixes))
+
+    def folders_after(self, count: int) -> list[str]:
+        """Return the next batch of folders, in the order in which they were added."""
+        query = "SELECT prefix FROM folders WHERE rowid > ? ORDER BY rowid LIMIT 1000"
+        return [prefix for (prefix,) in self._database.execute(query, (count,))]
+
+    # --- the comparison ---------------------------------------------------------------------------
+    def pairs(self) -> Pairs:
+        """Pair the versions of both sides. Call this once, when both are complete."""
+        return Pairs(self._database)
+
+    def mark_reported(self, key: str, version_id: str) -> bool:
+        """Remember that the report names a version as not copied. Return whether that is new."""
+        query = "INSERT OR IGNORE INTO reported VALUES (?, ?)"
+        return self._database.execute(query, (key, version_id)).rowcount == 1
+
+    # --- copies and deletions ---------------------------------------------------------------------
     def source_keys(self) -> Iterator[str]:
         return self._keys("SELECT DISTINCT key FROM source ORDER BY key")
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import heapq
 from collections import deque
 from collections.abc import AsyncGenerator, Mapping
+from email.utils import parsedate_to_datetime
+from enum import Enum, auto
 from itertools import groupby
 from typing import Final, NamedTuple
 from urllib.parse import unquote_plus
@@ -13,11 +15,21 @@ from sos.s3.protocol.dates import parse_iso_ms
 from sos.s3.protocol.version_ids import NULL_ID
 from sos.service.ingest.messages import origin_of
 from sos.tools.transfer.s3_client import S3Client
-from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused, XmlElement
+from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused, S3Unreachable, XmlElement
 
+PAGE_SIZE: Final = 1000
+_ARCHIVE_CLASSES: Final = frozenset({"GLACIER", "DEEP_ARCHIVE"})
 _MARKERS_REMEMBERED: Final = 1000  # A listing that repeats one of these markers is in a loop.
 _UNSUPPORTED_CODES: Final = frozenset({"NotImplemented", "InvalidRequest", "InvalidArgument"})
 _NUMBER_MAX: Final = (1 << 63) - 1
+
+
+class Listing(Enum):
+    """An operation that lists a bucket."""
+
+    VERSIONS = auto()
+    OBJECTS_V2 = auto()
+    OBJECTS = auto()
 
 
 class SourceVersion(NamedTuple):
@@ -30,6 +42,12 @@ class SourceVersion(NamedTuple):
     etag: str
     size_bytes: int
     modified_ms: int
+    is_archived: bool  # Its storage class may need a restore before a read.
+
+    @property
+    def content(self) -> tuple[bool, str, int]:
+        """The fields on which all listings of the version should agree."""
+        return self.is_marker, self.etag, self.size_bytes
 
     @property
     def is_null(self) -> bool:
@@ -48,8 +66,15 @@ class SourceBuckets(NamedTuple):
     created_ms: Mapping[str, int | None]
 
 
-class NoVersionListing(S3ClientError):
-    """The source does not answer ListObjectVersions, or does not permit it."""
+class Page(NamedTuple):
+    """The entries and the common prefixes of one reply."""
+
+    versions: list[SourceVersion]
+    folders: list[str]
+
+
+class NoSuchListing(S3ClientError):
+    """The source does not answer this kind of listing, or does not permit it."""
 
 
 def is_unsupported(error: S3Refused) -> bool:
@@ -57,9 +82,22 @@ def is_unsupported(error: S3Refused) -> bool:
     return error.status in (405, 501) or (error.status == 400 and error.code in _UNSUPPORTED_CODES)
 
 
+def is_outage(error: S3ClientError) -> bool:
+    """Return whether a request failed because the store is down or overloaded."""
+    return isinstance(error, S3Unreachable) or (isinstance(error, S3Refused) and error.is_transient)
+
+
 def is_object_listing(reply: Reply) -> bool:
     """Return whether the store ignored the request's subresource and listed the bucket."""
     return reply.body.lstrip().startswith(b"<") and b"<ListBucketResult" in reply.body[:200]
+
+
+def header_time_ms(headers: Mapping[str, str], name: str) -> int | None:
+    """Return the time in a header, or None if it is absent or invalid."""
+    try:
+        return int(parsedate_to_datetime(headers.get(name, "")).timestamp()) * 1000
+    except (ValueError, OverflowError):
+        return None
 
 
 async def list_buckets(client: S3Client) -> SourceBuckets:
@@ -81,40 +119,51 @@ async def list_buckets(client: S3Client) -> SourceBuckets:
 
 
 async def list_pages(
-    client: S3Client, bucket: str, *, has_versions: bool, prefix: str = "", page_size: int = 1000
-) -> AsyncGenerator[list[SourceVersion], None]:
-    """Yield the pages of ListObjectVersions, or else of ListObjects, in the source's order.
+    client: S3Client,
+    bucket: str,
+    listing: Listing,
+    *,
+    prefix: str = "",
+    delimiter: str = "",
+    page_size: int = PAGE_SIZE,
+) -> AsyncGenerator[Page, None]:
+    """Yield the pages of a listing, in the source's order.
 
-    Raises: NoVersionListing before the first page, S3ClientError.
+    Raises: NoSuchListing before the first page, S3ClientError.
     """
+    has_versions = listing is Listing.VERSIONS
     query = [("encoding-type", "url"), ("max-keys", str(page_size))]
     if has_versions:
         query.append(("versions", ""))
+    elif listing is Listing.OBJECTS_V2:
+        query.append(("list-type", "2"))
+    if delimiter:
+        query.append(("delimiter", delimiter))
     if prefix:
         query.append(("prefix", prefix))
     marker: list[tuple[str, str]] = []
     earlier: deque[list[tuple[str, str]]] = deque(maxlen=_MARKERS_REMEMBERED)
     while True:
-        may_fall_back = has_versions and not marker
         try:
             reply = await client.request("GET", bucket, query=query + marker)
         except S3Refused as error:
-            if may_fall_back and (is_unsupported(error) or error.code == "AccessDenied"):
-                raise NoVersionListing(str(error)) from error
+            if not marker and (is_unsupported(error) or error.code == "AccessDenied"):
+                raise NoSuchListing(str(error)) from error
             raise
-        if may_fall_back and is_object_listing(reply):
-            raise NoVersionListing("the source ignores ?versions")
+        if has_versions and not marker and is_object_listing(reply):
+            raise NoSuchListing("the source ignores ?versions")
         page = reply.xml("ListVersionsResult" if has_versions else "ListBucketResult")
         is_encoded = page.findtext("EncodingType") == "url"
         entries = page.iterchildren("Version", "DeleteMarker", "Contents")
         versions = _interleave([_parse_entry(entry, is_encoded) for entry in entries])
-        yield versions
+        folders = [_decode(one.text, is_encoded) for one in page.iterfind("CommonPrefixes/Prefix")]
+        yield Page(versions, folders)
         truncated = (page.findtext("IsTruncated") or "").strip().lower()
         if truncated == "false":
             return
         if truncated != "true":
             raise S3ClientError("a page of the listing does not say whether it is the last")
-        marker = _next_marker(page, versions, has_versions, is_encoded)
+        marker = _next_marker(page, versions, listing, is_encoded)
         if not marker or marker in earlier:
             raise S3ClientError("the listing does not advance")
         earlier.append(marker)
@@ -133,8 +182,12 @@ def _interleave(page: list[SourceVersion]) -> list[SourceVersion]:
 
 
 def _next_marker(
-    page: XmlElement, versions: list[SourceVersion], has_versions: bool, is_encoded: bool
+    page: XmlElement, versions: list[SourceVersion], listing: Listing, is_encoded: bool
 ) -> list[tuple[str, str]]:
+    # A store without ListObjectsV2 may answer it as ListObjects, and then sends no token.
+    if listing is Listing.OBJECTS_V2 and (token := page.findtext("NextContinuationToken")):
+        return [("continuation-token", token)]
+    has_versions = listing is Listing.VERSIONS
     key = _decode(page.findtext("NextKeyMarker" if has_versions else "NextMarker"), is_encoded)
     version_id = page.findtext("NextVersionIdMarker")
     if not key and versions:
@@ -163,6 +216,7 @@ def _parse_entry(entry: XmlElement, is_encoded: bool) -> SourceVersion:
         etag="" if is_marker else fields.get("ETag", "").strip('"'),
         size_bytes=int(size),
         modified_ms=max(modified_ms, 0),
+        is_archived=fields.get("StorageClass") in _ARCHIVE_CLASSES,
     )
 
 

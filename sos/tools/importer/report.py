@@ -7,7 +7,9 @@ import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+_EXAMPLES_MAX: Final = 3
 
 
 class Kind(StrEnum):
@@ -22,6 +24,9 @@ class Kind(StrEnum):
     ORDER = "order"
     ATTRIBUTE = "attribute"
     ACL = "acl"
+    MISSING = "missing"
+    DIFFERENT = "different"
+    EXTRA = "extra"
 
 
 class Problem(NamedTuple):
@@ -46,6 +51,40 @@ class Counts:
     deleted: int = 0
     deletions_not_applied: int = 0
     verified_by_size_only: int = 0
+    verified_by_second_read: int = 0
+
+
+@dataclass(slots=True, kw_only=True)
+class ComparisonCounts:
+    """The result of comparing one bucket."""
+
+    source_versions: int = 0  # The sum of the next five counts.
+    equal: int = 0
+    missing: int = 0
+    different: int = 0
+    unreadable: int = 0
+    changed_during_run: int = 0
+    target_versions: int = 0
+    only_in_target: int = 0
+    compared_bytes: int = 0
+
+
+class Sample:
+    """Counts the cases that one note is about, and keeps the first keys as examples."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._keys: list[str] = []
+
+    def add(self, key: str) -> None:
+        self.count += 1
+        if len(self._keys) < _EXAMPLES_MAX and key not in self._keys:
+            self._keys.append(key)
+
+    def describe(self, noun: str) -> str:
+        plural = "" if self.count == 1 else "s"
+        more = ", ..." if self.count > len(self._keys) else ""
+        return f"{self.count:,} {noun}{plural} ({', '.join(map(repr, self._keys))}{more})"
 
 
 class Report:
@@ -53,6 +92,7 @@ class Report:
 
     def __init__(self) -> None:
         self.buckets: dict[str, Counts] = {}
+        self.comparisons: dict[str, ComparisonCounts] = {}  # Only those that finished.
         self.notes: list[str] = []
         self.problem_count = 0
         self._file = tempfile.TemporaryFile("w+", encoding="ascii")  # noqa: SIM115 - see close()
@@ -91,6 +131,9 @@ class BucketReport:
         if message not in self._reported:
             self._reported.add(message)
             self.problem(kind, message)
+
+    def compared(self, counts: ComparisonCounts) -> None:
+        self._report.comparisons[self._bucket] = counts
 
     def note(self, text: str) -> None:
         """Add information that is no failure."""

@@ -19,7 +19,7 @@ from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.s3_client import S3Client
-from sos.tools.transfer.s3_replies import S3Refused, S3Unreachable
+from sos.tools.transfer.s3_replies import CredentialsExpired, S3Refused, S3Unreachable
 from sos.tools.transfer.s3_settings import S3Settings
 
 
@@ -89,19 +89,22 @@ async def _find_buckets(source: S3Client, options: Options) -> SourceBuckets:
 
 async def _import_buckets(job: Job, found: SourceBuckets, report: Report) -> None:
     has_stopped = False
+    work, done = ("comparison", "compared") if job.options.verify else ("import", "imported")
     for name in dict.fromkeys(job.options.buckets or sorted(found.created_ms)):
         part = BucketReport(report, name)
         if has_stopped:
-            part.problem(Kind.BUCKET, "not imported, because the import stopped earlier")
+            part.problem(Kind.BUCKET, f"not {done}, because the {work} stopped earlier")
             continue
         if not is_bucket_name(name):
-            part.problem(Kind.BUCKET, "not imported, because SOS does not accept this bucket name")
+            part.problem(Kind.BUCKET, f"not {done}, because SOS does not accept this bucket name")
             continue
         try:
             await BucketImport(job, name, found.created_ms.get(name), part).run()
         except SosError as error:
-            part.problem(Kind.BUCKET, f"the import of the bucket did not finish: {error}")
-            has_stopped = isinstance(error, SourceDown | S3Unreachable | BulkInterrupted)
+            part.problem(Kind.BUCKET, f"the {work} of the bucket did not finish: {error}")
+            has_stopped = isinstance(
+                error, SourceDown | CredentialsExpired | S3Unreachable | BulkInterrupted
+            )
         except sqlite3.OperationalError as error:
             message = f"cannot keep the listings in a temporary file: {error}; free space in TMPDIR"
             part.problem(Kind.BUCKET, message)

@@ -8,19 +8,20 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from sos.base.clock import SystemClock
 from sos.catalog.schema.model import BucketSetting, Versioning
 from sos.s3.access.acl import is_public
 from sos.service.ingest.messages import BucketInfo, Setting, Status
 from sos.tools.importer.acls import translate_acl
-from sos.tools.importer.listing import is_object_listing, is_unsupported
+from sos.tools.importer.listing import header_time_ms, is_object_listing, is_unsupported
 from sos.tools.importer.report import BucketReport, Kind
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.s3_client import S3Client
-from sos.tools.transfer.s3_replies import Reply, S3Refused
+from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused
 
 # In the order in which they are stored: the first two decide whether a public policy is accepted.
 _SELECTORS: Final = {
@@ -64,6 +65,7 @@ _NOT_NOTIFIED: Final = (
     "import, run `sos webhook add` and set it again"
 )
 _COMMENT: Final = re.compile(rb"<!--.*?-->", re.DOTALL)  # MinIO sends an example in a comment.
+_OWNERSHIP: Final = re.compile(rb"ObjectOwnership>\s*\w")  # Some stores send an empty element.
 _VERSIONING: Final = {"Enabled": Versioning.ENABLED, "Suspended": Versioning.SUSPENDED}
 
 
@@ -75,6 +77,8 @@ class SourceSettings:
     documents: Mapping[BucketSetting, bytes]
     unreadable: frozenset[str]  # The selectors that the source's keys may not read.
     acl: Reply | None  # None if ACLs have no effect at the source.
+    read_ms: int  # When this was read, on the source's clock and rounded down to a second.
+    uploading_keys: frozenset[str]  # From the first page of unfinished multipart uploads.
 
     @property
     def has_lock(self) -> bool:
@@ -113,7 +117,8 @@ async def read_settings(
         if selector in replies and re.search(pattern, _COMMENT.sub(b"", replies[selector].body)):
             lacking = f"SOS has no {selector} configuration"
             report.problem(Kind.SETTING, _NOT_NOTIFIED if selector == "notification" else lacking)
-    if "uploads" in replies and b"<Upload>" in replies["uploads"].body:
+    uploads = _parse_uploads(replies.get("uploads"))
+    if await _has_upload(client, bucket, uploads):
         report.note("the source has unfinished multipart uploads, which are not objects yet")
     documents = {
         setting: replies[selector].body
@@ -124,6 +129,8 @@ async def read_settings(
         documents.pop(BucketSetting.OBJECT_LOCK, None)
     if not keeps_encryption or b"<Rule>" not in documents.get(BucketSetting.ENCRYPTION, b""):
         documents.pop(BucketSetting.ENCRYPTION, None)
+    if not _OWNERSHIP.search(documents.get(BucketSetting.OWNERSHIP, b"")):
+        documents.pop(BucketSetting.OWNERSHIP, None)
     acl = replies.get("acl")
     are_acls_disabled = b"BucketOwnerEnforced" in documents.get(BucketSetting.OWNERSHIP, b"")
     versioning = _parse_versioning(replies.get("versioning"), report)
@@ -133,7 +140,38 @@ async def read_settings(
         unreadable=frozenset(unreadable),
         # A store without ACLs, such as MinIO, answers with a constant document that has no owner.
         acl=None if acl is None or are_acls_disabled or not _owner_id(acl) else acl,
+        read_ms=_source_time_ms(replies.values()),
+        uploading_keys=frozenset(key for key, _ in uploads),
     )
+
+
+def _source_time_ms(replies: Iterable[Reply]) -> int:
+    times_ms = (header_time_ms(reply.headers, "date") for reply in replies)
+    return min(filter(None, times_ms), default=SystemClock().wall_ms() // 1000 * 1000)
+
+
+def _parse_uploads(reply: Reply | None) -> list[tuple[str, str]]:
+    """Return the key and the id of each upload. They only affect notes, so errors are ignored."""
+    if reply is None:
+        return []
+    try:
+        uploads = reply.xml("ListMultipartUploadsResult").iterfind("Upload")
+    except S3ClientError:
+        return []
+    return [(one.findtext("Key") or "", one.findtext("UploadId") or "") for one in uploads]
+
+
+async def _has_upload(client: S3Client, bucket: str, uploads: list[tuple[str, str]]) -> bool:
+    """Return whether a listed upload is in this bucket. Some stores list those of all buckets."""
+    for key, upload_id in uploads:
+        query = [("uploadId", upload_id), ("max-parts", "1")]
+        try:
+            await client.request("GET", bucket, key, query=query)
+        except S3Refused as error:
+            if error.status == 404:
+                continue
+        return True
+    return False
 
 
 async def _read(client: S3Client, bucket: str, selector: str) -> Reply | None:

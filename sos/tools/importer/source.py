@@ -1,36 +1,53 @@
 """Reads the versions of one bucket from the source, with their attributes.
 
 An ordinary version costs one GET. Tags, an ACL and each part of a multipart version cost one more
-request. Every request names the version's id or its ETag, so that all replies describe the same
-bytes.
+request. A download names the version's id or its ETag, so that it returns the listed bytes.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping
 from contextlib import aclosing, asynccontextmanager
+from dataclasses import replace
+from functools import partial
 from typing import Final
 
-from sos.base.limits import MIB, PARTS_MAX
+from sos.base.limits import PARTS_MAX
 from sos.catalog.schema.fields import Tags
-from sos.catalog.schema.model import Checksum, ObjectLock, StoredHeaders, Versioning
+from sos.catalog.schema.model import ObjectLock, StoredHeaders, Versioning
 from sos.s3.documents.object_lock import LOCK_HEADERS, parse_lock_headers
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, check_tags
 from sos.s3.errors import InvalidStorageClass, S3Error
-from sos.s3.protocol.checksums import COMPOSITE, HEADER_PREFIX, TYPE_HEADER, parse_object_checksum
 from sos.s3.protocol.metadata import STORAGE_CLASS_HEADER, parse_stored_headers
-from sos.service.ingest.messages import NewVersion, Part
+from sos.service.ingest.messages import NewVersion
 from sos.tools.importer.acls import translate_acl
-from sos.tools.importer.listing import SourceVersion, is_unsupported, list_pages
+from sos.tools.importer.digests import (
+    ENCRYPTION_HEADER,
+    Contradiction,
+    Digests,
+    etag_of,
+    part_count,
+)
+from sos.tools.importer.listing import (
+    Listing,
+    SourceVersion,
+    header_time_ms,
+    is_unsupported,
+    list_pages,
+)
 from sos.tools.importer.report import BucketReport, Kind
 from sos.tools.importer.settings import SourceSettings
 from sos.tools.transfer.s3_client import Download, S3Client
 from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused
 
-_MD5_ETAG: Final = re.compile(r"[0-9a-f]{32}(?:-([1-9][0-9]{0,4}))?")
-_PART_BYTES_MIN: Final = 5 * MIB
-_ENCRYPTION_HEADER: Final = "x-amz-server-side-encryption"
+VERSION_HEADER: Final = "x-amz-version-id"
+_PART_COUNT_HEADER: Final = "x-amz-mp-parts-count"
+_EVENT_HOLD_HEADER: Final = "x-amz-object-lock-event-hold"
+_NO_LOCK_CODES: Final = (
+    "NoSuchObjectLockConfiguration",
+    "NoSuchObjectLegalHold",
+    "ObjectLockConfigurationNotFoundError",
+)
 _LOST_HEADERS: Final = {
     "x-amz-missing-meta": "the source withholds metadata that is not valid in an HTTP header",
     "x-amz-website-redirect-location": "SOS does not store the website redirect location",
@@ -48,102 +65,154 @@ class SourceBucket:
         settings: SourceSettings,
         report: BucketReport,
         *,
-        has_versions: bool,
-        may_be_public: bool,
         keeps_encryption: bool,
     ) -> None:
+        self.name = name
+        self.settings = settings
+        self.listing = Listing.VERSIONS  # A scan changes this if the source lacks that listing.
+        self.may_be_public = False  # Set once the settings that restrict public ACLs are stored.
+        self.pages = partial(list_pages, client, name)
         self._client = client
-        self._name = name
-        self._settings = settings
         self._owner_id = settings.owner_id
         self._report = report
-        self._has_versions = has_versions
-        self._may_be_public = may_be_public
         self._keeps_encryption = keeps_encryption
         self._has_checked_permissions = False
 
     # --- listings ---------------------------------------------------------------------------------
     async def versions_of(self, key: str) -> AsyncGenerator[SourceVersion, None]:
         """List one key again. It sorts before all other keys that have it as their prefix."""
-        pages = list_pages(
-            self._client,
-            self._name,
-            has_versions=self._has_versions,
-            prefix=key,
-            page_size=_KEY_PAGE_SIZE,
-        )
+        # A store with directories may list everything below ``key/`` first.
+        delimiter = "" if key.endswith("/") else "/"
+        pages = self.pages(self.listing, prefix=key, delimiter=delimiter, page_size=_KEY_PAGE_SIZE)
         async with aclosing(pages):
-            async for page in pages:
-                own = [version for version in page if version.key == key]
-                for version in own:
-                    yield version
-                if page and page[-1].key != key:
+            async for versions, folders in pages:
+                for version in versions:
+                    if version.key == key:
+                        yield version
+                is_past_key = versions[-1].key != key if versions else bool(folders)
+                if is_past_key:
                     return
+
+    async def is_gone(self, version: SourceVersion) -> bool:
+        """Return whether the source has certainly deleted or overwritten a listed version."""
+        try:
+            if await self._is_listed(version):
+                return False
+            return version.is_marker or await self.served_etag(version) != version.etag
+        except S3ClientError:
+            return False
+
+    async def _is_listed(self, version: SourceVersion) -> bool:
+        async with aclosing(self.versions_of(version.key)) as versions:
+            async for listed in versions:
+                if listed.origin == version.origin:
+                    return True
+        return False
 
     async def exists(self, key: str) -> bool:
         """Return whether the key has a current version other than a delete marker."""
         try:
-            await self._client.request("HEAD", self._name, key)
+            await self._client.request("HEAD", self.name, key)
         except S3Refused as error:
             if error.status == 404:
                 return False
             raise
         return True
 
+    async def served_headers(self, key: str, *query: tuple[str, str]) -> Mapping[str, str]:
+        """Return the headers of a GET, or none after a 404. Some stores answer HEAD differently."""
+        try:
+            async with self._client.download(self.name, key, query=query) as download:
+                return download.headers
+        except S3Refused as error:
+            if error.status == 404:
+                return {}
+            raise
+
+    async def served_etag(self, version: SourceVersion) -> str:
+        """Return the ETag of a GET, which need not be the listed one, or "" after a 404."""
+        return etag_of(await self.served_headers(version.key, *self._query(version)))
+
     # --- bodies -----------------------------------------------------------------------------------
     @asynccontextmanager
-    async def download(self, version: SourceVersion) -> AsyncIterator[Download]:
-        """Start to read a version. The client resumes the body after a broken connection."""
-        headers = {**_condition(version), "x-amz-checksum-mode": "ENABLED"}
-        async with self._client.download(
-            self._name, version.key, query=self._query(version), headers=headers
-        ) as download:
-            # Some stores ignore If-Match.
-            etag = download.headers.get("etag", version.etag).strip('"')
-            has_other_size = download.size not in (None, version.size_bytes)
-            if has_other_size or (version.etag and etag != version.etag):
-                raise S3ClientError("its size or ETag differs from the listing: import again")
-            yield download
+    async def download(
+        self, version: SourceVersion, *, trusts_etag: bool
+    ) -> AsyncIterator[Download]:
+        """Start to read a version. The client resumes the body after a broken connection.
 
-    async def parts(self, version: SourceVersion) -> tuple[Part, ...]:
-        """Return the parts of a multipart version, or nothing if the source does not show them."""
-        found = _MD5_ETAG.fullmatch(version.etag)
-        count = int(found[1] or 0) if found else 0
+        Without ``trusts_etag``, the reply may have another ETag than the listing if it has the
+        listed id, size and time. Raises: Contradiction if the reply may be of another version.
+        """
+        headers = {"x-amz-checksum-mode": "ENABLED", **(_condition(version) if trusts_etag else {})}
+        try:
+            async with self._client.download(
+                self.name,
+                version.key,
+                query=self._query(version),
+                headers=headers,
+                stored_bytes=version.size_bytes,
+            ) as download:
+                _check_identity(version, download, trusts_etag=trusts_etag)
+                yield download
+        except S3Refused as error:
+            if error.status == 412:
+                raise Contradiction("the source does not accept the version's ETag") from error
+            raise
+
+    async def part_sizes(self, version: SourceVersion, etag: str) -> tuple[int, ...]:
+        """Return the sizes of the parts that ``etag`` states, or () if the source shows none.
+
+        Raises: Contradiction if they fit neither the ETag nor the version's size.
+        """
+        count = part_count(etag)
         if not 0 < count <= PARTS_MAX:
             return ()
-        parts, rest_bytes = [], version.size_bytes
+        sizes, rest_bytes = [], version.size_bytes
         for number in range(1, count):
             try:
-                reply = await self._request("HEAD", version, ("partNumber", str(number)))
+                size_bytes = await self._part_size(version, number, count)
             except S3Refused as error:
-                if error.status in (400, 416, 501):
+                if error.status in (400, 404, 416, 501):
                     return ()
                 raise
-            length = reply.headers.get("content-length", "")
-            size_bytes = int(length) if length.isdecimal() else 0
-            is_part = reply.status == 206 or "x-amz-mp-parts-count" in reply.headers
-            if not is_part or not _PART_BYTES_MIN <= size_bytes <= rest_bytes:
+            if size_bytes is None:
                 return ()
-            parts.append(Part(number=number, size_bytes=size_bytes))
+            if not 0 < size_bytes <= rest_bytes:
+                raise Contradiction("its parts do not add up to its size")
+            sizes.append(size_bytes)
             rest_bytes -= size_bytes
-        return (*parts, Part(number=count, size_bytes=rest_bytes))
+        return (*sizes, rest_bytes)
+
+    async def _part_size(self, version: SourceVersion, number: int, count: int) -> int | None:
+        query = [*self._query(version), ("partNumber", str(number))]
+        reply = await self._client.request("HEAD", self.name, version.key, query=query)
+        length, stated_count = map(reply.headers.get, ("content-length", _PART_COUNT_HEADER))
+        if not length or not length.isdecimal() or (reply.status != 206 and not stated_count):
+            return None
+        if stated_count not in (None, str(count)):
+            raise Contradiction("it has another number of parts than its ETag states")
+        if reply.status == 206 or int(length) < version.size_bytes:
+            return int(length)
+        # Some stores select the part only in a GET. Its body is left unread.
+        async with self._client.download(self.name, version.key, query=query) as download:
+            if download.status != 206:
+                raise Contradiction("each of its parts has the size of the whole")
+            return download.size
 
     async def describe(
         self,
         version: SourceVersion,
-        download: Download,
-        parts: tuple[Part, ...],
+        headers: dict[str, str],
+        digests: Digests,
         follows: bytes | None,
     ) -> NewVersion:
         """Return what to store with the body. Raises: S3Error if SOS cannot store the metadata."""
-        headers = _merge_headers(download.raw_headers)
         stored = self._stored_headers(version, headers)
         await self._check_permissions(version)
-        checksum, is_composite = _parse_checksum(headers)
-        if is_composite and not parts:
+        if digests.is_composite and not digests.parts:
             self._lost(version, "the checksum was replaced, because the part sizes are unknown")
-            checksum, is_composite = None, False
-        encryption = headers.get(_ENCRYPTION_HEADER) if self._keeps_encryption else None
+            digests = replace(digests, checksum=None, is_composite=False)
+        encryption = headers.get(ENCRYPTION_HEADER) if self._keeps_encryption else None
         if encryption not in (None, "AES256"):
             message = "SOS has no SSE-KMS, so objects that use it are encrypted with SSE-S3"
             self._report.problem_once(Kind.ATTRIBUTE, message)
@@ -155,11 +224,11 @@ class SourceBucket:
             modified_ms=version.modified_ms,
             is_null=version.is_null,
             size_bytes=version.size_bytes,
-            etag=version.etag or headers.get("etag", "").strip('"'),
-            is_etag_digest=_is_etag_digest(version.etag, headers, parts),
-            checksum=checksum,
-            is_composite=is_composite,
-            parts=parts,
+            etag=digests.etag,
+            is_etag_digest=digests.is_etag_digest,
+            checksum=digests.checksum,
+            is_composite=digests.is_composite,
+            parts=digests.parts,
             headers=stored,
             tags=(await self.tags(version) or ()) if has_tags else (),
             acl=await self._acl(version),
@@ -184,16 +253,19 @@ class SourceBucket:
 
     async def lock(self, version: SourceVersion) -> ObjectLock | None:
         """Return the retention and legal hold, or None if the bucket has no object lock."""
-        if not self._settings.has_lock:
+        if not self.settings.has_lock:
             return None
         await self._check_permissions(version)
-        reply = await self._request("HEAD", version)
-        return self._lock(version, _merge_headers(reply.raw_headers)) or ObjectLock()
+        query = self._query(version)
+        reply = await self._client.request("HEAD", self.name, version.key, query=query)
+        return self._lock(version, merge_headers(reply.raw_headers)) or ObjectLock()
 
     def _lock(self, version: SourceVersion, headers: Mapping[str, str]) -> ObjectLock | None:
+        if headers.get(_EVENT_HOLD_HEADER, "").upper() not in ("", "OFF"):
+            self._lost(version, "SOS has no event hold: set a legal hold to protect the version")
         # After a retention is removed, MinIO sends its headers with empty values.
         given = {name: headers[name] for name in LOCK_HEADERS if headers.get(name)}
-        if given and not self._settings.has_lock:
+        if given and not self.settings.has_lock:
             self._lost(version, "the lock was not stored, because the bucket has no object lock")
             return None
         try:
@@ -216,11 +288,11 @@ class SourceBucket:
         return stored
 
     async def _acl(self, version: SourceVersion) -> str:
-        reply = None if self._settings.acl is None else await self._subresource(version, "acl")
+        reply = None if self.settings.acl is None else await self._subresource(version, "acl")
         if reply is None:
             return ""
         document = reply.xml("AccessControlPolicy")
-        acl = translate_acl(document, self._owner_id, may_be_public=self._may_be_public)
+        acl = translate_acl(document, self._owner_id, may_be_public=self.may_be_public)
         if acl.lost:
             message = f"these grants were not stored: {acl.lost}"
             self._report.problem(Kind.ACL, message, version.key, version.version_id)
@@ -231,37 +303,45 @@ class SourceBucket:
         if self._has_checked_permissions:
             return
         self._has_checked_permissions = True
-        for selector in ("tagging", *(("retention", "legal-hold") * self._settings.has_lock)):
+        for selector in ("tagging", *(("retention", "legal-hold") * self.settings.has_lock)):
             await self._subresource(version, selector)
 
     async def _subresource(self, version: SourceVersion, selector: str) -> Reply | None:
         """Return a document of the version, or None if there is none or it may not be read."""
         query = [*self._query(version), (selector, "")]
         try:
-            return await self._client.request("GET", self._name, version.key, query=query)
+            return await self._client.request("GET", self.name, version.key, query=query)
         except S3Refused as error:
             if error.code == "AccessDenied":
                 message = f"the source's keys may not read the {selector} of some or all objects"
                 self._report.problem_once(Kind.ATTRIBUTE, message)
-            elif not is_unsupported(error) and error.code != "NoSuchObjectLockConfiguration":
+            elif not is_unsupported(error) and error.code not in _NO_LOCK_CODES:
                 raise
             return None
 
-    async def _request(self, method: str, version: SourceVersion, *query: tuple[str, str]) -> Reply:
-        return await self._client.request(
-            method,
-            self._name,
-            version.key,
-            query=[*self._query(version), *query],
-            headers=_condition(version),
-        )
-
     def _query(self, version: SourceVersion) -> list[tuple[str, str]]:
-        is_versioned = self._has_versions and self._settings.versioning is not Versioning.NEVER
+        has_versions = self.listing is Listing.VERSIONS
+        is_versioned = has_versions and self.settings.versioning is not Versioning.NEVER
         return [("versionId", version.version_id)] if is_versioned or not version.is_null else []
 
     def _lost(self, version: SourceVersion, message: str) -> None:
         self._report.problem(Kind.ATTRIBUTE, message, version.key, version.version_id)
+
+
+def _check_identity(version: SourceVersion, download: Download, *, trusts_etag: bool) -> None:
+    """Some stores ignore If-Match or the version id. Raises: Contradiction."""
+    headers = download.headers
+    if download.size not in (None, version.size_bytes):
+        raise Contradiction(
+            f"the source lists {version.size_bytes:,} bytes, but sends {download.size:,}"
+        )
+    if not version.etag or etag_of(headers) in ("", version.etag):
+        return
+    modified_ms = header_time_ms(headers, "last-modified") or version.modified_ms
+    has_other_time = abs(modified_ms - version.modified_ms) >= 1000
+    has_other_id = headers.get(VERSION_HEADER, version.version_id) != version.version_id
+    if trusts_etag or has_other_time or has_other_id:
+        raise Contradiction("the source sends another version than it lists")
 
 
 def _condition(version: SourceVersion) -> dict[str, str]:
@@ -270,7 +350,7 @@ def _condition(version: SourceVersion) -> dict[str, str]:
     return {"if-match": f'"{version.etag}"'} if version.is_null and is_usable else {}
 
 
-def _merge_headers(raw_headers: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
+def merge_headers(raw_headers: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
     """Decode headers as the gateway decodes those of a PUT. Repeated ones are joined."""
     headers: dict[str, str] = {}
     for raw_name, raw_value in raw_headers:
@@ -281,22 +361,3 @@ def _merge_headers(raw_headers: Iterable[tuple[bytes, bytes]]) -> dict[str, str]
             value = raw_value.decode("latin-1")
         headers[name] = f"{headers[name]},{value}" if name in headers else value
     return headers
-
-
-def _parse_checksum(headers: Mapping[str, str]) -> tuple[Checksum | None, bool]:
-    """Return the version's checksum, and whether it is composite. Raises: S3Error."""
-    for name, text in headers.items():
-        if name.startswith(HEADER_PREFIX) and (checksum := parse_object_checksum(name, text)):
-            return checksum, "-" in text or headers.get(TYPE_HEADER) == COMPOSITE
-    return None, False
-
-
-def _is_etag_digest(etag: str, headers: Mapping[str, str], parts: tuple[Part, ...]) -> bool:
-    """Return whether the ETag can be computed from the body (S3 API: Object, ETag)."""
-    found = _MD5_ETAG.fullmatch(etag)
-    if found is None or (found[1] and not parts):
-        return False
-    encryption = headers.get(_ENCRYPTION_HEADER)
-    # MinIO computes a multipart ETag from the parts' encrypted ETags, even with SSE-S3.
-    is_minio_multipart = bool(parts) and headers.get("server", "").startswith("MinIO")
-    return encryption is None or (encryption == "AES256" and not is_minio_multipart)

@@ -43,6 +43,10 @@ Body = bytes | Callable[[], AsyncGenerator[bytes, None]]
 _BODY_ERRORS: Final = (SosError, OSError)
 
 
+class UnreadableVersion(SosError):
+    """The cluster lists a version, but cannot read its bytes."""
+
+
 class IngestClient:
     """Creates buckets, and lists, stores, revises and deletes imported versions."""
 
@@ -89,6 +93,14 @@ class IngestClient:
                 yield decode(ListedVersion, row)
             if after is None:
                 return
+
+    async def sha256(self, bucket: str, version: ListedVersion) -> bytes:
+        """Have the node read a version, and return its SHA-256. Raises: UnreadableVersion."""
+        arguments = [bucket, version.key, version.version]
+        digest, reason = await self._bulk.request("ingest.sha256", arguments)
+        if digest is None:
+            raise UnreadableVersion(reason)
+        return bytes(digest)
 
     async def store(
         self, bucket: str, versions: Sequence[tuple[NewVersion, Body]]

@@ -55,7 +55,7 @@ def put_in_parts(s3, bucket, key, parts, algorithm):
     done = []
     for number, body in enumerate(parts, 1):
         reply = s3.upload_part(**target, PartNumber=number, Body=body, ChecksumAlgorithm=algorithm)
-        names = ("ETag", f"Checksum{algorithm}")
+        names = reply.keys() & {"ETag", f"Checksum{algorithm}"}
         done.append({"PartNumber": number, **{name: reply[name] for name in names}})
     s3.complete_multipart_upload(**target, MultipartUpload={"Parts": done})
 

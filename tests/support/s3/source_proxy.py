@@ -1,6 +1,7 @@
 """An HTTP proxy in front of an import's source. A test's function can replace any reply."""
 
 import http.client
+import re
 import threading
 import time
 from collections import namedtuple
@@ -26,6 +27,21 @@ def with_body(answer, body):
     return answer._replace(headers=[*headers, ("Content-Length", str(len(body)))], body=body)
 
 
+def with_headers(answer, changed):
+    kept = [pair for pair in answer.headers if pair[0].lower() not in changed]
+    return answer._replace(headers=[*kept, *changed.items()])
+
+
+def without_entries(answer, prefix):
+    """Remove the entries of a listing whose keys start with ``prefix``."""
+
+    def unless_omitted(entry):
+        return b"" if f"<Key>{prefix}".encode() in entry[0] else entry[0]
+
+    pattern = rb"<(Version|DeleteMarker|Contents)>.*?</\1>"
+    return with_body(answer, re.sub(pattern, unless_omitted, answer.body))
+
+
 class Request:
     """A request of the importer. ``forward`` signs it again, so a test may change ``query``."""
 
@@ -33,6 +49,7 @@ class Request:
         self._path, _, query = handler.path.partition("?")
         self._store = store
         self.method = handler.command
+        self.accepts_gzip = "gzip" in handler.headers.get("accept-encoding", "")
         self.key = unquote(self._path[1:].partition("/")[2])
         self.query = dict(parse_qsl(query, keep_blank_values=True))
         self.headers = {

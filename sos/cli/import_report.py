@@ -1,0 +1,158 @@
+"""Prints the report of `sos import`, as text or as JSON."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, fields
+from typing import TypeVar
+
+import click
+
+from sos.base.log_text import printable
+from sos.tools.importer.bucket import Options
+from sos.tools.importer.report import ComparisonCounts, Counts, Problem, Report
+from sos.tools.transfer.meter import format_bytes
+
+_Counts = TypeVar("_Counts", Counts, ComparisonCounts)
+
+
+def _totals(kind: type[_Counts], buckets: Mapping[str, _Counts]) -> _Counts:
+    names = [field.name for field in fields(kind)]
+    return kind(**{name: sum(getattr(row, name) for row in buckets.values()) for name in names})
+
+
+def _notes(report: Report, options: Options) -> list[str]:
+    """Return the information that is no failure."""
+    totals, notes = _totals(Counts, report.buckets), list(report.notes)
+    if totals.copied:
+        notes.append("Version ids change: SOS gives each version an id of its own.")
+    if totals.deletions_not_applied:
+        notes.append(
+            f"SOS keeps {totals.deletions_not_applied:,} versions that the source has deleted."
+            " --delete deletes them."
+        )
+    if totals.unchanged and not options.recheck:
+        notes.append(
+            "Listings do not show changed tags, retention or legal holds of versions that were"
+            " copied before. --recheck compares them."
+        )
+    if totals.verified_by_size_only:
+        notes.append(
+            f"Only the size of {totals.verified_by_size_only:,} versions was verified, because they"
+            " have no checksum and their ETags cannot be computed."
+        )
+    if totals.verified_by_second_read:
+        notes.append(
+            f"{totals.verified_by_second_read:,} versions were verified by a second read, because"
+            " the source's ETags, checksums or part sizes contradict each other."
+        )
+    if report.comparisons and not options.deep:
+        notes.append(
+            "The comparison covers the order, sizes and ETags of versions."
+            " --verify --deep also compares their bytes."
+        )
+    if report.comparisons:
+        notes.append(
+            "Objects that the source hides from all listings cannot be found. For example, MinIO"
+            " hides `a/b` while the key `a` exists."
+        )
+    if options.dry_run:
+        notes.append(
+            "This was a dry run. It finds archived objects, but not other unreadable ones or"
+            " documents that SOS refuses."
+        )
+    return notes
+
+
+def print_json(report: Report, options: Options, *, is_finished: bool) -> None:
+    """Print the problems one by one, because there may be millions."""
+    summary = {
+        "dry_run": options.dry_run,
+        "verify": options.verify,
+        "deep": options.deep,
+        "finished": is_finished,
+        "totals": asdict(_totals(Counts, report.buckets)),
+        "buckets": {name: asdict(counts) for name, counts in report.buckets.items()},
+        "comparison": {
+            "totals": asdict(_totals(ComparisonCounts, report.comparisons)),
+            "buckets": {name: asdict(counts) for name, counts in report.comparisons.items()},
+        },
+        "notes": _notes(report, options),
+    }
+    click.echo(json.dumps(summary, indent=2).removesuffix("\n}") + ',\n  "problems": [', nl=False)
+    for at, problem in enumerate(report.problems()):
+        click.echo(f"{',' if at else ''}\n    {json.dumps(problem._asdict())}", nl=False)
+    click.echo("\n  ]\n}")
+
+
+def print_text(report: Report, options: Options, *, is_finished: bool) -> None:
+    for problem in report.problems():
+        click.echo(printable(_describe_problem(problem)))
+    if not options.verify:
+        for name, counts in _rows(Counts, report.buckets):
+            click.echo(printable(f"{name}: {_describe_counts(counts, options.dry_run)}"))
+    if report.comparisons:
+        for name, compared in _rows(ComparisonCounts, report.comparisons):
+            click.echo(printable(f"{name}: {_describe_comparison(compared)}"))
+    for note in _notes(report, options):
+        click.echo(printable(f"note: {note}"))
+    if report.problem_count or (is_finished and not options.dry_run):
+        click.echo(_conclusion(report, options))
+
+
+def _rows(kind: type[_Counts], buckets: Mapping[str, _Counts]) -> list[tuple[str, _Counts]]:
+    if len(buckets) == 1:
+        return [*buckets.items()]
+    return [*buckets.items(), (f"{len(buckets)} buckets", _totals(kind, buckets))]
+
+
+def _conclusion(report: Report, options: Options) -> str:
+    if report.problem_count and options.verify:
+        return f"Differences and failed checks, as listed above: {report.problem_count:,}."
+    if report.problem_count:
+        verb = "that would not be" if options.dry_run else "not"
+        return f"Items {verb} carried over, as listed above: {report.problem_count:,}."
+    if options.verify:
+        return "No difference was found."
+    if any(counts.changed_during_run for counts in report.comparisons.values()):
+        return "The source changed during the run. Import again to carry over the changes."
+    return "Everything was carried over, as far as the source's listings show."
+
+
+def _describe_comparison(counts: ComparisonCounts) -> str:
+    text = (
+        f"compared {counts.source_versions:,} versions at the source with"
+        f" {counts.target_versions:,} in SOS: {counts.equal:,} equal, {counts.missing:,} missing,"
+        f" {counts.different:,} different"
+    )
+    more = {
+        "unreadable": counts.unreadable,
+        "changed during the run": counts.changed_during_run,
+        "only in SOS": counts.only_in_target,
+    }
+    parts = [text, *(f"{count:,} {label}" for label, count in more.items() if count)]
+    if counts.compared_bytes:
+        parts.append(f"{format_bytes(counts.compared_bytes)} read from each side")
+    return ", ".join(parts)
+
+
+def _describe_problem(problem: Problem) -> str:
+    subject = problem.bucket
+    if problem.key is not None:
+        subject += f" {problem.key!r}"
+    if problem.version_id not in (None, "null"):
+        subject += f" version {problem.version_id}"
+    return f"[{problem.kind}] {subject}: {problem.message}"
+
+
+def _describe_counts(counts: Counts, is_dry_run: bool) -> str:
+    verb = "would copy" if is_dry_run else "copied"
+    text = f"{verb} {counts.copied:,} versions ({format_bytes(counts.copied_bytes)})"
+    more = {
+        "of them delete markers": counts.delete_markers,
+        "unchanged": counts.unchanged,
+        "to update" if is_dry_run else "updated": counts.updated,
+        "to delete" if is_dry_run else "deleted": counts.deleted,
+    }
+    return ", ".join([text, *(f"{count:,} {label}" for label, count in more.items() if count)])
