@@ -30,6 +30,7 @@ from benchmarks.figures import Figures, Options
 SCENARIOS = {
     "startup": "time to the first S3 response, beside moto_server",
     "backup": "backup and import, beside rclone",
+    "imports": "an import's time beside the last release, and its memory as keys grow",
     "encryption": "the cost of node TLS and of SSE-S3",
     "failover": "the pause in writes after the leader is killed",
     "resync": "how fast a restarted node pulls the blobs that it missed",

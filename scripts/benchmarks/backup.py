@@ -44,15 +44,18 @@ _SAMPLE_S: Final = 0.05
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Cost:
+class Cost:
     seconds: float
     peak_mib: float  # The command's anonymous memory. Mapped files are page cache.
     added_mib: float  # The most that one node's anonymous memory grew.
 
 
-def _measure(
-    cluster: Cluster, *command: object, variables: Mapping[str, str] | None = None
-) -> _Cost:
+def measure_command(
+    cluster: Cluster,
+    *command: object,
+    variables: Mapping[str, str] | None = None,
+    tree: Path = ROOT,
+) -> Cost:
     """Run a command that must succeed, and sample its memory and that of the nodes."""
     nodes = [list(node.children().values()) for node in cluster.nodes]
     before = [anonymous_mib(pids) for pids in nodes]
@@ -63,7 +66,7 @@ def _measure(
         tempfile.TemporaryFile("w+") as log,
         subprocess.Popen(
             list(map(str, command)),
-            cwd=ROOT,
+            cwd=tree,
             env=backups.environment(variables),
             stdout=log,
             stderr=log,
@@ -76,19 +79,19 @@ def _measure(
             time.sleep(_SAMPLE_S)
         log.seek(0)
         assert process.returncode == 0, (command, log.read()[-2000:])
-    return _Cost(seconds=time.perf_counter() - start, peak_mib=peak_mib, added_mib=added_mib)
+    return Cost(seconds=time.perf_counter() - start, peak_mib=peak_mib, added_mib=added_mib)
 
 
-def _add_memory(figures: Figures, name: str, cost: _Cost) -> None:
+def _add_memory(figures: Figures, name: str, cost: Cost) -> None:
     figures.add(f"{name}: peak memory of the command", cost.peak_mib, "MiB")
     figures.add(f"{name}: memory added, worst node", cost.added_mib, "MiB")
 
 
 @contextmanager
-def _new_cluster(parent: Path) -> Iterator[Cluster]:
+def new_cluster(parent: Path, count: int = 3) -> Iterator[Cluster]:
     with (
         tempfile.TemporaryDirectory(dir=parent) as directory,
-        Cluster(Path(directory), test_mode=False) as cluster,
+        Cluster(Path(directory), count=count, test_mode=False) as cluster,
     ):
         cluster.start()
         yield cluster
@@ -116,16 +119,18 @@ def _back_up_and_restore(figures: Figures, cluster: Cluster, label: str) -> Path
     cost = _back_up_unencrypted(cluster, destination)
     _add_memory(figures, f"backup of {label}", cost)
     restore = (*_SOS, "restore", destination, "--data", data)
-    cost = _measure(cluster, *restore, variables={"SOS_BACKUP_PASSPHRASE": ""})
+    cost = measure_command(cluster, *restore, variables={"SOS_BACKUP_PASSPHRASE": ""})
     figures.add(f"restore of {label}", cost.seconds, "s")
     figures.add(f"restore of {label}: peak memory of the command", cost.peak_mib, "MiB")
     shutil.rmtree(data)
     return destination
 
 
-def _back_up_unencrypted(cluster: Cluster, destination: Path) -> _Cost:
+def _back_up_unencrypted(cluster: Cluster, destination: Path) -> Cost:
     create = (*_SOS, "backup", "create", destination, *backups.admin(cluster.nodes[0]))
-    return _measure(cluster, *create, "--no-encryption", variables={"SOS_BACKUP_PASSPHRASE": ""})
+    return measure_command(
+        cluster, *create, "--no-encryption", variables={"SOS_BACKUP_PASSPHRASE": ""}
+    )
 
 
 def _compare_with_rclone(figures: Figures, parent: Path, count: int, size_bytes: int) -> None:
@@ -134,11 +139,13 @@ def _compare_with_rclone(figures: Figures, parent: Path, count: int, size_bytes:
     size = f"{size_bytes // KIB} KiB" if is_small else f"{size_bytes // MIB} MiB"
     label = f"{count:,} x {size}"
     say(f"  {label}")
-    with _new_cluster(parent) as cluster, serve_minio(cluster.directory / "minio") as minio:
+    with new_cluster(parent) as cluster, serve_minio(cluster.directory / "minio") as minio:
         home, admin = cluster.directory, backups.admin(cluster.nodes[0])
 
-        def rclone(source: object, target: object) -> _Cost:
-            return _measure(cluster, *_RCLONE, source, target, variables=_remotes(cluster, minio))
+        def rclone(source: object, target: object) -> Cost:
+            return measure_command(
+                cluster, *_RCLONE, source, target, variables=_remotes(cluster, minio)
+            )
 
         (home / "files").mkdir()
         for number in range(count):
@@ -149,9 +156,11 @@ def _compare_with_rclone(figures: Figures, parent: Path, count: int, size_bytes:
         shutil.rmtree(home / "files")
 
         source = ("--from", minio.endpoint)
-        imported = _measure(cluster, *_SOS, "import", *source, *admin, variables=minio.variables)
+        imported = measure_command(
+            cluster, *_SOS, "import", *source, *admin, variables=minio.variables
+        )
         cluster.wait_in_sync(deadline_s=300)
-        backup = _measure(cluster, *_SOS, "backup", "create", home / "encrypted", *admin)
+        backup = measure_command(cluster, *_SOS, "backup", "create", home / "encrypted", *admin)
         shutil.rmtree(home / "encrypted")
         shutil.rmtree(_back_up_and_restore(figures, cluster, label))
         _add_memory(figures, f"import of {label}", imported)
@@ -166,7 +175,7 @@ def _compare_with_rclone(figures: Figures, parent: Path, count: int, size_bytes:
         figures.add(f"{name} of {label}: speed over rclone", baseline.seconds / ours.seconds, "x")
 
 
-async def _fill(cluster: Cluster, buckets: Mapping[str, int]) -> None:
+async def fill(cluster: Cluster, buckets: Mapping[str, int]) -> None:
     """Store objects of 1 KiB through the ingest routes, which is much faster than PUTs."""
     leader = cluster.leader()
     address = Address(host=leader.host, port=leader.admin_port)
@@ -218,8 +227,8 @@ def _measure_incremental(figures: Figures, parent: Path, count: int) -> None:
     say(f"  {label}")
     buckets = {"few": imported_count, "many": count - imported_count}
     paths = [f"/{name}/{n:08d}" for name, total in buckets.items() for n in range(total)]
-    with _new_cluster(parent) as cluster:
-        asyncio.run(_fill(cluster, buckets))
+    with new_cluster(parent) as cluster:
+        asyncio.run(fill(cluster, buckets))
         destination = _back_up_and_restore(figures, cluster, label)
         first = _file_sizes(destination)
         asyncio.run(_overwrite(cluster, random.sample(paths, count // 100)))
@@ -232,9 +241,11 @@ def _measure_incremental(figures: Figures, parent: Path, count: int) -> None:
             f"{name}: share of the first one's bytes", added / sum(first.values()) * 100, "%"
         )
         _add_memory(figures, name, cost)
-        with _new_cluster(parent) as target:
+        with new_cluster(parent) as target:
             source = ("--from", cluster.nodes[0].endpoint, "--bucket", "few")
-            cost = _measure(target, *_SOS, "import", *source, *backups.admin(target.nodes[0]))
+            cost = measure_command(
+                target, *_SOS, "import", *source, *backups.admin(target.nodes[0])
+            )
         _add_memory(figures, f"import of {imported_count:,} x 1 KiB", cost)
 
 
