@@ -14,12 +14,13 @@ from sos.tools.importer.bucket import Options
 from sos.tools.importer.report import ComparisonCounts, Counts, Problem, Report
 from sos.tools.transfer.meter import format_bytes
 
-_Counts = TypeVar("_Counts", Counts, ComparisonCounts)
+_Counts = TypeVar("_Counts", bound=Counts | ComparisonCounts)
 
 
 def _totals(kind: type[_Counts], buckets: Mapping[str, _Counts]) -> _Counts:
     names = [field.name for field in fields(kind)]
-    return kind(**{name: sum(getattr(row, name) for row in buckets.values()) for name in names})
+    sums = {name: sum(getattr(row, name) for row in buckets.values()) for name in names}
+    return kind(**sums)
 
 
 def _notes(report: Report, options: Options) -> list[str]:
