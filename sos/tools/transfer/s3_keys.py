@@ -18,6 +18,7 @@ from typing import Final, Literal, Protocol
 
 import msgspec
 
+from sos.base.clock import SystemClock
 from sos.base.errors import StartRefused
 from sos.base.text_input import trim
 from sos.s3.auth.signer import Credentials
@@ -96,7 +97,7 @@ class KeyCache:
         async with self._loading:
             if self._keys is None:
                 self._keys = await self._load()
-            expires_soon = self._keys.expires_s - time.time() < _RENEW_EARLY_S
+            expires_soon = self._keys.expires_s - SystemClock().wall_ms() / 1000 < _RENEW_EARLY_S
             if expires_soon and time.monotonic() - self._loaded_s > _RENEW_INTERVAL_S:
                 with suppress(StartRefused):  # The store decides when the old keys stop working.
                     self._keys = await self._load()
