@@ -91,7 +91,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The loss of one disk can lose data"
-          action: "Run sos doctor. Add nodes or replicas, or use RAID or ZFS, and keep a backup."
+          action: "Run sos doctor. Add nodes or replicas. On one machine, use RAID or ZFS, keep a backup, and silence this alert."
           runbook: docs/operating/runbooks.md#disk-loss-would-lose-data
       - alert: SosCapacityFillsUp
         expr: predict_linear(min by (cluster) (sos_capacity_usable_bytes)[6h:5m], 3 * 86400) < 0
