@@ -32,8 +32,9 @@ _CONCURRENT_MAX: Final = 64
 class Changes:
     """Runs the changes of one request concurrently, except that those of a key run in order."""
 
-    def __init__(self, call: BulkCall) -> None:
+    def __init__(self, call: BulkCall, concurrent_max: int) -> None:
         self._call = call
+        self._concurrent_max = concurrent_max
         self._outcomes: list[Outcome | asyncio.Task[Outcome]] = []
         self._running: set[asyncio.Task[Outcome]] = set()
         self._last_of_key: dict[str, asyncio.Task[Outcome]] = {}
@@ -57,7 +58,7 @@ class Changes:
     async def start(self, key: str, run: Callable[[], Awaitable[Outcome]]) -> asyncio.Task[Outcome]:
         """Start a change once there is room. Raises: the error of an earlier change."""
         self._check_count()
-        if len(self._running) >= _CONCURRENT_MAX:
+        if len(self._running) >= self._concurrent_max:
             done, self._running = await asyncio.wait(
                 self._running, return_when=asyncio.FIRST_COMPLETED
             )
@@ -103,9 +104,11 @@ class Changes:
 
 
 @asynccontextmanager
-async def changes_of(call: BulkCall) -> AsyncIterator[Changes]:
+async def changes_of(
+    call: BulkCall, concurrent_max: int = _CONCURRENT_MAX
+) -> AsyncIterator[Changes]:
     """Respond with the outcomes of the changes that the block starts."""
-    changes = Changes(call)
+    changes = Changes(call, concurrent_max)
     try:
         yield changes
         await call.send_message([encode(outcome) for outcome in await changes.outcomes()])

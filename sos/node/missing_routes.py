@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 
@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from sos.node.gateway_services import Gateway
     from sos.service.placed_writer import PlacedWriter
 
+# Each write takes a connection to every target. The four calls of a restore then fit in the pool.
+_WRITES_MAX: Final = 8
 _Id = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 _Position = Annotated[bytes, msgspec.Meta(max_length=16)]
 
@@ -75,7 +77,7 @@ class MissingRoutes:
     async def _store(self, call: BulkCall) -> None:
         (room_bytes,) = msgspec.convert(call.arguments, tuple[dict[NodeId, int]])
         restore = self._new_restore(room_bytes=room_bytes)
-        async with changes_of(call) as changes:
+        async with changes_of(call, _WRITES_MAX) as changes:
             while (message := await call.receive()) is not None:
                 blob, body = msgspec.convert(message, tuple[_Id, bytes | None])
                 await changes.start_with_body(

@@ -316,7 +316,7 @@ def test_object_deleted_during_its_restore_leaves_no_file(site):
         await asyncio.to_thread(delete)
         await call.send_message([True])
 
-    assert store(site, send) == [Status.UNCHANGED]
+    assert store(site, send) == [Status.NOT_FOUND]
     assert not any(blob in blobs_on_disk(node) for node in site.nodes)
 
 

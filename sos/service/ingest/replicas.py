@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from sos.service.peers import MemberAddresses
     from sos.service.placed_writer import PlacedWriter
 
+_DELETED: Final = Outcome(status=Status.NOT_FOUND, reason="the blob has been deleted")
 _POLL_S: Final = 0.1
 _POLLS_PER_NOTICE: Final = 20
 # A member that was told to drop its replica of a blob reports a new one only after up to 20 s.
@@ -59,7 +60,9 @@ class ReplicaRestore:
         ``chunks`` may stay partly unread. Raises: Unavailable.
         """
         record = self._catalog.peek(lambda view: view.blob_file(blob))
-        if record is None or not await self._missing.is_missing(blob):
+        if record is None:
+            return _DELETED
+        if not await self._missing.is_missing(blob):
             return UNCHANGED
         placement = self._members.placement(self._catalog.link.state.policy)
         # The id decides the targets, so a repetition would meet the same full member again.
@@ -76,7 +79,7 @@ class ReplicaRestore:
         # a backup may need them, and the sweep deletes them later.
         if await self._catalog.read(lambda view: _is_garbage(view, blob)):
             await self._writer.drop(blob)
-            return UNCHANGED
+            return _DELETED
         self._unlisted[blob] = written.holders
         self._announce(blob)
         return Outcome(status=Status.DONE)

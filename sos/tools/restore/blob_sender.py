@@ -24,7 +24,7 @@ from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.missing_client import MissingClient
 
 _WORKERS: Final = 4
-_BATCH_BLOBS: Final = 512
+_BATCH_BLOBS: Final = 256
 _BATCH_BYTES: Final = 64 * MIB
 _SPACE_ATTEMPTS: Final = 4
 _SPACE_REPORT_S: Final = 1.5  # The status shows a member's free space within this time.
@@ -71,7 +71,6 @@ class BlobSender:
         for _ in range(_SPACE_ATTEMPTS):
             if not (batch := await self._store_once(batch)):
                 return
-            self._meter.add_total(sum(one.size_bytes for one in batch))
             await asyncio.sleep(_SPACE_REPORT_S)
             members = (await self._read_status()).members
             self._room_bytes = {row.node: row.storage.room_bytes for row in members if row.storage}
@@ -82,41 +81,55 @@ class BlobSender:
 
     async def _store_once(self, batch: Sequence[BodyRef]) -> list[BodyRef]:
         """Return the blobs that found no space."""
-        outcomes = await self._client.store(partial(self._send_batch, batch), self._room_bytes)
+        sent_bytes = 0
+
+        def advance(size_bytes: int) -> None:
+            nonlocal sent_bytes
+            sent_bytes += size_bytes
+            self._meter.advance(size_bytes)
+
+        async def send(call: ClientCall) -> None:
+            advance(-sent_bytes)  # A repeated call sends the whole batch again.
+            async with aclosing(self._read_bodies([one.blob for one in batch])) as items:
+                for body in batch:
+                    await _send_blob(call, body.blob, items, advance)
+                    hit("restore.missing.sent")
+
+        outcomes = await self._client.store(send, self._room_bytes)
         without_space = []
         for body, outcome in zip(batch, outcomes, strict=True):
-            if outcome.status is Status.DONE:
+            if outcome.is_ok:  # UNCHANGED if an interrupted call has stored the blob.
                 self.restored_count += 1
                 self.restored_bytes += body.size_bytes
             elif outcome.status is Status.NO_SPACE:
                 without_space.append(body)
-            elif not outcome.is_ok:
+                advance(-body.size_bytes)
+            elif outcome.status is not Status.NOT_FOUND:
                 self._on_damaged(body.blob)
         self._meter.advance(count=len(batch) - len(without_space))
         return without_space
 
-    async def _send_batch(self, batch: Sequence[BodyRef], call: ClientCall) -> None:
-        async with aclosing(self._read_bodies([one.blob for one in batch])) as items:
-            for body in batch:
-                await self._send_blob(call, body.blob, items)
-                hit("restore.missing.sent")
 
-    async def _send_blob(
-        self, call: ClientCall, blob: BlobId, items: AsyncIterator[Piece | Unreadable]
-    ) -> None:
+async def _send_blob(
+    call: ClientCall,
+    blob: BlobId,
+    items: AsyncIterator[Piece | Unreadable],
+    on_sent: Callable[[int], None],
+) -> None:
+    """Send the next body of ``items``: in one message, or as a stream that says if it is whole."""
+    item = await anext(items)
+    if isinstance(item, Piece) and item.is_last and len(item.data) <= WHOLE_BYTES_MAX:
+        await call.send_message([blob, bytes(item.data)])
+        on_sent(len(item.data))
+        return
+    await call.send_message([blob, None])
+    while isinstance(item, Piece):
+        await call.send_bytes(item.data)
+        on_sent(len(item.data))
+        if item.is_last:
+            break
         item = await anext(items)
-        if isinstance(item, Piece) and item.is_last and len(item.data) <= WHOLE_BYTES_MAX:
-            await call.send_message([blob, bytes(item.data)])
-            self._meter.advance(len(item.data))
-            return
-        await call.send_message([blob, None])
-        while isinstance(item, Piece):
-            await call.send_bytes(item.data)
-            self._meter.advance(len(item.data))
-            if item.is_last:
-                break
-            item = await anext(items)
-        await call.send_message([isinstance(item, Piece)])
+    await call.send_message([isinstance(item, Piece)])
 
 
 def _batches(blobs: Iterable[BodyRef]) -> Iterator[list[BodyRef]]:

@@ -43,7 +43,7 @@ class Meter:
             samples.popleft()
         since, bytes_before, count_before = samples[0]
         window_s = max(now - since, 1e-3)
-        bytes_s = (self.done_bytes - bytes_before) / window_s
+        bytes_s = max(self.done_bytes - bytes_before, 0) / window_s  # A retry takes bytes back.
         count_s = (self.done_count - count_before) / window_s
         parts = []
         if self.done_count or self.total_count:
