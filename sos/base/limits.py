@@ -78,6 +78,7 @@ RESYNC_LARGE_BYTES: Final = 256 * KIB  # A blob above this size counts as large.
 # Blobs in one resync job. After a crash, at most the unreported ones are fetched again.
 RESYNC_BATCH_BLOBS: Final = 1024
 RESYNC_BATCH_BYTES: Final = 64 * MIB
+LOST_BLOBS_LISTED_MAX: Final = 100_000  # A node tracks this many blobs that no member holds.
 # A catalog snapshot is synced whenever it has grown by this much. One sync of the whole file would
 # delay the journal's syncs.
 COPY_SYNC_BYTES: Final = 8 * MIB

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Set
 from typing import TYPE_CHECKING, Final
 
+from sos.base.limits import LOST_BLOBS_LISTED_MAX
 from sos.base.telemetry import log
 from sos.catalog.schema.model import Versioning, VersionNumber
 from sos.service.missing_blobs import AffectedObject, affected_objects
@@ -18,7 +19,6 @@ if TYPE_CHECKING:
 VersionId = Callable[[bytes, VersionNumber], str]
 
 _NAMED_MAX: Final = 16  # The status shows this many. The log lists all.
-_LISTED_MAX: Final = 100_000
 
 
 class LostBlobs:
@@ -57,7 +57,7 @@ class LostBlobs:
         """Update the list from the blob's current record. None means that it is unreferenced."""
         if record is None or self._members.has_any(record.holders):
             self._blobs.pop(blob, None)
-        elif blob not in self._blobs and len(self._blobs) < _LISTED_MAX:
+        elif blob not in self._blobs and len(self._blobs) < LOST_BLOBS_LISTED_MAX:
             self._blobs[blob] = None
             log.error("scrub.blob.damaged", blob=blob.hex(), bytes=record.size_bytes)
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from sos import __version__
 from sos.base.advice import DAMAGED_BLOBS_TEXT, OTHER_REPLICAS_ADVICE
+from sos.base.limits import LOST_BLOBS_LISTED_MAX
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.backups import CompletedBackup
 from sos.catalog.schema.model import NodeId
@@ -213,7 +214,7 @@ def all_warnings(member: LocalMember, process_warnings: list[str]) -> list[str]:
         *member.snapshots.warnings(),
         *member.master_keys.warnings(),
         *_divergence_warnings(member.digests.diverged),
-        *_damaged_blob_warnings(member.scrubs.damaged_blobs),
+        *_damaged_blob_warnings(member),
         *_unreadable_replica_warnings(member),
         *_deleted_file_warnings(member),
     ]
@@ -289,11 +290,16 @@ def _divergence_warnings(diverged: dict[NodeId, int]) -> list[str]:
     ]
 
 
-def _damaged_blob_warnings(damaged_blobs: int | None) -> list[str]:
-    if not damaged_blobs:
+def _damaged_blob_warnings(member: LocalMember) -> list[str]:
+    if not (damaged_blobs := member.scrubs.damaged_blobs):
         return []
+    count = str(damaged_blobs)
+    if damaged_blobs >= LOST_BLOBS_LISTED_MAX:
+        # The leader's count has no limit, but includes the blobs of members that are down.
+        unreachable = under_replication(member).unreachable_blobs or 0
+        count = f"up to {unreachable}" if unreachable > damaged_blobs else f"at least {count}"
     return [
-        f"{damaged_blobs} {DAMAGED_BLOBS_TEXT}, and their objects cannot "
+        f"{count} {DAMAGED_BLOBS_TEXT}, and their objects cannot "
         f"be read: `sos scrub` lists them; {OTHER_REPLICAS_ADVICE}; otherwise write those objects "
         "again from your copy"
     ]
