@@ -14,6 +14,7 @@ from collections.abc import Collection, Sequence
 from hashlib import blake2b
 from typing import Final, NamedTuple
 
+from sos.base.node_id import name_of
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.placement import ListedMember, PlacementPolicy, write_quorum
 
@@ -37,7 +38,7 @@ class Placement:
         self.policy = policy
         self.write_quorum = write_quorum(members, policy.replicas)
         staying = [NodeId(member.node) for member in members if not member.leaving]
-        entries = {node: policy.node(node.partition("@")[0]) for node in staying}
+        entries = {node: policy.node(name_of(node)) for node in staying}
         weights = [entry.weight for entry in entries.values() if entry.weight]
         mean_weight = sum(weights) / len(weights) if weights else 1
         self._candidates = [

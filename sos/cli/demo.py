@@ -18,6 +18,7 @@ from rich.console import Console
 from sos.admin.client import AdminUnreachable, send_request
 from sos.base.clock import SystemClock
 from sos.base.errors import EXIT_FULL, StartRefused
+from sos.base.node_id import name_of
 from sos.cli.demo_config import STATE_FILE, demo_configs
 from sos.cli.demo_control import serving_console
 from sos.cli.demo_examples import show_endpoints
@@ -341,6 +342,6 @@ def _follower(control: DemoControl) -> Config:
     """A node that does not lead, if there is one. Its console survives a kill of the leader."""
     leader = ""
     with suppress(AdminUnreachable):
-        leader = str(control.status(1).get("leader")).partition("@")[0]
+        leader = name_of(str(control.status(1).get("leader")))
     configs = [node.config for node in control.nodes]
     return next((config for config in configs if config.node.name != leader), configs[0])

@@ -23,6 +23,7 @@ from sos.admin.client import AdminUnreachable, send_request, send_signed
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import JsonObject
 from sos.base.features import LEVEL_TRANSACTIONS
+from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.options import TRIMMED, CommandFailed, admin_option, fail
@@ -109,7 +110,7 @@ def list_members(admin: Address, data: str | None, as_json: bool) -> None:
     table = Table(box=None, pad_edge=False)
     for column in _COLUMNS:
         table.add_column(column)
-    leader = str(body["leader"]).partition("@")[0]
+    leader = name_of(str(body["leader"]))
     for row in rows:
         table.add_row(
             row["name"],

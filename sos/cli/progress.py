@@ -13,6 +13,7 @@ from rich.status import Status
 
 from sos.admin.client import AdminUnreachable, WaitingForDiskSpace, send_request
 from sos.base.errors import StartRefused
+from sos.base.node_id import name_of
 from sos.net.address import Address
 from sos.tools.transfer.meter import Meter
 
@@ -163,4 +164,4 @@ def node_state(admin: Address, ended: Callable[[], str | None]) -> str:
         return ", ".join(body.get("waiting", [])) or "forming the cluster"
     if body["leader"] is None:
         return "waiting for a leader"
-    return f"catching up (leader: {str(body['leader']).partition('@')[0]})"
+    return f"catching up (leader: {name_of(str(body['leader']))})"

@@ -11,6 +11,7 @@ from sos.base.features import (
     LEVEL_QUOTAS,
     LEVEL_TRANSACTIONS,
 )
+from sos.base.node_id import name_of
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.peer_state import PeerState
@@ -69,7 +70,7 @@ class FeatureGate:
         if not older or self._raft.is_recovering:
             return lowest
         with self._store.view() as view:
-            is_leaving = {row.node.partition("@")[0]: row.leaving for row in view.removals()}
+            is_leaving = {name_of(row.node): row.leaving for row in view.removals()}
             is_leaving |= {row.name: row.leaving for row in view.members()}
         return min(
             (n for name, n in older.items() if not is_leaving.get(name, True)), default=lowest

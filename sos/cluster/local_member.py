@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from sos.base.limits import COMMIT_S_MAX, LEADER_SILENT_S_MAX, READ_BARRIER_S_MAX
+from sos.base.node_id import name_of
 from sos.catalog.integrity import check_markers
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import FormationRecord, NodeId
@@ -177,7 +178,7 @@ class LocalMember:
     def scrub_states(self) -> list[dict[str, Any]]:
         """Return each member's last scrub report, with the member's name added."""
         rows = self.scrubs.states([NodeId(row.node) for row in self.raft.members.members])
-        return [{"name": row["node"].partition("@")[0], **row} for row in rows]
+        return [{"name": name_of(row["node"]), **row} for row in rows]
 
     def decommissioned(self) -> list[str]:
         """Return the nodes that an operator has removed.

@@ -8,6 +8,7 @@ from typing import Final, Generic, TypeVar
 from sos.base.clock import Clock
 from sos.base.errors import MajorityLostWrites
 from sos.base.features import LEVEL
+from sos.base.node_id import name_of
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.capacity_types import StorageReport
@@ -178,9 +179,7 @@ class PeerState:
         """Return the level of every node that reported recently, by name, for its newest
         incarnation.
         """
-        return {
-            peer.partition("@")[0]: level for peer, level in self._recent_levels.all_fresh().items()
-        }
+        return {name_of(peer): level for peer, level in self._recent_levels.all_fresh().items()}
 
     def have_reported_levels(self, nodes: Collection[NodeId]) -> bool:
         """Return whether each of ``nodes`` has reported its level to this process."""

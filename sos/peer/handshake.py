@@ -20,6 +20,7 @@ from enum import Enum, IntEnum
 from typing import Final, assert_never
 
 from sos.base.limits import KIB
+from sos.base.node_id import name_of
 from sos.base.packing import PackingError, pack, unpack
 from sos.base.values import value
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
@@ -64,7 +65,7 @@ class Claim:
 
     @property
     def name(self) -> str:
-        return self.node.partition("@")[0]
+        return name_of(self.node)
 
 
 @value()

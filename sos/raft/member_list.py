@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Final
 
+from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.values import value
 
@@ -36,7 +37,7 @@ class RaftMember:
 
     @property
     def name(self) -> str:
-        return self.node.partition("@")[0]
+        return name_of(self.node)
 
 
 @value()

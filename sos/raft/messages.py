@@ -14,6 +14,7 @@ from typing import Any, Final, TypeAlias
 from sos.base.errors import SosError
 from sos.base.features import check_version
 from sos.base.limits import ENTRY_BYTES_MAX, FRAME_BYTES_MAX
+from sos.base.node_id import name_of
 from sos.base.packing import PackingError, pack, unpack
 from sos.base.roles import Role
 from sos.base.values import value
@@ -348,7 +349,7 @@ def _decode_member(row: object) -> RaftMember:
     if any(type(text) is not str or len(text) > ADDRESS_CHARS_MAX for text in row[:5]):
         raise MessageRefused("not a member")
     node, name, address, blob_address, s3_address, leaving = row
-    if not NODE_ID.fullmatch(node) or name != node.partition("@")[0]:
+    if not NODE_ID.fullmatch(node) or name != name_of(node):
         raise MessageRefused("not a member")
     return RaftMember(
         node=node,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from sos.base.node_id import name_of
 from sos.blob.rpc.handshake import PeerAddress
 from sos.catalog.placement import Placement
 
@@ -76,7 +77,7 @@ class MemberAddresses:
 
     def at(self, node: NodeId, address: str) -> PeerAddress:
         """Return the address to use for a node that advertises ``address``."""
-        return PeerAddress(node=node, address=self._overrides.get(node.partition("@")[0], address))
+        return PeerAddress(node=node, address=self._overrides.get(name_of(node), address))
 
     def of(self, nodes: frozenset[NodeId]) -> tuple[PeerAddress, ...]:
         """Return the addresses of the ``nodes`` that can serve reads, in the order to ask them.
@@ -92,10 +93,10 @@ class MemberAddresses:
         self._turn = (self._turn + _GOLDEN_RATIO) % 1
         first = int(self._turn * len(found))
         down = {one.node for one in state.members if not one.is_reachable}
-        zone = state.policy.node(state.node.partition("@")[0]).zone
+        zone = state.policy.node(name_of(state.node)).zone
 
         def distance(holder: PeerAddress) -> tuple[bool, bool]:
-            is_far = bool(zone) and state.policy.node(holder.node.partition("@")[0]).zone != zone
+            is_far = bool(zone) and state.policy.node(name_of(holder.node)).zone != zone
             return holder.node in down, is_far
 
         return tuple(sorted((*found[first:], *found[:first]), key=distance))

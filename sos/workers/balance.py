@@ -14,6 +14,7 @@ from functools import partial
 from itertools import groupby, islice
 from typing import TYPE_CHECKING, Any, Final
 
+from sos.base.node_id import name_of
 from sos.base.telemetry import log
 from sos.catalog.placement import Placement
 from sos.catalog.rules.placement import placement_policy
@@ -284,7 +285,7 @@ class _Rebalance:
         tally = _tally_of(state, blob_count)
         if self._planner.awaited and blob_count:
             # Without that member's replicas, the pass would move blobs to the wrong members.
-            names = ", ".join(sorted(node.partition("@")[0] for node in self._planner.awaited))
+            names = ", ".join(sorted(name_of(node) for node in self._planner.awaited))
             return replace(tally, last_error=f"waiting for {names}, which cannot be reached")
         if clock.monotonic() < self._resume_at_s:
             return replace(tally, last_error=self._error)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from sos.base.errors import Unavailable, first_error
 from sos.base.limits import RESYNC_BATCH_BLOBS, RESYNC_BATCH_BYTES
+from sos.base.node_id import name_of
 from sos.base.telemetry import log
 from sos.blob.rpc.errors import Damaged, NotHere
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
@@ -165,7 +166,7 @@ class ReplicaMover:
                     tally.bytes_done += sum(sizes.pop(blob, 0) for blob in arrived)
                     self._report(tally.values())
         except (Unavailable, NotHere, Damaged) as error:
-            self._silent[node] = f"{node.partition('@')[0]} could not pull replicas: {error}"
+            self._silent[node] = f"{name_of(node)} could not pull replicas: {error}"
             log.warning("balance.pull.failed", member=node, why=str(error))
         finally:
             tally.bytes_done -= begun_bytes

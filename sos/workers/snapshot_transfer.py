@@ -18,6 +18,7 @@ from sos.base.checksum import crc64nvme
 from sos.base.errors import EXIT_DISK, Corruption, FatalStop, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import BLOCK_BYTES, COPY_SYNC_BYTES, MIB, SNAPSHOT_COPIES_MAX, SNAPSHOT_KEPT_S
+from sos.base.node_id import name_of
 from sos.base.telemetry import log
 from sos.blob.rpc.errors import NotHere
 from sos.blob.rpc.messages import Status
@@ -180,7 +181,7 @@ class SnapshotServer:
         self._directory.mkdir(mode=0o700, exist_ok=True)
         self._remove_old(_ABANDONED_S)
         # The member may have a new incarnation since its last fetch.
-        name, _, _ = member.partition("@")
+        name = name_of(member)
         for path in self._directory.glob(f"{name}@*"):
             _unlink(path)
         if len(list(self._directory.iterdir())) >= SNAPSHOT_COPIES_MAX:

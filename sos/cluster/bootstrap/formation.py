@@ -15,6 +15,7 @@ from sos.base.clock import Clock, IdSource
 from sos.base.errors import FatalStop, StartRefused
 from sos.base.failpoints import hit
 from sos.base.limits import PEER_CONFLICT_S_MAX
+from sos.base.node_id import name_of
 from sos.base.packing import PackingError
 from sos.base.telemetry import log
 from sos.catalog.schema.model import FormationRecord
@@ -44,7 +45,6 @@ from sos.cluster.bootstrap.formation_rules import (
     may_form,
     may_join,
     may_prepare,
-    name_of,
     round_to_propose,
 )
 from sos.cluster.bootstrap.identity import DataDirectory, Empty, Prepared, damaged_message

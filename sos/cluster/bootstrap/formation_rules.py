@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from enum import Enum
 
+from sos.base.node_id import name_of
 from sos.base.values import value
 from sos.raft.api import NodeId
 
@@ -51,11 +52,6 @@ class FormationState:
     @property
     def round_number(self) -> int:
         return self.promise.round_number if self.promise is not None else 0
-
-
-def name_of(node: NodeId) -> str:
-    """Return the name part of ``name@incarnation``."""
-    return node.partition("@")[0]
 
 
 def round_to_propose(

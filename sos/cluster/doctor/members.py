@@ -7,6 +7,7 @@ from typing import Final
 
 from sos.base.limits import DISK_RESERVE_BYTES
 from sos.base.log_text import printable
+from sos.base.node_id import name_of
 from sos.catalog.schema.placement import write_quorum
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook
@@ -21,7 +22,7 @@ _SLOW_SYNC_MS: Final = 100.0
 
 
 def own_name(status: ClusterStatus | UnformedStatus) -> str:
-    return status.node.partition("@")[0]
+    return name_of(status.node)
 
 
 def check_members(status: ClusterStatus) -> Iterator[Finding]:

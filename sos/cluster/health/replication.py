@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from sos.base.node_id import name_of
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.placement import PlacementPolicy, write_quorum
@@ -19,7 +20,7 @@ from sos.cluster.schedulers.resync import MemberView
 def zone_of(member: LocalMember, policy: PlacementPolicy, node: NodeId) -> str:
     """Return the zone that a node reports or, while it is away, the one in the policy."""
     storage = member.peers.storage(node)
-    return policy.node(node.partition("@")[0]).zone if storage is None else storage.zone
+    return policy.node(name_of(node)).zone if storage is None else storage.zone
 
 
 def count_replicas(leader: LocalMember, views: Sequence[MemberView]) -> None:

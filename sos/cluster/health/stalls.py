@@ -6,6 +6,7 @@ from typing import Final
 
 from sos.base.advice import STALLED_LEADER_TEXT
 from sos.base.limits import BLOB_DURABLE_S_MAX, COMMIT_S_MAX
+from sos.base.node_id import name_of
 from sos.catalog.schema.model import NodeId
 from sos.cluster.local_member import LocalMember
 
@@ -30,9 +31,7 @@ def _write_stall_warnings(leader: LocalMember) -> list[str]:
     stalled_s = leader.proposer.stalled_s
     if stalled_s < _WRITE_STALL_S:
         return []
-    return [
-        f"the leader {leader.node.partition('@')[0]} {STALLED_LEADER_TEXT} for {stalled_s:.0f} s"
-    ]
+    return [f"the leader {name_of(leader.node)} {STALLED_LEADER_TEXT} for {stalled_s:.0f} s"]
 
 
 def _hung_disk_warnings(leader: LocalMember) -> list[str]:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from sos import __version__
 from sos.base.advice import DAMAGED_BLOBS_TEXT, OTHER_REPLICAS_ADVICE
 from sos.base.limits import LOST_BLOBS_LISTED_MAX
+from sos.base.node_id import name_of
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.backups import CompletedBackup
 from sos.catalog.schema.model import NodeId
@@ -265,7 +266,7 @@ def _expected_back(
     if not rows or sum(row.voter for row in rows) % 2:
         return []
     with member.store.view() as view:
-        was_leaving = {row.node.partition("@")[0]: row.leaving for row in view.removals()}
+        was_leaving = {name_of(row.node): row.leaving for row in view.removals()}
     shown = {row.name for row in rows} | {node.name for node in waiting}
     return sorted(name for name in was_leaving.keys() - shown if not was_leaving[name])
 
@@ -280,7 +281,7 @@ def _cluster_warnings(member: LocalMember) -> list[str]:
 
 def _divergence_warnings(diverged: dict[NodeId, int]) -> list[str]:
     return [
-        f"the catalogs of this node and {node.partition('@')[0]} differ at log index {index}, and "
+        f"the catalogs of this node and {name_of(node)} differ at log index {index}, and "
         "may answer differently: start the members that are down; a member that differs from the "
         "majority is then rebuilt. With only two members, or two against two, `sos member remove` "
         "the one whose disk or memory you trust less, run `sos rejoin DIR --force` there, start "

@@ -16,6 +16,7 @@ from sos.base import features
 from sos.base.clock import Clock
 from sos.base.errors import EXIT_DAMAGE, EXIT_REMOVED, FatalStop, MajorityLostWrites, NodeRemoved
 from sos.base.limits import LEADER_SILENT_S_MAX
+from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
@@ -127,7 +128,7 @@ class PeerDiscovery:
                 "rejoin "
                 f"{self._config.node.data}`, which keeps its blobs; start it; `sos member add`"
             )
-        names = {node.partition("@")[0] for node in nodes}
+        names = {name_of(node) for node in nodes}
         if self.rollback.must_rebuild(self._standing(names)):
             raise FatalStop(
                 f"{min(self.rollback.accusers)} saw a later start of this node: its directory was "
@@ -196,7 +197,7 @@ class PeerDiscovery:
         """
         raft, peers, connected = self._raft, self._peers, self._transport.connected()
         accusers = self._accusers()
-        disks = {peer.partition("@")[0]: peers.disk(NodeId(peer)) for peer in connected}
+        disks = {name_of(peer): peers.disk(NodeId(peer)) for peer in connected}
         sound = {name for name, disk in disks.items() if disk is None or not disk.is_rolled_back}
         leader = None if raft.leader is None else NodeId(raft.leader)
         table = (peers.table(leader) if leader in connected else None) or LeaderTable()
@@ -238,7 +239,7 @@ class PeerDiscovery:
             name
             for node, code in superseded_by.items()
             if node not in earlier
-            and (name := node.partition("@")[0]) not in names
+            and (name := name_of(node)) not in names
             and (code is RefusalCode.OLD_BOOT or len(names) == 1)
         ]
         if not later:
@@ -346,7 +347,7 @@ class PeerDiscovery:
         if not (members.epoch and self.is_listed):
             return set()
         with self._store.view() as view:
-            was_leaving = {row.node.partition("@")[0]: row.leaving for row in view.removals()}
+            was_leaving = {name_of(row.node): row.leaving for row in view.removals()}
             seeds = {row.name: row.address for row in view.formation().members}
         seeds |= {seed.name: str(seed.address) for seed in config.seeds}
         absent = seeds.keys() - {member.name for member in members.members}
@@ -376,7 +377,7 @@ class PeerDiscovery:
         members = self._known_members()
         addresses = self.expected | {member.name: member.address for member in members}
         seeds = {seed.name: str(seed.address) for seed in self._config.node.seeds}
-        found = {peer.partition("@")[0] for peer in self._transport.connected()} | self._accusers()
+        found = {name_of(peer) for peer in self._transport.connected()} | self._accusers()
         takes_seed = int(self._clock.monotonic() / _OTHER_ADDRESS_S) % 2 == 1
         for name, address in seeds.items():
             if name in found and name in self._dialed and name in addresses:
@@ -482,20 +483,20 @@ class PeerDiscovery:
         node that has only just connected is omitted.
         """
         listed = self._raft.members.nodes
-        names = {node.partition("@")[0] for node in listed}
+        names = {name_of(node) for node in listed}
         before = self._clock.monotonic() - _FIRST_MESSAGE_S
         states = {peer: "damaged" for peer, since in self.silent_since.items() if since < before}
         states |= dict.fromkeys(self.announcements.known(), "empty")
         return {
             name: states[peer]
             for peer in sorted(states)
-            if peer not in listed and (name := peer.partition("@")[0]) in names
+            if peer not in listed and (name := name_of(peer)) in names
         }
 
     def warnings_without_leader(self) -> list[str]:
         """Return warnings about nodes that cannot be admitted because there is no leader."""
         if not self.is_listed:
-            name = self._node.partition("@")[0]
+            name = name_of(self._node)
             return [
                 f"{name} is not a member yet: it waits for a leader to add it; if that does not "
                 f"happen automatically, run `sos member add {name}=HOST:PORT` on a member"
@@ -516,9 +517,9 @@ class PeerDiscovery:
 
     def _unknown(self) -> list[str]:
         """Return the connected peers that have an unknown name and are not join candidates."""
-        names = {node.partition("@")[0] for node in self._raft.members.nodes}
+        names = {name_of(node) for node in self._raft.members.nodes}
         peers = self._transport.connected() - self.announcements.known().keys() - self.removed
-        return sorted({peer.partition("@")[0] for peer in peers} - names)
+        return sorted({name_of(peer) for peer in peers} - names)
 
     def with_current_addresses(self, states: Iterable[MemberState]) -> tuple[MemberState, ...]:
         """Correct the blob addresses from the list that a member sent.
@@ -548,7 +549,7 @@ class PeerDiscovery:
         return tuple(
             MemberState(
                 node=node,
-                name=node.partition("@")[0],
+                name=name_of(node),
                 address=address,
                 blob_address=blob_address,
                 s3_address=s3_address,

@@ -11,6 +11,7 @@ from typing import Final
 
 from sos.base.clock import Clock
 from sos.base.features import LEVEL_BASE
+from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
@@ -34,7 +35,7 @@ class JoinCandidate:
 
     @property
     def name(self) -> str:
-        return self.node.partition("@")[0]
+        return name_of(self.node)
 
 
 class JoinCandidates:

@@ -18,6 +18,7 @@ from typing import Final
 
 from sos.base.features import LEVEL, LEVEL_BASE, LEVEL_TRANSACTIONS
 from sos.base.key_wrapping import MASTER_KEY_SETTING
+from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId, Removal
@@ -269,7 +270,7 @@ def was_wiped(name: str, situation: LeaderView) -> bool:
 
 def returning_role(name: str, situation: LeaderView) -> Role | None:
     """Return the role that ``name`` had before a wipe, or None if it was not wiped."""
-    last = next((one for one in reversed(situation.removals) if _name(one.node) == name), None)
+    last = next((one for one in reversed(situation.removals) if name_of(one.node) == name), None)
     return None if last is None or last.leaving else last.role
 
 
@@ -466,7 +467,3 @@ def _wait_for_previous_change(name: str) -> Wait:
 
 def _named(members: MemberList, name: str) -> RaftMember | None:
     return next((member for member in members.members if member.name == name), None)
-
-
-def _name(node: str) -> str:
-    return node.partition("@")[0]

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence, Set
 from typing import Final
 
 from sos.base.clock import Clock
+from sos.base.node_id import name_of
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.holder_sets import HolderSet
 from sos.catalog.schema.model import NodeId
@@ -45,7 +46,7 @@ class ReplicationReader:
             if policy.replicas is None:
                 return None
             is_rebalancing = current_pass(view).after is not None
-        entries = {one.node: policy.node(one.node.partition("@")[0]) for one in members}
+        entries = {one.node: policy.node(name_of(one.node)) for one in members}
         listed = [one for one in members if one.is_listed and one.is_connected]
         # Recording a new member's capacity starts another pass.
         is_rebalancing |= any(entries[one.node] not in policy.nodes for one in listed)

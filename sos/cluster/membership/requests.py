@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, Protocol
 
 from sos.base.features import LEVEL, LEVEL_TRANSACTIONS
+from sos.base.node_id import name_of
 from sos.base.packing import pack
 from sos.catalog.schema.model import NodeId
 from sos.cluster.membership.change_types import (
@@ -126,7 +127,7 @@ class ChangeRequests:
     def _own_removal(self, change: Change) -> ChangeResponse | None:
         """Return DONE if ``change`` removes this node and the removal has happened."""
         removed = self._removed()
-        if removed is None or change.name != removed.partition("@")[0]:
+        if removed is None or change.name != name_of(removed):
             return None
         if change.action not in (Action.REMOVE, Action.REPLACE):
             return None

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from sos.base.features import LEVEL_TRANSACTIONS
+from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
@@ -85,7 +86,7 @@ def _demote(member: RaftMember, proposed: MemberList, situation: LeaderView) -> 
         return _no_quorum(f"without the vote of {name}", proposed, situation)
     if ahead := unchecked_clocks(situation.clocks_ms, situation.members, proposed):
         return Refusal(
-            reason=f"the clock of {', '.join(node.partition('@')[0] for node in ahead)} is more "
+            reason=f"the clock of {', '.join(name_of(node) for node in ahead)} is more "
             f"than 15 minutes ahead: without the vote of {name}, lifecycle rules and locks would "
             "go by the later time; set the clock that is wrong"
         )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
@@ -36,7 +37,7 @@ def candidate_of(situation: LeaderView, name: str) -> JoinCandidate | None:
 
 
 def was_removed(name: str, situation: LeaderView) -> bool:
-    return any(removal.node.partition("@")[0] == name for removal in situation.removals)
+    return any(name_of(removal.node) == name for removal in situation.removals)
 
 
 def owner_of(address: str, situation: LeaderView, *, other_than: str) -> str | None:
@@ -59,7 +60,7 @@ def count_members(members: int) -> str:
 
 
 def names_of(nodes: list[NodeId]) -> str:
-    return ", ".join(node.partition("@")[0] for node in nodes)
+    return ", ".join(name_of(node) for node in nodes)
 
 
 def lost_disk_text(node: NodeId, situation: LeaderView) -> str:

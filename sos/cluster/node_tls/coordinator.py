@@ -14,6 +14,7 @@ from dataclasses import replace
 from sos.admin.messages import Conflict
 from sos.base.errors import FatalStop, OutcomeUnknown, StartRefused, Unavailable
 from sos.base.features import LEVEL_QUOTAS
+from sos.base.node_id import name_of
 from sos.base.telemetry import log
 from sos.catalog.schema.commands import AdvanceKeyRotation, Command, RequireTls
 from sos.catalog.schema.model import NodeId
@@ -231,4 +232,4 @@ class TlsCoordinator:
 
 
 def _names(nodes: Iterable[str]) -> list[str]:
-    return sorted(node.partition("@")[0] for node in nodes)
+    return sorted(name_of(node) for node in nodes)

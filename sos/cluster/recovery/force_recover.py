@@ -23,6 +23,7 @@ from typing import Final
 from sos.base.advice import without_advice
 from sos.base.clock import Clock
 from sos.base.errors import EXIT_DAMAGE, Corruption, FatalStop, StartRefused
+from sos.base.node_id import incarnation_of, name_of
 from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.codec import decode_formation
@@ -155,9 +156,9 @@ def recover(
         heard = directory.identity.left_behind
         made = plan(survey, only, begun=max(begun, count_of(heard)))
         epoch = made.survivors.epoch
-        unlisted = [one for one in survey.unlisted if one.partition("@")[0] not in never_admitted]
+        unlisted = [one for one in survey.unlisted if name_of(one) not in never_admitted]
         if unlisted and not (made.follows or made.is_done):
-            names = ",".join(sorted({one.partition("@")[0] for one in unlisted}))
+            names = ",".join(sorted({name_of(one) for one in unlisted}))
             raise StartRefused(
                 f"{', '.join(unlisted)} talked to this node, but is not a known member: if it "
                 "was added since, its directory knows more: "
@@ -296,9 +297,9 @@ def _resolve_survivor(text: str, members: MemberList, *, may_be_new: bool) -> Ra
     ``may_be_new`` also accepts a member that only another survivor knows.
     """
     node, _, address = text.partition("=")
-    name, _, incarnation = node.partition("@")
+    name, incarnation = name_of(node), incarnation_of(node)
     listed = next((m for m in members.members if m.name == name), None)
-    if listed is not None and incarnation in ("", listed.node.partition("@")[2]):
+    if listed is not None and incarnation in ("", incarnation_of(listed.node)):
         return replace(listed, leaving=False)
     if may_be_new and address and NODE_ID.fullmatch(node):
         # The other addresses arrive with the log of a survivor that knows this member.
@@ -313,7 +314,7 @@ def _learner_alone(node: NodeId, only: Collection[str]) -> RaftMember:
     ``only`` must give its address, because its directory does not record one. If a member survives
     too, that member can start the epoch and admit the learner afterwards.
     """
-    name = node.partition("@")[0]
+    name = name_of(node)
     who, _, address = next(iter(only), "").partition("=")
     if len(set(only)) == 1 and who in (name, node):
         with suppress(ValueError):
@@ -459,9 +460,7 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
         applied_index=applied,
         salvage=salvage,
         lacks_after=lacks_after,
-        unlisted=tuple(
-            sorted(node for node in seen - known if node.partition("@")[0] not in names)
-        ),
+        unlisted=tuple(sorted(node for node in seen - known if name_of(node) not in names)),
         knows_more=identity.knows_more,
         is_learner=last_index > 1 and identity.node not in known | lists.effective.nodes,
     )

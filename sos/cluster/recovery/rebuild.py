@@ -21,6 +21,7 @@ from sos.base import failpoints
 from sos.base.advice import without_advice
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import EXIT_DAMAGE, FatalStop, Shortage, StartRefused, is_shortage
+from sos.base.node_id import incarnation_of, name_of
 from sos.base.telemetry import log
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.model import NodeId
@@ -279,7 +280,7 @@ def rejoin_empty(
 def _check_owner(name: str, incarnation: str, listed: Set[NodeId], path: str) -> None:
     """Check ``name`` against the incarnation markers and the member list. Raises: StartRefused."""
     for node in listed:
-        owner, _, its = node.partition("@")
+        owner, its = name_of(node), incarnation_of(node)
         if its == incarnation and owner != name:
             raise StartRefused(f"{path} belongs to node {owner!r}, not to {name!r}")
 
@@ -303,7 +304,7 @@ def _may_be_needed(identity: Identity) -> bool:
 
 def _only_other(name: str, listed: Set[NodeId]) -> str | None:
     """Return the other member's name, if ``name`` is one of exactly two members."""
-    names = {node.partition("@")[0] for node in listed}
+    names = {name_of(node) for node in listed}
     return (names - {name}).pop() if name in names and len(names) == 2 else None
 
 

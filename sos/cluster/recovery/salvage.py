@@ -23,6 +23,7 @@ from typing import Final
 from sos.base.advice import without_advice
 from sos.base.clock import Clock
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, StartRefused
+from sos.base.node_id import incarnation_of
 from sos.base.values import value
 from sos.catalog.integrity.check_markers import CRASH_CODES
 from sos.catalog.schema.codec import decode_formation, encode_formation
@@ -108,7 +109,7 @@ def remake_identity(disk: Disk, path: str, clock: Clock) -> DataDirectory:
             record, listed = view.formation(), view.member_list()
     finally:
         store.close()
-    own = [one for one in listed.members if one.node.partition("@")[2] == identity.incarnation]
+    own = [one for one in listed.members if incarnation_of(one.node) == identity.incarnation]
     if not own:
         raise StartRefused(f"{path} belongs to no member: it has nothing that counts")
     formation = Formed(cluster_id=record.cluster_id, record=encode_formation(record))

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from sos.base.clock import Clock
+from sos.base.node_id import name_of
 from sos.base.telemetry import log
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
@@ -28,7 +29,7 @@ def next_mark(
     if policy.replicas is None:
         return None
     for member in members:
-        entry = policy.node(member.node.partition("@")[0])
+        entry = policy.node(name_of(member.node))
         if not member.is_listed:
             continue
         if entry.is_out and member.is_connected and member.is_fit:

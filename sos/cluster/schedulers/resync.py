@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from sos.base.clock import Clock
 from sos.base.limits import COMPARE_PERIOD_S
+from sos.base.node_id import name_of
 from sos.base.telemetry import log
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
@@ -349,7 +350,7 @@ class ResyncScheduler:
         """Return a warning for each resync that is stalled or keeps failing."""
         now, lines = self._clock.monotonic(), []
         for node, state in self._states.items():
-            name = node.partition("@")[0]
+            name = name_of(node)
             if state.job_id is not None and now - state.reported_at >= STALLED_S:
                 lines.append(
                     f"the resync of {name} has not moved for {now - state.reported_at:.0f} s: "

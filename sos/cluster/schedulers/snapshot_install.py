@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, Literal, NamedTuple
 
 from sos.base.errors import Corruption, Shortage
+from sos.base.node_id import name_of
 from sos.base.packing import PackingError, pack, unpack
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
@@ -139,7 +140,7 @@ class SnapshotFetch:
         else:
             return None
         why = "" if self._failure is None else self._failure.why
-        return SnapshotProgress(source.partition("@")[0], *counts, why)
+        return SnapshotProgress(name_of(source), *counts, why)
 
     def take_progress(self, job_id: int, values: dict[str, Any]) -> None:
         """Record the progress of a running job."""
@@ -158,7 +159,7 @@ class SnapshotFetch:
             return []
         return [
             "this node needs a copy of the catalog, and got none from "
-            f"{failure.source.partition('@')[0]} ({failure.why}): "
+            f"{name_of(failure.source)} ({failure.why}): "
             "if disk space is short, see docs/operating/runbooks.md#member-is-not-in-sync"
         ]
 

@@ -22,6 +22,7 @@ from collections.abc import Sequence
 from enum import Enum
 from typing import Final
 
+from sos.base.node_id import incarnation_of, name_of
 from sos.base.values import value
 from sos.peer.handshake import NODE_ID, Acceptance, Claim, Message, common_version
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
@@ -104,7 +105,7 @@ class Handshake:
 
     def claim(self, claim: Claim) -> bytes:
         """Encode this side's claim."""
-        name, _, incarnation = claim.node.partition("@")
+        name, incarnation = name_of(claim.node), incarnation_of(claim.node)
         body = _CLAIM.pack(
             _Kind.CLAIM.value,
             claim.cluster_id or _UNFORMED,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from sos.base.limits import PEER_PING_S
+from sos.base.node_id import name_of
 from sos.net.connection_limits import choose_evictions, connection_limit
 from sos.peer.handshake import Claim
 from sos.raft.api import NodeId
@@ -41,7 +42,7 @@ class ConnectionTable:
     def link_to(self, name: str) -> NodeConnection | None:
         """Return the open connection to any incarnation of ``name``."""
         for peer, link in self.links.items():
-            if peer.partition("@")[0] == name:
+            if name_of(peer) == name:
                 return link
         return None
 
@@ -93,7 +94,7 @@ class ConnectionTable:
         """Record an opened connection, closing any other to a node of the same name."""
         self.remove_pending(connection)
         for peer, link in tuple(self.links.items()):
-            if peer == claim.node or peer.partition("@")[0] == claim.name:
+            if peer == claim.node or name_of(peer) == claim.name:
                 link.close(Ended("replaced by a newer connection"))
         self.links[claim.node] = connection
         self.raise_number(claim.name, connection.number)

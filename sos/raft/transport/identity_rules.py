@@ -10,6 +10,7 @@ from dataclasses import field
 from typing import Final
 
 from sos.base.limits import CLOCK_SKEW_S_MAX
+from sos.base.node_id import name_of
 from sos.base.values import value
 from sos.peer.handshake import NODE_ID, Claim
 from sos.peer.refusals import Refusal, RefusalCode
@@ -37,7 +38,7 @@ class LocalIdentity:
 
     @property
     def name(self) -> str:
-        return self.node.partition("@")[0]
+        return name_of(self.node)
 
 
 @value()
@@ -141,7 +142,7 @@ def _check_live_links(claim: Claim, known: KnownPeers) -> Refusal | None:
             # running.
             elif link.boot == claim.boot or not link.is_silent:
                 return Refusal(code=RefusalCode.DUPLICATE_IDENTITY)
-        elif link.node.partition("@")[0] == claim.name and (
+        elif name_of(link.node) == claim.name and (
             # A member may take its name over from a non-member, but not the reverse.
             claim.node not in known.members or link.node in known.members
         ):
