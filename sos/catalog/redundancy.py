@@ -1,0 +1,113 @@
+"""Answers every question about the redundancy of a blob, given its holders. Pure.
+
+Repair, drops, scrub, garbage collection, removal and status all ask here. See
+docs/internals/blob-lifecycle.md, "Enough replicas".
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import accumulate
+
+from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.placement import ListedMember, PlacementPolicy, write_quorum
+
+Holders = Collection[NodeId]
+
+
+class Redundancy:
+    """The answers for one policy and one state of the members. Build it once for many blobs.
+
+    A blob should be on ``wanted`` members, and can be read from any ``needed`` of them. Under full
+    replication, ``wanted`` is the number of staying members.
+
+    Each of these sets is a subset of the one before:
+
+    - ``members``: the member list. A replica on any other node is ignored.
+    - ``staying``: not leaving.
+    - ``counted``: not out. These replicas count for repair, so a short outage causes none.
+    - ``usable``: reachable. These replicas count for status.
+    - ``accepting``: with room for another replica.
+    """
+
+    needed = 1  # Each replica is a whole copy.
+
+    def __init__(
+        self,
+        policy: PlacementPolicy,
+        members: Sequence[ListedMember],
+        *,
+        reachable: Iterable[NodeId] | None = None,
+        full: Iterable[NodeId] = (),
+        zones: Mapping[NodeId, str] | None = None,
+    ) -> None:
+        """By default, every member is reachable, has room, and is in the zone in ``policy``."""
+        entries = {NodeId(one.node): policy.node(one.node.partition("@")[0]) for one in members}
+        self.members = frozenset(entries)
+        self.reachable = self.members if reachable is None else self.members.intersection(reachable)
+        self.staying = frozenset(NodeId(one.node) for one in members if not one.leaving)
+        self.counted = frozenset(node for node in self.staying if not entries[node].is_out)
+        self.usable = self.counted & self.reachable
+        self.accepting = self.usable.difference(full)
+        self.is_full_replication = policy.replicas is None
+        self.wanted = policy.replicas or len(self.staying)
+        self.write_quorum = write_quorum(members, policy.replicas)
+        # A member without a zone is a zone of its own. No zone's name contains the "@" of an id.
+        self._zones = {
+            node: (zones or {}).get(node, entry.zone) or node for node, entry in entries.items()
+        }
+        self._accepting_zones = self._zones_of(self.accepting)
+
+    def source_count(self, holders: Holders) -> int:
+        """Return how many of the holders can be read, including leaving members."""
+        return len(self.reachable.intersection(holders))
+
+    def is_readable(self, holders: Holders) -> bool:
+        return self.source_count(holders) >= self.needed
+
+    def is_lost(self, holders: Holders) -> bool:
+        """Return whether the blob stays unreadable even if every member returns."""
+        return len(self.members.intersection(holders)) < self.needed
+
+    def missing_replicas(self, holders: Holders) -> int:
+        """Return how many replicas repair should add."""
+        return max(self.wanted - len(self.counted.intersection(holders)), 0)
+
+    def missing_zones(self, holders: Holders) -> int:
+        """Return how many more zones the blob should be in, of those that can take it now."""
+        held = self._zones_of(self.counted.intersection(holders))
+        return max(min(self.wanted - len(held), len(self._accepting_zones - held)), 0)
+
+    def is_under_replicated(self, holders: Holders) -> bool:
+        """Return whether too few replicas are usable, even if only for a short outage."""
+        return len(self.usable.intersection(holders)) < self.wanted
+
+    def is_at_risk(self, holders: Holders) -> bool:
+        """Return whether fewer replicas are usable than a new write would get."""
+        return len(self.usable.intersection(holders)) < self.write_quorum
+
+    def has_surplus(self, holders: Holders) -> bool:
+        return len(self.usable.intersection(holders)) > self.wanted
+
+    def allows_drop(self, kept: Holders) -> bool:
+        """Return whether the replicas on ``kept`` make every other replica droppable.
+
+        Apply asks this, so the answer for a released log must never change. In particular, a
+        member that is out counts here.
+        """
+        return not self.is_full_replication and len(self.staying.intersection(kept)) >= self.wanted
+
+    def failures_survived(self, holders: Holders) -> int:
+        """Return how many more members can fail. It is negative if too many have failed."""
+        return len(self.usable.intersection(holders)) - self.needed
+
+    def zone_failures_survived(self, holders: Holders) -> int:
+        """Return how many more zones can fail. It is negative if too many have failed."""
+        sizes = Counter(self._zones[node] for node in self.usable.intersection(holders))
+        spare = self.failures_survived(holders)
+        losses = accumulate(sorted(sizes.values(), reverse=True))
+        return spare if spare < 0 else sum(lost <= spare for lost in losses)
+
+    def _zones_of(self, nodes: Iterable[NodeId]) -> set[str]:
+        return {self._zones[node] for node in nodes}
