@@ -21,6 +21,7 @@ from sos.catalog.schema.model import BlobId, NodeId
 from sos.cluster.recovery.quarantine import has_only_copy
 from sos.config.disk_sizes import disk_sizes
 from sos.link.client import JobProgress
+from sos.link.jobs import JobHandlers
 from sos.link.protocol import Job
 from sos.node.disk_errors import SCRUB_NAME
 from sos.node.gateway_services import Gateway
@@ -90,6 +91,8 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
         on_lost=gateway.notices.lost,
     )
 
+    handlers = JobHandlers()
+
     async def run_job(job: Job, progress: JobProgress) -> dict[str, Any]:
         arguments = job.arguments
         match job.kind:
@@ -121,7 +124,10 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
             case "fetch_snapshot":
                 return await fetcher.fetch(NodeId(arguments["peer"]), progress.report)
             case _:
-                raise AssertionError(f"no such job: {job.kind}")
+                result = await handlers.run(
+                    job.kind, arguments["data"], lambda data: progress.report({"data": data})
+                )
+                return {"data": result}
 
     gateway.link.on_job(run_job)
     stack.push_async_callback(gateway.link.end_jobs)

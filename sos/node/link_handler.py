@@ -103,6 +103,7 @@ class CoreLinkHandler:
             member.balance.take_progress(job_id, values)
             member.scrubs.progress(job_id, values)
             member.snapshots.take_progress(job_id, values)
+            member.jobs.progress(job_id, values)
 
     def on_job_done(
         self, connection: GatewayConnection, job_id: int, is_done: bool, values: dict[str, Any]

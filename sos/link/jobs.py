@@ -1,0 +1,63 @@
+"""Typed background jobs: work that the core delegates to gateway 0, because it does no blob I/O.
+
+The core starts a job in a ``sos.cluster.jobs.JobSlot``, and ``sos.node.gateway_jobs`` registers its
+handler. Both processes run the same release, so a job's types may change freely.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, Generic, TypeVar, get_args
+
+from msgspec import Struct, msgpack
+
+from sos.base.errors import SosError
+
+Progress = TypeVar("Progress")
+Result = TypeVar("Result")
+_Job = TypeVar("_Job", bound="Job[Any, Any]")
+
+Report = Callable[[Progress], None]
+
+
+class Job(Struct, Generic[Progress, Result], frozen=True):
+    """The base of all jobs. A subclass has the arguments as fields, and names two more types.
+
+    For example, ``class CountBlobs(Job[None, int], frozen=True)`` reports no progress and returns a
+    number. Any type that msgspec can decode will do.
+    """
+
+    def decode_progress(self, data: bytes) -> Progress:
+        progress: Progress = msgpack.decode(data, type=self._types()[0])
+        return progress
+
+    def decode_result(self, data: bytes) -> Result:
+        result: Result = msgpack.decode(data, type=self._types()[1])
+        return result
+
+    def _types(self) -> tuple[Any, ...]:
+        return get_args(vars(type(self))["__orig_bases__"][0])
+
+
+class JobFailed(SosError):
+    """A job raised an error, was cancelled, or lost its gateway."""
+
+
+class JobHandlers:
+    """The gateway's table of jobs. A job is identified by the name of its class."""
+
+    def __init__(self) -> None:
+        self._handlers: dict[str, tuple[type, Callable[..., Awaitable[object]]]] = {}
+
+    def register(
+        self, job: type[_Job], handler: Callable[[_Job, Report[Any]], Awaitable[object]]
+    ) -> None:
+        """Run ``handler(job, report)`` for each job of this class."""
+        assert job.__name__ not in self._handlers
+        self._handlers[job.__name__] = (job, handler)
+
+    async def run(self, kind: str, arguments: bytes, report: Report[bytes]) -> bytes:
+        """Run an encoded job, and return its encoded result."""
+        job_type, handler = self._handlers[kind]
+        job: object = msgpack.decode(arguments, type=job_type)
+        return msgpack.encode(await handler(job, lambda progress: report(msgpack.encode(progress))))
