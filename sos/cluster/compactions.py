@@ -13,7 +13,7 @@ class Compactions:
 
     def __init__(self, member: LocalMember) -> None:
         self._member = member
-        self._turns = member.compaction_turns
+        self._turns = member.storage.compaction_turns
 
     def rows(self) -> list[CompactionRow]:
         """Return one row for each member, ordered by name."""

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from sos.base.limits import COMMIT_S_MAX, LEADER_SILENT_S_MAX, READ_BARRIER_S_MAX
 from sos.base.node_id import name_of
+from sos.base.values import value
 from sos.catalog.integrity import check_markers
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import FormationRecord, NodeId
@@ -27,7 +28,6 @@ from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.health.partitions import PartitionDetector
 from sos.cluster.health.under_replication import UnderReplicationMonitor
 from sos.cluster.health.webhooks import WebhookMonitor
-from sos.cluster.inbox import Inbox
 from sos.cluster.jobs import Jobs
 from sos.cluster.master_keys.local import LocalMasterKeys
 from sos.cluster.membership.discovery import PeerDiscovery
@@ -41,7 +41,6 @@ from sos.cluster.read_barrier import Barriers
 from sos.cluster.schedulers.balance import BalanceScheduler
 from sos.cluster.schedulers.compaction import Compaction
 from sos.cluster.schedulers.compaction_turns import CompactionTurns
-from sos.cluster.schedulers.lifecycle import LifecycleScheduler
 from sos.cluster.schedulers.log_holds import LogHolds
 from sos.cluster.schedulers.replica_reports import ReplicaReportQueue
 from sos.cluster.schedulers.resync import ResyncScheduler
@@ -87,67 +86,101 @@ class CorruptBodiesMarker:
         return self._may_exist
 
 
-@dataclass(frozen=True, kw_only=True, eq=False)
-class LocalMember:
-    """This node as a member: its components, and the queries that span several of them.
-
-    ``sos.node.wiring`` builds it and ``sos.node.replica`` drives it, all on one event loop.
-    """
+@value()
+class Consensus:
+    """The replicated log and catalog, and the paths by which requests and peers reach them."""
 
     node: NodeId
-    record: FormationRecord
-    data: Path
-    stop: Callable[[BaseException], None]  # Ends the process at once.
-
-    # Consensus and the request path.
     journal: FileJournal
     store: CatalogStore
     raft: RaftNode
     ticker: Ticker
+    transport: NodeTransport
+    node_tls: TlsCoordinator
+    peers: PeerState
+    cluster_clock: ClusterClock
+    feature_gate: FeatureGate
     proposer: Proposer
     core_proposals: CoreProposals
     barriers: Barriers
     feeds: FeedNotifier
-    feature_gate: FeatureGate
-    master_keys: LocalMasterKeys
-
-    # Communication with other cores and with this node's gateways.
-    transport: NodeTransport
-    node_tls: TlsCoordinator
-    inbox: Inbox
-    peers: PeerState
-    cluster_clock: ClusterClock
-    link: LinkServer
-    jobs: Jobs
-
-    # Membership.
-    discovery: PeerDiscovery
-    changes: PendingChange
-    change_requests: ChangeRequests
-    reconciler: MembershipReconciler
-
-    # Health.
-    disk: DiskSpaceMonitor
-    disk_admission: DiskAdmission
-    sync_times: SyncTimes
     digests: DigestMonitor
-    corrupt_bodies: CorruptBodiesMarker
-    blob_probes: BlobProbes
-    partitions: PartitionDetector
-    under_replication: UnderReplicationMonitor
-    webhooks: WebhookMonitor
 
-    # Background work.
+
+@value()
+class Replication:
+    """Verifies, counts and repairs the replicas of blobs."""
+
     inventory_generation: InventoryGeneration
     replica_reports: ReplicaReportQueue
     resync_scheduler: ResyncScheduler
     balance: BalanceScheduler
-    lifecycle: LifecycleScheduler
     scrubs: ScrubScheduler
+    under_replication: UnderReplicationMonitor
+
+
+@value()
+class Membership:
+    """Finds and probes the peers, and changes the member list."""
+
+    discovery: PeerDiscovery
+    changes: PendingChange
+    change_requests: ChangeRequests
+    reconciler: MembershipReconciler
+    blob_probes: BlobProbes
+    partitions: PartitionDetector
+
+
+@value()
+class LocalStorage:
+    """Watches this node's disk, and compacts or replaces its log and catalog files."""
+
+    disk: DiskSpaceMonitor
+    disk_admission: DiskAdmission
+    sync_times: SyncTimes
+    corrupt_bodies: CorruptBodiesMarker
     snapshots: SnapshotFetch
     log_holds: LogHolds
     compaction: Compaction
     compaction_turns: CompactionTurns
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class LocalMember:
+    """This node as a member: its four parts, and the queries that span several of them.
+
+    ``sos.node.wiring`` builds it and ``sos.node.replica`` drives it, all on one event loop.
+    """
+
+    # Each part is built from those above it.
+    consensus: Consensus
+    replication: Replication
+    membership: Membership
+    storage: LocalStorage
+
+    record: FormationRecord
+    data: Path
+    stop: Callable[[BaseException], None]  # Ends the process at once.
+    link: LinkServer
+    jobs: Jobs
+    master_keys: LocalMasterKeys
+    webhooks: WebhookMonitor
+
+    @property
+    def node(self) -> NodeId:
+        return self.consensus.node
+
+    @property
+    def raft(self) -> RaftNode:
+        return self.consensus.raft
+
+    @property
+    def store(self) -> CatalogStore:
+        return self.consensus.store
+
+    @property
+    def peers(self) -> PeerState:
+        return self.consensus.peers
 
     @property
     def leader(self) -> str | None:
@@ -168,7 +201,7 @@ class LocalMember:
 
     def connected(self) -> tuple[str, ...]:
         """Return the peers that have an open connection to this node."""
-        return self.transport.connected()
+        return self.consensus.transport.connected()
 
     @property
     def has_job_gateway(self) -> bool:
@@ -177,7 +210,9 @@ class LocalMember:
 
     def scrub_states(self) -> list[dict[str, Any]]:
         """Return each member's last scrub report, with the member's name added."""
-        rows = self.scrubs.states([NodeId(row.node) for row in self.raft.members.members])
+        rows = self.replication.scrubs.states(
+            [NodeId(row.node) for row in self.raft.members.members]
+        )
         return [{"name": name_of(row["node"]), **row} for row in rows]
 
     def decommissioned(self) -> list[str]:
@@ -194,7 +229,7 @@ class LocalMember:
 
     async def propose(self, command: Command, *, deadline_s: float = COMMIT_S_MAX) -> Result:
         """Commit a command that originates in the core. Raises: Unavailable, OutcomeUnknown."""
-        return await self.core_proposals.propose(command, deadline_s=deadline_s)
+        return await self.consensus.core_proposals.propose(command, deadline_s=deadline_s)
 
     async def is_ready(self, *, within_s: float = _BARRIER_S_MAX) -> bool:
         """Return whether a gateway is serving, a read barrier passes, and no key is missing."""
@@ -209,7 +244,7 @@ class LocalMember:
             if not done.done():
                 done.set_result(index)
 
-        self.barriers.request(passed)
+        self.consensus.barriers.request(passed)
         try:
             async with asyncio.timeout(within_s):
                 return await done is not None

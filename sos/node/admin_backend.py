@@ -125,7 +125,11 @@ class CoreAdminBackend:
 
     async def change_members(self, document: object, access_key: str) -> dict[str, Any] | None:
         member = self._state.member
-        return None if member is None else await member.change_requests.ask(document, access_key)
+        return (
+            None
+            if member is None
+            else await member.membership.change_requests.ask(document, access_key)
+        )
 
     async def rotate_master_key(self) -> bool | None:
         replica = self._state.replica
@@ -133,7 +137,7 @@ class CoreAdminBackend:
 
     async def rotate_cluster_key(self, key: str) -> tuple[str, list[str]] | None:
         member = self._state.member
-        return None if member is None else await member.node_tls.rotate_key(key)
+        return None if member is None else await member.consensus.node_tls.rotate_key(key)
 
     def scrub_states(self) -> list[dict[str, Any]]:
         member = self._state.member
@@ -145,7 +149,7 @@ class CoreAdminBackend:
 
     def start_scrub(self, request: str | None) -> str | None:
         member = self._state.member
-        return None if member is None else member.scrubs.start_now(request)
+        return None if member is None else member.replication.scrubs.start_now(request)
 
     def stop_now(self, error: BaseException) -> NoReturn:
         self._stop(error)
@@ -156,7 +160,7 @@ class CoreAdminBackend:
         Unreachable peers are not included, because they have metrics of their own.
         """
         replica = self._state.replica
-        is_member = replica is not None and replica.member.discovery.is_listed
+        is_member = replica is not None and replica.member.membership.discovery.is_listed
         warnings = rebuild.warnings(self._disk, self._config.node.data, is_member=is_member)
         # Both ports may use the same certificate.
         warnings += dict.fromkeys(text for one in self._certificates for text in one.warnings())
@@ -167,8 +171,8 @@ class CoreAdminBackend:
         warnings += replica.root_key.warnings()
         if self._state.disks is not None:
             warnings += self._state.disks.monitor.warnings()
-        warnings += member.node_tls.local.warnings()
-        if member.corrupt_bodies.exists():
+        warnings += member.consensus.node_tls.local.warnings()
+        if member.storage.corrupt_bodies.exists():
             warnings.append(
                 "inline bodies in this node's catalog are corrupt: they are repaired once a "
                 "majority is serving, or else the node rebuilds as an empty member; wait, and "
@@ -186,9 +190,9 @@ class CoreAdminBackend:
             links = self._transport.status()
         else:
             links = self._transport.status(lambda peer: member.peers.clock_ms(NodeId(peer)))
-            links = tuple(map(member.discovery.as_listed, links))
+            links = tuple(map(member.membership.discovery.as_listed, links))
         failing = [link for link in links if link.trouble is not None]
-        if member is not None and member.discovery.is_listed:
+        if member is not None and member.membership.discovery.is_listed:
             # A member ignores an unanswered `--join` address, whose node may have been removed.
             failing = [link for link in failing if link.name or link.refusal is not None]
         return [f"{link.where}: {link.trouble}" for link in failing]

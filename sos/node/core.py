@@ -62,7 +62,7 @@ from sos.node.admin_backend import CoreAdminBackend
 from sos.node.core_state import CoreState
 from sos.node.inheritance import Inheritance
 from sos.node.link_handler import CoreLinkHandler
-from sos.node.wiring import build_replica
+from sos.node.wiring import CoreResources, build_replica
 from sos.raft.log.journal import FileJournal
 from sos.raft.transport.boot_numbers import PeerBoots
 from sos.raft.transport.identity_rules import LocalIdentity
@@ -215,7 +215,7 @@ class CoreProcess:
         if journal is None:
             journal = startup.open_log(config, directory, disk=self._disk)
         store = self._open_catalog(directory, record, journal, config.test.dedupe_entries)
-        replica = build_replica(
+        resources = CoreResources(
             config=config,
             directory=directory,
             journal=journal,
@@ -231,6 +231,7 @@ class CoreProcess:
             is_new_cluster=not was_formed and directory.identity.node in member_nodes(record),
             stop=self.stop_now,
         )
+        replica = build_replica(resources)
         replica.master_key.check_at_start()
         replica.root_key.start()
         log.info("core.formed", cluster=record.cluster_id, root_keys=replica.root_key.path)
@@ -243,9 +244,9 @@ class CoreProcess:
         self._state.disks = NodeDisks(
             disks,
             replica.member.jobs,
-            replica.member.feature_gate,
+            replica.member.consensus.feature_gate,
             ids=self._ids,
-            on_change=replica.member.inventory_generation.advance,
+            on_change=replica.member.replication.inventory_generation.advance,
         )
         self._state.disks.start()
         replica.start()

@@ -30,13 +30,13 @@ class GatewayState:
         self._published = NodeState()
         self._is_removed = False
         self._cleanup_retry: asyncio.TimerHandle | None = None
-        member.node_tls.local.credentials.on_change(self.publish)
+        member.consensus.node_tls.local.credentials.on_change(self.publish)
 
     def publish(self) -> None:
         """Send the current state, unless it equals the last one sent."""
         member = self._member
         members, leader = member.raft.members, member.raft.leader
-        policy, admission = self._policy(), member.disk_admission
+        policy, admission = self._policy(), member.storage.disk_admission
         state = NodeState(
             node=member.node,
             cluster_id=member.record.cluster_id,
@@ -45,19 +45,19 @@ class GatewayState:
             applied_index=member.raft.applied_index,
             leader=None if leader is None else NodeId(leader),
             is_leader=member.raft.is_leader,
-            members=member.discovery.with_current_addresses(
+            members=member.membership.discovery.with_current_addresses(
                 member_states(members, own=member.node, connected=member.connected())
             ),
             write_quorum=write_quorum(members.members, policy.replicas),
             is_disk_low=not admission.accepts_blobs(members, policy.replicas),
             takes_rows=admission.accepts_rows(members, policy.replicas),
-            others=member.discovery.others(member.reconciler.learners),
+            others=member.membership.discovery.others(member.membership.reconciler.learners),
             is_removed=self._is_removed,
-            is_disk_full=member.disk.is_full,
-            is_clock_off=member.cluster_clock.is_own_clock_off,
+            is_disk_full=member.storage.disk.is_full,
+            is_clock_off=member.consensus.cluster_clock.is_own_clock_off,
             other_domains=self._other_domains(),
             reported_level=member.peers.lowest_reported_level(members.nodes),
-            tls=member.node_tls.local.credentials.state,
+            tls=member.consensus.node_tls.local.credentials.state,
             policy=policy,
             without_room=tuple(admission.low_members(members)),
         )
@@ -101,7 +101,7 @@ class GatewayState:
 
     def _remove_old_generations(self) -> None:
         # This runs in a thread, because unlinking a large file can outlast an election timeout.
-        if not self._member.ticker.is_stopped:
+        if not self._member.consensus.ticker.is_stopped:
             removal = self._loop.run_in_executor(None, self._member.store.remove_old_generations)
             removal.add_done_callback(self._on_cleanup_done)
 

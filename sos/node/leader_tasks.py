@@ -23,6 +23,7 @@ from sos.cluster.schedulers.delivery import DeliveryScheduler
 from sos.cluster.schedulers.feed_expiry import FeedExpiry
 from sos.cluster.schedulers.gc_watermark import WatermarkSamples
 from sos.cluster.schedulers.hold_expiry import HoldLeases
+from sos.cluster.schedulers.lifecycle import LifecycleScheduler
 from sos.cluster.schedulers.resync import MemberView
 from sos.raft.epochs import count_of
 from sos.raft.messages import encode_members
@@ -38,7 +39,13 @@ class LeaderTasks:
     """
 
     def __init__(
-        self, member: LocalMember, *, clock: Clock, gc_age_s: float, downgrade_window_s: float
+        self,
+        member: LocalMember,
+        lifecycle: LifecycleScheduler,
+        *,
+        clock: Clock,
+        gc_age_s: float,
+        downgrade_window_s: float,
     ) -> None:
         self._member = member
         self._clock = clock
@@ -47,12 +54,13 @@ class LeaderTasks:
         self._transfer_policy = LeaderTransferPolicy(clock)
         self._gc_samples = WatermarkSamples(clock=clock, age_s=gc_age_s)
         self._hold_leases = HoldLeases(clock)
+        self._lifecycle = lifecycle
         self._delivery = DeliveryScheduler(member.jobs, member.store.view)
         self._feed_expiry = FeedExpiry(
             clock=clock,
             open_view=member.store.view,
             propose=member.propose,
-            majority_time_ms=member.cluster_clock.majority_time_ms,
+            majority_time_ms=member.consensus.cluster_clock.majority_time_ms,
         )
         self._proposals: dict[type, asyncio.Task[None]] = {}  # Keyed by the command's type.
         self._loop = asyncio.get_running_loop()
@@ -63,13 +71,13 @@ class LeaderTasks:
     def reset(self) -> None:
         """Discard the state of the last term. Called when this node gains or loses leadership."""
         member = self._member
-        member.resync_scheduler.reset()
-        member.balance.reset()
-        member.lifecycle.reset()
+        member.replication.resync_scheduler.reset()
+        member.replication.balance.reset()
+        self._lifecycle.reset()
         self._delivery.reset()
-        member.under_replication.reset()
-        member.reconciler.reset()
-        member.partitions.reset()
+        member.replication.under_replication.reset()
+        member.membership.reconciler.reset()
+        member.membership.partitions.reset()
         self._hold_leases.reset()
         self._feed_expiry.reset()
         self._upgraded_at_s = None
@@ -78,23 +86,23 @@ class LeaderTasks:
         """Run the tasks that follow each report, then send the status table to ``peers``."""
         member = self._member
         self._record_recovery()
-        if (level := member.feature_gate.level_to_adopt()) is not None:
+        if (level := member.consensus.feature_gate.level_to_adopt()) is not None:
             self._propose(RaiseLevel(level=level))
         self._activate_part_counters()
         self._follow_holder_index()
-        member.reconciler.update(member_views(member))
+        member.membership.reconciler.update(member_views(member))
         views = member_views(member)  # Read again, because the reconciler may have added learners.
         self._transfer_if_disk_is_bad(own_disk, views)
         self._schedule_resyncs(views)
         self._balance(views)
-        member.lifecycle.update()
+        self._lifecycle.update()
         self._delivery.update()
         self._expire_holds()
         self._record_capacities()
-        if not member.proposer.is_blocked_by_full_disks:
+        if not member.consensus.proposer.is_blocked_by_full_disks:
             self._feed_expiry.update()
         count_replicas(member, views)
-        member.partitions.update(reporting_members(member), member.peers.unreached())
+        member.membership.partitions.update(reporting_members(member), member.peers.unreached())
         self._send_table(views, peers)
 
     def advance_gc_watermark(self) -> None:
@@ -165,7 +173,7 @@ class LeaderTasks:
         Without unfinished uploads, all counters are exact at any level.
         """
         member, now_s = self._member, self._clock.monotonic()
-        if not member.feature_gate.can_count_parts():
+        if not member.consensus.feature_gate.can_count_parts():
             self._upgraded_at_s = None
         elif self._upgraded_at_s is None:
             self._upgraded_at_s = now_s
@@ -202,7 +210,7 @@ class LeaderTasks:
         rows = (
             row
             for row in member.raft.members.members
-            if row.name != member.changes.member_to_remove
+            if row.name != member.membership.changes.member_to_remove
         )
         staying = {row.node for row in rows if row.is_voter and not row.leaving} - {member.node}
         return [
@@ -219,12 +227,12 @@ class LeaderTasks:
         raft = self._member.raft
         leaving = {row.node for row in raft.members.members if row.leaving}
         staying = [view for view in views if view.node not in leaving]
-        self._member.resync_scheduler.update(staying, commit_index=raft.commit_index)
+        self._member.replication.resync_scheduler.update(staying, commit_index=raft.commit_index)
 
     def _balance(self, views: list[MemberView]) -> None:
         """Keep repair and rebalancing running, and mark members as out or back."""
         member = self._member
-        mark = member.balance.update(views, member.discovery.away_s())
+        mark = member.replication.balance.update(views, member.membership.discovery.away_s())
         if mark is not None and self._propose(mark):
             log.warning("core.member.out" if mark.is_out else "core.member.back", member=mark.name)
 
@@ -244,7 +252,7 @@ class LeaderTasks:
         If every survivor supports it, the feature level that makes version ids unique across
         epochs is committed first. See docs/internals/recovery.md.
         """
-        raft, gate = self._member.raft, self._member.feature_gate
+        raft, gate = self._member.raft, self._member.consensus.feature_gate
         survivors = raft.list_to_record
         if survivors is None or gate.awaits_reports():
             return
@@ -264,7 +272,7 @@ class LeaderTasks:
         because the next run repeats it. ``then`` is called after the commit, on the leader.
         """
         kind = type(command)
-        if kind in self._proposals or self._member.proposer.is_blocked_by_full_disks:
+        if kind in self._proposals or self._member.consensus.proposer.is_blocked_by_full_disks:
             return False
         self._proposals[kind] = self._loop.create_task(self._commit(command, then))
         return True

@@ -44,14 +44,14 @@ class CoreLinkHandler:
         self._metrics.forget(connection)
         if (member := self._state.member) is not None:
             member.jobs.gateway_lost(connection)
-            member.feeds.forget_gateway(connection)
+            member.consensus.feeds.forget_gateway(connection)
             # The gateway may have known of lost replicas that it had not reported yet.
-            member.inventory_generation.advance()
+            member.replication.inventory_generation.advance()
 
     def on_operations(self, connection: GatewayConnection, operations: list[Row]) -> None:
         replica = self._state.replica
         if replica is not None and not replica.epoch_fence.is_checking:
-            replica.member.proposer.submit(operations, connection)
+            replica.member.consensus.proposer.submit(operations, connection)
             return
         for row in operations:
             connection.answer(row[0], Answer.NO_LEADER)
@@ -70,12 +70,12 @@ class CoreLinkHandler:
                 barrier = Barrier(generation=member.store.generation, index=index)
                 connection.pass_barrier(round_number, barrier)
 
-        member.barriers.request(done)
+        member.consensus.barriers.request(done)
 
     def on_watch(self, connection: GatewayConnection, bucket_id: int, watch: Watch) -> None:
         # The gateway repeats its watches when it learns that the node belongs to a cluster.
         if (member := self._state.member) is not None:
-            member.feeds.set_watch(connection, bucket_id, watch)
+            member.consensus.feeds.set_watch(connection, bucket_id, watch)
 
     def on_holders(
         self,
@@ -88,7 +88,7 @@ class CoreLinkHandler:
         if (member := self._state.member) is None:
             connection.answer_holders(report, False)
         else:
-            member.replica_reports.add(
+            member.replication.replica_reports.add(
                 gained,
                 lost,
                 lambda is_done: connection.answer_holders(report, is_done),
@@ -99,10 +99,10 @@ class CoreLinkHandler:
         self, connection: GatewayConnection, job_id: int, values: dict[str, Any]
     ) -> None:
         if (member := self._state.member) is not None:
-            member.resync_scheduler.progress(job_id, values)
-            member.balance.take_progress(job_id, values)
-            member.scrubs.progress(job_id, values)
-            member.snapshots.take_progress(job_id, values)
+            member.replication.resync_scheduler.progress(job_id, values)
+            member.replication.balance.take_progress(job_id, values)
+            member.replication.scrubs.progress(job_id, values)
+            member.storage.snapshots.take_progress(job_id, values)
             member.jobs.progress(job_id, values)
 
     def on_job_done(
@@ -122,10 +122,12 @@ class CoreLinkHandler:
         corrupt row again, and reports the damage.
         """
         member = self._state.member
-        if member is None or member.ticker.is_stopped:
+        if member is None or member.consensus.ticker.is_stopped:
             return
         try:
-            if member.disk_admission.can_apply() and member.store.restore_row(row_key, original):
+            if member.storage.disk_admission.can_apply() and member.store.restore_row(
+                row_key, original
+            ):
                 log.error("core.catalog.restored", row=describe(row_key))
         except FatalStop as error:
             self._stop(error)

@@ -47,8 +47,8 @@ class MemberListWatcher:
         self.last_seen = member.raft.members
         try:
             self._update_only_member_marker()
-            member.discovery.update()
-            if not self._has_been_listed and member.discovery.is_listed:
+            member.membership.discovery.update()
+            if not self._has_been_listed and member.membership.discovery.is_listed:
                 self._on_first_listed()
         except NodeRemoved as error:
             self._on_removed(error)
@@ -70,7 +70,7 @@ class MemberListWatcher:
 
     def _on_first_listed(self) -> None:
         if not self._was_member_at_start:
-            self._member.transport.reset_boot_numbers()
+            self._member.consensus.transport.reset_boot_numbers()
         # Now that this node is a member, it needs only its newest quarantined directory.
         try:
             quarantine.drop_oldest(self._disk, self._data)
@@ -84,6 +84,6 @@ class MemberListWatcher:
             return
         self.removal_reason = str(error)
         log.error("core.removed", why=str(error))
-        self._member.change_requests.end()
+        self._member.membership.change_requests.end()
         self._loop.call_later(_REMOVAL_GRACE_S, self._gateway_state.announce_removal)
         self._loop.call_later(_REMOVAL_GRACE_S + DRAIN_S_MAX, self._member.stop, error)

@@ -93,38 +93,38 @@ class Reporter:
         report, disk = self._node_report(), self._disk_report()
         peers = member.connected()
         self._send_reports(peers, report, disk)
-        member.node_tls.report()
-        member.proposer.is_blocked_by_full_disks = (
-            member.disk_admission.do_full_disks_block_commits(
+        member.consensus.node_tls.report()
+        member.consensus.proposer.is_blocked_by_full_disks = (
+            member.storage.disk_admission.do_full_disks_block_commits(
                 member.raft.members, {*member.connected(), member.node}
             )
         )
-        member.discovery.announce()
+        member.membership.discovery.announce()
         self._member_list.refresh()
         self._report_to_leader()
         if member.raft.is_leader:
             self._leader_tasks.run(disk, peers)
-            if not member.proposer.is_blocked_by_full_disks:
-                member.node_tls.lead()
-        member.proposer.expire()
-        member.core_proposals.expire()
-        member.scrubs.update()
+            if not member.consensus.proposer.is_blocked_by_full_disks:
+                member.consensus.node_tls.lead()
+        member.consensus.proposer.expire()
+        member.consensus.core_proposals.expire()
+        member.replication.scrubs.update()
         self._gateway_state.publish()
 
     def _node_report(self) -> NodeReport:
         member = self.member
         return NodeReport(
             applied_index=member.raft.applied_index,
-            digests=member.digests.recent(),
-            is_disk_low=member.disk.is_low,
+            digests=member.consensus.digests.recent(),
+            is_disk_low=member.storage.disk.is_low,
             # A node with corrupt bodies may still have to rebuild. Reporting it as unfit keeps a
             # leader of any release from counting it as in sync.
             is_fit=member.has_job_gateway
-            and not member.corrupt_bodies.exists()
+            and not member.storage.corrupt_bodies.exists()
             and not member.master_keys.missing(),
             version=__version__,
-            free_bytes=member.disk.free_bytes,
-            inventory_generation=member.inventory_generation.value,
+            free_bytes=member.storage.disk.free_bytes,
+            inventory_generation=member.replication.inventory_generation.value,
             level=features.LEVEL,
             settings=self._settings,
             master_keys=member.master_keys.wrapper.key_ids(),
@@ -134,10 +134,10 @@ class Reporter:
     def _disk_report(self) -> DiskReport:
         member = self.member
         return DiskReport(
-            sync_s=member.sync_times.typical_s(),
-            is_full=member.disk.is_full,
-            is_rolled_back=bool(member.discovery.rollback.accusers),
-            takes_rows=member.disk_admission.is_low_but_accepts_rows(),
+            sync_s=member.storage.sync_times.typical_s(),
+            is_full=member.storage.disk.is_full,
+            is_rolled_back=bool(member.membership.discovery.rollback.accusers),
+            takes_rows=member.storage.disk_admission.is_low_but_accepts_rows(),
             is_hung=any(gateway.is_disk_hung for gateway in member.link.connections),
         )
 
@@ -157,7 +157,7 @@ class Reporter:
         member.peers.take_report(member.node, report, commit_index=raft.commit_index)
         member.peers.take_disk(member.node, disk)
         member.peers.take_clock(member.node, wall_ms)
-        member.cluster_clock.check_own_clock(wall_ms)
+        member.consensus.cluster_clock.check_own_clock(wall_ms)
 
     def _report_to_leader(self) -> None:
         """Send the leader this node's connectivity, space and snapshot download progress."""
@@ -169,10 +169,12 @@ class Reporter:
             and (report := member.peers.report(NodeId(row.node)))
             and report.is_fit
         ]
-        probes = member.blob_probes
-        probes.probe_members(fit if member.discovery.is_listed and member.has_job_gateway else ())
+        probes = member.membership.blob_probes
+        probes.probe_members(
+            fit if member.membership.discovery.is_listed and member.has_job_gateway else ()
+        )
         unreached = ConnectivityReport(
-            cores=tuple(member.discovery.away_s()),
+            cores=tuple(member.membership.discovery.away_s()),
             blob_ports=probes.failing_ports(),
             tried=probes.confirmed_members(),
         )
@@ -184,24 +186,28 @@ class Reporter:
             member.raft.send_app(leader, messages.encode_connectivity(unreached))
             if member.peers.supports(NodeId(leader), features.LEVEL_TRANSACTIONS):
                 member.raft.send_app(leader, messages.encode_storage(storage))
-            if (progress := member.snapshots.progress()) is not None:
+            if (progress := member.storage.snapshots.progress()) is not None:
                 member.raft.send_app(leader, messages.encode_snapshot_progress(progress))
 
 
 def _check_disk_space(member: LocalMember, gateway_state: GatewayState) -> None:
-    if member.disk.look():
-        log.warning("core.disk", is_low=member.disk.is_low, free_bytes=member.disk.free_bytes)
+    if member.storage.disk.look():
+        log.warning(
+            "core.disk",
+            is_low=member.storage.disk.is_low,
+            free_bytes=member.storage.disk.free_bytes,
+        )
         gateway_state.publish()
 
 
 def _compact_catalog(member: LocalMember, leader_tasks: LeaderTasks) -> None:
     hand_over = leader_tasks.transfer_before_compaction
-    member.compaction.update(hand_over)
-    member.compaction_turns.update(hand_over, has_leader=member.leader is not None)
+    member.storage.compaction.update(hand_over)
+    member.storage.compaction_turns.update(hand_over, has_leader=member.leader is not None)
 
 
 def _compact_log(member: LocalMember) -> None:
-    member.log_holds.update(member.peers.applied)
+    member.storage.log_holds.update(member.peers.applied)
     member.raft.compact(member.store.durable_index)
 
 
@@ -218,6 +224,6 @@ def _compare_digests(member: LocalMember) -> None:
     # The digest of the newest entry is included, so that an idle cluster compares all its data.
     own = {**dict(digests.kept), digests.applied_index: digests.chain}
     try:
-        member.digests.compare(own, member.raft.members)
+        member.consensus.digests.compare(own, member.raft.members)
     except FatalStop as error:
         member.stop(error)

@@ -48,7 +48,7 @@ class PositionPublisher:
         if self._has_caught_up or self._is_catching_up or self._member.raft.leader is None:
             return
         self._is_catching_up = True
-        self._member.barriers.request(self._on_barrier)
+        self._member.consensus.barriers.request(self._on_barrier)
 
     def _on_barrier(self, index: int | None) -> None:
         self._is_catching_up = False

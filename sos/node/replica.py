@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from sos.base.clock import Clock
 from sos.base.errors import FatalStop
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
+from sos.cluster.inbox import Inbox
 from sos.cluster.local_member import LocalMember
 from sos.cluster.master_keys.rotation import MasterKeyRotation
 from sos.cluster.messages import encode_log_end
@@ -23,38 +25,26 @@ from sos.node.periodic import PeriodicTask, Reporter
 from sos.node.position_publisher import PositionPublisher
 
 
+@dataclass(kw_only=True, eq=False)
 class Replica:
     """This node's replica of the catalog. It drives the components in ``member``."""
 
-    def __init__(
-        self,
-        member: LocalMember,
-        *,
-        clock: Clock,
-        root_key: RootKeySync,
-        master_key: MasterKeyRotation,
-        first_readiness: FirstReadiness,
-        epoch_fence: EpochFence,
-        member_list: MemberListWatcher,
-        gateway_state: GatewayState,
-        position: PositionPublisher,
-        leader_tasks: LeaderTasks,
-        reporter: Reporter,
-        tasks: Sequence[PeriodicTask],
-    ) -> None:
-        self.member = member
-        self.root_key = root_key
-        self.master_key = master_key
-        self.first_readiness = first_readiness
-        self.epoch_fence = epoch_fence
-        self.member_list = member_list
-        self._clock = clock
-        self._gateway_state = gateway_state
-        self._position = position
-        self._leader_tasks = leader_tasks
-        self._reporter = reporter
-        self._tasks = tasks
-        self._backlog = ApplyBacklog(clock=clock)
+    member: LocalMember
+    inbox: Inbox
+    clock: Clock
+    root_key: RootKeySync
+    master_key: MasterKeyRotation
+    first_readiness: FirstReadiness
+    epoch_fence: EpochFence
+    member_list: MemberListWatcher
+    gateway_state: GatewayState
+    position: PositionPublisher
+    leader_tasks: LeaderTasks
+    reporter: Reporter
+    tasks: Sequence[PeriodicTask]
+
+    def __post_init__(self) -> None:
+        self._backlog = ApplyBacklog(clock=self.clock)
         # The leadership as of the previous tick.
         self._leader: str | None = None
         self._is_leader = False
@@ -63,15 +53,15 @@ class Replica:
     def start(self) -> None:
         """Dial the members, start Raft and the timers, and send the gateways their first state."""
         member = self.member
-        member.disk.look()
-        member.node_tls.follow_catalog()
+        member.storage.disk.look()
+        member.consensus.node_tls.follow_catalog()
         self.member_list.refresh()
-        member.transport.set_raft_handler(self)
+        member.consensus.transport.set_raft_handler(self)
         member.raft.begin()
-        member.ticker.start()
-        for task in self._tasks:
-            member.ticker.repeat(task.period_s, task.run)
-        self._gateway_state.publish()
+        member.consensus.ticker.start()
+        for task in self.tasks:
+            member.consensus.ticker.repeat(task.period_s, task.run)
+        self.gateway_state.publish()
         self.master_key.start()
         self.first_readiness.start()
 
@@ -91,12 +81,12 @@ class Replica:
         self.root_key.stop()
         self.master_key.stop()
         self.first_readiness.stop()
-        self.member.ticker.stop()
-        await self.member.compaction.wait()
+        self.member.consensus.ticker.stop()
+        await self.member.storage.compaction.wait()
 
     def close(self) -> None:
         """Reject queued operations, then close the journal and catalog. Call ``quiesce`` first."""
-        self.member.proposer.reject_queued()
+        self.member.consensus.proposer.reject_queued()
         self.member.raft.close()
         self.member.store.close()
 
@@ -110,15 +100,15 @@ class Replica:
             member.stop(error)
             return
         member.link.applied_index = raft.applied_index
-        self._position.catch_up()
-        self._position.publish()
-        member.barriers.release()
-        member.feeds.release()
-        member.reconciler.on_raft_tick()
+        self.position.catch_up()
+        self.position.publish()
+        member.consensus.barriers.release()
+        member.consensus.feeds.release()
+        member.membership.reconciler.on_raft_tick()
         if self._backlog.has_just_cleared(
             applied_index=raft.applied_index, commit_index=raft.commit_index
         ):
-            self._reporter.report()
+            self.reporter.report()
         if raft.members is not self.member_list.last_seen:
             self.member_list.refresh()
         leader = raft.leader
@@ -128,51 +118,51 @@ class Replica:
     def _on_leader_change(self, leader: str | None) -> None:
         member = self.member
         self._leader = leader
-        member.proposer.abandon_forwarded(lambda target: target != leader)
+        member.consensus.proposer.abandon_forwarded(lambda target: target != leader)
         if self._is_leader != member.raft.is_leader:
             self._is_leader = member.raft.is_leader
             if not self._is_leader:
                 self._stepped_down.set()
-                self._leader_tasks.on_step_down()
-                member.proposer.reject_queued()
-            self._leader_tasks.reset()
+                self.leader_tasks.on_step_down()
+                member.consensus.proposer.reject_queued()
+            self.leader_tasks.reset()
         log.info("core.leader", leader=leader, term=member.raft.term, self_leads=self._is_leader)
-        self._gateway_state.publish()
+        self.gateway_state.publish()
 
     # The transport calls the next three methods (``RaftHandler``).
 
     def on_connected(self, peer: str) -> None:
         member = self.member
-        if member.ticker.is_stopped:
+        if member.consensus.ticker.is_stopped:
             return
         # The log end goes first, so that a rolled-back disk is detected before its node can vote.
         member.raft.send_app(peer, encode_log_end(member.raft.log_end, member.raft.last_applied))
         member.raft.on_connected(peer)
-        member.feeds.announce(peer)
-        member.discovery.silent_since[NodeId(peer)] = self._clock.monotonic()
-        self._gateway_state.publish()
+        member.consensus.feeds.announce(peer)
+        member.membership.discovery.silent_since[NodeId(peer)] = self.clock.monotonic()
+        self.gateway_state.publish()
 
     def on_disconnected(self, peer: str) -> None:
         member, node = self.member, NodeId(peer)
-        if member.ticker.is_stopped:
+        if member.consensus.ticker.is_stopped:
             return
-        if member.discovery.is_listed:
+        if member.membership.discovery.is_listed:
             member.peers.record_durable_index(node, member.raft.durable_index_of(peer))
         member.raft.on_disconnected(peer)
         member.peers.forget(node)
-        member.feeds.set_peer_watches(peer, frozenset())
-        member.discovery.announcements.forget(node)
-        member.discovery.relocated.forget(node)
-        member.discovery.silent_since.pop(node, None)
-        member.proposer.abandon_forwarded(lambda target: target == peer)
-        self._gateway_state.publish()
+        member.consensus.feeds.set_peer_watches(peer, frozenset())
+        member.membership.discovery.announcements.forget(node)
+        member.membership.discovery.relocated.forget(node)
+        member.membership.discovery.silent_since.pop(node, None)
+        member.consensus.proposer.abandon_forwarded(lambda target: target == peer)
+        self.gateway_state.publish()
 
     def on_frame(self, peer: str, frame: bytes) -> None:
         """Pass a frame to Raft. Raises: MessageRefused, on which the transport disconnects."""
         member = self.member
-        if member.ticker.is_stopped:
+        if member.consensus.ticker.is_stopped:
             return
-        member.discovery.silent_since.pop(NodeId(peer), None)
+        member.membership.discovery.silent_since.pop(NodeId(peer), None)
         try:
             member.raft.on_frame(peer, frame)
         except FatalStop as error:

@@ -10,6 +10,7 @@ from typing import Final
 from sos.base.clock import Clock, IdSource
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
+from sos.base.values import value
 from sos.catalog.schema.codec import decode_formation, has_long_report
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
@@ -30,7 +31,15 @@ from sos.cluster.health.under_replication import UnderReplicationMonitor
 from sos.cluster.health.webhooks import WebhookMonitor
 from sos.cluster.inbox import Inbox
 from sos.cluster.jobs import Jobs
-from sos.cluster.local_member import CorruptBodiesMarker, InventoryGeneration, LocalMember
+from sos.cluster.local_member import (
+    Consensus,
+    CorruptBodiesMarker,
+    InventoryGeneration,
+    LocalMember,
+    LocalStorage,
+    Membership,
+    Replication,
+)
 from sos.cluster.master_keys.local import LocalMasterKeys
 from sos.cluster.master_keys.rotation import MasterKeyRotation
 from sos.cluster.member_list import to_raft_list
@@ -53,7 +62,7 @@ from sos.cluster.schedulers.compaction_turns import CompactionTurns
 from sos.cluster.schedulers.lifecycle import LifecycleScheduler
 from sos.cluster.schedulers.log_holds import LogHolds
 from sos.cluster.schedulers.replica_reports import ReplicaReportQueue
-from sos.cluster.schedulers.resync import ResyncScheduler
+from sos.cluster.schedulers.resync import MemberView, ResyncScheduler
 from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch, installed_at
 from sos.cluster.ticker import Ticker
@@ -86,62 +95,92 @@ _APPLY_GATHER_S: Final = 0.04
 _GC_PERIODS_PER_LIFECYCLE_RUN: Final = 60
 
 
-def build_replica(
-    *,
-    config: Config,
-    directory: DataDirectory,
-    journal: FileJournal,
-    store: CatalogStore,
-    transport: NodeTransport,
-    tls: LocalTls,
-    link: LinkServer,
-    position_page: Page,
-    clock: Clock,
-    ids: IdSource,
-    disk: MeasuredDisk,
-    blob_disks: Callable[[], Sequence[DiskUsage]],
-    is_new_cluster: bool,
-    stop: Callable[[BaseException], None],
-) -> Replica:
-    """Build a replica that has not started yet. Must be called on the event loop.
+@value()
+class CoreResources:
+    """What the core has opened before it runs as a member."""
 
-    Some components depend on each other in a cycle. The lambdas below refer to variables that are
-    assigned further down, which is safe because no constructor calls its callbacks.
-    """
-    identity = directory.identity
-    assert isinstance(identity.formation, Formed)
-    node, data = identity.node, Path(config.node.data)
+    config: Config
+    directory: DataDirectory
+    journal: FileJournal
+    store: CatalogStore
+    transport: NodeTransport
+    tls: LocalTls
+    link: LinkServer
+    position_page: Page
+    clock: Clock
+    ids: IdSource
+    disk: MeasuredDisk
+    blob_disks: Callable[[], Sequence[DiskUsage]]
+    is_new_cluster: bool
+    stop: Callable[[BaseException], None]
 
-    # Consensus and the request path.
-    ticker = Ticker(lambda: replica.tick())
-    disk_space = DiskSpaceMonitor(config.node.data, sizes=disk_sizes(config), blob_disks=blob_disks)
+
+def build_replica(given: CoreResources) -> Replica:
+    """Build a replica that has not started yet. Must be called on the event loop."""
+    # This is the only forward reference. It is safe because no constructor calls its callbacks.
+    events = _Events(lambda: replica)
+    replica: Replica = _build_drivers(given, _build_member(given, events))
+    return replica
+
+
+def _build_member(given: CoreResources, events: _Events) -> LocalMember:
+    config, formation = given.config, given.directory.identity.formation
+    assert isinstance(formation, Formed)
+    jobs = Jobs(given.link)
+    disk_space = DiskSpaceMonitor(
+        config.node.data, sizes=disk_sizes(config), blob_disks=given.blob_disks
+    )
+    consensus = _build_consensus(given, events, formation, disk_space.floor_bytes)
+    replication = _build_replication(given, jobs, consensus)
+    membership = _build_membership(given, events, jobs, consensus, replication)
+    return LocalMember(
+        consensus=consensus,
+        replication=replication,
+        membership=membership,
+        storage=_build_storage(given, events, jobs, consensus, membership.discovery, disk_space),
+        record=decode_formation(formation.record),
+        data=Path(config.node.data),
+        stop=given.stop,
+        link=given.link,
+        jobs=jobs,
+        master_keys=LocalMasterKeys(
+            MasterKeys(config.secrets.master_key, config.secrets.master_key_file), given.store
+        ),
+        webhooks=WebhookMonitor(given.store.view, given.clock),
+    )
+
+
+def _build_consensus(
+    given: CoreResources, events: _Events, formation: Formed, floor_bytes: int
+) -> Consensus:
+    identity = given.directory.identity
+    node, store, transport, clock = identity.node, given.store, given.transport, given.clock
     listed = store.members()
     raft = RaftNode(
         self_id=node,
         members=to_raft_list(listed.members, epoch=listed.epoch),
         recovered=decode_members(identity.recovered) if identity.recovered else None,
-        journal=journal,
+        journal=given.journal,
         machine=store,
         links=transport,
         clock=clock,
-        ids=ids,
+        ids=given.ids,
         settings=RaftSettings(
             apply_gather_s=_APPLY_GATHER_S,
-            entry_free_bytes_min=disk_space.floor_bytes,
-            vote_free_bytes_min=min(disk_space.floor_bytes // 8, MIB),
+            entry_free_bytes_min=floor_bytes,
+            vote_free_bytes_min=min(floor_bytes // 8, MIB),
         ),
         installed_at=installed_at(store.boundary),
-        listener=_RaftEvents(ticker, lambda: member, lambda: position),
+        listener=events,
     )
     peers = PeerState(clock=clock)
-    cluster_clock = ClusterClock(members=lambda: raft.members, clocks_ms=peers.clocks_ms)
     feature_gate = FeatureGate(
         node=node,
         raft=raft,
         store=store,
         peers=peers,
         connected=transport.connected,
-        is_new_cluster=is_new_cluster,
+        is_new_cluster=given.is_new_cluster,
     )
     proposer = Proposer(
         raft,
@@ -149,98 +188,100 @@ def build_replica(
         lowest_level=feature_gate.supported_level,
         awaits_level_reports=feature_gate.awaits_reports,
     )
-    barriers = Barriers(raft)
-    feeds = FeedNotifier(
-        raft, take_changed=store.take_changed_feeds, broadcast=partial(_broadcast, raft, transport)
-    )
     core_proposals = CoreProposals(
-        proposer, clock=clock, session=ids.random_bytes(8), applied=lambda: raft.applied_index
+        proposer, clock=clock, session=given.ids.random_bytes(8), applied=lambda: raft.applied_index
     )
-    node_tls = TlsCoordinator(
-        tls,
+    return Consensus(
         node=node,
-        cluster_id=identity.formation.cluster_id,
-        raft=raft,
+        journal=given.journal,
         store=store,
+        raft=raft,
+        transport=transport,
         peers=peers,
         feature_gate=feature_gate,
-        proposals=core_proposals,
-        connected=transport.connected,
-        stop=stop,
+        proposer=proposer,
+        core_proposals=core_proposals,
+        ticker=events.ticker,
+        digests=DigestMonitor(node, peers),
+        cluster_clock=ClusterClock(members=lambda: raft.members, clocks_ms=peers.clocks_ms),
+        barriers=Barriers(raft),
+        feeds=FeedNotifier(
+            raft,
+            take_changed=store.take_changed_feeds,
+            broadcast=partial(_broadcast, raft, transport),
+        ),
+        node_tls=TlsCoordinator(
+            given.tls,
+            node=node,
+            cluster_id=formation.cluster_id,
+            raft=raft,
+            store=store,
+            peers=peers,
+            feature_gate=feature_gate,
+            proposals=core_proposals,
+            connected=transport.connected,
+            stop=given.stop,
+        ),
     )
 
-    # Background work. Gateway 0 runs the jobs, and the core schedules them.
-    jobs = Jobs(link)
+
+def _build_replication(given: CoreResources, jobs: Jobs, consensus: Consensus) -> Replication:
+    identity, node, store, clock = (
+        given.directory.identity,
+        consensus.node,
+        given.store,
+        given.clock,
+    )
     inventory_generation = InventoryGeneration(identity.boot)
-    replica_reports = ReplicaReportQueue(
-        core_proposals.propose,
-        node=node,
-        boot=identity.boot,
-        are_counted=partial(_are_replicas_recorded, store, node),
-        on_overflow=inventory_generation.advance,
-        last_sequence=partial(_last_report_sequence, store, node),
+    return Replication(
+        inventory_generation=inventory_generation,
+        replica_reports=ReplicaReportQueue(
+            consensus.core_proposals.propose,
+            node=node,
+            boot=identity.boot,
+            are_counted=partial(_are_replicas_recorded, store, node),
+            on_overflow=inventory_generation.advance,
+            last_sequence=partial(_last_report_sequence, store, node),
+        ),
+        resync_scheduler=ResyncScheduler(
+            clock=clock,
+            start_job=jobs.start,
+            cancel_job=jobs.cancel,
+            compare_period_s=given.config.test.compare_period_s,
+        ),
+        balance=BalanceScheduler(
+            clock=clock, open_view=store.view, start_job=jobs.start, cancel_job=jobs.cancel
+        ),
+        scrubs=ScrubScheduler(
+            node=node,
+            start_job=jobs.start,
+            broadcast=partial(_broadcast, consensus.raft, consensus.transport),
+            clock=clock,
+            ids=given.ids,
+        ),
+        under_replication=UnderReplicationMonitor(clock=clock, start_job=jobs.start),
     )
-    resync_scheduler = ResyncScheduler(
-        clock=clock,
-        start_job=jobs.start,
-        cancel_job=jobs.cancel,
-        compare_period_s=config.test.compare_period_s,
-    )
-    balance = BalanceScheduler(
-        clock=clock, open_view=store.view, start_job=jobs.start, cancel_job=jobs.cancel
-    )
-    lifecycle = LifecycleScheduler(
-        clock=clock,
-        now_ms=cluster_clock.majority_time_ms,
-        start_job=jobs.start,
-        cancel_job=jobs.cancel,
-        period_s=config.test.sweep_period_s * _GC_PERIODS_PER_LIFECYCLE_RUN,
-    )
-    scrubs = ScrubScheduler(
-        node=node,
-        start_job=jobs.start,
-        broadcast=partial(_broadcast, raft, transport),
-        clock=clock,
-        ids=ids,
-    )
-    snapshots = SnapshotFetch(
-        raft=raft,
-        store=store,
-        sources=lambda: discovery.connected_members(),
-        start_job=jobs.start,
-        cancel_job=jobs.cancel,
-        on_installed=lambda: gateway_state.switch_generation(),
-    )
-    compaction = Compaction(
-        store=store,
-        disk=disk_space,
-        clock=clock,
-        on_swapped=lambda: gateway_state.switch_generation(keep_old_s=0.0),
-    )
-    compaction_turns = CompactionTurns(
-        node=node,
-        compaction=compaction,
-        store=store,
-        disk=disk_space,
-        clock=clock,
-        settle_s=config.test.compaction_settle_s,
-        peers=partial(_peers_taking_turns, transport, peers),
-        send=raft.send_app,
-    )
-    log_holds = LogHolds(raft=raft, store=store, clock=clock)
 
-    # Membership.
+
+def _build_membership(
+    given: CoreResources,
+    events: _Events,
+    jobs: Jobs,
+    consensus: Consensus,
+    replication: Replication,
+) -> Membership:
+    node, raft, store, peers = consensus.node, consensus.raft, consensus.store, consensus.peers
+    clock = given.clock
     discovery = PeerDiscovery(
         node=node,
-        config=config,
+        config=given.config,
         raft=raft,
         store=store,
-        transport=transport,
+        transport=consensus.transport,
         clock=clock,
         peers=peers,
     )
     changes = PendingChange(clock=clock)
-    under_replication = UnderReplicationMonitor(clock=clock, start_job=jobs.start)
     blob_probes = BlobProbes(jobs.start, clock)
     reconciler = MembershipReconciler(
         node=node,
@@ -249,108 +290,106 @@ def build_replica(
         store=store,
         discovery=discovery,
         peers=peers,
-        resync_scheduler=resync_scheduler,
+        resync_scheduler=replication.resync_scheduler,
         changes=changes,
-        views=lambda: member_views(member),
-        under_replication=under_replication,
+        views=events.member_views,
+        under_replication=replication.under_replication,
         reach=blob_probes,
-        removal_check=RemovalCheck(resync_scheduler, scrubs),
+        removal_check=RemovalCheck(replication.resync_scheduler, replication.scrubs),
         replication=ReplicationReader(
-            clock=clock, open_view=store.view, peers=peers, progress=balance.progress
+            clock=clock, open_view=store.view, peers=peers, progress=replication.balance.progress
         ),
-        away_s_min=config.test.wiped_away_s,
+        away_s_min=given.config.test.wiped_away_s,
         # A learner must support every command that is in the catalog or on its way there.
-        level=lambda: max(feature_gate.applied_level(), proposer.level),
-        supported_level=feature_gate.supported_level,
+        level=lambda: max(consensus.feature_gate.applied_level(), consensus.proposer.level),
+        supported_level=consensus.feature_gate.supported_level,
     )
-    change_requests = ChangeRequests(
-        raft,
-        changes,
-        barrier=barriers.request,
-        situation=reconciler.situation,
-        removed=lambda: None if member_list.removal_reason is None else node,
-        claimed_leader=peers.table_sender,
-        running=lambda: _reachable_members(member),
-        probe_identity=transport.probe_identity,
-        is_valid_root=lambda access_key: root_key.is_valid(access_key),
-        reported_level=lambda: peers.lowest_reported_level(raft.members.nodes),
-    )
-
-    member: LocalMember = LocalMember(
-        node=node,
-        record=decode_formation(identity.formation.record),
-        data=data,
-        stop=stop,
-        journal=journal,
-        store=store,
-        raft=raft,
-        ticker=ticker,
-        proposer=proposer,
-        core_proposals=core_proposals,
-        barriers=barriers,
-        feeds=feeds,
-        feature_gate=feature_gate,
-        master_keys=LocalMasterKeys(
-            MasterKeys(config.secrets.master_key, config.secrets.master_key_file), store
-        ),
-        transport=transport,
-        node_tls=node_tls,
-        inbox=Inbox(
-            raft=raft,
-            proposer=proposer,
-            peers=peers,
-            snapshots=snapshots,
-            scrubs=scrubs,
-            discovery=discovery,
-            change_requests=change_requests,
-            log_holds=log_holds,
-            node_tls=node_tls,
-            feeds=feeds,
-            compaction_turns=compaction_turns,
-        ),
-        peers=peers,
-        cluster_clock=cluster_clock,
-        link=link,
-        jobs=jobs,
+    return Membership(
         discovery=discovery,
         changes=changes,
-        change_requests=change_requests,
+        blob_probes=blob_probes,
         reconciler=reconciler,
+        partitions=PartitionDetector(clock),
+        change_requests=ChangeRequests(
+            raft,
+            changes,
+            barrier=consensus.barriers.request,
+            situation=reconciler.situation,
+            removed=events.removed_node,
+            claimed_leader=peers.table_sender,
+            running=partial(_reachable_members, consensus),
+            probe_identity=consensus.transport.probe_identity,
+            is_valid_root=events.is_valid_root,
+            reported_level=lambda: peers.lowest_reported_level(raft.members.nodes),
+        ),
+    )
+
+
+def _build_storage(
+    given: CoreResources,
+    events: _Events,
+    jobs: Jobs,
+    consensus: Consensus,
+    discovery: PeerDiscovery,
+    disk_space: DiskSpaceMonitor,
+) -> LocalStorage:
+    node, raft, store, peers = consensus.node, consensus.raft, consensus.store, consensus.peers
+    clock = given.clock
+    compaction = Compaction(
+        store=store, disk=disk_space, clock=clock, on_swapped=events.on_compacted
+    )
+    return LocalStorage(
         disk=disk_space,
         disk_admission=DiskAdmission(
             disk=disk_space, store=store, peers=peers, compaction=compaction
         ),
-        sync_times=disk.times,
-        digests=DigestMonitor(node, peers),
-        corrupt_bodies=CorruptBodiesMarker(data / "catalog"),
-        blob_probes=blob_probes,
-        partitions=PartitionDetector(clock),
-        under_replication=under_replication,
-        webhooks=WebhookMonitor(store.view, clock),
-        inventory_generation=inventory_generation,
-        replica_reports=replica_reports,
-        resync_scheduler=resync_scheduler,
-        balance=balance,
-        lifecycle=lifecycle,
-        scrubs=scrubs,
-        snapshots=snapshots,
-        log_holds=log_holds,
+        sync_times=given.disk.times,
+        corrupt_bodies=CorruptBodiesMarker(Path(given.config.node.data) / "catalog"),
         compaction=compaction,
-        compaction_turns=compaction_turns,
+        compaction_turns=CompactionTurns(
+            node=node,
+            compaction=compaction,
+            store=store,
+            disk=disk_space,
+            clock=clock,
+            settle_s=given.config.test.compaction_settle_s,
+            peers=partial(_peers_taking_turns, consensus.transport, peers),
+            send=raft.send_app,
+        ),
+        log_holds=LogHolds(raft=raft, store=store, clock=clock),
+        snapshots=SnapshotFetch(
+            raft=raft,
+            store=store,
+            sources=discovery.connected_members,
+            start_job=jobs.start,
+            cancel_job=jobs.cancel,
+            on_installed=events.on_snapshot_installed,
+        ),
     )
 
-    # The parts that drive the components.
-    root_key: RootKeySync = RootKeySync(member, given=config.secrets, clock=clock)
-    gateway_state: GatewayState = GatewayState(member, domain=config.s3.domain)
-    member_list: MemberListWatcher = MemberListWatcher(
+
+def _build_drivers(given: CoreResources, member: LocalMember) -> Replica:
+    """Build the parts that drive the components of ``member``."""
+    config, clock = given.config, given.clock
+    lifecycle = LifecycleScheduler(
+        clock=clock,
+        now_ms=member.consensus.cluster_clock.majority_time_ms,
+        start_job=member.jobs.start,
+        cancel_job=member.jobs.cancel,
+        period_s=config.test.sweep_period_s * _GC_PERIODS_PER_LIFECYCLE_RUN,
+    )
+    root_key = RootKeySync(member, given=config.secrets, clock=clock)
+    gateway_state = GatewayState(member, domain=config.s3.domain)
+    member_list = MemberListWatcher(
         member,
         gateway_state,
-        disk=disk,
+        disk=given.disk,
         data=config.node.data,
-        was_member_at_start=any(row.node == node for row in listed.members),
+        was_member_at_start=any(row.node == member.node for row in member.store.members().members),
     )
     leader_tasks = LeaderTasks(
         member,
+        lifecycle,
         clock=clock,
         gc_age_s=config.test.orphan_age_s,
         downgrade_window_s=config.test.downgrade_window_s,
@@ -366,81 +405,105 @@ def build_replica(
     )
     buckets = Buckets(
         member,
-        AccessKeys(member, root_key, ids=ids, clock=clock),
+        AccessKeys(member, root_key, ids=given.ids, clock=clock),
         clock=clock,
         opens_new_buckets=config.s3.new_bucket_acl == "open",
     )
-    position: PositionPublisher = PositionPublisher(
-        member, position_page, clock=clock, is_fenced=lambda: replica.epoch_fence.is_checking
-    )
-    replica: Replica = Replica(
+    epoch_fence = EpochFence(
         member,
+        directory=given.directory,
+        data=config.node.data,
+        refresh_member_list=member_list.refresh,
+    )
+    return Replica(
+        member=member,
         clock=clock,
         root_key=root_key,
         master_key=MasterKeyRotation(member, clock),
         first_readiness=FirstReadiness(
             member, config=config, clock=clock, ensure_bucket=buckets.create
         ),
-        epoch_fence=EpochFence(
-            member,
-            directory=directory,
-            data=config.node.data,
-            refresh_member_list=member_list.refresh,
+        epoch_fence=epoch_fence,
+        inbox=Inbox(
+            raft=member.raft,
+            proposer=member.consensus.proposer,
+            peers=member.peers,
+            snapshots=member.storage.snapshots,
+            scrubs=member.replication.scrubs,
+            discovery=member.membership.discovery,
+            change_requests=member.membership.change_requests,
+            log_holds=member.storage.log_holds,
+            node_tls=member.consensus.node_tls,
+            feeds=member.consensus.feeds,
+            compaction_turns=member.storage.compaction_turns,
         ),
         member_list=member_list,
         gateway_state=gateway_state,
-        position=position,
+        position=PositionPublisher(
+            member, given.position_page, clock=clock, is_fenced=lambda: epoch_fence.is_checking
+        ),
         leader_tasks=leader_tasks,
         reporter=reporter,
         tasks=periodic_tasks(member, reporter, leader_tasks, gateway_state, config=config),
     )
-    return replica
 
 
-class _RaftEvents(RaftListener):
-    """Routes each of Raft's callbacks to the component that handles it."""
+class _Events(RaftListener):
+    """Routes the calls that Raft and other components make to the parts built after them."""
 
-    def __init__(
-        self,
-        ticker: Ticker,
-        member: Callable[[], LocalMember],
-        position: Callable[[], PositionPublisher],
-    ) -> None:
-        self._ticker = ticker
-        self._member = member
-        self._position = position
+    def __init__(self, replica: Callable[[], Replica]) -> None:
+        self._replica = replica
+        self.ticker = Ticker(lambda: replica().tick())
+
+    def _member(self) -> LocalMember:
+        return self._replica().member
+
+    def on_snapshot_installed(self) -> None:
+        self._replica().gateway_state.switch_generation()
+
+    def on_compacted(self) -> None:
+        self._replica().gateway_state.switch_generation(keep_old_s=0.0)
+
+    def member_views(self) -> list[MemberView]:
+        return member_views(self._member())
+
+    def removed_node(self) -> NodeId | None:
+        return None if self._replica().member_list.removal_reason is None else self._member().node
+
+    def is_valid_root(self, access_key: str) -> bool:
+        return self._replica().root_key.is_valid(access_key)
 
     def schedule_tick(self) -> None:
-        self._ticker.tick_soon()
+        self.ticker.tick_soon()
 
     def schedule_tick_after(self, delay_s: float) -> None:
-        self._ticker.tick_after(delay_s)
+        self.ticker.tick_after(delay_s)
 
     def on_app_message(self, peer: str, payload: bytes) -> None:
-        self._member().inbox.receive(peer, payload)
+        self._replica().inbox.receive(peer, payload)
 
     def on_need_snapshot(self, leader: str, first_index: int) -> None:
-        self._member().snapshots.need(NodeId(leader), first_index)
+        self._member().storage.snapshots.need(NodeId(leader), first_index)
 
     def publish_position(self) -> None:
-        self._position().publish()
+        self._replica().position.publish()
 
     def on_applied(self, index: int) -> None:
-        self._member().feeds.on_applied(index)
+        self._member().consensus.feeds.on_applied(index)
 
     def flush_results(self) -> None:
-        member = self._member()
-        member.inbox.flush()
-        member.link.flush()
+        replica = self._replica()
+        replica.inbox.flush()
+        replica.member.link.flush()
 
     def may_elect(self, last_index: int, last_term: int) -> bool:
-        return self._member().discovery.may_elect(last_index, last_term)
+        return self._member().membership.discovery.may_elect(last_index, last_term)
 
     def free_bytes(self) -> int:
-        return self._member().disk.room_bytes()
+        return self._member().storage.disk.room_bytes()
 
     def has_apply_space(self) -> bool:
-        return self._member().disk_admission.can_apply()
+        return self._member().storage.disk_admission.can_apply()
 
     def is_slow_to_apply(self, payload: bytes) -> bool:
         return has_long_report(payload)
@@ -472,7 +535,7 @@ def _peers_taking_turns(transport: NodeTransport, peers: PeerState) -> list[Node
     ]
 
 
-def _reachable_members(member: LocalMember) -> MemberList:
-    reachable = {member.node, *member.connected()}
-    rows = member.raft.members.members
+def _reachable_members(consensus: Consensus) -> MemberList:
+    reachable = {consensus.node, *consensus.transport.connected()}
+    rows = consensus.raft.members.members
     return MemberList(members=tuple(row for row in rows if row.node in reachable))

@@ -43,9 +43,9 @@ def member_views(member: LocalMember) -> list[MemberView]:
     connected = {*member.connected(), member.node}
     commit = member.raft.commit_index
     listed = [NodeId(row.node) for row in member.raft.members.members]
-    learners = [node for node in member.reconciler.learners if node not in listed]
+    learners = [node for node in member.membership.reconciler.learners if node not in listed]
     others = frozenset((*listed, *learners))
-    unreachable = member.under_replication.beyond
+    unreachable = member.replication.under_replication.beyond
     views = []
     with member.store.view() as view:
         # The catalog tracks a member's missing replicas once the entry that adds it is applied.
@@ -91,14 +91,14 @@ def leader_table(member: LocalMember, views: list[MemberView]) -> LeaderTable:
         acknowledged_index=member.raft.acknowledged_index,
         waiting=waiting_nodes(member),
         warnings=leader_warnings(member),
-        risk=list(member.under_replication.shown),
+        risk=list(member.replication.under_replication.shown),
         replication=counted_replication(member),
     )
 
 
 def member_rows(member: LocalMember, views: list[MemberView]) -> list[MemberStatus]:
     """Return one status row for each of ``views``."""
-    by_node: dict[NodeId, JoinCandidate | RaftMember] = {**member.reconciler.learners}
+    by_node: dict[NodeId, JoinCandidate | RaftMember] = {**member.membership.reconciler.learners}
     by_node |= {NodeId(listed.node): listed for listed in member.raft.members.members}
     with member.store.view() as catalog:
         policy = placement_policy(catalog)
@@ -114,7 +114,7 @@ def member_rows(member: LocalMember, views: list[MemberView]) -> list[MemberStat
 
 def _with_replicas(row: MemberStatus, member: LocalMember, totals: Counters | None) -> MemberStatus:
     """Add the number and the size of the replicas that the member holds, if they are known."""
-    if (census := member.under_replication.census) is not None:
+    if (census := member.replication.under_replication.census) is not None:
         node = NodeId(row.node)
         count, size_bytes = census.replica_counts[node], census.replica_bytes[node]
     elif totals is not None and row.blobs_owed is not None and row.bytes_owed is not None:
@@ -133,7 +133,7 @@ def _member_row(
     report = member.peers.report(view.node)
     disk = member.peers.disk(view.node)
     snapshot = member.peers.catalog_copy(view.node)
-    is_compared = member.resync_scheduler.is_compared(view)
+    is_compared = member.replication.resync_scheduler.is_compared(view)
     role = listed.role if view.is_listed and isinstance(listed, RaftMember) else None
     return MemberStatus(
         name=listed.name,
@@ -141,14 +141,16 @@ def _member_row(
         address=listed.address,
         s3=listed.s3_address,
         reachable=view.is_connected,
-        untried=member.partitions.untried.get(view.node),
+        untried=member.membership.partitions.untried.get(view.node),
         voter=role not in (None, Role.STORAGE),
         leaving=isinstance(listed, RaftMember) and listed.leaving,
         applied_index=None if report is None else report.applied_index,
-        in_sync=member.resync_scheduler.is_in_sync(view),
+        in_sync=member.replication.resync_scheduler.is_in_sync(view),
         blobs_owed=view.blobs_owed if is_compared else None,
         bytes_owed=view.bytes_owed if is_compared else None,
-        eta_s=member.resync_scheduler.eta_s(view.node) if snapshot is None else snapshot.eta_s,
+        eta_s=member.replication.resync_scheduler.eta_s(view.node)
+        if snapshot is None
+        else snapshot.eta_s,
         catalog_copy=None if snapshot is None else SnapshotDownload(*snapshot),
         resync=_resync_progress(member, view.node),
         disk_low=view.is_disk_low,
@@ -167,7 +169,7 @@ def _member_row(
 
 
 def _resync_progress(member: LocalMember, node: NodeId) -> ResyncProgress | None:
-    values = member.resync_scheduler.resync(node)
+    values = member.replication.resync_scheduler.resync(node)
     if values is None:
         return None
     # The values come from another node's gateway, whose release may not report all of them.
@@ -187,6 +189,6 @@ def waiting_nodes(member: LocalMember) -> list[WaitingNode]:
             version=candidate.version,
             level=candidate.level,
         )
-        for node, candidate in member.discovery.candidates().items()
-        if node not in member.reconciler.learners
+        for node, candidate in member.membership.discovery.candidates().items()
+        if node not in member.membership.reconciler.learners
     ]

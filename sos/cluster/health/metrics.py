@@ -84,7 +84,7 @@ class CoreMetrics:
         )
 
     def _observe_tls(self, member: LocalMember) -> None:
-        tls, gauge = member.node_tls, self._metrics.gauge
+        tls, gauge = member.consensus.node_tls, self._metrics.gauge
         gauge(
             "sos_node_tls_required",
             "1 once the cluster refuses plain connections between nodes",
@@ -102,7 +102,7 @@ class CoreMetrics:
         )
 
     def _observe_raft(self, member: LocalMember) -> None:
-        raft, proposer = member.raft, member.proposer
+        raft, proposer = member.raft, member.consensus.proposer
         gauge = self._metrics.gauge
         gauge("sos_raft_term", "Raft term; each election raises it", lambda: raft.term)
         gauge("sos_raft_is_leader", "1 on the leader", lambda: float(raft.is_leader))
@@ -110,12 +110,14 @@ class CoreMetrics:
         gauge("sos_raft_commit_index", "Committed log index", lambda: raft.commit_index)
         gauge("sos_raft_applied_index", "Applied log index", lambda: raft.applied_index)
         gauge(
-            "sos_core_ticks", "Raft ticks since the core started", lambda: member.ticker.tick_count
+            "sos_core_ticks",
+            "Raft ticks since the core started",
+            lambda: member.consensus.ticker.tick_count,
         )
         gauge(
             "sos_core_tick_lag_seconds",
             "Total delay of Raft ticks",
-            lambda: member.ticker.total_lag_s,
+            lambda: member.consensus.ticker.total_lag_s,
         )
         gauge("sos_core_queue", "Operations queued for a log entry", lambda: proposer.waiting)
         gauge(
@@ -125,7 +127,7 @@ class CoreMetrics:
         barriers = self._metrics.histogram(
             "sos_barrier_seconds", "Duration of successful read barriers, including the local apply"
         )
-        member.barriers.on_passed = barriers.observe
+        member.consensus.barriers.on_passed = barriers.observe
         commits = self._metrics.histogram(
             "sos_commit_seconds", "Time from proposing an entry to applying it on the leader"
         )
@@ -178,11 +180,11 @@ class CoreMetrics:
         count(
             "sos_damaged_blobs",
             "Blobs with no intact replica on any member",
-            lambda: member.scrubs.damaged_blobs,
+            lambda: member.replication.scrubs.damaged_blobs,
         )
 
     def _observe_storage(self, member: LocalMember) -> None:
-        gauge, disk = self._metrics.gauge, member.disk
+        gauge, disk = self._metrics.gauge, member.storage.disk
 
         def counter_of(field: str) -> Callable[[], float]:
             def read() -> float:
@@ -202,11 +204,11 @@ class CoreMetrics:
         syncs = self._metrics.histogram(
             "sos_journal_sync_seconds", "Duration of journal and vote syncs"
         )
-        member.sync_times.observe = syncs.observe
+        member.storage.sync_times.observe = syncs.observe
         gauge(
             "sos_journal_last_sync_seconds",
             "Duration of the last journal or vote sync",
-            lambda: member.sync_times.last_s,
+            lambda: member.storage.sync_times.last_s,
         )
         gauge("sos_catalog_buckets", "Number of buckets", counter_of("bucket_count"))
         gauge("sos_catalog_objects", "Number of objects", counter_of("object_count"))

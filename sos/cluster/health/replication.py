@@ -25,12 +25,14 @@ def zone_of(member: LocalMember, policy: PlacementPolicy, node: NodeId) -> str:
 
 def count_replicas(leader: LocalMember, views: Sequence[MemberView]) -> None:
     """Update the counts of the blobs that have too few replicas on the connected members."""
-    members, monitor = leader.raft.members, leader.under_replication
+    members, monitor = leader.raft.members, leader.replication.under_replication
     leaving = frozenset(NodeId(row.node) for row in members.members if row.leaving)
     listed = [view for view in views if view.node in members.nodes]
     connected = [view for view in listed if view.is_connected]
     away = [view.node for view in listed if not view.is_connected]
-    verified = frozenset(one.node for one in connected if leader.resync_scheduler.is_compared(one))
+    verified = frozenset(
+        one.node for one in connected if leader.replication.resync_scheduler.is_compared(one)
+    )
     with leader.store.view() as catalog:
         policy = placement_policy(catalog)
         quorum = write_quorum(members.members, policy.replicas)
@@ -82,8 +84,8 @@ def counted_replication(leader: LocalMember) -> ReplicationStatus | None:
     with leader.store.view() as view:
         if view.holder_index() is None:
             return None
-    status = replace(configured_replication(leader), progress=leader.balance.progress())
-    if (census := leader.under_replication.census) is None:
+    status = replace(configured_replication(leader), progress=leader.replication.balance.progress())
+    if (census := leader.replication.under_replication.census) is None:
         return status
     return replace(
         status,

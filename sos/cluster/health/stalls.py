@@ -18,17 +18,17 @@ _WRITE_STALL_S: Final = 2.5 * COMMIT_S_MAX
 def leader_warnings(leader: LocalMember) -> list[str]:
     """Return the warnings about learners, partitions and stalls that all nodes show."""
     return [
-        *leader.reconciler.warnings,
-        *leader.discovery.second_cluster_warnings(),
-        *leader.partitions.warnings,
-        *leader.resync_scheduler.warnings(),
+        *leader.membership.reconciler.warnings,
+        *leader.membership.discovery.second_cluster_warnings(),
+        *leader.membership.partitions.warnings,
+        *leader.replication.resync_scheduler.warnings(),
         *_write_stall_warnings(leader),
         *_hung_disk_warnings(leader),
     ]
 
 
 def _write_stall_warnings(leader: LocalMember) -> list[str]:
-    stalled_s = leader.proposer.stalled_s
+    stalled_s = leader.consensus.proposer.stalled_s
     if stalled_s < _WRITE_STALL_S:
         return []
     return [f"the leader {name_of(leader.node)} {STALLED_LEADER_TEXT} for {stalled_s:.0f} s"]

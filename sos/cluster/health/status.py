@@ -68,7 +68,7 @@ def formed_status(
     rows = _shown_rows(member)
     voters = [row for row in rows if row.voter]
     unreachable = [row.name for row in voters if not row.reachable]
-    is_member = member.discovery.is_listed
+    is_member = member.membership.discovery.is_listed
     # After `sos recover`, an election needs all survivors until their list is in the log.
     needed = len(raft.members.voters) if raft.is_recovering else raft.members.majority
     lacks_quorum = is_member and len(voters) - len(unreachable) < needed
@@ -98,16 +98,16 @@ def formed_status(
         blobs_at_risk=risk.blobs_at_risk,
         unreachable_blobs=risk.unreachable_blobs,
         quorum_impossible=unreachable if lacks_quorum and unreachable else None,
-        without_data=member.discovery.without_data(),
+        without_data=member.membership.discovery.without_data(),
         version=__version__,
-        level=member.feature_gate.applied_level(),
+        level=member.consensus.feature_gate.applied_level(),
         disk=DiskStatus(
-            free_bytes=member.disk.free_bytes,
-            total_bytes=member.disk.total_bytes,
+            free_bytes=member.storage.disk.free_bytes,
+            total_bytes=member.storage.disk.total_bytes,
             catalog_free_bytes=member.store.space().free_bytes,
-            low=member.disk.is_low,
-            full=member.disk.is_full,
-            last_sync_ms=member.sync_times.last_s * 1000,
+            low=member.storage.disk.is_low,
+            full=member.storage.disk.is_full,
+            last_sync_ms=member.storage.sync_times.last_s * 1000,
         ),
         buckets=counters.bucket_count,
         objects=counters.object_count,
@@ -115,7 +115,7 @@ def formed_status(
         blobs=counters.blob_count,
         sweep_floor=counters.sweep_floor,
         digest=DigestStatus(index=digests.applied_index, chain=digests.chain.hex()),
-        damaged_blobs=member.scrubs.damaged_blobs,
+        damaged_blobs=member.replication.scrubs.damaged_blobs,
         warnings=all_warnings(member, warnings),
         used_bytes=counters.size_bytes,
         usable_bytes=capacity.usable_bytes,
@@ -123,7 +123,7 @@ def formed_status(
         backups_running=len(backups.holds),
         lifecycle_paused=is_paused,
         lifecycle_paused_buckets=paused_buckets,
-        node_tls=member.node_tls.status(),
+        node_tls=member.consensus.node_tls.status(),
         master_key=master_key_status(member),
         webhooks=member.webhooks.refresh(),
         raw_bytes=capacity.raw_bytes,
@@ -162,7 +162,7 @@ def under_replication(member: LocalMember) -> UnderReplication:
     if _are_counts_outdated(member):
         return UnderReplication(None, None)
     if member.leader == member.node:
-        return member.under_replication.shown
+        return member.replication.under_replication.shown
     match _table(member).risk:
         case [at_risk, unreachable]:
             return UnderReplication(at_risk, unreachable)
@@ -180,7 +180,7 @@ def capacity_summary(member: LocalMember, rows: list[MemberStatus]) -> CapacityS
             replication, rows, under_replication(member), blobs=blobs
         )
     raw_bytes, raw_used_bytes = raw_space(rows)
-    reserve_bytes = member.disk.reserve_bytes
+    reserve_bytes = member.storage.disk.reserve_bytes
     return CapacitySummary(
         raw_bytes=raw_bytes,
         raw_used_bytes=raw_used_bytes,
@@ -202,7 +202,7 @@ def _are_counts_outdated(member: LocalMember) -> bool:
     with member.store.view() as view:
         replicas = placement_policy(view).replicas
     if member.leader == member.node:
-        return member.under_replication.counted_for != replicas
+        return member.replication.under_replication.counted_for != replicas
     counted = _table(member).replication
     return (None if counted is None else counted.number) != replicas
 
@@ -212,9 +212,9 @@ def all_warnings(member: LocalMember, process_warnings: list[str]) -> list[str]:
     return [
         *process_warnings,
         *_cluster_warnings(member),
-        *member.snapshots.warnings(),
+        *member.storage.snapshots.warnings(),
         *member.master_keys.warnings(),
-        *_divergence_warnings(member.digests.diverged),
+        *_divergence_warnings(member.consensus.digests.diverged),
         *_damaged_blob_warnings(member),
         *_unreadable_replica_warnings(member),
         *_deleted_file_warnings(member),
@@ -245,7 +245,7 @@ def _shown_rows(member: LocalMember) -> list[MemberStatus]:
     rows = leader_rows(member)
     if rows is not None:
         return rows
-    if not member.discovery.is_listed:
+    if not member.membership.discovery.is_listed:
         return []
     # Only a leader knows the replication state, so these rows show little more than reachability.
     return [
@@ -276,7 +276,7 @@ def _cluster_warnings(member: LocalMember) -> list[str]:
     if member.leader == member.node:
         return leader_warnings(member)
     warnings = _table(member).warnings
-    return member.discovery.warnings_without_leader() if warnings is None else warnings
+    return member.membership.discovery.warnings_without_leader() if warnings is None else warnings
 
 
 def _divergence_warnings(diverged: dict[NodeId, int]) -> list[str]:
@@ -292,7 +292,7 @@ def _divergence_warnings(diverged: dict[NodeId, int]) -> list[str]:
 
 
 def _damaged_blob_warnings(member: LocalMember) -> list[str]:
-    if not (damaged_blobs := member.scrubs.damaged_blobs):
+    if not (damaged_blobs := member.replication.scrubs.damaged_blobs):
         return []
     count = str(damaged_blobs)
     if damaged_blobs >= LOST_BLOBS_LISTED_MAX:
@@ -321,7 +321,7 @@ def _deleted_file_warnings(member: LocalMember) -> list[str]:
     """Warn of deleted files. The node keeps running, as its open file may be the last copy."""
     try:
         catalog = None if name_exists(member.store.file) else member.store.file
-        segment = member.journal.removed_path()
+        segment = member.consensus.journal.removed_path()
     except OSError:  # Memory may be short, and then the rest of the status matters most.
         return []
     return [

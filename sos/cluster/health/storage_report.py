@@ -10,11 +10,11 @@ from sos.host.disk_usage import DiskUsage
 
 def own_storage(member: LocalMember, zone: str) -> StorageReport:
     """Return this node's report. It runs twice a second on Raft's event loop."""
-    space = measure_space(member.store, member.journal)
+    space = measure_space(member.store, member.consensus.journal)
     return StorageReport(
         zone=zone,
-        disks=[_blob_disk(disk) for disk in member.disk.disks()],
-        capacity_bytes=member.disk.capacity_bytes,
+        disks=[_blob_disk(disk) for disk in member.storage.disk.disks()],
+        capacity_bytes=member.storage.disk.capacity_bytes,
         catalog_bytes=space.catalog_file_bytes,
         journal_bytes=space.journal_bytes,
         preallocated_bytes=space.preallocated_bytes,

@@ -45,7 +45,7 @@ class MasterKeyRotation:
         if not self._keys.missing():
             return
         is_listed = any(row.node == member.node for row in member.store.members().members)
-        is_current = is_listed and member.store.applied()[0] >= member.journal.last_index
+        is_current = is_listed and member.store.applied()[0] >= member.consensus.journal.last_index
         if is_current or not self._keys.wrapper.key_ids():
             raise StartRefused(self._keys.describe_missing())
 
@@ -128,7 +128,7 @@ class MasterKeyRotation:
         """Raise StartRefused if a key is missing for a catalog that is known to be current."""
         self._seldom.warning("master_key.missing", "", why=self._keys.describe_missing())
         member = self._member
-        if member.discovery.is_listed:
+        if member.membership.discovery.is_listed:
             is_certain = await member.passes_barrier()
         else:  # A learner passes no barrier, so it relies on the leader's report.
             report = member.peers.report(NodeId(member.raft.leader or ""))

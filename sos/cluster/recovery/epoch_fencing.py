@@ -67,9 +67,11 @@ class EpochFence:
             while not await member.passes_barrier() and member.last_leader is not None:
                 pass
             self._refresh_member_list()
-            if not member.transport.is_left_behind(epoch, peer):
+            if not member.consensus.transport.is_left_behind(epoch, peer):
                 log.info("core.epoch.ignored", epoch=count_of(epoch), by=peer)
-            elif member.discovery.is_listed or not is_journal_unused(member.journal):
+            elif member.membership.discovery.is_listed or not is_journal_unused(
+                member.consensus.journal
+            ):
                 stop_left_behind(self._directory, epoch, data=self._data, stop=member.stop)
             else:
                 self._adopt(epoch)
@@ -78,7 +80,7 @@ class EpochFence:
 
     def _adopt(self, epoch: int) -> None:
         """Move to ``epoch``. That is safe for a node that was never a member and has no entries."""
-        transport = self._member.transport
+        transport = self._member.consensus.transport
         self._directory.write_epoch(epoch)
         transport.set_identity(replace(transport.identity, epoch=epoch))
         log.info("core.epoch.followed", epoch=count_of(epoch))

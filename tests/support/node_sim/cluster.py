@@ -176,7 +176,7 @@ class Cluster:
         leader = self.leader()
         if leader is None or leader.core is None or leader.member is None:
             return answers
-        loop, requests = leader.core.loop, leader.member.change_requests
+        loop, requests = leader.core.loop, leader.member.membership.change_requests
 
         async def run() -> None:
             answers.append(await requests.ask(document))
@@ -255,7 +255,7 @@ class Cluster:
         if listed != {machine.node_id for machine in self.machines.values()}:
             return False
         views = member_views(leader.member)
-        compared = map(leader.member.resync_scheduler.is_compared, views)
+        compared = map(leader.member.replication.resync_scheduler.is_compared, views)
         return all(compared) and not any(view.blobs_owed for view in views)
 
     def is_whole(self) -> bool:
@@ -269,7 +269,7 @@ class Cluster:
         applied = {store.applied()[0] for store in stores if store is not None}
         views = member_views(leader.member)
         return applied == {leader.member.raft.commit_index} and all(
-            map(leader.member.resync_scheduler.is_in_sync, views)
+            map(leader.member.replication.resync_scheduler.is_in_sync, views)
         )
 
     def describe_state(self) -> str:

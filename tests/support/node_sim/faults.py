@@ -206,7 +206,7 @@ class Injector:
     def _scrub(self, machine: Machine, fault: Fault) -> None:
         """Start a scrub, in which every node reads all of its replicas."""
         if machine.member is not None:
-            machine.member.scrubs.start_now()
+            machine.member.replication.scrubs.start_now()
 
     def _is_everywhere(self, name: str) -> bool:
         """Return whether every machine has the blob, so that two good replicas would remain."""

@@ -98,7 +98,7 @@ def check_repaired(cluster: Cluster, damaged: set[str]) -> None:
     leader = cluster.leader()
     if not damaged or leader is None or leader.member is None:
         return
-    leader.member.scrubs.start_now()
+    leader.member.replication.scrubs.start_now()
     if not cluster.world.wait_for(lambda: not _bad(cluster, damaged), _SCRUBBED_S, step_s=1.0):
         cluster.watch.fail(
             "P7", f"replicas are still corrupt after a scrub: {_bad(cluster, damaged)}"
@@ -133,7 +133,9 @@ def _compare_if_partial(cluster: Cluster) -> None:
         return
     with leader.member.store.view() as view:
         if not view.lists_missing_replicas():
-            leader.member.resync_scheduler.compare_again({one.node for one in view.members()})
+            leader.member.replication.resync_scheduler.compare_again(
+                {one.node for one in view.members()}
+            )
 
 
 def _should_hold(machine: Machine, view: View, record: BlobRecord) -> bool:
