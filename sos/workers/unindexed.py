@@ -1,0 +1,103 @@
+"""Compatibility with a catalog that has no complete holder index, as before feature level 10.
+
+Under full replication, such a catalog has a row for each replica that a member is missing. This
+module presents those rows in the terms of the index. At level 10 the rows are gone, and only each
+member's counters remain. It runs in a gateway, and reads in pages.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Collection
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from sos.catalog.schema.holder_sets import HolderSet
+from sos.catalog.store.views import View
+
+if TYPE_CHECKING:
+    from sos.catalog.schema.model import BlobRecord, NodeId
+    from sos.service.catalog_client import CatalogClient
+
+_ROWS: Final = 256  # A page blocks the gateway for about a millisecond.
+_PAUSE_S: Final = 0.001  # The pause after each page leaves half of the gateway's time to clients.
+
+
+async def holder_sets(catalog: CatalogClient, compared: Collection[NodeId] = ()) -> list[HolderSet]:
+    """Return the holder sets of all blobs, from the index if it is complete.
+
+    Without the index, all blobs are read, unless the caller names ``compared`` members. These must
+    have had an inventory comparison, which completes their rows. Only those rows are then read,
+    and all other blobs form one set with just these members, although others may hold them too.
+
+    A blob whose holders change between two pages can be counted twice or not at all.
+    """
+    if catalog.peek(View.has_holder_index):
+        return await _indexed_sets(catalog)
+    reads_rows = bool(compared) and catalog.peek(View.lists_missing_replicas)
+    nodes = tuple(sorted(compared))
+    blobs: Counter[tuple[NodeId, ...]] = Counter()
+    size_bytes: Counter[tuple[NodeId, ...]] = Counter()
+    async for record in _missing_on_any(catalog, nodes) if reads_rows else all_blobs(catalog):
+        blobs[record.holders] += 1
+        size_bytes[record.holders] += record.size_bytes
+    if reads_rows:
+        totals = catalog.peek(View.counters)
+        blobs[nodes] = totals.blob_count - blobs.total()
+        size_bytes[nodes] = max(totals.blob_bytes - size_bytes.total(), 0)
+    return [
+        HolderSet(holders=holders, blob_count=count, size_bytes=size_bytes[holders])
+        for holders, count in (+blobs).items()
+    ]
+
+
+def missing_on(catalog: CatalogClient, node: NodeId) -> AsyncIterator[BlobRecord]:
+    """Yield the blobs for which ``node`` has a missing-replica row, in order of id."""
+
+    def page(view: View, after: bytes, limit: int) -> list[BlobRecord]:
+        records = (view.blob_file(row.blob) for row in view.owed(node, after, limit))
+        return [record for record in records if record is not None]
+
+    return _paged(catalog, page)
+
+
+def all_blobs(catalog: CatalogClient) -> AsyncIterator[BlobRecord]:
+    """Yield all blobs in order of id."""
+    return _paged(catalog, View.blobs)
+
+
+async def _missing_on_any(
+    catalog: CatalogClient, nodes: tuple[NodeId, ...]
+) -> AsyncIterator[BlobRecord]:
+    """Yield each blob that any of ``nodes`` lacks, once, from the first such node's rows."""
+    for node in nodes:
+        async for record in missing_on(catalog, node):
+            if next((one for one in nodes if one not in record.holders), None) == node:
+                yield record
+
+
+async def _paged(
+    catalog: CatalogClient, read_page: Callable[..., list[BlobRecord]]
+) -> AsyncIterator[BlobRecord]:
+    after = b""
+    while page := catalog.peek(partial(read_page, after=after, limit=_ROWS)):
+        for record in page:
+            yield record
+        if len(page) < _ROWS:
+            return
+        after = page[-1].blob
+        await asyncio.sleep(_PAUSE_S)
+
+
+async def _indexed_sets(catalog: CatalogClient) -> list[HolderSet]:
+    sets: list[HolderSet] = []
+
+    def next_page(view: View) -> list[HolderSet]:
+        return list(islice(view.holder_sets(sets[-1].holders if sets else None), _ROWS))
+
+    while len(page := catalog.peek(next_page)) == _ROWS:
+        sets.extend(page)
+        await asyncio.sleep(_PAUSE_S)
+    return sets + page
