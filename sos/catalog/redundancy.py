@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import accumulate
 
+from sos.base.node_id import name_of
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.placement import ListedMember, PlacementPolicy, write_quorum
 
@@ -24,7 +25,7 @@ class Redundancy:
 
     Each of these sets is a subset of the one before:
 
-    - ``members``: the member list. A replica on any other node is ignored.
+    - ``members``: the member list.
     - ``staying``: not leaving.
     - ``counted``: not out. These replicas count for repair, so a short outage causes none.
     - ``usable``: reachable. These replicas count for status.
@@ -40,16 +41,18 @@ class Redundancy:
         *,
         reachable: Iterable[NodeId] | None = None,
         full: Iterable[NodeId] = (),
+        learners: Iterable[NodeId] = (),
         zones: Mapping[NodeId, str] | None = None,
     ) -> None:
         """By default, every member is reachable, has room, and is in the zone in ``policy``."""
-        entries = {NodeId(one.node): policy.node(one.node.partition("@")[0]) for one in members}
+        entries = {NodeId(one.node): policy.node(name_of(one.node)) for one in members}
         self.members = frozenset(entries)
         self.reachable = self.members if reachable is None else self.members.intersection(reachable)
         self.staying = frozenset(NodeId(one.node) for one in members if not one.leaving)
         self.counted = frozenset(node for node in self.staying if not entries[node].is_out)
         self.usable = self.counted & self.reachable
         self.accepting = self.usable.difference(full)
+        self._possible_sources = self.members.union(learners)
         self.is_full_replication = policy.replicas is None
         self.wanted = policy.replicas or len(self.staying)
         self.write_quorum = write_quorum(members, policy.replicas)
@@ -67,8 +70,8 @@ class Redundancy:
         return self.source_count(holders) >= self.needed
 
     def is_lost(self, holders: Holders) -> bool:
-        """Return whether the blob stays unreadable even if every member returns."""
-        return len(self.members.intersection(holders)) < self.needed
+        """Return whether the blob is unreadable even with every member and learner reachable."""
+        return len(self._possible_sources.intersection(holders)) < self.needed
 
     def missing_replicas(self, holders: Holders) -> int:
         """Return how many replicas repair should add."""
@@ -89,6 +92,14 @@ class Redundancy:
 
     def has_surplus(self, holders: Holders) -> bool:
         return len(self.usable.intersection(holders)) > self.wanted
+
+    def is_restored(self, holders: Holders) -> bool:
+        """Return whether the blob can do without the remains of a corrupt replica.
+
+        Full replication asks only for a write quorum, because a member may be away for good.
+        """
+        enough = self.write_quorum if self.is_full_replication else self.wanted
+        return len(self.counted.intersection(holders)) >= enough
 
     def allows_drop(self, kept: Holders) -> bool:
         """Return whether the replicas on ``kept`` make every other replica droppable.

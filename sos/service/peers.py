@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from sos.base.node_id import name_of
 from sos.blob.rpc.handshake import PeerAddress
 from sos.catalog.placement import Placement
+from sos.catalog.redundancy import Redundancy
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -39,13 +40,14 @@ class MemberAddresses:
         self._staying: tuple[PeerAddress, ...] = ()
         self._others: tuple[PeerAddress, ...] = ()
         self._placement: Placement | None = None
+        self._redundancy: tuple[PlacementPolicy, Redundancy] | None = None
         self._turn = 0.0
 
     def all(self) -> tuple[PeerAddress, ...]:
         """Return every member of the current configuration, including this node."""
         state = self._link.state
         if state is not self._state:
-            self._state, self._placement = state, None
+            self._state, self._placement, self._redundancy = state, None, None
             self._addresses = self._of_states(state.members)
             self._staying = self._of_states(one for one in state.members if not one.is_leaving)
             self._others = self._of_states(state.others)
@@ -66,6 +68,21 @@ class MemberAddresses:
             members = [_Listed(one.node, one.is_leaving) for one in self._link.state.members]
             self._placement = Placement(policy, members)
         return self._placement
+
+    def redundancy(self, policy: PlacementPolicy) -> Redundancy:
+        """Return the redundancy under ``policy`` on the current members."""
+        self.all()
+        if self._redundancy is None or self._redundancy[0] is not policy:
+            state = self._link.state
+            redundancy = Redundancy(
+                policy,
+                [_Listed(one.node, one.is_leaving) for one in state.members],
+                reachable=[one.node for one in state.members if one.is_reachable],
+                full=state.without_room,
+                learners=[one.node for one in state.others],
+            )
+            self._redundancy = policy, redundancy
+        return self._redundancy[1]
 
     def down_or_full(self) -> set[NodeId]:
         """Return the members that the core cannot reach, or that have no space for blobs."""
@@ -103,7 +120,7 @@ class MemberAddresses:
 
     def has_any(self, holders: Iterable[NodeId]) -> bool:
         """Whether any of a blob's ``holders`` is a member or a learner."""
-        return bool(self._serving(frozenset(holders)))
+        return not self.redundancy(self._link.state.policy).is_lost(frozenset(holders))
 
     def _serving(self, nodes: frozenset[NodeId]) -> tuple[PeerAddress, ...]:
         return tuple(address for address in (*self.all(), *self._others) if address.node in nodes)

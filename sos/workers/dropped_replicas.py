@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
-from sos.catalog.rules.drops import drop_progress, has_enough_replicas
+from sos.catalog.redundancy import Redundancy
+from sos.catalog.rules.drops import drop_progress
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.drop_tables import DROPPED
 from sos.catalog.schema.drops import DROPS_MAX, ClearDropped
@@ -100,19 +101,19 @@ class DroppedReplicaCollector:
 
     def _plan(self, blobs: Sequence[BlobId], index: int, view: View) -> _Plan:
         plan = _Plan(drop_progress(view, self._self_id).round, [], [])
-        held_index, policy = view.hold_index(), placement_policy(view)
-        counted = {one.node for one in view.members() if not policy.node(one.name).is_out}
+        held_index = view.hold_index()
         # After `sos recover`, the catalog lists the lost members for longer than the core does.
-        usable = counted & {one.node for one in self._access.link.state.members if one.is_reachable}
+        reachable = [one.node for one in self._access.link.state.members if one.is_reachable]
+        redundancy = Redundancy(placement_policy(view), view.members(), reachable=reachable)
         for blob in blobs:
             row, record = view.get(DROPPED, (self._self_id, blob)), view.blob_file(blob)
             if row is None or row.index > index:
                 continue
             if record is not None:
-                if not has_enough_replicas(view, counted.intersection(record.holders)):
+                if not redundancy.allows_drop(redundancy.counted.intersection(record.holders)):
                     plan.keep.append(blob)
                     continue
-                if not has_enough_replicas(view, usable.intersection(record.holders)):
+                if redundancy.is_under_replicated(record.holders):
                     continue  # A holder may have failed since it verified its replica.
             if held_index is None or row.index < held_index:
                 plan.unlink.append(blob)

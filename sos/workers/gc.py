@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import DiskFull, Unavailable
 from sos.base.telemetry import log
-from sos.catalog.rules.drops import has_enough_replicas
+from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.results import ForgottenBlob
 
@@ -187,7 +187,7 @@ class GarbageCollector:
             await self._files.remove_expired_pins()
 
     async def clean_quarantine(self) -> None:
-        """Delete quarantined files once a write quorum holds the blob, or the blob is deleted."""
+        """Delete quarantined files once the blob is restored or deleted."""
         now = self._clock.monotonic()
         if now < self._clean_at_s:
             return
@@ -209,7 +209,7 @@ class GarbageCollector:
         Those files are kept, because only a completed repair proves that the other replicas are
         valid. While R is a number, the replacement may go to any node, and ``_needless`` waits.
         """
-        if not self._access.peek(lambda view: view.lists_missing_replicas()):
+        if self._access.peek(placement_policy).replicas is not None:
             return set()
         records = self._access.peek(lambda view: [view.blob_file(blob) for blob in absent])
         sizes = {record.blob: record.size_bytes for record in records if record is not None}
@@ -218,9 +218,8 @@ class GarbageCollector:
     def _needless(
         self, page: list[QuarantinedFile], absent: set[BlobId], view: View
     ) -> list[QuarantinedFile]:
-        state = self._access.link.state
         limit = view.sweep_floor().to_bytes(_INDEX_BYTES, "big")
-        staying = {member.node for member in self._members.staying()}
+        redundancy = self._members.redundancy(placement_policy(view))
         is_held = view.hold_index() is not None
         found = []
         for copy in page:
@@ -228,13 +227,10 @@ class GarbageCollector:
             if record is None:
                 is_needed = is_held or copy.blob[:_INDEX_BYTES] >= limit
             else:
-                holders = staying.intersection(record.holders)
+                holders = set(record.holders)
                 if copy.blob in absent:  # The loss may not have reached the catalog yet.
-                    holders.discard(state.node)
-                if view.lists_missing_replicas():
-                    is_needed = len(holders) < state.write_quorum
-                else:
-                    is_needed = not has_enough_replicas(view, holders)
+                    holders.discard(self._access.link.state.node)
+                is_needed = not redundancy.is_restored(holders)
             if not is_needed:
                 found.append(copy)
         return found

@@ -17,7 +17,8 @@ from sos.base.errors import Corruption, Unavailable
 from sos.base.limits import RESYNC_BATCH_BLOBS
 from sos.base.telemetry import log
 from sos.blob.rpc.errors import NotHere
-from sos.catalog.rules.drops import has_enough_replicas
+from sos.catalog.redundancy import Redundancy
+from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.drops import DROPS_MAX, DropReplicas, Surplus
 from sos.workers.pull_protocol import request_outcomes
 from sos.workers.resync_pull import Puller
@@ -95,7 +96,8 @@ class ReplicaDropper:
 
 
 def _with_enough_holders(batch: Sequence[Surplus], view: View) -> tuple[Surplus, ...]:
-    return tuple(one for one in batch if has_enough_replicas(view, one.keep))
+    redundancy = Redundancy(placement_policy(view), view.members())
+    return tuple(one for one in batch if redundancy.allows_drop(one.keep))
 
 
 def _unlisted(batch: Sequence[Surplus], view: View) -> list[Surplus]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence, Set
 from contextlib import aclosing, suppress
-from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -153,6 +152,7 @@ class ScrubRepairer:
 
     async def refresh(self) -> None:
         """Update the state of each unrepaired replica and each lost blob."""
+        policy = self._access.peek(placement_policy)
         for number, blob in enumerate({*self.unrepaired, *self.lost_blobs.blobs}, start=1):
             if number % PAGE_ROWS == 0:
                 await asyncio.sleep(0)  # Yield to client requests.
@@ -166,8 +166,8 @@ class ScrubRepairer:
             elif self._self_id in record.holders:
                 (checked,) = await self._checker.check([expected])
                 await self._recheck_listed(checked)
-            elif self._access.peek(partial(_has_enough_replicas, record)):
-                self._count_repaired(blob)
+            elif not self._members.redundancy(policy).missing_replicas(record.holders):
+                self._count_repaired(blob)  # The replacement went to another member.
 
     async def scan_missing(self) -> None:
         """Check the next page of the blobs that may be lost.
@@ -253,11 +253,3 @@ class ScrubRepairer:
         if self.unrepaired.pop(blob, None) is not None:  # Both jobs may check the same blob.
             self._progress.repaired += 1
             log.info("scrub.replica.repaired", blob=blob.hex())
-
-
-def _has_enough_replicas(record: BlobRecord, view: View) -> bool:
-    """Return whether a blob needs no further replica. Partial replication can repair elsewhere."""
-    replicas = placement_policy(view).replicas
-    if replicas is None:
-        return False
-    return sum(member.node in record.holders for member in view.members()) >= replicas

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from sos.base.values import value
+from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutRow, ReplaceBlob, Write
@@ -26,13 +27,6 @@ class Fences:
 
     index: int = 0
     blobs: frozenset[BlobId] = frozenset()
-
-
-def has_enough_replicas(view: CatalogView, holders: Iterable[NodeId]) -> bool:
-    """Return whether R is a number, and at least R of ``holders`` are non-leaving members."""
-    replicas = placement_policy(view).replicas
-    staying = {member.node for member in view.members() if not member.leaving}
-    return replicas is not None and len(staying.intersection(holders)) >= replicas
 
 
 def drop_progress(view: CatalogView, node: NodeId) -> DropProgress:
@@ -64,7 +58,7 @@ def refused_gains(view: CatalogView, report: ReportHolders) -> frozenset[BlobId]
 @rule_for(DropReplicas)
 def decide_drop_replicas(view: CatalogView, command: DropReplicas, position: Position) -> Decision:
     """Drop each replica without which R verified holders remain, and skip the others."""
-    members = {member.node for member in view.members()}
+    redundancy = Redundancy(placement_policy(view), view.members())
     changed: dict[BlobId, BlobRecord] = {}  # A command may name a blob several times.
     writes: list[Write] = []
     for surplus in command.replicas:
@@ -72,10 +66,10 @@ def decide_drop_replicas(view: CatalogView, command: DropReplicas, position: Pos
         if record is None or surplus.node not in record.holders:
             continue
         others = tuple(holder for holder in record.holders if holder != surplus.node)
-        if not has_enough_replicas(view, set(others).intersection(surplus.keep)):
+        if not redundancy.allows_drop(set(others).intersection(surplus.keep)):
             continue
         changed[surplus.blob] = replace(record, holders=others)
-        if surplus.node in members:  # No other node would clear the row.
+        if surplus.node in redundancy.members:  # No other node would clear the row.
             writes.append(PutRow(DROPPED, (surplus.node, surplus.blob), Dropped(position.index)))
     writes.extend(map(ReplaceBlob, changed.values()))
     return Decision(Done(existed=bool(changed)), writes)

@@ -9,6 +9,8 @@ from collections.abc import Collection, Iterable, Iterator, Set
 from contextlib import suppress
 
 from sos.base.packing import PackingError
+from sos.catalog.redundancy import Redundancy
+from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.codec import decode_command, decode_entry
 from sos.catalog.schema.commands import Command, CopyObject, PutObject, ReportHolders, UploadPart
 from sos.catalog.schema.drops import DropReplicas
@@ -23,19 +25,21 @@ def count_excluded_blobs(view: View, unapplied: Iterable[bytes], kept: Set[str])
     delete, and blobs of commands that will be rejected, are still counted, so the result is an
     upper bound.
     """
+    # The catalog may not list a survivor yet.
+    survivors = Redundancy(placement_policy(view), (), learners=map(NodeId, kept))
     newer = _holders_after(view, unapplied)
-    count = sum(_is_excluded(holders, kept) for holders in newer.values())
+    count = sum(_is_excluded(holders, survivors) for holders in newer.values())
     if any(_has_all(view, NodeId(node)) for node in kept):
         return count
     after = b""
     while page := view.blobs(after):
-        count += sum(one.blob not in newer and _is_excluded(one.holders, kept) for one in page)
+        count += sum(one.blob not in newer and _is_excluded(one.holders, survivors) for one in page)
         after = page[-1].blob
     return count
 
 
-def _is_excluded(holders: Collection[NodeId], kept: Set[str]) -> bool:
-    return bool(holders) and kept.isdisjoint(holders)
+def _is_excluded(holders: Collection[NodeId], survivors: Redundancy) -> bool:
+    return bool(holders) and survivors.is_lost(holders)
 
 
 def _has_all(view: View, node: NodeId) -> bool:

@@ -1,5 +1,8 @@
 """Models the dropping of one blob's replicas, over every interleaving.
 
+The product's rules decide each drop and each gain. A switch disables a rule by hiding from it the
+fact that it checks.
+
 The log is a single sequence here, because ``raft`` covers its safety. Every command is in flight
 for any length of time before it is applied, so two batches stand for those of two leaders. The
 index counts only drops, because the rules compare it with nothing else. See
@@ -10,13 +13,25 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import cache
+from types import SimpleNamespace
 from typing import Final, NamedTuple
+
+from sos.catalog.rules.drops import decide_drop_replicas, refused_gains
+from sos.catalog.schema.commands import ReportHolders
+from sos.catalog.schema.drop_tables import DROP_PROGRESS, DROPPED, Dropped, DropProgress
+from sos.catalog.schema.drops import DropReplicas, Surplus
+from sos.catalog.schema.model import BlobRecord
+from sos.catalog.schema.placement import PlacementPolicy
+from sos.catalog.schema.tables import PLACEMENT
+from tests.support.samples.catalog import NODES, blob_id, member
 
 TOO_FEW: Final = "a drop left fewer than R replicas"
 PHANTOM: Final = "a listed replica has no file, although its disk lost nothing"
 READ_FAILED: Final = "a read failed, although no disk lost anything"
 NOBODY: Final = frozenset()
+_BLOB: Final = blob_id(1)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -125,14 +140,48 @@ def _leader_steps(rules: Rules, world: World) -> Steps:
         yield f"n{at} verifies its file", rest._replace(batches=rest.batches | {asked})
 
 
+@cache
+def _is_dropped(at, verified, holders, staying, replicas) -> bool:
+    record = BlobRecord(
+        blob=_BLOB,
+        size_bytes=1,
+        crc64=bytes(8),
+        reference_count=1,
+        inline=False,
+        holders=tuple(NODES[one] for one in sorted(holders)),
+    )
+    members = [replace(member(node), leaving=one not in staying) for one, node in enumerate(NODES)]
+    view = SimpleNamespace(
+        get=lambda *_: PlacementPolicy(replicas=replicas),
+        members=lambda: members,
+        blob_file=lambda _: record,
+    )
+    surplus = Surplus(blob=_BLOB, node=NODES[at], keep=tuple(NODES[one] for one in verified))
+    command = DropReplicas(replicas=(surplus,))
+    return bool(decide_drop_replicas(view, command, SimpleNamespace(index=1)).writes)
+
+
+@cache
+def _is_gain_refused(checked_index, dropped_at, cleared_through) -> bool:
+    rows = {
+        PLACEMENT.prefix: PlacementPolicy(),
+        DROPPED.prefix: Dropped(dropped_at) if dropped_at else None,
+        DROP_PROGRESS.prefix: DropProgress(cleared_through=cleared_through),
+    }
+    report = ReportHolders(
+        node=NODES[0], sequence=1, gained=(_BLOB,), lost=(), checked_index=checked_index
+    )
+    return bool(refused_gains(SimpleNamespace(get=lambda table, _: rows[table.prefix]), report))
+
+
 def _apply_drop(rules: Rules, world: World, batch: Batch) -> World:
-    counted = batch.verified
-    if rules.counts_at_apply:
-        counted &= world.holders
-    if rules.skips_leaving:
-        counted &= world.staying
-    needed = world.replicas if rules.uses_current_replicas else batch.replicas
-    if batch.node not in world.holders or len(counted) < needed:
+    if not _is_dropped(
+        batch.node,
+        batch.verified,
+        holders=world.holders if rules.counts_at_apply else world.holders | batch.verified,
+        staying=world.staying if rules.skips_leaving else frozenset(range(rules.nodes)),
+        replicas=world.replicas if rules.uses_current_replicas else batch.replicas,
+    ):
         return world
     holders, index = world.holders - {batch.node}, world.index + 1
     real = {at for at in holders & world.staying if world.nodes[at].has_file}
@@ -153,9 +202,9 @@ def _report_steps(rules: Rules, world: World) -> Steps:
             yield f"n{at} reports its loss", world._replace(holders=world.holders - {at})
     for at, checked_index in world.gains:
         node, after = world.nodes[at], world._replace(gains=world.gains - {(at, checked_index)})
-        is_fenced = rules.fences and node.dropped_at
-        is_old = rules.ignores_old_gains and checked_index < node.cleared_through
-        if not is_fenced and not is_old:
+        dropped_at = node.dropped_at if rules.fences else 0
+        cleared_through = node.cleared_through if rules.ignores_old_gains else 0
+        if not _is_gain_refused(checked_index, dropped_at, cleared_through):
             after = after._replace(holders=after.holders | {at})
         yield f"the gain of n{at} is applied", after
 

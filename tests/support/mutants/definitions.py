@@ -1056,4 +1056,12 @@ MUTANTS: Final = (
         ],
         tests={"sim": ["test_one_voter_and_all_storage_nodes_commit_nothing"]},
     ),
+    # Redundancy
+    Mutant(
+        name="M72",
+        bug="With a replica count, GC deletes a quarantined file that may be the last copy.",
+        promises=("P7",),
+        edits=[Edit("Redundancy.is_restored", "self.wanted", "0")],
+        tests={"unit": ["test_quarantined_file_stays_while_it_may_be_needed"]},
+    ),
 )

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass, field
-from types import SimpleNamespace
-from typing import Any, cast
+from typing import cast
 
 import pytest
 
@@ -15,64 +14,18 @@ from sos.base.clock import ManualClock
 from sos.base.errors import Unavailable
 from sos.blob.store.files import BlobFiles
 from sos.blob.store.quarantine import QuarantinedFile
+from sos.catalog.schema.commands import BeginHold, EndHold
 from sos.catalog.schema.model import BlobId, NodeId
-from sos.catalog.schema.results import ForgottenBlob
 from sos.service.catalog_client import CatalogClient
 from sos.workers.gc import GarbageCollector
-from tests.support.samples.members import addresses_of
+from tests.support.samples.worker_catalog import MODES, worker_catalog
 
-N1, N2, N3, LEAVING = (NodeId(f"n{number}@{number:016x}") for number in range(1, 5))
+N1, N2, N3, REMOVED = (NodeId(f"n{number}@{number:016x}") for number in range(1, 5))
+HOLD, LATER_HOLD = b"h" * 16, b"l" * 16
 
 
 def blob(index: int, number: int = 0) -> BlobId:
     return BlobId(index.to_bytes(8, "big") + number.to_bytes(8, "big"))
-
-
-@dataclass
-class FakeCatalog:
-    """A view whose rows the test sets."""
-
-    named: set[BlobId] = field(default_factory=set)
-    forgotten_rows: list[ForgottenBlob] = field(default_factory=list)
-    holders: tuple[NodeId, ...] = ()
-    floor: int = 0
-    hold: int | None = None
-    has_leader: bool = True
-    link: SimpleNamespace = field(
-        default_factory=lambda: SimpleNamespace(state=SimpleNamespace(write_quorum=2, node=N1))
-    )
-
-    def peek(self, query: Callable[[Any], Any]) -> Any:
-        return query(self)
-
-    async def read(self, query: Callable[[Any], Any]) -> Any:
-        if not self.has_leader:
-            raise Unavailable("no leader")
-        return query(self)
-
-    def blob_file(self, name: BlobId) -> object | None:
-        return (
-            SimpleNamespace(blob=name, size_bytes=1, holders=self.holders)
-            if name in self.named
-            else None
-        )
-
-    @property
-    def applied_index(self) -> int:
-        return max((row.index for row in self.forgotten_rows), default=0)
-
-    def lists_missing_replicas(self) -> bool:
-        return True
-
-    def hold_index(self) -> int | None:
-        return self.hold
-
-    def sweep_floor(self) -> int:
-        return self.floor
-
-    def forgotten(self, after: ForgottenBlob | None, limit: int) -> list[ForgottenBlob]:
-        rows = [row for row in self.forgotten_rows if after is None or row > after]
-        return rows[:limit]
 
 
 @dataclass
@@ -122,12 +75,12 @@ async def _nothing() -> None:
 
 
 class Bed:
-    def __init__(self) -> None:
-        self.catalog, self.files, self.clock = FakeCatalog(), FakeFiles(), ManualClock()
+    def __init__(self, catalog) -> None:
+        self.catalog, self.files, self.clock = catalog, FakeFiles(), ManualClock()
         self.has_only_copy = False
         self.collector = GarbageCollector(
             access=cast(CatalogClient, self.catalog),
-            members=addresses_of(N1, N2, N3),
+            members=catalog.members,
             files=cast(BlobFiles, self.files),
             clock=self.clock,
             unlink_delay_s=10.0,
@@ -143,6 +96,10 @@ class Bed:
             await asyncio.wait_for(turns.acquire(), 10)
         task.cancel()
 
+    def write_and_delete(self, *blobs: BlobId) -> None:
+        self.catalog.add(*blobs)
+        self.catalog.delete(*blobs)
+
     def unlink(self) -> None:
         asyncio.run(self.collector.unlink_forgotten())
 
@@ -153,11 +110,16 @@ class Bed:
         asyncio.run(self.collector.sweep())
 
 
-def test_deleted_blob_is_unlinked_after_a_delay() -> None:
+@pytest.fixture(params=MODES)
+def bed(request, tmp_path):
+    with worker_catalog(tmp_path, MODES[request.param]) as catalog:
+        yield Bed(catalog)
+
+
+def test_deleted_blob_is_unlinked_after_a_delay(bed: Bed) -> None:
     """A blob is unlinked no sooner than 10 s after this node applied its deletion."""
-    bed = Bed()
     bed.files.here = {blob(5)}
-    bed.catalog.forgotten_rows = [ForgottenBlob(index=9, blob=blob(5))]
+    bed.write_and_delete(blob(5))
     bed.unlink()
     bed.clock.advance(9.9)
     bed.unlink()
@@ -172,10 +134,10 @@ def test_deleted_blob_is_unlinked_after_a_delay() -> None:
 
 @pytest.mark.parametrize("error", [MemoryError(), RuntimeError("can't start new thread")])
 def test_collector_survives_a_resource_shortage(
-    monkeypatch: pytest.MonkeyPatch, error: Exception
+    bed: Bed, monkeypatch: pytest.MonkeyPatch, error: Exception
 ) -> None:
     """Nothing supervises the task, and without it no delete would free space."""
-    bed, turns = Bed(), asyncio.Semaphore(0)
+    turns = asyncio.Semaphore(0)
 
     async def short() -> None:
         turns.release()
@@ -186,9 +148,9 @@ def test_collector_survives_a_resource_shortage(
     asyncio.run(bed.run_until(turns, 2))
 
 
-def test_long_sweep_does_not_delay_unlinking(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_sweep_does_not_delay_unlinking(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     """P14: a sweep of millions of files takes minutes."""
-    bed, turns = Bed(), asyncio.Semaphore(0)
+    turns = asyncio.Semaphore(0)
 
     async def unlink() -> None:
         turns.release()
@@ -199,14 +161,13 @@ def test_long_sweep_does_not_delay_unlinking(monkeypatch: pytest.MonkeyPatch) ->
     asyncio.run(bed.run_until(turns, 3))
 
 
-def test_each_deleted_blob_has_its_own_delay() -> None:
+def test_each_deleted_blob_has_its_own_delay(bed: Bed) -> None:
     """A blob that was deleted later is unlinked later."""
-    bed = Bed()
     bed.files.here = {blob(5), blob(6)}
-    bed.catalog.forgotten_rows = [ForgottenBlob(index=9, blob=blob(5))]
+    bed.write_and_delete(blob(5))
     bed.unlink()
     bed.clock.advance(6)
-    bed.catalog.forgotten_rows.append(ForgottenBlob(index=12, blob=blob(6)))
+    bed.write_and_delete(blob(6))
     bed.unlink()
     bed.clock.advance(5)
 
@@ -215,13 +176,13 @@ def test_each_deleted_blob_has_its_own_delay() -> None:
     assert bed.files.here == {blob(6)}
 
 
-def test_many_deleted_blobs_share_one_delay() -> None:
+def test_many_deleted_blobs_share_one_delay(bed: Bed) -> None:
     """With a separate delay per page, clients that overwrite 100 blobs a second would fill the
     disk.
     """
-    bed = Bed()
-    bed.catalog.forgotten_rows = [ForgottenBlob(index=n, blob=blob(n)) for n in range(1, 3500)]
-    bed.files.here = {row.blob for row in bed.catalog.forgotten_rows[2000:]}  # As after a restart.
+    blobs = [blob(1, number) for number in range(2499)]
+    bed.write_and_delete(*blobs)
+    bed.files.here = set(blobs[1000:])  # As after a restart.
     bed.unlink()
     bed.clock.advance(10.1)
 
@@ -231,12 +192,13 @@ def test_many_deleted_blobs_share_one_delay() -> None:
     assert bed.collector.unlinked == 1499
 
 
-def test_startup_leaves_deletions_below_the_watermark_to_the_sweep() -> None:
+def test_startup_leaves_deletions_below_the_watermark_to_the_sweep(bed: Bed) -> None:
     """P14: there may be a million such rows."""
-    bed = Bed()
-    bed.files.here, bed.catalog.floor = {blob(5), blob(6)}, 10
-    rows = [ForgottenBlob(index=9, blob=blob(5)), ForgottenBlob(index=10, blob=blob(6))]
-    bed.catalog.forgotten_rows = rows
+    bed.files.here = {blob(5), blob(6)}
+    bed.write_and_delete(blob(5))
+    bed.catalog.add(blob(6))
+    bed.catalog.raise_watermark(10)
+    bed.catalog.delete(blob(6))
     bed.unlink()
     bed.clock.advance(10.1)
     bed.unlink()
@@ -247,12 +209,11 @@ def test_startup_leaves_deletions_below_the_watermark_to_the_sweep() -> None:
     assert bed.files.here == set()
 
 
-def test_pinned_blob_is_retried_without_blocking_others() -> None:
+def test_pinned_blob_is_retried_without_blocking_others(bed: Bed) -> None:
     """Unlinking skips pinned blobs and retries them later."""
-    bed = Bed()
     bed.files.here = {blob(5), blob(6)}
     bed.files.pinned = {blob(5)}
-    bed.catalog.forgotten_rows = [ForgottenBlob(index=9, blob=b) for b in (blob(5), blob(6))]
+    bed.write_and_delete(blob(5), blob(6))
     bed.unlink()
     bed.clock.advance(11)
     bed.unlink()
@@ -265,10 +226,10 @@ def test_pinned_blob_is_retried_without_blocking_others() -> None:
     assert bed.files.here == set()
 
 
-def test_sweep_is_skipped_while_a_quarantined_catalog_has_unique_writes() -> None:
+def test_sweep_is_skipped_while_a_quarantined_catalog_has_unique_writes(bed: Bed) -> None:
     """P1: the quarantined catalog references these files."""
-    bed = Bed()
-    bed.files.here, bed.catalog.floor, bed.has_only_copy = {blob(5)}, 10, True
+    bed.files.here, bed.has_only_copy = {blob(5)}, True
+    bed.catalog.raise_watermark(10)
     bed.sweep()
     assert bed.files.here == {blob(5)}
 
@@ -279,13 +240,12 @@ def test_sweep_is_skipped_while_a_quarantined_catalog_has_unique_writes() -> Non
     assert bed.files.here == set()
 
 
-def test_sweep_removes_only_unreferenced_blobs_below_the_watermark() -> None:
+def test_sweep_removes_only_unreferenced_blobs_below_the_watermark(bed: Bed) -> None:
     """P13: the sweep never unlinks a blob that is referenced or may still become referenced."""
-    bed = Bed()
     orphan, named, young = blob(5), blob(6), blob(10)
     bed.files.here = {orphan, named, young}
-    bed.catalog.named = {named}
-    bed.catalog.floor = 10
+    bed.catalog.add(named)
+    bed.catalog.raise_watermark(10)
 
     bed.sweep()
 
@@ -293,10 +253,10 @@ def test_sweep_removes_only_unreferenced_blobs_below_the_watermark() -> None:
     assert bed.collector.swept == 1
 
 
-def test_sweep_waits_for_reads_in_progress() -> None:
+def test_sweep_waits_for_reads_in_progress(bed: Bed) -> None:
     """An old blob that was overwritten a moment ago looks like an orphan."""
-    bed = Bed()
-    bed.files.here, bed.catalog.floor = {blob(5)}, 10
+    bed.files.here = {blob(5)}
+    bed.catalog.raise_watermark(10)
 
     for _ in range(2):
         asyncio.run(bed.collector.sweep())
@@ -305,65 +265,65 @@ def test_sweep_waits_for_reads_in_progress() -> None:
     assert bed.files.here == {blob(5)}
 
 
-def test_the_sweep_goes_through_all_pages() -> None:
+def test_the_sweep_goes_through_all_pages(bed: Bed) -> None:
     """P14: there are more orphans than fit in a page."""
-    bed = Bed()
-    bed.files.here = {blob(index) for index in range(1, 2501)}
-    bed.catalog.named = {blob(7), blob(2400)}
-    bed.catalog.floor = 2450
+    named = {blob(5, 7), blob(5, 2400)}
+    kept = {blob(10, number) for number in range(50)} | named
+    bed.files.here = {blob(5, number) for number in range(2450)} | kept
+    bed.catalog.add(*named)
+    bed.catalog.raise_watermark(10)
 
     bed.sweep()
 
-    kept = {blob(index) for index in range(2450, 2501)} | bed.catalog.named
     assert bed.files.here == kept
 
 
-def test_sweep_needs_a_higher_watermark_and_its_interval() -> None:
+def test_sweep_needs_a_higher_watermark_and_its_interval(bed: Bed) -> None:
     """A sweep lists every directory, so it runs once per watermark at most, and not for every
     one.
     """
-    bed = Bed()
-    bed.catalog.floor = 3
+    bed.catalog.raise_watermark(3)
     bed.sweep()
     bed.clock.advance(10_000)
     bed.sweep()
     assert bed.files.scans == 1
-    bed.catalog.floor = 4
+    bed.catalog.raise_watermark(4)
     bed.sweep()
-    bed.catalog.floor = 5
+    bed.catalog.raise_watermark(5)
     bed.sweep()
 
     assert bed.files.scans == 2
 
 
-def test_quarantined_file_stays_while_it_may_be_needed() -> None:
-    """P7: the file may hold the last intact block. A decommissioning member does not count."""
-    bed = Bed()
+def test_quarantined_file_stays_while_it_may_be_needed(bed: Bed) -> None:
+    """P7: the file may hold the last intact block. A removed member does not count."""
     forgotten, named, young = (QuarantinedFile(blob(index), str(index)) for index in (5, 6, 10))
     bed.files.bad = [young, named, forgotten]
-    bed.catalog.named, bed.files.here = {named.blob}, {named.blob}
-    bed.catalog.floor = 10
+    bed.files.here = {named.blob}
+    bed.catalog.add(named.blob)
+    bed.catalog.raise_watermark(10)
 
-    for holders in ((), (N2,), (N2, LEAVING)):
-        bed.catalog.holders = holders
+    for holders in ((), (N2,), (N2, REMOVED)):
+        bed.catalog.set_holders(named.blob, holders=holders)
         bed.clock.advance(601)
         asyncio.run(bed.collector.clean_quarantine())
-        assert bed.files.bad == [young, named]
+        assert bed.files.bad == [young, named], "P7: a file that may be the last copy was deleted"
 
-    bed.catalog.holders = (N2, N3)
+    bed.catalog.set_holders(named.blob, holders=(N2, N3))
     bed.clock.advance(601)
     asyncio.run(bed.collector.clean_quarantine())
     assert bed.files.bad == [young]
 
 
-def test_quarantined_file_stays_until_it_is_replaced() -> None:
+@pytest.mark.parametrize("bed", ["all"], indirect=True)
+def test_quarantined_file_stays_until_it_is_replaced(bed: Bed) -> None:
     """P7: one of the two listed holders may be dead, and the other may have a corrupt block.
 
     On a disk at its reserve, only the quarantined file entitles the repair to space.
     """
-    bed = Bed()
     copy = QuarantinedFile(blob(6), "6")
-    bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N2, N3)
+    bed.files.bad = [copy]
+    bed.catalog.add(copy.blob, holders=(N2, N3))
     asyncio.run(bed.collector.clean_quarantine())
     assert bed.files.bad == [copy]
 
@@ -373,11 +333,11 @@ def test_quarantined_file_stays_until_it_is_replaced() -> None:
     assert bed.files.bad == []
 
 
-def test_quarantined_file_is_removed_if_the_repair_needs_its_space() -> None:
+def test_quarantined_file_is_removed_if_the_repair_needs_its_space(bed: Bed) -> None:
     """This holds above the reserve too. Otherwise repair and cleanup would wait for each other."""
-    bed = Bed()
     copy = QuarantinedFile(blob(6), "6")
-    bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N2, N3)
+    bed.files.bad = [copy]
+    bed.catalog.add(copy.blob, holders=(N2, N3))
     bed.files.too_large = {copy.blob}
 
     asyncio.run(bed.collector.clean_quarantine())
@@ -385,11 +345,11 @@ def test_quarantined_file_is_removed_if_the_repair_needs_its_space() -> None:
     assert bed.files.bad == []
 
 
-def test_quarantined_replica_does_not_count_towards_the_quorum() -> None:
+def test_quarantined_replica_does_not_count_towards_the_quorum(bed: Bed) -> None:
     """P7: the catalog still lists this node as a holder if its gateway died before reporting."""
-    bed = Bed()
     copy = QuarantinedFile(blob(6), "6")
-    bed.files.bad, bed.catalog.named, bed.catalog.holders = [copy], {copy.blob}, (N1, N2)
+    bed.files.bad = [copy]
+    bed.catalog.add(copy.blob, holders=(N1, N2))
     bed.files.too_large = {copy.blob}  # The file is then not kept for its repair.
     asyncio.run(bed.collector.clean_quarantine())
     assert bed.files.bad == [copy]
@@ -402,15 +362,14 @@ def test_quarantined_replica_does_not_count_towards_the_quorum() -> None:
 
 @pytest.mark.parametrize(
     ("holders", "has_leader", "stays"),
-    [((N2, N3), True, False), ((N2, N3), False, True), ((LEAVING,), True, True)],
+    [((N2, N3), True, False), ((N2, N3), False, True), ((REMOVED,), True, True)],
     ids=["others have it", "they may be gone for good", "`sos recover` left them out"],
 )
 def test_partial_download_stays_while_no_member_holds_the_blob(
-    holders: tuple[NodeId, ...], has_leader: bool, stays: bool
+    bed: Bed, holders: tuple[NodeId, ...], has_leader: bool, stays: bool
 ) -> None:
-    bed = Bed()
-    bed.files.unnamed, bed.catalog.named = {blob(1), blob(2)}, {blob(1)}
-    bed.catalog.holders, bed.catalog.has_leader = holders, has_leader
+    bed.files.unnamed, bed.catalog.has_leader = {blob(1), blob(2)}, has_leader
+    bed.catalog.add(blob(1), holders=holders)
 
     with suppress(Unavailable):
         asyncio.run(bed.collector.remove_stale_partials())
@@ -419,34 +378,32 @@ def test_partial_download_stays_while_no_member_holds_the_blob(
     assert (blob(2) in bed.files.unnamed) != has_leader
 
 
-def test_hold_keeps_the_blobs_that_were_deleted_after_it() -> None:
+def test_hold_keeps_the_blobs_that_were_deleted_after_it(bed: Bed) -> None:
     """P13, P14: neither the list of deleted blobs nor the sweep unlinks a held blob."""
-    bed = Bed()
     before, after = blob(1), blob(2)
     bed.files.here = {before, after}
-    bed.catalog.hold, bed.catalog.floor = 5, 4
-    bed.catalog.forgotten_rows = [
-        ForgottenBlob(index=5, blob=before),
-        ForgottenBlob(index=6, blob=after),
-    ]
+    bed.write_and_delete(before)
+    bed.catalog.do(BeginHold(hold=HOLD, lease_s=60))
+    bed.write_and_delete(after)
+    bed.catalog.raise_watermark(4)
     bed.unlink()
     bed.sweep()
     bed.unlink()
     assert bed.files.here == {after}, "P13"
 
-    bed.catalog.hold = None
+    bed.catalog.do(EndHold(hold=HOLD))
     bed.unlink()
     assert not bed.files.here, "P14"
 
 
-def test_sweep_waits_only_for_holds_that_began_before_it() -> None:
-    bed = Bed()
+def test_sweep_waits_only_for_holds_that_began_before_it(bed: Bed) -> None:
     bed.files.here = {blob(1)}
-    bed.catalog.forgotten_rows = [ForgottenBlob(index=6, blob=blob(1))]
-    bed.catalog.hold, bed.catalog.floor = 5, 6
+    bed.catalog.do(BeginHold(hold=HOLD, lease_s=60))
+    bed.write_and_delete(blob(1))
+    bed.catalog.raise_watermark(6)
     bed.sweep()
     assert bed.files.here, "P13"
 
-    bed.catalog.hold = 7
+    bed.catalog.do(BeginHold(hold=LATER_HOLD, lease_s=60), EndHold(hold=HOLD))
     bed.sweep()
     assert not bed.files.here, "P14"

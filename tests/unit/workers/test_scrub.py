@@ -7,7 +7,6 @@ import errno
 import os
 from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
 from contextlib import closing
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, cast
 
@@ -15,16 +14,17 @@ import pytest
 
 from sos.base.checksum import crc64nvme
 from sos.base.clock import ManualClock, SystemClock
-from sos.base.errors import FatalStop, Unavailable
+from sos.base.errors import Corruption, FatalStop, Unavailable
 from sos.base.limits import KIB, MIB
 from sos.blob.rate_limit import TokenBucket
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import blob_path
 from sos.blob.store.verify import Expected, ReplicaChecker, ReplicaState, check_replica, groups
-from sos.catalog.schema.model import BlobId, BlobRecord, BucketRecord, NodeId, UploadId
-from sos.catalog.schema.results import Counters, MemberReplicas, MissingReplica
+from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
+from sos.catalog.schema.placement import SetNodeOut
 from sos.catalog.store.catalog_store import CatalogStore
+from sos.catalog.store.views import View
 from sos.cli.scrub import describe_progress as progress_of
 from sos.host.disk import SystemDisk, SystemFile
 from sos.s3.protocol.version_ids import version_id
@@ -32,15 +32,21 @@ from sos.service.catalog_client import CatalogClient
 from sos.workers.lost_blobs import LostBlobs
 from sos.workers.pull_protocol import Outcomes, Pulled
 from sos.workers.scrub import Scrub
+from sos.workers.scrub_repair import ScrubRepairer
 from sos.workers.scrub_state import Position, SavedScrubState, ScrubStateFile
 from tests.support.faults.calls import failing
-from tests.support.samples.catalog import Log, create_bucket, formation, inline_body, put, run
-from tests.support.samples.members import addresses_of
+from tests.support.samples.catalog import (
+    NODES,
+    Log,
+    create_bucket,
+    formation,
+    inline_body,
+    put,
+    run,
+)
+from tests.support.samples.worker_catalog import MODES, worker_catalog
 
-N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")
-
-
-_BUCKET = BucketRecord(name="bucket", created_ms=0, object_count=1, size_bytes=0, bucket_id=7)
+N1, N2, N3, REMOVED = NODES
 
 
 def blob(number: int) -> BlobId:
@@ -49,88 +55,6 @@ def blob(number: int) -> BlobId:
 
 def body(number: int, size: int) -> bytes:
     return bytes([number]) * size
-
-
-class Catalog:
-    """A fake catalog that also serves as its own view."""
-
-    def __init__(self) -> None:
-        self.rows: dict[BlobId, BlobRecord] = {}
-        # Rows that become visible at the next barrier.
-        self.unapplied: dict[BlobId, BlobRecord] = {}
-        self.checked: list[bytes] = []
-        self.is_corrupt = False
-
-    def peek(self, query: Callable[[Any], Any]) -> Any:
-        return query(self)
-
-    async def read(self, query: Callable[[Any], Any]) -> Any:
-        self.rows |= self.unapplied
-        return self.peek(query)
-
-    async def peek_or_repair(self, query: Callable[[Any], Any], **_: object) -> Any:
-        return self.peek(query)
-
-    def blob_file(self, name: BlobId) -> BlobRecord | None:
-        return self.rows.get(name)
-
-    def blobs(self, after: bytes, limit: int) -> list[BlobRecord]:
-        return [self.rows[name] for name in sorted(self.rows) if name > after][:limit]
-
-    def last_blob(self) -> bytes:
-        return max(self.rows, default=b"")
-
-    def lists_missing_replicas(self) -> bool:
-        return True
-
-    def get(self, table: object, key: object) -> None:
-        """There is no placement policy, so replication is full."""
-
-    def owed(self, node: NodeId, after: bytes, limit: int) -> list[MissingReplica]:
-        names = [b for b in sorted(self.rows) if node not in self.rows[b].holders and b > after]
-        return [MissingReplica(blob=b, size_bytes=self.rows[b].size_bytes) for b in names[:limit]]
-
-    def check_rows(self, after: bytes, limit: int) -> tuple[bytes | None, int]:
-        """Return three pages of records. With ``is_corrupt``, the last one is corrupt."""
-        self.checked.append(after)
-        if self.is_corrupt and after == b"\x02":
-            # The catalog client raises the same error.
-            raise Unavailable("the catalog of this node is damaged")
-        return (bytes([after[0] + 1 if after else 1]), 100) if after != b"\x02" else (None, 50)
-
-    def last_key_of(self, table: bytes) -> bytes:
-        return table + b"\xff"
-
-    def buckets(self) -> list[BucketRecord]:
-        return [_BUCKET]
-
-    def objects_of(
-        self, bucket_id: int, blobs: frozenset[BlobId], after: tuple[str, int], limit: int
-    ) -> tuple[list[tuple[str, int]], None]:
-        assert bucket_id == _BUCKET.bucket_id
-        return [(f"object-{int.from_bytes(name)}", 0) for name in sorted(blobs)], None
-
-    def uploads_with(
-        self, blobs: frozenset[BlobId], after: bytes, limit: int
-    ) -> tuple[set[UploadId], bytes | None]:
-        return set(), None
-
-    def member_replicas(self, node: NodeId) -> MemberReplicas | None:
-        owed = [one.size_bytes for one in self.owed(node, b"", len(self.rows))]
-        return MemberReplicas(
-            node=node, since_index=0, report_sequence=0, blobs_owed=len(owed), bytes_owed=sum(owed)
-        )
-
-    def counters(self) -> Counters:
-        return Counters(
-            bucket_count=1,
-            object_count=len(self.rows),
-            size_bytes=0,
-            blob_count=len(self.rows),
-            blob_bytes=sum(row.size_bytes for row in self.rows.values()),
-            forgotten_count=0,
-            sweep_floor=0,
-        )
 
 
 def _die(error: FatalStop) -> None:
@@ -145,12 +69,12 @@ async def _pull_nothing(blobs: Sequence[BlobId]) -> AsyncGenerator[Outcomes, Non
 class Bed:
     """One node's scrub. ``repair`` stands in for the report and the resync."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, catalog) -> None:
         self.directory = directory
         prepare_directories(str(directory))
         self.files = BlobFiles(str(directory), on_fatal=_die)
         self.threads = DiskThreads(count=2, name="scrub", on_fatal=_die)
-        self.catalog = Catalog()
+        self.catalog = catalog
         self.bodies: dict[BlobId, bytes] = {}
         self.lost: list[BlobId] = []
         self.on_lost: Callable[[BlobId], object] = self.drop_holder
@@ -160,7 +84,7 @@ class Bed:
     def make(self, **more: Any) -> Scrub:
         return Scrub(
             access=cast(CatalogClient, self.catalog),
-            members=addresses_of(N1, N2),
+            members=self.catalog.members,
             files=self.files,
             checker=ReplicaChecker(str(self.directory), self.threads),
             on_lost=self._lost,
@@ -191,18 +115,11 @@ class Bed:
             await sink.write(data)
             await sink.commit()
         self.bodies[blob(number)] = data
-        self.catalog.rows[blob(number)] = BlobRecord(
-            blob=blob(number),
-            size_bytes=size,
-            crc64=crc64nvme(data).to_bytes(8, "big"),
-            reference_count=1,
-            inline=False,
-            holders=holders,
-        )
+        crc64 = crc64nvme(data).to_bytes(8, "big")
+        self.catalog.add(blob(number), holders=holders, size_bytes=size, crc64=crc64)
 
     def drop_holder(self, name: BlobId) -> None:
-        row = self.catalog.rows[name]
-        self.catalog.rows[name] = replace(row, holders=tuple(h for h in row.holders if h != N1))
+        self.catalog.set_holders(name, holders=set(self.catalog.record(name).holders) - {N1})
 
     def repair(self, name: BlobId) -> None:
         """Apply the effects of the loss report and the following resync."""
@@ -219,11 +136,13 @@ class Bed:
         self.threads.close()
 
 
-@pytest.fixture
-def bed(tmp_path: Path) -> Any:
-    made = Bed(tmp_path)
-    yield made
-    made.close()
+@pytest.fixture(params=MODES)
+def bed(request, tmp_path: Path) -> Any:
+    with (
+        worker_catalog(tmp_path, MODES[request.param]) as catalog,
+        closing(Bed(tmp_path, catalog)) as made,
+    ):
+        yield made
 
 
 def _flip(path: Path, offset: int) -> None:
@@ -259,8 +178,8 @@ def test_every_kind_of_corruption_is_quarantined_and_repaired(bed: Bed) -> None:
     assert values["damaged_blobs"] == 0
     assert values["last_pass_ms"] is not None
     assert len(list((bed.directory / "quarantine").iterdir())) == 5
-    for name, row in bed.catalog.rows.items():
-        expected = Expected(blob_id=name, size_bytes=row.size_bytes, crc64=row.crc64)
+    for row in bed.catalog.peek(View.blobs):
+        expected = Expected(blob_id=row.blob, size_bytes=row.size_bytes, crc64=row.crc64)
         checked = check_replica(SystemDisk(), str(bed.directory), expected)
         assert checked.state is ReplicaState.SOUND
 
@@ -293,25 +212,35 @@ def test_corrupt_replacement_is_repaired_again(bed: Bed, is_gone: bool) -> None:
     assert (values["repaired"], values["unrepaired"]) == (1, 0)
 
 
+@pytest.mark.parametrize("is_out", [False, True])
+def test_replacement_on_another_member_is_a_repair_if_it_counts(bed: Bed, is_out: bool) -> None:
+    bed.run(bed.store(1, 20 * KIB))
+    _flip(bed.path(1), 100)
+    bed.catalog.do(SetNodeOut(name="n3", is_out=is_out))
+    bed.on_lost = lambda name: bed.catalog.set_holders(name, holders=(N2, N3))
+
+    values = bed.run(bed.scrub.run_now(bed.reports.append))
+
+    assert values["repaired"] == (bed.catalog.replicas == 2 and not is_out)
+
+
 def test_a_pass_ends_however_fast_clients_write(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise it would follow new blobs forever, and never reach the records or old blobs."""
-    blobs = bed.catalog.blobs
+    monkeypatch.setattr("sos.workers.scrub_scan.PAGE_ROWS", 4)
+    blobs = View.blobs
 
-    def growing(after: bytes, limit: int) -> list[BlobRecord]:
-        first = 1 + len(bed.catalog.rows)
+    def growing(view: View, after: bytes, limit: int) -> list[BlobRecord]:
+        first = 1 + view.counters().blob_count
         assert first < 10 * limit, "it does not end"
-        for number in range(first, first + limit):
-            row = replace(bed.catalog.rows[blob(1)], blob=blob(number), holders=(N2,))
-            bed.catalog.rows[row.blob] = row
-        return blobs(after, limit)
+        bed.catalog.add(*map(blob, range(first, first + limit)), holders=(N2,))
+        return bed.catalog.peek(lambda newer: blobs(newer, after, limit))
 
     async def work() -> dict[str, Any]:
         await bed.store(1, 20 * KIB)
-        monkeypatch.setattr(bed.catalog, "blobs", growing)
+        monkeypatch.setattr(View, "blobs", growing)
         return await bed.scrub.run_now(bed.reports.append)
 
     assert bed.run(work())["last_blobs"] == 1
-    assert bed.catalog.checked
 
 
 def test_a_pass_ends_however_fast_clients_write_small_objects(
@@ -360,7 +289,7 @@ def test_progress_does_not_reset_while_waiting_for_repairs(bed: Bed) -> None:
 
 def test_pass_finds_lost_blobs_before_they_are_listed_as_missing(bed: Bed) -> None:
     """P7: after ``sos recover`` on a new member, ``sos scrub --now`` must report lost objects."""
-    gone = (NodeId("n3@0000000000000003"),)
+    gone = (REMOVED,)
 
     async def pull(blobs: Sequence[BlobId]) -> AsyncGenerator[Outcomes, None]:
         if blob(2) in blobs:
@@ -380,9 +309,7 @@ def test_pass_covers_all_acknowledged_writes(bed: Bed) -> None:
     """P7: before the first election after ``sos recover``, the local catalog may be stale."""
 
     async def test() -> dict[str, Any]:
-        await bed.store(1, KIB, (NodeId("n3@0000000000000003"),))
-        bed.path(1).unlink()
-        bed.catalog.unapplied, bed.catalog.rows = bed.catalog.rows, {}
+        bed.catalog.unapplied.append(lambda: bed.catalog.add(blob(1), holders=(REMOVED,)))
         return await bed.scrub.run_now(bed.reports.append)
 
     assert bed.run(test())["damaged_objects"] == ["bucket/object-1"]
@@ -499,28 +426,26 @@ def test_pass_waits_while_repairs_make_progress(
 ) -> None:
     """Repairing thousands of blobs can outlast the timeout. The wait ends when progress stops."""
     monkeypatch.setattr("sos.workers.scrub_repair.REPAIR_POLL_S", 0.0)
-    clock, rows = ManualClock(), bed.catalog.rows
+    clock, refresh = ManualClock(), ScrubRepairer.refresh
     scrub = bed.make(clock=clock, repair_s_max=90.0)
-    sound: list[tuple[Path, bytes, BlobRecord]] = []
+    sound: list[tuple[int, bytes]] = []
 
-    def look(name: BlobId) -> BlobRecord | None:
-        """Between two checks of the first blob, which stays bad, time passes and another is
-        repaired.
-        """
-        if name == blob(1) and scrub.values()["reads"] == "nothing":
+    async def look(repairer: ScrubRepairer) -> None:
+        """Between two checks, time passes and one blob is repaired. The first stays bad."""
+        if scrub.values()["reads"] == "nothing":
             clock.advance(40.0 if N2 in holders else 2.0)
             if len(sound) > 1:
-                path, data, row = sound.pop()
-                path.write_bytes(data)
-                rows[row.blob] = row
-        return rows.get(name)
+                number, data = sound.pop()
+                bed.path(number).write_bytes(data)
+                bed.catalog.set_holders(blob(number), holders=holders)
+        await refresh(repairer)
 
     async def work() -> dict[str, Any]:
         for number in range(1, 9):
             await bed.store(number, KIB, holders)
-            sound.append((bed.path(number), bed.path(number).read_bytes(), rows[blob(number)]))
+            sound.append((number, bed.path(number).read_bytes()))
             _flip(bed.path(number), 100)
-        monkeypatch.setattr(bed.catalog, "blob_file", look)
+        monkeypatch.setattr(ScrubRepairer, "refresh", look)
         return await asyncio.wait_for(scrub.run_now(bed.reports.append), 20)
 
     values = bed.run(work())
@@ -534,10 +459,10 @@ def test_deleting_a_damaged_object_does_not_log_the_others_again(
     """Otherwise deleting thousands of objects would log all remaining ones every five seconds."""
 
     async def work() -> None:
-        damaged = LostBlobs(cast(CatalogClient, bed.catalog), addresses_of(N1, N2), version_id)
+        damaged = LostBlobs(cast(CatalogClient, bed.catalog), bed.catalog.members, version_id)
         for number in (1, 2):
             await bed.store(number, 20 * KIB, holders=())
-            damaged.note(blob(number), bed.catalog.rows[blob(number)])
+            damaged.note(blob(number), bed.catalog.record(blob(number)))
         await damaged.find_names()
         damaged.note(blob(1), None)
         await damaged.find_names()
@@ -549,12 +474,11 @@ def test_deleting_a_damaged_object_does_not_log_the_others_again(
 
 
 def test_restarted_gateway_finds_lost_blobs(bed: Bed) -> None:
-    """The list of missing replicas shows a lost blob, without a full pass or saved state."""
+    """The catalog shows a lost blob, without a full pass or saved state."""
 
     async def work() -> None:
         await bed.store(1, 20 * KIB, holders=())
-        for name in map(blob, range(2, 1200)):
-            bed.catalog.rows[name] = replace(bed.catalog.rows[blob(1)], blob=name)
+        bed.catalog.add(*map(blob, range(2, 1200)), holders=())
         reported = asyncio.Event()
 
         def report(values: dict[str, Any]) -> None:
@@ -594,7 +518,7 @@ def test_watch_loop_survives_an_error(bed: Bed, monkeypatch: pytest.MonkeyPatch)
     bed.run(work())
 
 
-def test_unlisted_replica_is_not_reported_lost(bed: Bed) -> None:
+def test_unlisted_replica_is_not_reported_lost(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     """Neither an unlisted replica nor one deleted during the scan is reported as lost."""
 
     async def work() -> None:
@@ -603,10 +527,9 @@ def test_unlisted_replica_is_not_reported_lost(bed: Bed) -> None:
         await bed.store(2, 20 * KIB)
         bed.path(2).unlink()
         await bed.store(3, 20 * KIB, holders=(N2,))  # The pass ends at this blob.
-        rows = dict(bed.catalog.rows)
-        page = [rows[blob(1)], rows[blob(2)]]
-        del bed.catalog.rows[blob(2)]
-        bed.catalog.blobs = lambda after, limit: page  # type: ignore[method-assign]
+        page = bed.catalog.peek(View.blobs)[:2]
+        bed.catalog.delete(blob(2))
+        monkeypatch.setattr(View, "blobs", lambda *_: page)
         values = await bed.scrub.run_now(bed.reports.append)
         assert (values["last_blobs"], values["found"]) == (1, 0)
 
@@ -660,13 +583,17 @@ def test_unreadable_count_survives_a_restart(bed: Bed) -> None:
     assert bed.make().values()["last_unreadable"] == 1
 
 
-def test_every_record_of_the_catalog_is_read_too(bed: Bed) -> None:
+def test_every_record_of_the_catalog_is_read_too(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     """The pass detects a corrupt inline body that no client reads, and does not report success."""
+    monkeypatch.setattr("sos.workers.scrub_scan.PAGE_ROWS", 2)
+    data = b"a body that no client reads"
+    bed.catalog.do(put("small", inline_body(1, data)))
     bed.run(bed.scrub.run_now(bed.reports.append))
-    assert bed.catalog.checked == [b"", b"\x01", b"\x02"]
-    bed.catalog.is_corrupt = True
+    with Path(bed.catalog.store.file).open("r+b") as file:
+        file.seek(file.read(16 * MIB).index(data))
+        file.write(b"A")
 
-    with pytest.raises(Unavailable):
+    with pytest.raises(Corruption):
         bed.run(bed.make().run_now(bed.reports.append))
 
 
@@ -674,6 +601,7 @@ def test_small_records_count_for_more_than_their_size(
     bed: Bed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise a pass over empty objects would take much of the gateway's CPU time."""
+    bed.catalog.do(*(put(f"empty-{number}") for number in range(1000)))
     taken = []
     monkeypatch.setattr(TokenBucket, "reserve", lambda _, size_bytes: taken.append(size_bytes) or 0)
 
@@ -685,7 +613,7 @@ def test_small_records_count_for_more_than_their_size(
         await asyncio.gather(task, return_exceptions=True)
 
     bed.run(work())
-    assert taken == [500 * KIB, 500 * KIB, 50]
+    assert taken[:2] == [500 * KIB, 500 * KIB]
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"after": "zz"}', '{"after": ""}'])
