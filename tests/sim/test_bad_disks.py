@@ -115,7 +115,7 @@ def _corrupt_everywhere(run: Run, path: str, blocks: Sequence[int]) -> None:
 def _scrub(run: Run) -> list[int]:
     """Scrub as `sos scrub --now` does, and return each member's count of damaged blobs."""
     members = [machine.member for machine in run.cluster.machines.values()]
-    scrubs = [member.scrubs for member in members if member is not None]
+    scrubs = [member.replication.scrubs for member in members if member is not None]
     before = scrubs[-1].own()["request"]
     run.machine.loops()[0].call_soon(scrubs[-1].start_now)
     run.until(lambda: all(s.own()["request"] != before and s.own()["is_done"] for s in scrubs))
@@ -130,7 +130,7 @@ def test_blob_with_only_corrupt_replicas_reads_as_an_error(run: Run) -> None:
     run.cluster.world.run_for(3.0)  # time for repair attempts
     assert isinstance(run.ask(partial(_read, "key")), Corruption)
     assert run.machine.member is not None
-    scrubs = run.machine.member.scrubs
+    scrubs = run.machine.member.replication.scrubs
     run.machine.loops()[0].call_soon(scrubs.start_now)
     run.until(lambda: bool(scrubs.own().get("damaged_objects")))
     assert f"{BUCKET}/key" in str(scrubs.own()["damaged_objects"])
@@ -152,7 +152,7 @@ def test_scrub_retries_its_barrier_for_a_bounded_time(
     """A restart or an election may delay the barrier beyond the 3 s of a single attempt."""
     machine, streams = run.machine, run.cluster.streams
     assert machine.member is not None
-    scrubs = machine.member.scrubs
+    scrubs = machine.member.replication.scrubs
     pairs = {(machine.name, other) for other in run.cluster.machines if other != machine.name}
     streams.cut |= pairs
     run.cluster.world.at(away_s, lambda: streams.heal_pairs(pairs))
@@ -198,7 +198,7 @@ def test_new_loss_is_repaired_while_an_earlier_one_is_deleted(run: Run) -> None:
     _corrupt_everywhere(run, path, (0, 1, 1))
     assert run.machine.member is not None
 
-    run.machine.loops()[0].call_soon(run.machine.member.scrubs.start_now)
+    run.machine.loops()[0].call_soon(run.machine.member.replication.scrubs.start_now)
     run.cluster.world.run_for(0.27)  # the scrub's findings are being reported now
     run.delete("unrepairable")
 
@@ -259,7 +259,7 @@ def test_corrupt_part_is_reported_with_its_unfinished_upload(run: Run) -> None:
     for machine in run.cluster.machines.values():
         machine.disk.flip_bit(blob_path(machine.blobs, row.blob), 0)
 
-    scrubs = run.machine.member.scrubs
+    scrubs = run.machine.member.replication.scrubs
     run.machine.loops()[0].call_soon(scrubs.start_now)
 
     run.until(lambda: bool(scrubs.own().get("damaged_objects")))

@@ -62,7 +62,9 @@ class _Scenario:
     def unreachable(self) -> int | None:
         leader = self.cluster.leader()
         member = None if leader is None else leader.member
-        return None if member is None else member.under_replication.shown.unreachable_blobs
+        return (
+            None if member is None else member.replication.under_replication.shown.unreachable_blobs
+        )
 
     def call(self, ask: Callable[[Services], Any]) -> Any:
         answers = self.cluster.call(ask)
@@ -213,11 +215,11 @@ def test_removal_sees_the_findings_of_a_comparison_that_just_ended() -> None:
         def is_compared() -> bool:
             leaving.kill_gateway(0)  # no node can serve the blob for now
             views = {view.node: view for view in member_views(member)}
-            return member.resync_scheduler.is_compared(views[NodeId(remaining.node_id)])
+            return member.replication.resync_scheduler.is_compared(views[NodeId(remaining.node_id)])
 
         scenario.wait(lambda: not is_compared())
         assert scenario.cluster.world.wait_for(is_compared, _PATIENCE_S, step_s=0.001)
-        member.reconciler.update(member_views(member))
+        member.membership.reconciler.update(member_views(member))
 
         scenario.wait(lambda: scenario.cluster.listed() == {remaining.name})
         scenario.check_read()

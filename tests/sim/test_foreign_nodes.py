@@ -187,7 +187,9 @@ async def _keep_versions(cases: Services) -> object:
 def _levels(run: Run) -> set[int]:
     """Return the feature levels that the members' catalogs require of a build."""
     members = [machine.member for machine in run.cluster.machines.values()]
-    return {member.feature_gate.applied_level() for member in members if member is not None}
+    return {
+        member.consensus.feature_gate.applied_level() for member in members if member is not None
+    }
 
 
 def _report_as_old(old: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -298,4 +300,4 @@ def test_old_node_excluded_by_a_recovery_does_not_hold_back_the_level(mixed: Run
     cluster.machines[survivor.name] = survivor
     mixed.until(lambda: survivor.member is not None and not survivor.member.raft.is_recovering)
 
-    assert survivor.member.feature_gate.applied_level() == features.LEVEL_RECOVERY_EPOCH
+    assert survivor.member.consensus.feature_gate.applied_level() == features.LEVEL_RECOVERY_EPOCH

@@ -92,7 +92,7 @@ def test_empty_node_is_never_reported_as_damaged() -> None:
 
     def is_called_empty() -> bool:
         assert n1.member is not None
-        shown.update(n1.member.discovery.without_data().values())
+        shown.update(n1.member.membership.discovery.without_data().values())
         return "empty" in shown
 
     try:

@@ -274,7 +274,7 @@ def test_full_members_need_not_fetch_a_blob_that_has_a_quorum(
     run.put("second", _BLOB_BYTES)
     cluster.world.run_for(3.0)
     free_bytes |= dict.fromkeys(cluster.machines, _LOW_BYTES)
-    leader.disk.lose_file(_file_of(leader, 0))
+    leader.storage.disk.lose_file(_file_of(leader, 0))
     other.disk.lose_file(_file_of(other, 1 if is_quorum else 0))
     cluster.add("n4", "10.0.0.4")
     old.is_leaving = True
@@ -559,7 +559,7 @@ def test_new_member_never_reports_healthy_while_a_blob_is_lost(run: Run) -> None
         (record,) = view.blobs()
     for machine in cluster.machines.values():
         machine.disk.flip_bit(blob_path(machine.blobs, record.blob), 0)
-    leader.loops()[0].call_soon(leader.member.scrubs.start_now)
+    leader.loops()[0].call_soon(leader.member.replication.scrubs.start_now)
     run.until(lambda: bool(status(leader)["damaged_blobs"]))
     new = cluster.add("n4", "10.0.0.4")
 

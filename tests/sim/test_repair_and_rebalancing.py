@@ -45,7 +45,7 @@ class Scenario(PlacedCluster):
             return current_pass(view)
 
     def progress(self):
-        return self.leader().member.balance.progress()
+        return self.leader().member.replication.balance.progress()
 
     def holders(self):
         return {blob: set(record.holders) for blob, record in self.watch.blobs.items()}

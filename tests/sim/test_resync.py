@@ -107,7 +107,7 @@ def test_unknown_values_have_no_metric_sample(run: Run) -> None:
     assert leader.core is not None
     metrics = CoreMetrics()
     metrics.observe(leader.member, list)
-    leader.member.scrubs._values = {}  # as before a gateway's first report
+    leader.member.replication.scrubs._values = {}  # as before a gateway's first report
 
     scrape = leader.core.loop.create_task(metrics.scrape(()))
     run.until(scrape.done)
@@ -212,7 +212,7 @@ def test_progress_shows_in_the_middle_of_a_large_blob(run: Run) -> None:
 
     def look() -> bool:
         assert leader.member is not None
-        if resync := leader.member.resync_scheduler.resync(NodeId(target.node_id)):
+        if resync := leader.member.replication.resync_scheduler.resync(NodeId(target.node_id)):
             shown.append((resync["blobs_done"], resync["bytes_done"]))
         return cluster.is_whole()
 

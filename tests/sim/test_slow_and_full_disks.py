@@ -79,7 +79,9 @@ def test_member_that_is_late_with_every_replica_is_in_sync(run: Run) -> None:
     while world.now < end:
         _put_s(run, f"steady-{world.now}")
         (view,) = (one for one in member_views(leader.member) if one.node == late.node_id)
-        seen.append((view.blobs_owed > 0, leader.member.resync_scheduler.is_in_sync(view)))
+        seen.append(
+            (view.blobs_owed > 0, leader.member.replication.resync_scheduler.is_in_sync(view))
+        )
 
     owes, in_sync = zip(*seen[10:], strict=True)
     assert sum(owes) >= 0.98 * len(owes), "the member was not late"

@@ -27,7 +27,7 @@ def _put(cluster: Cluster, number: int, at: Machine | None = None) -> list[Any]:
 
 
 def _is_fetching(machine: Machine) -> bool:
-    return machine.member is not None and machine.member.snapshots.is_running
+    return machine.member is not None and machine.member.storage.snapshots.is_running
 
 
 def _leads(machine: Machine) -> bool:

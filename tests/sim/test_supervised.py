@@ -64,7 +64,7 @@ def test_failed_sync_stops_its_process(run: Run, place: str) -> None:
 
 def _scrub(machine: Machine) -> dict[str, Any]:
     assert machine.member is not None
-    return machine.member.scrubs.own()
+    return machine.member.replication.scrubs.own()
 
 
 @pytest.mark.parametrize("place", _SYNCS)
@@ -73,7 +73,7 @@ def test_node_scrubs_after_one_failed_sync_and_stays_down_after_two(run: Run, pl
     world, (_, failing, run.asked) = run.cluster.world, run.roles()
     assert isinstance(failing, SupervisedMachine)
     assert failing.member is not None
-    failing.loops()[0].call_soon(failing.member.scrubs.start_now)
+    failing.loops()[0].call_soon(failing.member.replication.scrubs.start_now)
     run.until(lambda: _scrub(failing).get("last_pass_ms") is not None)
 
     _fail_sync(run, failing, place)
