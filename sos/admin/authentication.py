@@ -11,20 +11,18 @@ import hashlib
 import hmac
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, ClassVar, Final, Protocol
+from typing import TYPE_CHECKING, ClassVar, Final
 
 from sos.admin import directory_proof
 from sos.admin.messages import Request
 from sos.admin.signing import CHALLENGE_HEADER, SIGNATURE_HEADER, Challenges, RequestSignature
 from sos.config.cluster_key import plain_key
 
-if TYPE_CHECKING:
+if TYPE_CHECKING:  # The command line imports this module, and must not load the cluster.
+    from sos.admin.stores.keys import AccessKeys
     from sos.catalog.schema.model import AccessKeyRecord
 
 ROTATE_ROOT_PATH: Final = "/keys/rotate-root"
-# Stands for the access key of a member change that the data directory signed. No key has this id.
-DIRECTORY_SIGNER: Final = "!data-directory"
-ROOT_REVOKED_WORDS: Final = "the root key is revoked"  # `sos doctor` looks for this in warnings
 # Anyone can send a wrong signature, and a connection that waits for a barrier cannot be evicted.
 _UNVERIFIED_WAITERS_MAX: Final = 8
 
@@ -123,16 +121,6 @@ class Unconfirmed(NotAuthenticated):
     status = 503
 
 
-class RootKeySource(Protocol):
-    """Looks up the cluster's root key."""
-
-    def root_key(self) -> AccessKeyRecord:
-        """Return the root key in this node's catalog, which may be stale. Raises: Unavailable."""
-
-    async def catch_up(self) -> bool:
-        """Wait for a read barrier. Returns False if no majority confirmed it."""
-
-
 def has_token(request: Request, token: str) -> bool:
     """Whether the request carries ``token`` (RFC 6750 section 2.1). An empty one never matches."""
     scheme, _, given = request.headers.get("authorization", "").partition(" ")
@@ -154,7 +142,7 @@ class AdminAuthenticator:
         self._unverified_waiters = 0
 
     async def authenticate(
-        self, request: Request, policy: AuthPolicy, source: RootKeySource
+        self, request: Request, policy: AuthPolicy, source: AccessKeys
     ) -> Caller:
         """Consume the request's challenge and return its signer. Raises: NotAuthenticated."""
         headers = request.headers
@@ -188,7 +176,7 @@ class AdminAuthenticator:
             raise Forbidden(_NO_READ_CREDENTIAL)
         return caller
 
-    async def _catch_up_for_unverified(self, source: RootKeySource) -> None:
+    async def _catch_up_for_unverified(self, source: AccessKeys) -> None:
         """Wait for a read barrier on behalf of an unknown signer. Raises: Unconfirmed."""
         if self._unverified_waiters >= _UNVERIFIED_WAITERS_MAX:
             raise Unconfirmed("too many requests with an unknown signature are waiting: try again")

@@ -11,9 +11,10 @@ import json
 from dataclasses import asdict
 from typing import Final
 
-from sos.admin.backend import AdminBackend, KeyStore
-from sos.admin.messages import JsonObject, NotFound, Request, Response, json_response
-from sos.admin.routing import NotInCluster
+from sos.admin.messages import JsonObject, Request, Response, json_response
+from sos.admin.routing import AdminBackend, NotInCluster
+from sos.admin.stores.keys import AccessKeys
+from sos.base.errors import NotFound
 
 IS_ROOT: Final = "/console-calls/is-root"
 KEY_LIMITS: Final = "/console-calls/key-limits"
@@ -24,9 +25,9 @@ ABORT_UPLOAD: Final = "/console-calls/abort"
 
 async def answer_console(backend: AdminBackend, request: Request) -> Response:
     """Raises: NotInCluster, Unavailable, OutcomeUnknown."""
-    keys, buckets = backend.access_keys(), backend.buckets()
-    if keys is None or buckets is None:
+    if (stores := backend.stores()) is None:
         raise NotInCluster
+    keys, buckets = stores.keys, stores.buckets
     arguments = json.loads(request.body)
     answer: JsonObject = {}
     try:
@@ -46,14 +47,14 @@ async def answer_console(backend: AdminBackend, request: Request) -> Response:
     return json_response(answer)
 
 
-def _is_root(keys: KeyStore, access_key: str, secret_key: str) -> bool:
+def _is_root(keys: AccessKeys, access_key: str, secret_key: str) -> bool:
     """This node's catalog decides without a read barrier, so that it works without a majority."""
     root = keys.root_key()
     is_same_secret = hmac.compare_digest(root.secret_key.encode(), secret_key.encode())
     return root.enabled and root.access_key == access_key and is_same_secret
 
 
-async def _limits(keys: KeyStore, access_key: str) -> JsonObject:
+async def _limits(keys: AccessKeys, access_key: str) -> JsonObject:
     after = access_key[:-1]
     while after < access_key and (rows := await keys.list_keys(after)):
         for row in rows:

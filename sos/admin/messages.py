@@ -5,13 +5,15 @@ from __future__ import annotations
 import json
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, ClassVar, Final
+from typing import Any, Final
 
 # A JSON object that is passed on or printed as it is. Other releases may add or omit fields.
 JsonObject = dict[str, Any]
 
 READ_METHODS: Final = ("GET", "HEAD")
 CREDENTIAL_FIELD: Final = "needs_credential"  # marks the 401 of `--admin-auth all`
+ACCESS_LEVELS: Final = ("read", "write", "admin")
+HOLD_LEASE_S: Final = 300  # the default time for which a GC hold outlives its last renewal
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,24 +38,6 @@ class Response:
 
 
 RequestHandler = Callable[[Request], Awaitable[Response]]
-
-
-class Refusal(ValueError):
-    """A handler refuses a well-formed request. The response has this ``status``."""
-
-    status: ClassVar[int]
-
-
-class NotFound(Refusal):
-    """The request names something that does not exist."""
-
-    status = 404
-
-
-class Conflict(Refusal):
-    """The current state forbids the request."""
-
-    status = 409
 
 
 def json_response(document: JsonObject, status: int = 200) -> Response:

@@ -6,32 +6,67 @@ import enum
 import json
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Protocol, TypeVar
 
 import msgspec
 
 from sos.admin.audit import Audit
 from sos.admin.authentication import ROOT_KEY_ONLY, AuthPolicy, Caller
-from sos.admin.backend import (
-    AdminBackend,
-    BucketStore,
-    CompactionControl,
-    HoldStore,
-    KeyStore,
-    PauseStore,
-    ReplicationStore,
-    WebhookStore,
-)
-from sos.admin.disk_store import DiskStore
 from sos.admin.messages import READ_METHODS, JsonObject, Response, error_response
 from sos.admin.signing import Challenges
 
+if TYPE_CHECKING:
+    from sos.admin.stores.backups import GcHolds, LifecyclePauses
+    from sos.admin.stores.buckets import Buckets
+    from sos.admin.stores.compactions import Compactions
+    from sos.admin.stores.keys import AccessKeys
+    from sos.admin.stores.replication import ReplicationSettings
+    from sos.admin.stores.webhooks import Webhooks
+    from sos.base.errors import FatalStop
+    from sos.cluster.disks.requests import NodeDisks
+    from sos.cluster.local_member import LocalMember
+    from sos.cluster.master_keys.rotation import MasterKeyRotation
+
 Body = TypeVar("Body")
-_Store = TypeVar("_Store")
 
 
 class NotInCluster(Exception):
     """The node belongs to no cluster: it is starting, or it is waiting for an operator."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Stores:
+    """What the routes call on a node that belongs to a cluster."""
+
+    member: LocalMember
+    master_key: MasterKeyRotation
+    disks: NodeDisks
+    keys: AccessKeys
+    buckets: Buckets
+    compactions: Compactions
+    holds: GcHolds
+    pauses: LifecyclePauses
+    replication: ReplicationSettings
+    webhooks: Webhooks
+
+
+class AdminBackend(Protocol):
+    """The core process, which also answers before the node belongs to a cluster."""
+
+    def stores(self) -> Stores | None:
+        """Return the stores, or None until the node belongs to a cluster."""
+
+    async def is_ready(self) -> bool:
+        """Whether a gateway is serving and a read barrier succeeds now."""
+
+    async def status(self) -> JsonObject:
+        """Return the document of `GET /status`."""
+
+    async def scrape(self) -> bytes:
+        """Return the node's metrics in the Prometheus text format."""
+
+    def stop_now(self, error: FatalStop) -> NoReturn:
+        """Terminate the process."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,50 +81,8 @@ class PublicCall:
 class Call:
     """What the handler of an authenticated route receives, besides the body."""
 
-    backend: AdminBackend
-    keys: KeyStore
+    stores: Stores
     caller: Caller
-
-    @property
-    def buckets(self) -> BucketStore:
-        """The bucket store. Raises: NotInCluster."""
-        return _formed(self.backend.buckets())
-
-    @property
-    def compactions(self) -> CompactionControl:
-        """The members' compactions. Raises: NotInCluster."""
-        return _formed(self.backend.compactions())
-
-    @property
-    def disks(self) -> DiskStore:
-        """The disks of this node. Raises: NotInCluster."""
-        return _formed(self.backend.disks())
-
-    @property
-    def holds(self) -> HoldStore:
-        """The GC holds. Raises: NotInCluster."""
-        return _formed(self.backend.holds())
-
-    @property
-    def pauses(self) -> PauseStore:
-        """The lifecycle pauses. Raises: NotInCluster."""
-        return _formed(self.backend.pauses())
-
-    @property
-    def replication(self) -> ReplicationStore:
-        """The replication settings. Raises: NotInCluster."""
-        return _formed(self.backend.replication())
-
-    @property
-    def webhooks(self) -> WebhookStore:
-        """The webhooks. Raises: NotInCluster."""
-        return _formed(self.backend.webhooks())
-
-
-def _formed(store: _Store | None) -> _Store:
-    if store is None:
-        raise NotInCluster
-    return store
 
 
 PublicHandler = Callable[[PublicCall], Awaitable[Response]]

@@ -14,22 +14,20 @@ from sos.admin.authentication import (
     Unauthorized,
     has_token,
 )
-from sos.admin.backend import AdminBackend
 from sos.admin.console_calls import answer_console
 from sos.admin.messages import (
     CREDENTIAL_FIELD,
     READ_METHODS,
-    Refusal,
     Request,
     Response,
     error_response,
     json_response,
 )
 from sos.admin.routes import ROUTES
-from sos.admin.routing import Body, Call, NotInCluster, PublicCall, PublicRoute, Route
+from sos.admin.routing import AdminBackend, Body, Call, NotInCluster, PublicCall, PublicRoute, Route
 from sos.admin.signing import SIGNATURE_HEADER, Challenges
 from sos.base.clock import Clock, IdSource
-from sos.base.errors import FatalStop, OutcomeUnknown, Unavailable, shortage_of
+from sos.base.errors import FatalStop, OutcomeUnknown, Refusal, Unavailable, shortage_of
 
 _NOT_IN_CLUSTER: Final = "this node does not belong to a cluster yet: ask a member with --admin"
 _SEALED_TYPE: Final = "application/octet-stream"
@@ -78,9 +76,9 @@ class AdminServer:
         if is_open or request.is_console_call or has_token(request, self._token):
             return await route.handler(call)
         root = None
-        if (keys := self._backend.access_keys()) is not None:
+        if (stores := self._backend.stores()) is not None:
             with suppress(Unavailable):
-                root = keys.root_key()
+                root = stores.keys.root_key()
         try:
             caller = self._authenticator.authenticate_reader(request, root)
         except NotAuthenticated as error:
@@ -93,16 +91,16 @@ class AdminServer:
         return _sealed(await route.handler(call), caller)
 
     async def _handle_authenticated(self, route: Route[Body], request: Request) -> Response:
-        keys = self._backend.access_keys()
-        if keys is None:
+        stores = self._backend.stores()
+        if stores is None:
             # A starting node does not know the root key yet. A 403 would make the client give up.
             raise NotInCluster
         try:
-            caller = await self._authenticator.authenticate(request, route.auth, keys)
+            caller = await self._authenticator.authenticate(request, route.auth, stores.keys)
         except NotAuthenticated as error:
             self._audit.refusal(route.audit, request, error)
             return error_response(error.status, str(error))
-        call = Call(backend=self._backend, keys=keys, caller=caller)
+        call = Call(stores=stores, caller=caller)
         response = await self._map_errors(request, _call_handler(route, call, request.body))
         self._audit.action(route.audit, request, caller, response)
         return _sealed(response, caller)

@@ -38,3 +38,6 @@ DAMAGED_BLOBS_TEXT: Final = "blobs are damaged or missing on all members"
 def without_advice(why: str) -> str:
     """Strip ``REJOIN_ADVICE`` from a message, for callers whose next step is a different one."""
     return why.removesuffix(REJOIN_ADVICE).rstrip(" :;")
+
+
+ROOT_REVOKED_WORDS: Final = "the root key is revoked"  # `sos doctor` looks for this in warnings

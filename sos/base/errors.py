@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from typing import Final
+from typing import ClassVar, Final
 
 from sos.base import advice
 
@@ -108,6 +108,24 @@ class NotAllowed(SosError):
     def __init__(self, answer: Exception) -> None:
         super().__init__(str(answer))
         self.answer = answer
+
+
+class Refusal(ValueError):
+    """An operator's well-formed request is refused. The admin port answers with ``status``."""
+
+    status: ClassVar[int]
+
+
+class NotFound(Refusal):
+    """The request names something that does not exist."""
+
+    status = 404
+
+
+class Conflict(Refusal):
+    """The current state forbids the request."""
+
+    status = 409
 
 
 class OutcomeUnknown(SosError):

@@ -9,9 +9,8 @@ import sys
 import click
 from rich.cells import cell_len, set_cell_size
 
-from sos.admin.backend import ACCESS_LEVELS
 from sos.admin.client import AdminRefused, for_terminal
-from sos.admin.messages import JsonObject
+from sos.admin.messages import ACCESS_LEVELS, JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.base.bucket_names import is_bucket_name
 from sos.base.errors import SosError

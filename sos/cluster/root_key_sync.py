@@ -11,7 +11,7 @@ import os
 from contextlib import suppress
 from typing import Final
 
-from sos.admin.authentication import DIRECTORY_SIGNER, ROOT_REVOKED_WORDS
+from sos.base.advice import ROOT_REVOKED_WORDS
 from sos.base.clock import Clock
 from sos.base.errors import Unavailable
 from sos.base.key_wrapping import MasterKeyUnavailable
@@ -26,6 +26,8 @@ from sos.config.root_keys_file import RootPair
 from sos.host.disk import write_all
 from sos.host.io_errors import raising_disk_full
 
+# Stands for the access key of a member change that the data directory signed. No key has this id.
+DIRECTORY_SIGNER: Final = "!data-directory"
 _REVOKED_WARNING: Final = (
     f"{ROOT_REVOKED_WORDS}, so keys, accounts and members cannot be changed: "
     "`sos key rotate-root --data DIR` makes a new one"

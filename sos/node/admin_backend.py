@@ -5,26 +5,28 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, NoReturn
 
-from sos.base.clock import Clock
+from sos.admin.routing import Stores
+from sos.admin.stores.backups import GcHolds, LifecyclePauses
+from sos.admin.stores.buckets import Buckets
+from sos.admin.stores.compactions import Compactions
+from sos.admin.stores.keys import AccessKeys
+from sos.admin.stores.replication import ReplicationSettings
+from sos.admin.stores.webhooks import Webhooks
+from sos.base.clock import Clock, IdSource
 from sos.base.errors import Corruption
 from sos.catalog.schema.model import NodeId
-from sos.cluster.access_keys import AccessKeys
-from sos.cluster.backups import GcHolds, LifecyclePauses
 from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.identity import DataDirectory, Empty
-from sos.cluster.buckets.store import Buckets
-from sos.cluster.compactions import Compactions
 from sos.cluster.disks.requests import NodeDisks
 from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.health.status import formed_status, waiting_status
 from sos.cluster.recovery import rebuild
-from sos.cluster.replication_settings import ReplicationSettings
-from sos.cluster.webhooks import Webhooks
 from sos.config.model import Config
 from sos.host.disk_interface import Disk
 from sos.link.server import LinkServer
 from sos.net.tls import CertificateWarnings
 from sos.node.core_state import CoreState
+from sos.node.replica import Replica
 from sos.raft.transport.node_transport import NodeTransport
 
 # A status request waits at most this long for the read barrier that decides readiness.
@@ -57,12 +59,31 @@ class CoreAdminBackend:
         self._link = link
         self._metrics = metrics
         self._stop = stop
+        self._stores: Stores | None = None
         self._certificates = [
             CertificateWarnings(section.tls_cert, section.tls_key, clock, port)
             for port, section in (("s3", config.s3), ("admin", config.admin))
             if section.tls_cert
         ]
         metrics.observe_certificates(self._certificates)
+
+    def open_stores(self, replica: Replica, disks: NodeDisks, ids: IdSource) -> None:
+        """Begin to serve the routes that need a cluster."""
+        member, clock = replica.member, self._clock
+        keys = AccessKeys(member, replica.root_key, ids=ids, clock=clock)
+        is_open = self._config.s3.new_bucket_acl == "open"
+        self._stores = Stores(
+            member=member,
+            master_key=replica.master_key,
+            disks=disks,
+            keys=keys,
+            buckets=Buckets(member, keys, clock=clock, opens_new_buckets=is_open),
+            compactions=Compactions(member),
+            holds=GcHolds(member, clock),
+            pauses=LifecyclePauses(member, clock),
+            replication=ReplicationSettings(member),
+            webhooks=Webhooks(member, clock),
+        )
 
     async def is_ready(self) -> bool:
         member = self._state.member
@@ -90,66 +111,8 @@ class CoreAdminBackend:
     async def scrape(self) -> bytes:
         return await self._metrics.scrape(self._link.connections)
 
-    def access_keys(self) -> AccessKeys | None:
-        return self._state.access_keys
-
-    def buckets(self) -> Buckets | None:
-        member, keys = self._state.member, self._state.access_keys
-        if member is None or keys is None:
-            return None
-        is_open = self._config.s3.new_bucket_acl == "open"
-        return Buckets(member, keys, clock=self._clock, opens_new_buckets=is_open)
-
-    def compactions(self) -> Compactions | None:
-        member = self._state.member
-        return None if member is None else Compactions(member)
-
-    def disks(self) -> NodeDisks | None:
-        return self._state.disks
-
-    def holds(self) -> GcHolds | None:
-        member = self._state.member
-        return None if member is None else GcHolds(member, self._clock)
-
-    def pauses(self) -> LifecyclePauses | None:
-        member = self._state.member
-        return None if member is None else LifecyclePauses(member, self._clock)
-
-    def replication(self) -> ReplicationSettings | None:
-        member = self._state.member
-        return None if member is None else ReplicationSettings(member)
-
-    def webhooks(self) -> Webhooks | None:
-        member = self._state.member
-        return None if member is None else Webhooks(member, self._clock)
-
-    async def change_members(self, document: object, access_key: str) -> dict[str, Any] | None:
-        member = self._state.member
-        return (
-            None
-            if member is None
-            else await member.membership.change_requests.ask(document, access_key)
-        )
-
-    async def rotate_master_key(self) -> bool | None:
-        replica = self._state.replica
-        return None if replica is None else await replica.master_key.rotate()
-
-    async def rotate_cluster_key(self, key: str) -> tuple[str, list[str]] | None:
-        member = self._state.member
-        return None if member is None else await member.consensus.node_tls.rotate_key(key)
-
-    def scrub_states(self) -> list[dict[str, Any]]:
-        member = self._state.member
-        return [] if member is None else member.scrub_states()
-
-    def removed_incarnations(self) -> list[str]:
-        member = self._state.member
-        return [] if member is None else member.decommissioned()
-
-    def start_scrub(self, request: str | None) -> str | None:
-        member = self._state.member
-        return None if member is None else member.replication.scrubs.start_now(request)
+    def stores(self) -> Stores | None:
+        return self._stores
 
     def stop_now(self, error: BaseException) -> NoReturn:
         self._stop(error)

@@ -32,7 +32,6 @@ from sos.catalog.integrity.check_markers import suspect
 from sos.catalog.schema import codec
 from sos.catalog.schema.model import FormationRecord, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cluster.access_keys import AccessKeys
 from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.formation import form
 from sos.cluster.bootstrap.formation_record import FormationConfig, member_nodes
@@ -238,9 +237,6 @@ class CoreProcess:
         self._state.replica = replica
         self._state.waiting_for = ()
         self._metrics.observe(replica.member, self._admin_backend.node_warnings)
-        self._state.access_keys = AccessKeys(
-            replica.member, replica.root_key, ids=self._ids, clock=self._clock
-        )
         self._state.disks = NodeDisks(
             disks,
             replica.member.jobs,
@@ -248,6 +244,7 @@ class CoreProcess:
             ids=self._ids,
             on_change=replica.member.replication.inventory_generation.advance,
         )
+        self._admin_backend.open_stores(replica, self._state.disks, self._ids)
         self._state.disks.start()
         replica.start()
         # The transport starts only once it knows the current and the removed members, so that no

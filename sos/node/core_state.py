@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from sos.cluster.access_keys import AccessKeys
 from sos.cluster.disks.requests import NodeDisks
 from sos.cluster.local_member import LocalMember
 from sos.node.replica import Replica
@@ -14,12 +13,11 @@ from sos.node.replica import Replica
 class CoreState:
     """``CoreProcess`` writes this state. The link and admin handlers only read it.
 
-    The handlers serve before the node belongs to a cluster. Until then, ``replica``,
-    ``access_keys`` and ``disks`` are None, and ``waiting_for`` gives the reasons.
+    The handlers serve before the node belongs to a cluster. Until then, ``replica`` and ``disks``
+    are None, and ``waiting_for`` gives the reasons.
     """
 
     replica: Replica | None = None
-    access_keys: AccessKeys | None = None
     disks: NodeDisks | None = None
     waiting_for: tuple[str, ...] = ()
 

@@ -10,8 +10,7 @@ from collections.abc import Awaitable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from sos.admin.messages import Conflict, NotFound
-from sos.base.errors import FeatureNotEnabled, StorageFull
+from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, StorageFull
 from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.schema.fields import bucket_name
 from sos.catalog.schema.model import AccessKeyId, VersionNumber

@@ -7,6 +7,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from sos.admin.stores.buckets import Buckets
+from sos.admin.stores.keys import AccessKeys
 from sos.base.clock import Clock, IdSource
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
@@ -14,9 +16,7 @@ from sos.base.values import value
 from sos.catalog.schema.codec import decode_formation, has_long_report
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cluster.access_keys import AccessKeys
 from sos.cluster.bootstrap.identity import DataDirectory, Formed
-from sos.cluster.buckets.store import Buckets
 from sos.cluster.clocks import ClusterClock
 from sos.cluster.feature_gate import FeatureGate
 from sos.cluster.feed_notifier import FeedNotifier

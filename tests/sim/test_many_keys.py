@@ -6,8 +6,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
-from sos.admin.backend import KeyLimits
-from sos.cluster.access_keys import AccessKeys
+from sos.admin.stores.keys import AccessKeys, KeyLimits
 from tests.support.crash.calls import Run
 
 _Answer = TypeVar("_Answer")

@@ -15,8 +15,7 @@ import msgspec
 
 from sos.admin.bulk.server import BulkCall, BulkServer
 from sos.admin.bulk.snapshots import ExportSnapshots
-from sos.admin.messages import Conflict
-from sos.base.errors import Corruption, CorruptRow, Unavailable
+from sos.base.errors import Conflict, Corruption, CorruptRow, Unavailable
 from sos.base.limits import MIB
 from sos.base.telemetry import log
 from sos.blob.reader import BlobReader

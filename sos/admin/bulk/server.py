@@ -27,9 +27,8 @@ from sos.admin.bulk.frames import (
     decode_message,
 )
 from sos.admin.channel import open_stream
-from sos.admin.messages import NotFound, Refusal
 from sos.admin.signing import RequestSignature
-from sos.base.errors import OutcomeUnknown, Unavailable, is_shortage
+from sos.base.errors import NotFound, OutcomeUnknown, Refusal, Unavailable, is_shortage
 from sos.base.packing import pack
 from sos.base.telemetry import log
 from sos.catalog.schema.model import AccessKeyRecord

@@ -17,8 +17,7 @@ from math import ceil
 from pathlib import Path
 from typing import Final
 
-from sos.admin.messages import Refusal
-from sos.base.errors import Unavailable
+from sos.base.errors import Refusal, Unavailable
 from sos.base.limits import MIB
 from sos.base.telemetry import log
 from sos.catalog.store.environment import LmdbError

@@ -32,7 +32,7 @@ class NewAccount(Struct, frozen=True):
 @ROUTES.route("GET", "/accounts", body=Page, audit=Audit("account.list"))
 async def list_accounts(call: Call, page: Page) -> Response:
     """Return one page of `accounts`. An empty page ends the listing."""
-    rows = await call.keys.list_accounts(page.after)
+    rows = await call.stores.keys.list_accounts(page.after)
     return json_response({"accounts": [asdict(row) for row in rows]})
 
 
@@ -44,4 +44,4 @@ async def list_accounts(call: Call, page: Page) -> Response:
 )
 async def create_account(call: Call, account: NewAccount) -> Response:
     """Create an account and return it. An existing account is left unchanged."""
-    return json_response(asdict(await call.keys.create_account(account.name)))
+    return json_response(asdict(await call.stores.keys.create_account(account.name)))

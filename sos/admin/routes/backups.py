@@ -8,8 +8,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from sos.admin.audit import Audit
-from sos.admin.backend import HOLD_LEASE_S
-from sos.admin.messages import Response, json_response
+from sos.admin.messages import HOLD_LEASE_S, Response, json_response
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
 
@@ -41,7 +40,7 @@ async def begin_hold(call: Call, new: NewHold) -> Response:
 
     A member of an older release gives 409, as do too many holds.
     """
-    return json_response(asdict(await call.holds.begin(new.lease_s)))
+    return json_response(asdict(await call.stores.holds.begin(new.lease_s)))
 
 
 @ROUTES.route(
@@ -52,7 +51,7 @@ async def begin_hold(call: Call, new: NewHold) -> Response:
 )
 async def renew_hold(call: Call, existing: ExistingHold) -> Response:
     """Start the lease of a hold again. A hold that has expired or ended gives 404."""
-    await call.holds.renew(bytes.fromhex(existing.hold))
+    await call.stores.holds.renew(bytes.fromhex(existing.hold))
     return json_response({})
 
 
@@ -61,7 +60,7 @@ async def renew_hold(call: Call, existing: ExistingHold) -> Response:
 )
 async def release_hold(call: Call, existing: ExistingHold) -> Response:
     """End a hold without recording a backup."""
-    await call.holds.release(bytes.fromhex(existing.hold))
+    await call.stores.holds.release(bytes.fromhex(existing.hold))
     return json_response({})
 
 
@@ -74,5 +73,5 @@ async def release_hold(call: Call, existing: ExistingHold) -> Response:
 async def complete_backup(call: Call, backup: FinishedBackup) -> Response:
     """End a hold, and record its backup as the last successful one."""
     hold = bytes.fromhex(backup.hold)
-    await call.holds.complete(hold, index=backup.index, size_bytes=backup.size_bytes)
+    await call.stores.holds.complete(hold, index=backup.index, size_bytes=backup.size_bytes)
     return json_response({})

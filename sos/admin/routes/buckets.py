@@ -8,10 +8,13 @@ from typing import Annotated
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from sos.admin.audit import Audit
-from sos.admin.backend import ROOT_ACCOUNT, DeletionPosition, QuotaChange
-from sos.admin.messages import Conflict, Response, json_response
+from sos.admin.messages import Response, json_response
 from sos.admin.routes.table import ROUTES, Page
 from sos.admin.routing import Call
+from sos.admin.stores.bucket_deletion import DeletionPosition
+from sos.admin.stores.buckets import QuotaChange
+from sos.admin.stores.keys import ROOT_ACCOUNT
+from sos.base.errors import Conflict
 from sos.catalog.schema.changes import KEEP_MAX_S
 
 _Name = Annotated[str, Meta(min_length=1, max_length=63, description="The name of the bucket.")]
@@ -61,13 +64,13 @@ class NewFeed(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def _described(call: Call, name: str) -> Response:
-    return json_response(asdict(await call.buckets.describe(name)))
+    return json_response(asdict(await call.stores.buckets.describe(name)))
 
 
 @ROUTES.route("GET", "/buckets", body=Page, audit=Audit("bucket.list", is_polled=True))
 async def list_buckets(call: Call, page: Page) -> Response:
     """Return one page of `buckets`, with their usage. An empty page ends the listing."""
-    rows = await call.buckets.list_buckets(page.after)
+    rows = await call.stores.buckets.list_buckets(page.after)
     return json_response({"buckets": [asdict(row) for row in rows]})
 
 
@@ -84,8 +87,8 @@ async def describe_bucket(call: Call, bucket: ExistingBucket) -> Response:
 )
 async def create_bucket(call: Call, bucket: NewBucket) -> Response:
     """Create a bucket as CreateBucket does, and return it. A name that is taken gives 409."""
-    if not await call.buckets.create(bucket.name, bucket.account):
-        owner = (await call.buckets.describe(bucket.name)).account
+    if not await call.stores.buckets.create(bucket.name, bucket.account):
+        owner = (await call.stores.buckets.describe(bucket.name)).account
         raise Conflict(f"the bucket {bucket.name} already exists, in the account {owner}")
     return await _described(call, bucket.name)
 
@@ -103,7 +106,7 @@ async def delete_bucket(call: Call, deletion: Deletion) -> Response:
     response's `position`. The final state is `deleted`. A bucket with a locked version gives 409,
     as does a bucket that is not empty unless `force` is set.
     """
-    progress = await call.buckets.delete(
+    progress = await call.stores.buckets.delete(
         deletion.name, force=deletion.force, position=deletion.position
     )
     return json_response({"name": deletion.name, **asdict(progress)})
@@ -117,7 +120,7 @@ async def delete_bucket(call: Call, deletion: Deletion) -> Response:
 )
 async def make_public(call: Call, public: PublicPrefix) -> Response:
     """Let everyone read the objects of a bucket, or those below a prefix. Returns the bucket."""
-    await call.buckets.make_public(public.name, public.prefix)
+    await call.stores.buckets.make_public(public.name, public.prefix)
     return await _described(call, public.name)
 
 
@@ -129,7 +132,7 @@ async def make_public(call: Call, public: PublicPrefix) -> Response:
 )
 async def make_private(call: Call, bucket: ExistingBucket) -> Response:
     """Undo `/buckets/public`. The returned bucket's `public_grants` name what is still public."""
-    await call.buckets.make_private(bucket.name)
+    await call.stores.buckets.make_private(bucket.name)
     return await _described(call, bucket.name)
 
 
@@ -146,12 +149,14 @@ async def set_quota(call: Call, quota: NewQuota) -> Response:
         change["bytes"] = quota.bytes
     if quota.objects is not UNSET:
         change["objects"] = quota.objects
-    await call.buckets.set_quota(quota.name, change)
+    await call.stores.buckets.set_quota(quota.name, change)
     return await _described(call, quota.name)
 
 
 async def _feed(call: Call, name: str) -> Response:
-    return json_response({"name": name, **asdict((await call.buckets.describe(name)).changes)})
+    return json_response(
+        {"name": name, **asdict((await call.stores.buckets.describe(name)).changes)}
+    )
 
 
 @ROUTES.route(
@@ -173,7 +178,7 @@ async def describe_feed(call: Call, bucket: ExistingBucket) -> Response:
 )
 async def enable_feed(call: Call, feed: NewFeed) -> Response:
     """Enable a bucket's change feed or change its retention, and return the feed's state."""
-    await call.buckets.set_feed(feed.name, feed.keep_s)
+    await call.stores.buckets.set_feed(feed.name, feed.keep_s)
     return await _feed(call, feed.name)
 
 
@@ -185,5 +190,5 @@ async def enable_feed(call: Call, feed: NewFeed) -> Response:
 )
 async def disable_feed(call: Call, bucket: ExistingBucket) -> Response:
     """Disable a bucket's change feed, and return the feed's state."""
-    await call.buckets.set_feed(bucket.name, 0)
+    await call.stores.buckets.set_feed(bucket.name, 0)
     return await _feed(call, bucket.name)

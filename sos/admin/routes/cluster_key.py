@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 from sos.admin.audit import Audit
 from sos.admin.messages import Response, json_response
 from sos.admin.routes.table import ROUTES
-from sos.admin.routing import Call, NotInCluster
+from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
 from sos.config.cluster_key import check_new_key
 
@@ -31,12 +31,9 @@ async def rotate_cluster_key(call: Call, new: NewClusterKey) -> Response:
     `use` or `done`, and `waiting_for` names the members that have not completed it. A cluster that
     cannot begin a rotation gives 409.
     """
-    key = unseal_secret(call.keys.root_key().secret_key, new.sealed_key)
+    key = unseal_secret(call.stores.keys.root_key().secret_key, new.sealed_key)
     if key is None:
         raise ValueError("sealed_key was not sealed with the root secret key")
-    progress = await call.backend.rotate_cluster_key(check_new_key(key))
-    if progress is None:
-        raise NotInCluster
-    phase, waiting_for = progress
+    phase, waiting_for = await call.stores.member.consensus.node_tls.rotate_key(check_new_key(key))
     state = "done" if phase == "done" and not waiting_for else "working"
     return json_response({"state": state, "phase": phase, "waiting_for": waiting_for})

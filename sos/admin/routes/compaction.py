@@ -37,7 +37,7 @@ class StartCompaction(Struct, frozen=True, forbid_unknown_fields=True):
 )
 async def compaction_progress(call: Call, _: JsonObject) -> Response:
     """Return the `nodes`. A node's `requests` have ended once its `phase` is `idle`."""
-    return json_response({"nodes": [asdict(row) for row in call.compactions.rows()]})
+    return json_response({"nodes": [asdict(row) for row in call.stores.compactions.rows()]})
 
 
 @ROUTES.route(
@@ -48,5 +48,5 @@ async def compaction_progress(call: Call, _: JsonObject) -> Response:
 )
 async def start_compaction(call: Call, start: StartCompaction) -> Response:
     """Ask one member to compact its catalog as soon as no other member is compacting."""
-    call.compactions.start(start.name, start.request)
+    call.stores.compactions.start(start.name, start.request)
     return json_response({"request": start.request})

@@ -46,7 +46,7 @@ class NewDisk(NamedDisk, frozen=True, forbid_unknown_fields=True):
 )
 async def list_disks(call: Call, _: NoArguments) -> Response:
     """List this node's disks, with their states, space and the progress of a drain."""
-    return json_response({"disks": [asdict(row) for row in call.disks.list_all()]})
+    return json_response({"disks": [asdict(row) for row in call.stores.disks.list_all()]})
 
 
 @ROUTES.route(
@@ -57,7 +57,9 @@ async def list_disks(call: Call, _: NoArguments) -> Response:
 )
 async def add_disk(call: Call, disk: NewDisk) -> Response:
     """Store new blobs on a disk. This also cancels its drain. An unusable path gives 409."""
-    row = await call.disks.add(disk.normal_path, replaces=disk.replace, takes_back=disk.take_back)
+    row = await call.stores.disks.add(
+        disk.normal_path, replaces=disk.replace, takes_back=disk.take_back
+    )
     return json_response(asdict(row))
 
 
@@ -66,7 +68,7 @@ async def add_disk(call: Call, disk: NewDisk) -> Response:
 )
 async def drain_disk(call: Call, disk: NamedDisk) -> Response:
     """Begin to move a disk's blobs to the other disks. Too little room there gives 409."""
-    return json_response(asdict(await call.disks.drain(disk.normal_path)))
+    return json_response(asdict(await call.stores.disks.drain(disk.normal_path)))
 
 
 @ROUTES.route(
@@ -74,4 +76,4 @@ async def drain_disk(call: Call, disk: NamedDisk) -> Response:
 )
 async def remove_disk(call: Call, disk: NamedDisk) -> Response:
     """Give up a missing or failed disk. A disk in use gives 409."""
-    return json_response(asdict(await call.disks.remove(disk.normal_path)))
+    return json_response(asdict(await call.stores.disks.remove(disk.normal_path)))

@@ -19,7 +19,7 @@ class DefaultEncryption(Struct, frozen=True, forbid_unknown_fields=True):
 @ROUTES.route("GET", "/encryption", body=JsonObject, audit=Audit("encryption.status"))
 async def show_default_encryption(call: Call, _: JsonObject) -> Response:
     """Return `is_enabled`, which says whether SSE-S3 is the default in every bucket."""
-    return json_response({"is_enabled": await call.buckets.has_default_encryption()})
+    return json_response({"is_enabled": await call.stores.buckets.has_default_encryption()})
 
 
 @ROUTES.route(
@@ -30,5 +30,5 @@ async def show_default_encryption(call: Call, _: JsonObject) -> Response:
 )
 async def set_default_encryption(call: Call, wanted: DefaultEncryption) -> Response:
     """Turn the cluster-wide default on or off. A cluster without a master key gives 409."""
-    await call.buckets.set_default_encryption(is_enabled=wanted.is_enabled)
+    await call.stores.buckets.set_default_encryption(is_enabled=wanted.is_enabled)
     return json_response({"is_enabled": wanted.is_enabled})

@@ -15,11 +15,11 @@ from sos.admin.authentication import (
     AuthPolicy,
     DirectoryAccess,
 )
-from sos.admin.backend import ACCESS_LEVELS, ROOT_ACCOUNT, KeyChange, KeyLimits, KeyPair, KeyRow
-from sos.admin.messages import JsonObject, Response, error_response, json_response
+from sos.admin.messages import ACCESS_LEVELS, JsonObject, Response, error_response, json_response
 from sos.admin.routes.table import ROUTES, NoArguments, Page
 from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
+from sos.admin.stores.keys import ROOT_ACCOUNT, KeyChange, KeyLimits, KeyPair, KeyRow
 
 _NAME_CHARS_MAX: Final = 64
 _LIFETIME_S_MAX: Final = 100 * 365 * 86400
@@ -100,7 +100,7 @@ class ExistingKey(Struct, frozen=True):
 @ROUTES.route("GET", "/keys", body=Page, audit=Audit("key.list"))
 async def list_keys(call: Call, page: Page) -> Response:
     """Return one page of `keys`, without secrets. An empty page ends the listing."""
-    rows = await call.keys.list_keys(page.after)
+    rows = await call.stores.keys.list_keys(page.after)
     return json_response({"keys": [_key_document(row) for row in rows]})
 
 
@@ -142,9 +142,11 @@ async def create_key(call: Call, key: NewKey) -> Response:
         lifetime_s=key.expires_s or 0,
     )
     if key.access_key is None or key.sealed_secret_key is None:
-        return json_response((await call.keys.create(limits))._asdict())
-    pair = _imported_pair(key.access_key, key.sealed_secret_key, call.keys.root_key().secret_key)
-    await call.keys.import_pair(pair, limits)
+        return json_response((await call.stores.keys.create(limits))._asdict())
+    pair = _imported_pair(
+        key.access_key, key.sealed_secret_key, call.stores.keys.root_key().secret_key
+    )
+    await call.stores.keys.import_pair(pair, limits)
     return json_response({"access_key": pair.access_key})
 
 
@@ -185,7 +187,9 @@ async def limit_key(call: Call, limits: NewLimits) -> Response:
         change["buckets"] = limits.buckets
     if limits.prefixes is not UNSET:
         change["prefixes"] = limits.prefixes
-    return json_response(_key_document(await call.keys.change_limits(limits.access_key, change)))
+    return json_response(
+        _key_document(await call.stores.keys.change_limits(limits.access_key, change))
+    )
 
 
 @ROUTES.route(
@@ -196,10 +200,10 @@ async def limit_key(call: Call, limits: NewLimits) -> Response:
 )
 async def rotate_key(call: Call, key: ExistingKey) -> Response:
     """Create a key with the limits and the expiry time of an existing key, which stays valid."""
-    pair = await call.keys.rotate(key.access_key)
+    pair = await call.stores.keys.rotate(key.access_key)
     if pair is None:
         message = f"no such access key that can be rotated: {key.access_key}"
-        if key.access_key == call.keys.root_key().access_key:
+        if key.access_key == call.stores.keys.root_key().access_key:
             message += " is the root key; `sos key rotate-root` replaces it"
         return error_response(404, message)
     return json_response(pair._asdict())
@@ -210,9 +214,9 @@ async def rotate_key(call: Call, key: ExistingKey) -> Response:
 )
 async def revoke_key(call: Call, key: ExistingKey) -> Response:
     """Revoke an access key on every node. An unknown key gives 404."""
-    if not await call.keys.revoke(key.access_key):
+    if not await call.stores.keys.revoke(key.access_key):
         return error_response(404, f"no such access key: {key.access_key}")
-    is_root = key.access_key == call.keys.root_key().access_key
+    is_root = key.access_key == call.stores.keys.root_key().access_key
     return json_response({"access_key": key.access_key, "root": is_root})
 
 
@@ -226,7 +230,9 @@ async def revoke_key(call: Call, key: ExistingKey) -> Response:
 )
 async def rotate_root_key(call: Call, _: NoArguments) -> Response:
     """Replace the root key and return the new one. Losing to a concurrent rotation gives 409."""
-    pair = await call.keys.rotate_root(call.caller.access_key or call.keys.root_key().access_key)
+    pair = await call.stores.keys.rotate_root(
+        call.caller.access_key or call.stores.keys.root_key().access_key
+    )
     if pair is None:
         return error_response(409, "another rotation of the root key came first")
     return json_response(pair._asdict())

@@ -32,8 +32,8 @@ class Resumption(Struct, frozen=True, forbid_unknown_fields=True):
 @ROUTES.route("GET", "/lifecycle", body=Page, audit=Audit("lifecycle.status", is_polled=True))
 async def list_pauses(call: Call, page: Page) -> Response:
     """Return the pause of the `cluster` or null, and one page of the paused `buckets`."""
-    cluster = await call.pauses.of_cluster()
-    buckets = [asdict(row) for row in await call.pauses.of_buckets(page.after)]
+    cluster = await call.stores.pauses.of_cluster()
+    buckets = [asdict(row) for row in await call.stores.pauses.of_buckets(page.after)]
     return json_response({"cluster": cluster and asdict(cluster), "buckets": buckets})
 
 
@@ -45,7 +45,7 @@ async def list_pauses(call: Call, page: Page) -> Response:
 )
 async def pause_lifecycle(call: Call, pause: Pause) -> Response:
     """Stop lifecycle rules from expiring anything. `changed` is false if they were paused."""
-    return json_response({"changed": await call.pauses.pause(pause.bucket, pause.reason)})
+    return json_response({"changed": await call.stores.pauses.pause(pause.bucket, pause.reason)})
 
 
 @ROUTES.route(
@@ -56,5 +56,5 @@ async def pause_lifecycle(call: Call, pause: Pause) -> Response:
 )
 async def resume_lifecycle(call: Call, resumption: Resumption) -> Response:
     """End the pause of the cluster or of one bucket. Neither one ends the other."""
-    changed = await call.pauses.resume(resumption.bucket, resumption.reason)
+    changed = await call.stores.pauses.resume(resumption.bucket, resumption.reason)
     return json_response({"changed": changed})

@@ -2,30 +2,21 @@
 
 from __future__ import annotations
 
-from msgspec import Struct
-
 from sos.admin.audit import Audit
 from sos.admin.messages import Response, json_response
-from sos.admin.routes.table import ROUTES
-from sos.admin.routing import Call, NotInCluster
-
-
-class Rotation(Struct, frozen=True, forbid_unknown_fields=True):
-    pass
+from sos.admin.routes.table import ROUTES, NoArguments
+from sos.admin.routing import Call
 
 
 @ROUTES.route(
     "POST",
     "/master-key/rotate",
-    body=Rotation,
+    body=NoArguments,
     audit=Audit("master_key.rotate", result=("changed",)),
 )
-async def rotate_master_key(call: Call, _: Rotation) -> Response:
+async def rotate_master_key(call: Call, _: NoArguments) -> Response:
     """Begin to rewrap with this node's newest unused master key.
 
     `changed` is false if it has none. `master_key` in `/status` shows the progress.
     """
-    changed = await call.backend.rotate_master_key()
-    if changed is None:
-        raise NotInCluster
-    return json_response({"changed": changed})
+    return json_response({"changed": await call.stores.master_key.rotate()})

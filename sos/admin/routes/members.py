@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from sos.admin.audit import Audit
-from sos.admin.authentication import (
-    DIRECTORY_SIGNER,
-    AuthPolicy,
-    Barrier,
-    DirectoryAccess,
-)
+from sos.admin.authentication import AuthPolicy, Barrier, DirectoryAccess
 from sos.admin.messages import JsonObject, Response, json_response
 from sos.admin.routes.table import ROUTES
-from sos.admin.routing import Call, NotInCluster
+from sos.admin.routing import Call
+from sos.cluster.root_key_sync import DIRECTORY_SIGNER
 
 
 @ROUTES.route(
@@ -42,7 +38,6 @@ async def change_members(call: Call, change: JsonObject) -> Response:
     - `role`: for `add`, `voter` or `storage` (default: the node's `--role`).
     - `lost`: how many blobs may be lost because only the removed member stored them (default 0).
     """
-    progress = await call.backend.change_members(change, call.caller.access_key or DIRECTORY_SIGNER)
-    if progress is None:
-        raise NotInCluster
-    return json_response(progress)
+    signer = call.caller.access_key or DIRECTORY_SIGNER
+    requests = call.stores.member.membership.change_requests
+    return json_response(await requests.ask(change, signer))

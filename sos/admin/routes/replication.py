@@ -33,7 +33,7 @@ class NewRepairDelay(Struct, frozen=True, forbid_unknown_fields=True):
 @ROUTES.route("GET", "/cluster/settings", body=NoArguments, audit=Audit("cluster.show"))
 async def show_settings(call: Call, _: NoArguments) -> Response:
     """Return `replicas`, `repair_after_s`, the `write_quorum` and the losses that they survive."""
-    return json_response(asdict(await call.replication.show()))
+    return json_response(asdict(await call.stores.replication.show()))
 
 
 @ROUTES.route(
@@ -44,7 +44,7 @@ async def show_settings(call: Call, _: NoArguments) -> Response:
 )
 async def set_replicas(call: Call, new: NewReplicas) -> Response:
     """Set the number of replicas, and return the settings. A number that cannot work gives 409."""
-    settings = await call.replication.set_replicas(
+    settings = await call.stores.replication.set_replicas(
         None if new.replicas == "all" else new.replicas,
         may_lower=new.confirm,
         is_dry_run=new.dry_run,
@@ -60,4 +60,4 @@ async def set_replicas(call: Call, new: NewReplicas) -> Response:
 )
 async def set_repair_delay(call: Call, new: NewRepairDelay) -> Response:
     """Set how long a node may be away before its replicas are restored elsewhere."""
-    return json_response(asdict(await call.replication.set_repair_delay(new.repair_after_s)))
+    return json_response(asdict(await call.stores.replication.set_repair_delay(new.repair_after_s)))

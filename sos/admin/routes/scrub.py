@@ -14,7 +14,6 @@ from sos.admin.authentication import (
 from sos.admin.messages import JsonObject, Response, json_response
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call, PublicCall, Scheduling
-from sos.base.errors import Unavailable
 
 _DAMAGED_OBJECTS: Final = "damaged_objects"
 
@@ -29,20 +28,20 @@ class StartScrub(Struct, frozen=True):
 @ROUTES.public_get("/scrub", Scheduling.COALESCED)
 async def scrub_progress(call: PublicCall) -> Response:
     """Report each member's scrub progress. Object names are available only from `/damaged`."""
+    if (stores := call.backend.stores()) is None:
+        return json_response({"nodes": [], "taken_out": []})
     rows = [
         {field: value for field, value in row.items() if field != _DAMAGED_OBJECTS}
-        for row in call.backend.scrub_states()
+        for row in stores.member.scrub_states()
     ]
-    return json_response({"nodes": rows, "taken_out": call.backend.removed_incarnations()})
+    return json_response({"nodes": rows, "taken_out": stores.member.decommissioned()})
 
 
 @ROUTES.route("POST", "/scrub", body=StartScrub, audit=Audit("scrub.start", result=("request",)))
 async def start_scrub(call: Call, scrub: StartScrub) -> Response:
     """Start a scrub on every reachable member, and return its id as `request`."""
-    scrub_id = call.backend.start_scrub(scrub.request)
-    if scrub_id is None:
-        raise Unavailable("the cluster is not formed yet")
-    return json_response({"request": scrub_id})
+    scrubs = call.stores.member.replication.scrubs
+    return json_response({"request": scrubs.start_now(scrub.request)})
 
 
 @ROUTES.route(
@@ -54,5 +53,5 @@ async def start_scrub(call: Call, scrub: StartScrub) -> Response:
 )
 async def damaged_objects(call: Call, _: JsonObject) -> Response:
     """Return the damaged objects that each member has reported, by member name."""
-    rows = call.backend.scrub_states()
+    rows = call.stores.member.scrub_states()
     return json_response({row["name"]: row.get(_DAMAGED_OBJECTS, []) for row in rows})

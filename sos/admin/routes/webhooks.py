@@ -93,7 +93,9 @@ def _origin_of(url: str) -> str:
 @ROUTES.route("GET", "/webhooks", body=NoArguments, audit=Audit("webhook.list", is_polled=True))
 async def list_webhooks(call: Call, _: NoArguments) -> Response:
     """Return all `webhooks`. Of a URL, only the scheme, host and port are shown."""
-    return json_response({"webhooks": [asdict(row) for row in await call.webhooks.list_all()]})
+    return json_response(
+        {"webhooks": [asdict(row) for row in await call.stores.webhooks.list_all()]}
+    )
 
 
 @ROUTES.route(
@@ -104,7 +106,7 @@ async def list_webhooks(call: Call, _: NoArguments) -> Response:
 )
 async def add_webhook(call: Call, new: NewWebhook) -> Response:
     """Register a webhook. Return its `arn`, and its `secret`, which no other route returns."""
-    added = await call.webhooks.add(
+    added = await call.stores.webhooks.add(
         new.name, new.url, origin=_origin_of(new.url), secret=new.secret, replaces=new.replace
     )
     return json_response(asdict(added))
@@ -118,5 +120,5 @@ async def add_webhook(call: Call, new: NewWebhook) -> Response:
 )
 async def remove_webhook(call: Call, removal: WebhookRemoval) -> Response:
     """Remove a webhook, and return the `buckets` that still name it. Without `force`, none may."""
-    buckets = await call.webhooks.remove(removal.name, even_if_used=removal.force)
+    buckets = await call.stores.webhooks.remove(removal.name, even_if_used=removal.force)
     return json_response({"name": removal.name, "buckets": buckets})

@@ -9,12 +9,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, TypeVar
 
-from sos.admin.disk_store import DiskRow, DrainRow
-from sos.admin.messages import Conflict, NotFound
 from sos.base.clock import IdSource
-from sos.base.errors import Unavailable
+from sos.base.errors import Conflict, NotFound, Unavailable
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
+from sos.base.values import value
 from sos.blob.disks.record import DiskRecord, KnownDisk
 from sos.cluster.disks.enrolment import DiskRefused, enrol, marker_if_readable, with_disk
 from sos.cluster.disks.lock import IN_USE, is_locked
@@ -32,8 +31,33 @@ _T = TypeVar("_T")
 _ANSWER_S: Final = 8.0  # A request waits this long for a disk.
 
 
+@value()
+class DrainRow:
+    """The progress of a drain since it began, or since the node last started."""
+
+    blobs_done: int
+    blobs_total: int
+    bytes_done: int
+    bytes_total: int
+    eta_s: int | None
+    waiting_for: str  # Empty unless something holds the drain up.
+
+
+@value()
+class DiskRow:
+    """One blob directory. The sizes are those of its file system."""
+
+    path: str
+    state: str
+    total_bytes: int
+    used_bytes: int
+    free_bytes: int
+    reason: str  # Why the disk is missing or failed.
+    drain: DrainRow | None
+
+
 class NodeDisks:
-    """The core's ``DiskStore``."""
+    """The disks of this node. Paths are absolute. Changes raise Conflict or Unavailable."""
 
     def __init__(
         self,
@@ -77,6 +101,7 @@ class NodeDisks:
 
     # --- requests ---------------------------------------------------------------------------------
     def list_all(self) -> list[DiskRow]:
+        """Return every disk, starting with the data directory."""
         return [self._row(usage) for usage in self.monitor.usage() or [self.monitor.home_usage()]]
 
     def _row(self, usage: DiskUsage) -> DiskRow:
@@ -108,6 +133,10 @@ class NodeDisks:
         return next(row for row in self.list_all() if row.path == path)
 
     async def add(self, path: str, *, replaces: bool, takes_back: bool) -> DiskRow:
+        """Store new blobs in ``path``. ``replaces`` gives up the lost disk that was there.
+
+        ``takes_back`` accepts a disk that another data directory has taken over.
+        """
         monitor = self.monitor
         async with self._turn:
             path = await self._known_spelling(path)
@@ -192,6 +221,7 @@ class NodeDisks:
         return enrol(record, path, data=self.monitor.data, ids=self._ids, claimable=claimable)
 
     async def drain(self, path: str) -> DiskRow:
+        """Begin to move the disk's blobs to the other disks. Raises: NotFound."""
         async with self._turn:
             row = self._row_of(await self._existing(path))
             if row.state in (DiskState.DRAINING, DiskState.DRAINED):
@@ -250,6 +280,7 @@ class NodeDisks:
             raise Conflict(f"{path!r} cannot be read: {error.strerror}") from error
 
     async def remove(self, path: str) -> DiskRow:
+        """Stop waiting for a lost disk. Raises: NotFound."""
         async with self._turn:
             disk, progress = self._at(await self._existing(path)), self._moves.progress
             if disk is None:

@@ -7,8 +7,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from sos import __version__
-from sos.admin.authentication import ROOT_REVOKED_WORDS
-from sos.base.advice import DAMAGED_BLOBS_TEXT, STALLED_LEADER_TEXT
+from sos.base.advice import DAMAGED_BLOBS_TEXT, ROOT_REVOKED_WORDS, STALLED_LEADER_TEXT
 from sos.cluster.doctor.capacity import check_capacity
 from sos.cluster.doctor.disks import check_disks
 from sos.cluster.doctor.findings import Finding, Severity

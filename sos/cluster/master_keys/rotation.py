@@ -8,9 +8,8 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from sos.admin.messages import Conflict
 from sos.base.clock import Clock
-from sos.base.errors import OutcomeUnknown, StartRefused, Unavailable
+from sos.base.errors import Conflict, OutcomeUnknown, StartRefused, Unavailable
 from sos.base.key_wrapping import MASTER_KEY_SETTING
 from sos.base.telemetry import RateLimitedLog, log
 from sos.catalog.schema.commands import AdoptMasterKey

@@ -11,8 +11,7 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 
-from sos.admin.messages import Conflict
-from sos.base.errors import FatalStop, OutcomeUnknown, StartRefused, Unavailable
+from sos.base.errors import Conflict, FatalStop, OutcomeUnknown, StartRefused, Unavailable
 from sos.base.features import LEVEL_QUOTAS
 from sos.base.node_id import name_of
 from sos.base.telemetry import log

@@ -8,9 +8,8 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Final
 
-from sos.admin.backend import HOLD_LEASE_S
 from sos.admin.client import AdminRefused, AdminResponse, AdminUnreachable, send_request
-from sos.admin.messages import JsonObject
+from sos.admin.messages import HOLD_LEASE_S, JsonObject
 from sos.base.errors import SosError
 from sos.net.address import Address
 

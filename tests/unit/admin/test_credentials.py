@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 from click.testing import CliRunner
 
-from sos.admin.backend import KeyPair
 from sos.admin.client import send_request, send_signed
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import Response
 from sos.admin.signing import CHALLENGE_PATH
+from sos.admin.stores.keys import KeyPair
 from sos.base.telemetry import log
 from sos.cli.commands import sos
 from sos.config import root_keys_file
@@ -47,10 +47,10 @@ class Follower(Core):
     async def revoke(self, access_key):
         return access_key in ("ROOT", "SOSOLD")
 
-    async def change_members(self, document, access_key):
+    async def ask(self, document, access_key):
         return {"state": "working"}
 
-    def start_scrub(self, request):
+    def start_now(self, request):
         return "00ff"
 
 

@@ -11,17 +11,19 @@ import sys
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any, Final, TypeVar, cast
 
 import pytest
 from click.testing import CliRunner, Result
 
-from sos.admin.backend import AdminBackend, KeyLimits, KeyPair, KeyRow
 from sos.admin.client import AdminRefused, AdminUnreachable, request_json, send_request
 from sos.admin.http_server import HttpServer
 from sos.admin.messages import Request, RequestHandler, Response
+from sos.admin.routing import AdminBackend
 from sos.admin.server import AdminServer
 from sos.admin.signing import CHALLENGE_PATH
+from sos.admin.stores.keys import KeyLimits, KeyPair, KeyRow
 from sos.base.clock import ManualClock, SystemIds
 from sos.base.errors import EXIT_DAMAGE, FatalStop
 from sos.catalog.schema.model import AccessKeyRecord
@@ -39,6 +41,8 @@ class Core:
 
     def __init__(self, secret: str | None) -> None:
         self._secret = secret
+        self.replication = SimpleNamespace(scrubs=self)
+        self.membership = SimpleNamespace(change_requests=self)
         self.made: list[KeyLimits] = []
         self.stops: list[FatalStop] = []
 
@@ -50,8 +54,8 @@ class Core:
     async def catch_up(self):
         return True
 
-    def access_keys(self) -> Core | None:
-        return None if self._secret is None else self
+    def stores(self):
+        return None if self._secret is None else SimpleNamespace(keys=self, member=self)
 
     async def create(self, limits: KeyLimits) -> KeyPair:
         self.made.append(limits)
@@ -80,7 +84,7 @@ class Core:
         self.stops.append(error)
         raise ConnectionError  # simulates the death of the process
 
-    def removed_incarnations(self) -> list[str]:
+    def decommissioned(self) -> list[str]:
         return []
 
     def scrub_states(self) -> list[dict[str, Any]]:
@@ -294,7 +298,7 @@ class Restarting(Core):
         self._restarts = restarts
         self.asked: list[str | None] = []
 
-    def start_scrub(self, request: str | None) -> str:
+    def start_now(self, request: str | None) -> str:
         self.asked.append(request)
         return request or "00ff"
 

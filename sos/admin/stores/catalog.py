@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from sos.admin.messages import NotFound
-from sos.base.errors import FeatureNotEnabled, Unavailable
+from sos.base.errors import FeatureNotEnabled, NotFound, Unavailable
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import AccessKeyId, AccountId, BucketRecord
 from sos.catalog.schema.results import Rejection, Result

@@ -4,26 +4,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple, TypedDict
 
-from sos.admin.backend import (
-    ROOT_ACCOUNT,
-    BucketRow,
-    DeletionPosition,
-    DeletionProgress,
-    QuotaChange,
-    QuotaRow,
-)
-from sos.admin.messages import Conflict
+from sos.admin.stores.bucket_deletion import BucketDeletion, DeletionPosition, DeletionProgress
+from sos.admin.stores.catalog import OperatorCatalog, signer_for
+from sos.admin.stores.keys import ROOT_ACCOUNT, AccessKeys
 from sos.base.bucket_names import check_bucket_name
 from sos.base.clock import Clock
-from sos.base.errors import FeatureNotEnabled, Unavailable
+from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.key_wrapping import MASTER_KEY_SETTING
+from sos.base.values import value
 from sos.catalog.rules.encryption_default import default_scope, has_cluster_default
-from sos.catalog.rules.feed_state import feed_setting
+from sos.catalog.rules.feed_state import feed_setting, has_notifications, retention_s
 from sos.catalog.rules.versions import has_lock
 from sos.catalog.schema.change_commands import SetFeed
-from sos.catalog.schema.changes import KEEP_DEFAULT_S
+from sos.catalog.schema.changes import KEEP_DEFAULT_S, is_recording
 from sos.catalog.schema.commands import (
     AbortUpload,
     CreateBucket,
@@ -35,11 +30,8 @@ from sos.catalog.schema.encryption_default import DEFAULT_WAIT_S
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Quota, UploadId, account_number
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, MASTER_KEYS, WHOLE_CLUSTER
+from sos.catalog.store.changes import event_times_ms
 from sos.catalog.store.views import View
-from sos.cluster.access_keys import AccessKeys
-from sos.cluster.buckets.catalog import OperatorCatalog, signer_for
-from sos.cluster.buckets.changes import feed_row
-from sos.cluster.buckets.deletion import BucketDeletion
 from sos.cluster.local_member import LocalMember
 from sos.s3.access import acl, public_read
 from sos.s3.access.bucket_settings import (
@@ -66,8 +58,63 @@ class _Access(NamedTuple):
     block: PublicAccessBlock
 
 
+@value()
+class QuotaRow:
+    """The limits of a bucket. None means no limit."""
+
+    bytes: int | None
+    objects: int | None
+
+
+class QuotaChange(TypedDict, total=False):
+    """The limits of a bucket to replace. None removes a limit."""
+
+    bytes: int | None
+    objects: int | None
+
+
+@value()
+class FeedRow:
+    """Why a bucket records its changes, and the times of the events that it keeps."""
+
+    is_enabled: bool = False
+    has_notifications: bool = False
+    has_listeners: bool = False
+    keep_s: int | None = None  # None while the bucket does not record.
+    oldest_event: str | None = None
+    newest_event: str | None = None
+
+
+@value()
+class BucketRow:
+    """A bucket with its usage. docs/guides/buckets.md describes the fields."""
+
+    name: str
+    account: str
+    created: str
+    objects: int
+    bytes: int
+    versions: int
+    uploads: int
+    upload_bytes: int
+    is_counting: bool
+    quota: QuotaRow
+    versioning: str
+    has_object_lock: bool
+    is_public: bool
+    public_grants: tuple[str, ...]
+    public_prefixes: tuple[str, ...]
+    allows_public_acls: bool
+    lifecycle_paused: Literal["bucket", "cluster"] | None = None
+    default_encryption: Literal["bucket", "cluster"] | None = None
+    changes: FeedRow = FeedRow()
+
+
 class Buckets:
-    """Implements ``BucketStore``, which documents the methods."""
+    """The buckets of every account.
+
+    Methods raise Unavailable or OutcomeUnknown, and NotFound if the bucket does not exist.
+    """
 
     def __init__(
         self, member: LocalMember, keys: AccessKeys, *, clock: Clock, opens_new_buckets: bool
@@ -79,14 +126,17 @@ class Buckets:
         self._opens_new_buckets = opens_new_buckets
 
     async def list_buckets(self, after: str) -> list[BucketRow]:
+        """Return the page of buckets after the name ``after``. An empty page is the end."""
         with await self._catalog.view() as view:
             return [_row(view, bucket) for bucket in view.buckets(after=after, limit=_PAGE_ROWS)]
 
     async def describe(self, name: str) -> BucketRow:
+        """Return one bucket."""
         async with self._catalog.bucket(name) as (view, bucket):
             return _row(view, bucket)
 
     async def create(self, name: str, account: str = ROOT_ACCOUNT) -> bool:
+        """Create a bucket as CreateBucket does. Returns False if it exists. Raises: ValueError."""
         check_bucket_name(name)
         owner = await self._keys.find_account(account)
         with await self._catalog.view() as view:
@@ -104,9 +154,11 @@ class Buckets:
     async def delete(
         self, name: str, *, force: bool, position: DeletionPosition | None
     ) -> DeletionProgress:
+        """Take the next steps of a deletion. Raises: Conflict, if the bucket must be kept."""
         return await self._deletion.advance(name, force=force, position=position)
 
     async def abort_upload(self, bucket: str, key: str, upload_id: str) -> None:
+        """Abort a multipart upload, unless it has already ended."""
         async with self._catalog.bucket(bucket) as (view, record):
             signer = signer_for(view, record.owner)
         command = AbortUpload(
@@ -121,6 +173,7 @@ class Buckets:
             raise Unavailable(f"the access settings of {bucket} have just changed: try again")
 
     async def set_quota(self, name: str, change: QuotaChange) -> None:
+        """Change the quota of a bucket."""
         async with self._catalog.bucket(name) as (view, bucket):
             old = view.usage(bucket).quota
         wanted = change.get("bytes", old.size_bytes), change.get("objects", old.object_count)
@@ -140,6 +193,7 @@ class Buckets:
         raise Unavailable(f"the uploaded parts of {name} are still being counted: try again")
 
     async def set_feed(self, name: str, keep_s: int | None) -> None:
+        """Enable the change feed, or disable it with 0. None keeps the retention, if any."""
         async with self._catalog.bucket(name) as (view, bucket):
             old_s = feed_setting(view, bucket).keep_s
         if keep_s is None:
@@ -148,6 +202,8 @@ class Buckets:
             await self._catalog.propose(name, SetFeed(bucket=name, keep_s=keep_s))
 
     async def make_public(self, name: str, prefix: str) -> None:
+        """Let everyone read the keys that start with ``prefix``. Raises: ValueError."""
+
         def opened(access: _Access) -> _Access:
             policy = public_read.with_public_read(access.policy, name, prefix, access.block)
             block = public_read.allowing_public_policy(access.block)
@@ -163,6 +219,8 @@ class Buckets:
             raise
 
     async def make_private(self, name: str) -> None:
+        """Undo ``make_public`` for every prefix."""
+
         def closed(access: _Access) -> _Access:
             policy = public_read.without_public_read(access.policy)
             return _Access(policy, public_read.restored_block(access.block, policy, name))
@@ -170,10 +228,12 @@ class Buckets:
         await self._change_access(name, closed)
 
     async def has_default_encryption(self) -> bool:
+        """Return whether SSE-S3 is the default in every bucket."""
         with await self._catalog.view() as view:
             return has_cluster_default(view)
 
     async def set_default_encryption(self, *, is_enabled: bool) -> None:
+        """Change the cluster-wide default. Raises: Conflict, if there is no master key."""
         with await self._catalog.view() as view:
             if not is_enabled and not has_cluster_default(view):
                 return  # A command would raise the feature level for nothing.
@@ -247,7 +307,7 @@ def _row(view: View, bucket: BucketRecord) -> BucketRow:
         allows_public_acls=allows_public_acls,
         lifecycle_paused=_pause_scope(view, bucket.name),
         default_encryption=default_scope(view, bucket),
-        changes=feed_row(view, bucket),
+        changes=_feed_row(view, bucket),
     )
 
 
@@ -255,3 +315,19 @@ def _pause_scope(view: View, name: str) -> Literal["bucket", "cluster"] | None:
     if view.get(LIFECYCLE_PAUSES, name) is not None:
         return "bucket"
     return None if view.get(LIFECYCLE_PAUSES, WHOLE_CLUSTER) is None else "cluster"
+
+
+def _feed_row(view: View, bucket: BucketRecord) -> FeedRow:
+    """Return why the bucket records its changes, and which events it keeps."""
+    if not is_recording(bucket):
+        return FeedRow()
+    setting, times_ms = feed_setting(view, bucket), event_times_ms(view, bucket)
+    oldest, newest = (None, None) if times_ms is None else map(format_iso_ms, times_ms)
+    return FeedRow(
+        is_enabled=setting.keep_s > 0,
+        has_notifications=has_notifications(bucket),
+        has_listeners=setting.lease > 0,
+        keep_s=retention_s(bucket, setting),
+        oldest_event=oldest,
+        newest_event=newest,
+    )

@@ -5,11 +5,11 @@ from __future__ import annotations
 import hmac
 import re
 from dataclasses import replace
+from typing import Final, NamedTuple, TypedDict
 
-from sos.admin.backend import ROOT_ACCOUNT, AccountRow, KeyChange, KeyLimits, KeyPair, KeyRow
-from sos.admin.messages import Conflict, NotFound
 from sos.base.clock import Clock, IdSource
-from sos.base.errors import FeatureNotEnabled, Unavailable
+from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
+from sos.base.values import value
 from sos.catalog.schema.commands import (
     CreateAccessKey,
     CreateAccount,
@@ -30,6 +30,7 @@ from sos.cluster.bootstrap.formation_record import rotated_access_key
 from sos.cluster.local_member import LocalMember
 from sos.cluster.root_key_sync import RootKeySync
 
+ROOT_ACCOUNT: Final = "root"  # the account that every cluster has from its formation
 _SECRET_BYTES = 30
 # Raft shares this event loop. Listing thousands of keys at once would delay its heartbeats long
 # enough to cause an election.
@@ -37,8 +38,64 @@ _PAGE_ROWS = 100
 _ACCOUNT_NUMBER = re.compile("[0-9]{12}")
 
 
+class KeyPair(NamedTuple):
+    """A new access key with its secret."""
+
+    access_key: str
+    secret_key: str
+
+
+@value()
+class KeyRow:
+    """An access key in a listing, without its secret."""
+
+    access_key: str
+    root: bool
+    enabled: bool
+    name: str = ""
+    read_only: bool = False
+    objects_only: bool = False
+    buckets: tuple[str, ...] = ()
+    prefixes: tuple[str, ...] = ()
+    account: str = ROOT_ACCOUNT  # the account's name
+    expires_ms: int = 0  # 0 if the key never expires
+    is_expired: bool = False
+
+
+@value()
+class AccountRow:
+    """An account with the three identifiers that clients may use for it."""
+
+    name: str
+    canonical_id: str
+    number: str
+
+
+@value()
+class KeyLimits:
+    """The name and permissions of a new access key. An empty tuple means no restriction."""
+
+    name: str = ""
+    read_only: bool = False
+    objects_only: bool = False
+    buckets: tuple[str, ...] = ()
+    prefixes: tuple[str, ...] = ()
+    account: str = ROOT_ACCOUNT  # the account's name, number or canonical id
+    lifetime_s: int = 0  # 0 if the key never expires
+
+
+class KeyChange(TypedDict, total=False):
+    """The fields of an existing key to replace."""
+
+    name: str
+    read_only: bool
+    objects_only: bool
+    buckets: tuple[str, ...]
+    prefixes: tuple[str, ...]
+
+
 class AccessKeys:
-    """Implements ``KeyStore``, which documents the methods.
+    """The cluster's accounts and access keys. Methods raise Unavailable or OutcomeUnknown.
 
     Every result follows a read barrier or a commit, except that of ``root_key``.
     """
@@ -52,9 +109,11 @@ class AccessKeys:
         self._root_key = root
 
     def root_key(self) -> AccessKeyRecord:
+        """Return the root key in this node's catalog, which may be stale."""
         return self._root_key.current()
 
     async def catch_up(self) -> bool:
+        """Wait for a read barrier. Returns False if no majority confirmed it."""
         return await self._member.passes_barrier()
 
     async def list_accounts(self, after: str) -> list[AccountRow]:
@@ -65,6 +124,7 @@ class AccessKeys:
         return rows if after else [self._root_account(), *rows]
 
     async def create_account(self, name: str) -> AccountRow:
+        """Return the account ``name``, creating it if necessary. Raises: ValueError."""
         if name == ROOT_ACCOUNT:
             return self._root_account()
         account = self._id_of(name)
@@ -93,6 +153,7 @@ class AccessKeys:
         return None if found is None else _account_row(found.name, found.account)
 
     async def list_keys(self, after: str) -> list[KeyRow]:
+        """Return the page of keys after the id ``after``. An empty page is the end."""
         with await self._current_view() as view:
             keys = view.access_keys(after=after, limit=_PAGE_ROWS)
             return [_key_row(view, key, self._clock.wall_ms()) for key in keys]
@@ -104,11 +165,13 @@ class AccessKeys:
         return self._member.store.view()
 
     async def create(self, limits: KeyLimits) -> KeyPair:
+        """Create an access key. Raises: ValueError, if the account does not exist."""
         pair = self._new_pair()
         await self.import_pair(pair, limits)
         return pair
 
     async def import_pair(self, pair: KeyPair, limits: KeyLimits) -> None:
+        """Create a key from an existing pair. Raises: ValueError; Conflict, if the id was used."""
         account = await self.find_account(limits.account)
         expires_ms = limits.lifetime_s and self._clock.wall_ms() + 1000 * limits.lifetime_s
         await self._create(pair, limits, account, expires_ms)
@@ -169,6 +232,10 @@ class AccessKeys:
         raise ValueError(f"there is no account {name}: sos account create makes one")
 
     async def rotate(self, access_key: str) -> KeyPair | None:
+        """Create a key with the limits of ``access_key``, which stays valid.
+
+        Returns None if ``access_key`` is unknown, revoked, expired or a root key.
+        """
         with await self._current_view() as view:
             old = view.access_key(AccessKeyId(access_key))
         if old is None or old.root or not old.enabled or old.is_expired(self._clock.wall_ms()):
@@ -178,6 +245,7 @@ class AccessKeys:
         return pair
 
     async def change_limits(self, access_key: str, change: KeyChange) -> KeyRow:
+        """Change a key for all later requests on every node. Raises: NotFound, Conflict."""
         with await self._current_view() as view:
             old = view.access_key(AccessKeyId(access_key))
             if old is None or not old.enabled:
@@ -202,6 +270,7 @@ class AccessKeys:
         return row
 
     async def rotate_root(self, replaces: str) -> KeyPair | None:
+        """Replace the root key ``replaces``. Returns None if another rotation committed first."""
         secret = self._ids.random_bytes(_SECRET_BYTES).hex()
         access = rotated_access_key(self._member.record, secret)
         sealed = self._member.master_keys.seal(secret)
@@ -236,6 +305,7 @@ class AccessKeys:
             ) from error
 
     async def revoke(self, access_key: str) -> bool:
+        """Revoke ``access_key``. Returns False if it is unknown."""
         result = await self._member.propose(RevokeAccessKey(access_key=AccessKeyId(access_key)))
         return not isinstance(result, Rejection)
 

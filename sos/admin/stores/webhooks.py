@@ -7,11 +7,11 @@ import secrets
 from collections import defaultdict
 from typing import Final
 
-from sos.admin.backend import AddedWebhook, WebhookRow
-from sos.admin.messages import Conflict, NotFound
+from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.clock import Clock
-from sos.base.errors import Unavailable
+from sos.base.errors import Conflict, NotFound, Unavailable
 from sos.base.key_wrapping import WrappedKey
+from sos.base.values import value
 from sos.catalog.rules.webhooks import webhook_names
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.notifications import unpack_notifications, webhooks_of
@@ -27,7 +27,6 @@ from sos.catalog.schema.webhooks import (
     webhook_arn,
 )
 from sos.catalog.store.views import View
-from sos.cluster.buckets.catalog import OperatorCatalog
 from sos.cluster.local_member import LocalMember
 from sos.s3.protocol.dates import format_iso_ms
 
@@ -35,8 +34,32 @@ _KEY_BYTES: Final = 32
 _BUCKETS_NAMED_MAX: Final = 5  # in an error message
 
 
+@value()
+class WebhookRow:
+    """A webhook and the buckets that name it. ``origin`` is its URL's scheme, host and port."""
+
+    name: str
+    arn: str
+    origin: str
+    created: str
+    buckets: list[str]
+    lag_s: int  # These three fields are those of the webhook in the status.
+    last_error: str | None
+    gaps: int
+
+
+@value()
+class AddedWebhook:
+    """A new webhook with its signing secret."""
+
+    name: str
+    arn: str
+    origin: str
+    secret: str
+
+
 class Webhooks:
-    """Implements ``WebhookStore``, which documents the methods."""
+    """The targets of event notifications. Methods raise Unavailable or OutcomeUnknown."""
 
     def __init__(self, member: LocalMember, clock: Clock) -> None:
         self._master_keys = member.master_keys
@@ -45,6 +68,7 @@ class Webhooks:
         self._clock = clock
 
     async def list_all(self) -> list[WebhookRow]:
+        """Return every webhook, sorted by name."""
         with await self._catalog.view() as view:
             buckets = _buckets_by_webhook(view)
             records = [view.get(WEBHOOKS, name) for name in webhook_names(view)]
@@ -67,6 +91,7 @@ class Webhooks:
     async def add(
         self, name: str, url: str, *, origin: str, secret: str | None, replaces: bool
     ) -> AddedWebhook:
+        """Register a webhook, with a new secret if ``secret`` is None. Raises: Conflict."""
         # The barrier also makes the master key of this node's catalog the current one.
         with await self._catalog.view() as view:
             names = webhook_names(view)
@@ -92,6 +117,7 @@ class Webhooks:
         return AddedWebhook(name=name, arn=webhook_arn(name), origin=origin, secret=secret)
 
     async def remove(self, name: str, *, even_if_used: bool) -> list[str]:
+        """Remove a webhook, and return the buckets that name it. Raises: NotFound, Conflict."""
         with await self._catalog.view() as view:
             if name not in webhook_names(view):
                 raise NotFound(f"there is no webhook {name}: `sos webhook list` shows the webhooks")

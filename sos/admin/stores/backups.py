@@ -5,10 +5,10 @@ from __future__ import annotations
 import secrets
 from typing import Final
 
-from sos.admin.backend import HoldRow, PauseRow
-from sos.admin.messages import Conflict, NotFound
+from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.clock import Clock
-from sos.base.errors import FeatureNotEnabled
+from sos.base.errors import Conflict, FeatureNotEnabled, NotFound
+from sos.base.values import value
 from sos.catalog.schema.backups import HOLDS_MAX, CompletedBackup, LifecyclePause, PauseReason
 from sos.catalog.schema.commands import (
     BeginHold,
@@ -20,7 +20,6 @@ from sos.catalog.schema.commands import (
 from sos.catalog.schema.fields import ID_BYTES
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
-from sos.cluster.buckets.catalog import OperatorCatalog
 from sos.cluster.local_member import LocalMember
 from sos.s3.protocol.dates import format_iso_ms
 
@@ -31,14 +30,24 @@ _UPGRADE_ADVICE: Final = (
 )
 
 
+@value()
+class HoldRow:
+    """A hold on garbage collection."""
+
+    hold: str
+    index: int
+    lease_s: int
+
+
 class GcHolds:
-    """Implements ``HoldStore``, which documents the methods."""
+    """The GC holds of backups. Methods raise Unavailable or OutcomeUnknown."""
 
     def __init__(self, member: LocalMember, clock: Clock) -> None:
         self._member = member
         self._clock = clock
 
     async def begin(self, lease_s: int) -> HoldRow:
+        """Add a hold. Raises: Conflict, if a member is too old or there are too many holds."""
         # The id is new for each request, so a delayed request cannot revive an expired hold.
         hold = secrets.token_bytes(ID_BYTES)
         try:
@@ -52,39 +61,58 @@ class GcHolds:
         return HoldRow(hold=hold.hex(), index=record.index, lease_s=lease_s)
 
     async def renew(self, hold: bytes) -> None:
+        """Start the lease again. Raises: NotFound, if the hold has expired or ended."""
         if await self._member.propose(RenewHold(hold=hold)) != Done():
             raise NotFound("the hold has expired or ended")
 
     async def release(self, hold: bytes) -> None:
+        """End a hold, if it exists."""
         await self._member.propose(EndHold(hold=hold))
 
     async def complete(self, hold: bytes, *, index: int, size_bytes: int) -> None:
+        """End a hold, if it exists, and record a successful backup."""
         now_ms = self._clock.wall_ms()
         backup = CompletedBackup(finished_ms=now_ms, index=index, size_bytes=size_bytes)
         await self._member.propose(EndHold(hold=hold, backup=backup))
 
 
+@value()
+class PauseRow:
+    """A pause of lifecycle rules. ``name`` is the bucket, or empty for the whole cluster."""
+
+    name: str
+    reason: str
+    since: str
+
+
 class LifecyclePauses:
-    """Implements ``PauseStore``, which documents the methods."""
+    """The pauses of lifecycle rules. A ``bucket`` of None stands for the whole cluster.
+
+    Methods raise Unavailable or OutcomeUnknown, and NotFound if the bucket does not exist.
+    """
 
     def __init__(self, member: LocalMember, clock: Clock) -> None:
         self._catalog = OperatorCatalog(member)
         self._clock = clock
 
     async def of_cluster(self) -> PauseRow | None:
+        """Return the pause of the whole cluster."""
         with await self._catalog.view() as view:
             pause = view.get(LIFECYCLE_PAUSES, WHOLE_CLUSTER)
         return None if pause is None else _row(WHOLE_CLUSTER, pause)
 
     async def of_buckets(self, after: str) -> list[PauseRow]:
+        """Return the page of paused buckets after the name ``after``. An empty page is the end."""
         with await self._catalog.view() as view:
             return [_row(*each) for each in view.paused_buckets(after=after, limit=_PAGE_ROWS)]
 
     async def pause(self, bucket: str | None, reason: str) -> bool:
+        """Pause the rules, and return whether that changed anything."""
         pause = LifecyclePause(reason=PauseReason[reason.upper()], since_ms=self._clock.wall_ms())
         return await self._change(PauseLifecycle(bucket=bucket, pause=pause))
 
     async def resume(self, bucket: str | None, reason: str | None) -> bool:
+        """End a pause that has ``reason``, or any pause. Return whether one was ended."""
         with await self._catalog.view() as view:
             is_known = bucket is None or view.bucket(bucket) is not None
             if is_known and view.get(LIFECYCLE_PAUSES, bucket or WHOLE_CLUSTER) is None:

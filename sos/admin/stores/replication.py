@@ -6,37 +6,58 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
+from typing import Literal
 
-from sos.admin.backend import Replication
-from sos.admin.messages import Conflict
-from sos.base.errors import Unavailable
+from sos.admin.stores.catalog import OperatorCatalog
+from sos.base.errors import Conflict, Unavailable
+from sos.base.values import value
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.holder_sets import summarize
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.placement import PlacementPolicy, SetAwayTime, SetReplicas, write_quorum
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.views import View
-from sos.cluster.buckets.catalog import OperatorCatalog
 from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.status import leader_rows
 from sos.cluster.local_member import LocalMember
 from sos.cluster.schedulers.capacities import changed_capacities
 
 
+@value()
+class Replication:
+    """The replication settings, and the losses that they survive on the current members."""
+
+    replicas: int | Literal["all"]
+    previous: int | Literal["all"]  # ``replicas`` before the request
+    raises: bool = False  # whether the request adds replicas to existing blobs
+    lowers: bool = False  # whether it deletes some
+    repair_after_s: int
+    members: int  # without those that are leaving
+    voters: int
+    zones: list[str]
+    write_quorum: int
+    survives_at_once: int  # lost nodes, from the moment that a write is acknowledged
+    survives_when_replicated: int  # lost nodes, for a blob that has all its replicas
+    survives_voters: int  # lost voters, for the catalog
+    survives_zone: bool  # whether blobs and catalog survive the loss of any one zone
+
+
 class ReplicationSettings:
-    """Implements ``ReplicationStore``, which documents the methods."""
+    """The replication settings. Methods raise Unavailable or OutcomeUnknown."""
 
     def __init__(self, member: LocalMember) -> None:
         self._member = member
         self._catalog = OperatorCatalog(member)
 
     async def show(self) -> Replication:
+        """Return the current settings."""
         with await self._catalog.view() as view:
             return self._describe(placement_policy(view), view.members())
 
     async def set_replicas(
         self, replicas: int | None, *, may_lower: bool, is_dry_run: bool
     ) -> Replication:
+        """Set the number of replicas. None means every member. Raises: Conflict."""
         with await self._catalog.view() as view:
             policy, members = placement_policy(view), view.members()
             staying = [member for member in members if not member.leaving]
@@ -65,6 +86,7 @@ class ReplicationSettings:
         )
 
     async def set_repair_delay(self, delay_s: int) -> Replication:
+        """Set how long a member may be away before its replicas are restored."""
         current = await self.show()
         if delay_s != current.repair_after_s:
             await self._catalog.propose("the repair delay", SetAwayTime(away_s=delay_s))

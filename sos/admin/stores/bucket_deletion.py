@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from typing import Final
+from dataclasses import dataclass, replace
+from typing import Annotated, Final, Literal
 
-from sos.admin.backend import DeletionPosition, DeletionProgress
-from sos.admin.messages import Conflict
+from msgspec import Meta
+
+from sos.admin.stores.catalog import OperatorCatalog, signer_for
 from sos.base.clock import Clock
-from sos.base.errors import FeatureNotEnabled, Unavailable
+from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
 from sos.catalog.rules.versions import has_lock
 from sos.catalog.schema.commands import DeleteBucket, DeleteEntry, DeleteObjects
@@ -16,12 +17,36 @@ from sos.catalog.schema.model import BucketRecord, ObjectLock, VersionNumber
 from sos.catalog.schema.object_lock import is_locked
 from sos.catalog.schema.results import DeletedMany, Rejection, VersionPosition
 from sos.catalog.store.views import View
-from sos.cluster.buckets.catalog import OperatorCatalog, signer_for
 from sos.cluster.clocks import ClusterClock
 from sos.s3.protocol.dates import format_iso_ms
 
 _STEP_VERSIONS: Final = 200  # read or deleted between two yields to Raft
 _REQUEST_STEPS: Final = 5
+# JavaScript clients would round a 63-bit number.
+_Digits = Annotated[str, Meta(pattern=r"\A[0-9]{1,19}\Z")]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeletionPosition:
+    """How far the deletion of a bucket has come. The client returns it with its next request."""
+
+    bucket_id: _Digits
+    checked: int = 0  # the number of versions that were found to be unlocked
+    deleted: int = 0
+    is_checked: bool = False  # the search for locked versions is over
+    # The last version that was checked.
+    key: Annotated[str, Meta(max_length=1024)] = ""
+    version: _Digits = "0"
+    order: _Digits = "0"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeletionProgress:
+    """The state of a bucket's deletion. ``left`` counts versions and delete markers."""
+
+    state: Literal["checking", "deleting", "deleted"]
+    position: DeletionPosition
+    left: int
 
 
 class BucketDeletion:
