@@ -112,10 +112,13 @@ class JobSlot(Generic[Progress, Result]):
         if self._job_id is not None:
             self._jobs.cancel(self._job_id)
 
-    async def run(self, job: Job[Progress, Result]) -> Result | JobFailed | None:
+    async def run(
+        self, job: Job[Progress, Result], progressed: Report[Progress] | None = None
+    ) -> Result | JobFailed | None:
         """Wait for the outcome of ``job``, or return None if it cannot start.
 
         Cancelling the caller does not cancel the job.
         """
         outcome: asyncio.Future[Result | JobFailed] = asyncio.get_running_loop().create_future()
-        return await asyncio.shield(outcome) if self.start(job, outcome.set_result) else None
+        is_started = self.start(job, outcome.set_result, progressed)
+        return await asyncio.shield(outcome) if is_started else None

@@ -18,6 +18,7 @@ Result = TypeVar("Result")
 _Job = TypeVar("_Job", bound="Job[Any, Any]")
 
 Report = Callable[[Progress], None]
+Handler = Callable[[_Job, Report[Any]], Awaitable[object]]
 
 
 class Job(Struct, Generic[Progress, Result], frozen=True):
@@ -47,11 +48,9 @@ class JobHandlers:
     """The gateway's table of jobs. A job is identified by the name of its class."""
 
     def __init__(self) -> None:
-        self._handlers: dict[str, tuple[type, Callable[..., Awaitable[object]]]] = {}
+        self._handlers: dict[str, tuple[type, Handler[Any]]] = {}
 
-    def register(
-        self, job: type[_Job], handler: Callable[[_Job, Report[Any]], Awaitable[object]]
-    ) -> None:
+    def register(self, job: type[_Job], handler: Handler[_Job]) -> None:
         """Run ``handler(job, report)`` for each job of this class."""
         assert job.__name__ not in self._handlers
         self._handlers[job.__name__] = (job, handler)

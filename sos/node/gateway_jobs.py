@@ -18,7 +18,9 @@ from sos.blob.rate_limit import TokenBucket, resync_throttle
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.verify import ReplicaChecker
 from sos.catalog.schema.model import BlobId, NodeId
+from sos.cluster.health.blob_probes import ProbeBlobPort
 from sos.cluster.recovery.quarantine import has_only_copy
+from sos.cluster.schedulers.leader_jobs import LEADER_JOBS
 from sos.config.disk_sizes import disk_sizes
 from sos.link.client import JobProgress
 from sos.link.jobs import JobHandlers
@@ -26,21 +28,19 @@ from sos.link.protocol import Job
 from sos.node.disk_errors import SCRUB_NAME
 from sos.node.gateway_services import Gateway
 from sos.s3.protocol.version_ids import version_id
-from sos.service.ingest.uploads import abort_idle_uploads
 from sos.workers.balance import Balancer
-from sos.workers.delivery import WebhookDelivery
-from sos.workers.disk_moves import DiskMover
+from sos.workers.disk_moves import DiskMover, MoveBlobs
 from sos.workers.dropped_replicas import DroppedReplicaCollector
 from sos.workers.gc import GarbageCollector
 from sos.workers.inline_repair import restore_inline_bodies
-from sos.workers.lifecycle import LifecycleScan
+from sos.workers.leader_job import JobServices
 from sos.workers.pull_protocol import Outcomes, request_outcomes
 from sos.workers.replica_count import count_replicas
 from sos.workers.replica_drop import ReplicaDropper
 from sos.workers.resync import Resync
-from sos.workers.scrub import Scrub
+from sos.workers.scrub import Scrub, ScrubForever, ScrubNow
 from sos.workers.scrub_state import ScrubStateFile
-from sos.workers.snapshot_transfer import SnapshotFetcher
+from sos.workers.snapshot_transfer import FetchSnapshot, SnapshotFetcher
 
 _RESTART_DELAY_S: Final = 5.0  # The pause before a failed background task is restarted.
 
@@ -79,11 +79,6 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
 
     scrub = _open_scrub(gateway, stack)
     balancer = _open_balancer(gateway, metrics)
-    expiry = LifecycleScan(gateway.access, gateway.clock)
-    delivery = WebhookDelivery(
-        gateway.access, master_keys=gateway.master_keys, clock=gateway.clock, metrics=metrics
-    )
-
     rate = TokenBucket(gateway.clock, gateway.config.node.resync_bytes_s)
     mover = DiskMover(
         gateway.files,
@@ -92,6 +87,16 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
     )
 
     handlers = JobHandlers()
+    handlers.register(ProbeBlobPort, lambda job, _: job.run(gateway.peers, gateway.members))
+    handlers.register(ScrubForever, lambda _, report: scrub.run_rate_limited(report))
+    handlers.register(ScrubNow, lambda _, report: scrub.run_now(report))
+    handlers.register(MoveBlobs, mover.step)
+    handlers.register(FetchSnapshot, lambda job, report: fetcher.fetch(job.peer, report))
+    services = JobServices(
+        access=gateway.access, clock=gateway.clock, master_keys=gateway.master_keys, metrics=metrics
+    )
+    for declared in LEADER_JOBS:
+        handlers.register(declared.job, declared.open_handler(services))
 
     async def run_job(job: Job, progress: JobProgress) -> dict[str, Any]:
         arguments = job.arguments
@@ -102,27 +107,8 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
                 )
             case "balance":
                 return await balancer.run(**arguments, report=progress.report)
-            case "ping":
-                await gateway.peers.ping(gateway.members.at(**arguments))
-                return {}
-            case "try_out":
-                await gateway.peers.try_out(gateway.members.at(**arguments))
-                return {}
             case "count_copies":
                 return await count_replicas(gateway.access, **arguments)
-            case "scrub":
-                return await scrub.run_rate_limited(progress.report)
-            case "scrub_now":
-                return await scrub.run_now(progress.report)
-            case "expire":
-                await abort_idle_uploads(gateway.access, arguments["now_ms"])
-                return await expiry.run(arguments["now_ms"])
-            case "move_blobs":
-                return await mover.step(**arguments)
-            case "deliver":
-                return await delivery.run()
-            case "fetch_snapshot":
-                return await fetcher.fetch(NodeId(arguments["peer"]), progress.report)
             case _:
                 result = await handlers.run(
                     job.kind, arguments["data"], lambda data: progress.report({"data": data})

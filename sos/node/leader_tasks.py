@@ -19,12 +19,12 @@ from sos.cluster.health.replication import count_replicas
 from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
 from sos.cluster.local_member import LocalMember
 from sos.cluster.schedulers.capacities import changed_capacities
-from sos.cluster.schedulers.delivery import DeliveryScheduler
 from sos.cluster.schedulers.feed_expiry import FeedExpiry
 from sos.cluster.schedulers.gc_watermark import WatermarkSamples
 from sos.cluster.schedulers.hold_expiry import HoldLeases
-from sos.cluster.schedulers.lifecycle import LifecycleScheduler
+from sos.cluster.schedulers.leader_jobs import LEADER_JOBS, LeaderJobScheduler
 from sos.cluster.schedulers.resync import MemberView
+from sos.config.model import Config
 from sos.raft.epochs import count_of
 from sos.raft.messages import encode_members
 
@@ -38,24 +38,17 @@ class LeaderTasks:
     term. ``reset`` clears the state that belongs to a single term.
     """
 
-    def __init__(
-        self,
-        member: LocalMember,
-        lifecycle: LifecycleScheduler,
-        *,
-        clock: Clock,
-        gc_age_s: float,
-        downgrade_window_s: float,
-    ) -> None:
+    def __init__(self, member: LocalMember, *, clock: Clock, config: Config) -> None:
         self._member = member
         self._clock = clock
-        self._downgrade_window_s = downgrade_window_s
+        self._downgrade_window_s = config.test.downgrade_window_s
         self._upgraded_at_s: float | None = None  # Since when all members have supported level 8.
         self._transfer_policy = LeaderTransferPolicy(clock)
-        self._gc_samples = WatermarkSamples(clock=clock, age_s=gc_age_s)
+        self._gc_samples = WatermarkSamples(clock=clock, age_s=config.test.orphan_age_s)
         self._hold_leases = HoldLeases(clock)
-        self._lifecycle = lifecycle
-        self._delivery = DeliveryScheduler(member.jobs, member.store.view)
+        self._jobs = [
+            LeaderJobScheduler(job, member.jobs, clock, job.pause_s(config)) for job in LEADER_JOBS
+        ]
         self._feed_expiry = FeedExpiry(
             clock=clock,
             open_view=member.store.view,
@@ -73,8 +66,8 @@ class LeaderTasks:
         member = self._member
         member.replication.resync_scheduler.reset()
         member.replication.balance.reset()
-        self._lifecycle.reset()
-        self._delivery.reset()
+        for job in self._jobs:
+            job.reset()
         member.replication.under_replication.reset()
         member.membership.reconciler.reset()
         member.membership.partitions.reset()
@@ -95,8 +88,9 @@ class LeaderTasks:
         self._transfer_if_disk_is_bad(own_disk, views)
         self._schedule_resyncs(views)
         self._balance(views)
-        self._lifecycle.update()
-        self._delivery.update()
+        with member.store.view() as view:
+            for job in self._jobs:
+                job.update(view, member.consensus.cluster_clock.majority_time_ms())
         self._expire_holds()
         self._record_capacities()
         if not member.consensus.proposer.is_blocked_by_full_disks:

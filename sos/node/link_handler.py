@@ -101,8 +101,6 @@ class CoreLinkHandler:
         if (member := self._state.member) is not None:
             member.replication.resync_scheduler.progress(job_id, values)
             member.replication.balance.take_progress(job_id, values)
-            member.replication.scrubs.progress(job_id, values)
-            member.storage.snapshots.take_progress(job_id, values)
             member.jobs.progress(job_id, values)
 
     def on_job_done(

@@ -59,7 +59,6 @@ from sos.cluster.root_key_sync import RootKeySync
 from sos.cluster.schedulers.balance import BalanceScheduler
 from sos.cluster.schedulers.compaction import Compaction
 from sos.cluster.schedulers.compaction_turns import CompactionTurns
-from sos.cluster.schedulers.lifecycle import LifecycleScheduler
 from sos.cluster.schedulers.log_holds import LogHolds
 from sos.cluster.schedulers.replica_reports import ReplicaReportQueue
 from sos.cluster.schedulers.resync import MemberView, ResyncScheduler
@@ -90,9 +89,6 @@ from sos.raft.transport.node_transport import NodeTransport
 # transaction has a fixed cost of about 0.9 ms of CPU, mostly in the kernel, so larger batches are
 # cheaper per write. Reads are not delayed, because a barrier forces the entries that it needs.
 _APPLY_GATHER_S: Final = 0.04
-# Lifecycle rules are evaluated once in this many GC periods, which is hourly by default. So a new
-# rule takes effect within an hour, and so does an expiration that falls due at midnight.
-_GC_PERIODS_PER_LIFECYCLE_RUN: Final = 60
 
 
 @value()
@@ -254,7 +250,7 @@ def _build_replication(given: CoreResources, jobs: Jobs, consensus: Consensus) -
         ),
         scrubs=ScrubScheduler(
             node=node,
-            start_job=jobs.start,
+            jobs=jobs,
             broadcast=partial(_broadcast, consensus.raft, consensus.transport),
             clock=clock,
             ids=given.ids,
@@ -282,7 +278,7 @@ def _build_membership(
         peers=peers,
     )
     changes = PendingChange(clock=clock)
-    blob_probes = BlobProbes(jobs.start, clock)
+    blob_probes = BlobProbes(jobs, clock)
     reconciler = MembershipReconciler(
         node=node,
         clock=clock,
@@ -361,8 +357,7 @@ def _build_storage(
             raft=raft,
             store=store,
             sources=discovery.connected_members,
-            start_job=jobs.start,
-            cancel_job=jobs.cancel,
+            jobs=jobs,
             on_installed=events.on_snapshot_installed,
         ),
     )
@@ -371,13 +366,6 @@ def _build_storage(
 def _build_drivers(given: CoreResources, member: LocalMember) -> Replica:
     """Build the parts that drive the components of ``member``."""
     config, clock = given.config, given.clock
-    lifecycle = LifecycleScheduler(
-        clock=clock,
-        now_ms=member.consensus.cluster_clock.majority_time_ms,
-        start_job=member.jobs.start,
-        cancel_job=member.jobs.cancel,
-        period_s=config.test.sweep_period_s * _GC_PERIODS_PER_LIFECYCLE_RUN,
-    )
     root_key = RootKeySync(member, given=config.secrets, clock=clock)
     gateway_state = GatewayState(member, domain=config.s3.domain)
     member_list = MemberListWatcher(
@@ -387,13 +375,7 @@ def _build_drivers(given: CoreResources, member: LocalMember) -> Replica:
         data=config.node.data,
         was_member_at_start=any(row.node == member.node for row in member.store.members().members),
     )
-    leader_tasks = LeaderTasks(
-        member,
-        lifecycle,
-        clock=clock,
-        gc_age_s=config.test.orphan_age_s,
-        downgrade_window_s=config.test.downgrade_window_s,
-    )
+    leader_tasks = LeaderTasks(member, clock=clock, config=config)
     reporter = Reporter(
         member,
         leader_tasks,

@@ -6,15 +6,14 @@ import asyncio
 import importlib
 import traceback
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
-from sos.base.clock import Clock
-from sos.base.key_wrapping import KeyWrapper, MasterKeyUnavailable
-from sos.base.metrics import Metrics
+from sos.base.key_wrapping import MasterKeyUnavailable
 from sos.base.telemetry import log
 from sos.catalog.schema.webhooks import WebhookRecord
 from sos.catalog.store.deliveries import list_deliveries
-from sos.service.catalog_client import CatalogClient
+from sos.link.jobs import Job, Report
+from sos.workers.leader_job import JobServices, LeaderJob
 from sos.workers.subscription import Message, Subscription
 
 if TYPE_CHECKING:
@@ -27,30 +26,27 @@ _SLEEP_FACTOR: Final = 50  # A long scan is followed by a pause of this many tim
 _RESTART_DELAY_S: Final = 5.0
 
 
+class DeliverEvents(Job[None, None], frozen=True):
+    """Runs while any bucket has notification rules."""
+
+
 class WebhookDelivery:
     """Starts the subscriptions that the catalog lists, and owns their connections."""
 
-    def __init__(
-        self,
-        access: CatalogClient,
-        *,
-        master_keys: KeyWrapper,
-        clock: Clock,
-        metrics: Metrics,
-    ) -> None:
-        self._access = access
-        self._master_keys = master_keys
-        self._clock = clock
+    def __init__(self, services: JobServices) -> None:
+        self._access = services.access
+        self._master_keys = services.master_keys
+        self._clock = services.clock
         self._senders: dict[str, WebhookSender] = {}
         self._sender_type: type[WebhookSender] | None = None
-        self._attempts = metrics.counter(
+        self._attempts = services.metrics.counter(
             "sos_webhook_requests",
             "Requests that this node sent to the webhook as the leader: delivered or failed",
             "webhook",
             "result",
         )
 
-    async def run(self) -> dict[str, Any]:
+    async def run(self, job: DeliverEvents, report: Report[None]) -> None:
         """Deliver until no bucket has notification rules. Raises: Unavailable."""
         running: dict[tuple[str, str], asyncio.Task[None]] = {}
         try:
@@ -58,7 +54,7 @@ class WebhookDelivery:
                 started_s = self._clock.monotonic()
                 listed = await self._list_subscriptions()
                 if not listed:
-                    return {}
+                    return
                 busy_s = self._clock.monotonic() - started_s
                 for key in running.keys() - listed:
                     running[key].cancel()
@@ -111,3 +107,12 @@ class WebhookDelivery:
         error = await self._senders[webhook.name].post(target, message.message_id, message.body)
         self._attempts.add(1, webhook.name, "delivered" if error is None else "failed")
         return error
+
+
+JOB: Final = LeaderJob(
+    job=DeliverEvents,
+    next_job=lambda view, _: DeliverEvents() if list_deliveries(view, limit=1) else None,
+    pause_s=lambda _: 0.0,
+    open_handler=lambda services: WebhookDelivery(services).run,
+    failure_event="core.delivery.stopped",
+)

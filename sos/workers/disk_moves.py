@@ -10,8 +10,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import aclosing, suppress
-from dataclasses import asdict, dataclass
-from typing import Any, Final
+from dataclasses import dataclass
+from typing import Final
 
 from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.limits import RESYNC_BLOB_BYTES
@@ -22,6 +22,7 @@ from sos.blob.store.files import BlobFile, BlobFiles
 from sos.blob.store.layout import FAN_OUT
 from sos.catalog.schema.model import BlobId
 from sos.host.disk_usage import DiskState
+from sos.link.jobs import Job, Report
 
 _STEP_S: Final = 1.0  # A step ends after this time, so that the core sees progress.
 
@@ -39,6 +40,13 @@ class MoveStep:
     quarantined: int = 0  # Set by the last step.
 
 
+class MoveBlobs(Job[None, MoveStep], frozen=True):
+    """One step of a pass over a disk."""
+
+    path: str  # Empty for the data directory.
+    after: str  # The last blob of the previous step. Empty at the beginning of a pass.
+
+
 class DiskMover:
     """Runs the steps of a pass over one disk. The core schedules them, one at a time."""
 
@@ -49,11 +57,9 @@ class DiskMover:
         self._throttle = throttle
         self._on_lost = on_lost
 
-    async def step(self, path: str, after: str) -> dict[str, Any]:
-        """Continue after the blob ``after``, or begin a pass if it is empty.
-
-        ``path`` is empty for the data directory. Raises: Unavailable.
-        """
+    async def step(self, job: MoveBlobs, report: Report[None]) -> MoveStep:
+        """Raises: Unavailable."""
+        path, after = job.path, job.after
         await self._files.attached.refresh()
         source = next((disk for disk in self._files.disks() if disk.path == path), None)
         if source is None:
@@ -74,10 +80,10 @@ class DiskMover:
                     step.error = str(error)
                 if loop.time() >= deadline:
                     step.after = blob_id.hex()
-                    return asdict(step)
+                    return step
             last = None
         step.quarantined = len(await source.directory.quarantined())
-        return asdict(step)
+        return step
 
     async def _move(self, source: OpenDisk, blob_id: BlobId, step: MoveStep) -> None:
         async with self._files.lock_blobs((blob_id,)):

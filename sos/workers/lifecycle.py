@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.telemetry import log
 from sos.catalog.rules.lifecycle import EXPIRED_MAX, is_paused
@@ -18,6 +18,9 @@ from sos.catalog.schema.commands import DueUpload, DueVersion, Expire
 from sos.catalog.schema.lifecycle import DAY_MS, LifecycleRule, is_due
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.results import Rejection, VersionPosition
+from sos.link.jobs import Handler, Job, Report
+from sos.service.ingest.uploads import abort_idle_uploads
+from sos.workers.leader_job import JobServices, LeaderJob
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -33,6 +36,36 @@ PAGE_ROWS_MAX: Final = 1000  # Rows per page, which take about 3 ms.
 # The limit on rows times rules per page, which takes up to another 5 ms.
 _CHECKS_MAX: Final = 20_000
 _SLEEP_FACTOR: Final = 4  # The scan sleeps this many times as long as it has worked.
+# Lifecycle rules are evaluated once in this many GC periods, which is hourly by default. So a new
+# rule takes effect within an hour, and so does an expiration that falls due at midnight.
+_GC_PERIODS_PER_SCAN: Final = 60
+
+
+class ExpireDue(Job[None, None], frozen=True):
+    """Aborts idle uploads, and applies the lifecycle rules."""
+
+    # Expiration is permanent, so a single wrong clock must not trigger it. The clocks of a majority
+    # of the members have passed this time.
+    now_ms: int
+
+
+def _open_handler(services: JobServices) -> Handler[ExpireDue]:
+    scan = LifecycleScan(services.access, services.clock)
+
+    async def expire(job: ExpireDue, _: Report[None]) -> None:
+        await abort_idle_uploads(services.access, job.now_ms)
+        await scan.run(job.now_ms)
+
+    return expire
+
+
+JOB: Final = LeaderJob(
+    job=ExpireDue,
+    next_job=lambda _, now_ms: None if now_ms is None else ExpireDue(now_ms),
+    pause_s=lambda config: config.test.sweep_period_s * _GC_PERIODS_PER_SCAN,
+    open_handler=_open_handler,
+    failure_event="core.expiry.later",
+)
 
 
 class _Cursor(NamedTuple):
@@ -59,10 +92,10 @@ class LifecycleScan:
         self._clock = clock
         self._done: dict[int, tuple[Rules, int]] = {}
 
-    async def run(self, now_ms: int) -> dict[str, Any]:
+    async def run(self, now_ms: int) -> int:
         """Scan every bucket whose rules are not paused, and propose what has expired at ``now_ms``.
 
-        Raises: Unavailable, OutcomeUnknown.
+        Return the number of proposed expirations. Raises: Unavailable, OutcomeUnknown.
         """
         today = now_ms // DAY_MS
         done, self._done = self._done, {}
@@ -80,7 +113,7 @@ class LifecycleScan:
                     # A rule's date has passed, so new objects expire at once. Scan again next time.
                     continue
             self._done[bucket.bucket_id] = (rules, today)
-        return {"proposed": proposed}
+        return proposed
 
     async def _walk_versions(self, bucket: BucketRecord, rules: Rules, now_ms: int) -> int:
         """Propose the expired versions of ``bucket``, and return their number."""

@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import DiskFull, Unavailable
 from sos.base.limits import (
@@ -26,6 +26,7 @@ from sos.base.limits import (
 from sos.base.telemetry import log
 from sos.blob.rate_limit import TokenBucket
 from sos.catalog.schema.model import BlobId
+from sos.link.jobs import Job, Report
 from sos.workers.lost_blobs import VersionId
 from sos.workers.scrub_state import Position
 
@@ -39,7 +40,7 @@ if TYPE_CHECKING:
     from sos.workers.pull_protocol import Outcomes
     from sos.workers.scrub_state import ScrubStateFile
 
-from sos.workers.scrub_progress import ScrubProgress
+from sos.workers.scrub_progress import ScrubFigures, ScrubProgress
 from sos.workers.scrub_repair import ScrubRepairer
 from sos.workers.scrub_scan import ScrubScanner
 
@@ -51,7 +52,13 @@ _REPORT_S: Final = 0.5
 _NAMES_S: Final = 60.0
 _RETRY_S: Final = 60.0
 
-Report = Callable[[dict[str, Any]], None]
+
+class ScrubForever(Job[ScrubFigures, None], frozen=True):
+    """Repeats the rate-limited pass."""
+
+
+class ScrubNow(Job[ScrubFigures, ScrubFigures], frozen=True):
+    """Runs one manual pass."""
 
 
 class Scrub:
@@ -107,7 +114,7 @@ class Scrub:
             clock=clock,
         )
 
-    async def run_rate_limited(self, report: Report) -> dict[str, Any]:
+    async def run_rate_limited(self, report: Report[ScrubFigures]) -> None:
         """Run rate-limited passes until cancelled."""
         watch = asyncio.get_running_loop().create_task(self._watch(report))
         try:
@@ -123,7 +130,7 @@ class Scrub:
             watch.cancel()
             await asyncio.gather(watch, return_exceptions=True)
 
-    async def run_now(self, report: Report) -> dict[str, Any]:
+    async def run_now(self, report: Report[ScrubFigures]) -> ScrubFigures:
         """Run one pass at full speed, then wait for the repair of what it found.
 
         Raises: Unavailable, or the first other error.
@@ -148,7 +155,7 @@ class Scrub:
             await asyncio.gather(reporter, return_exceptions=True)
         return self.values()
 
-    def values(self) -> dict[str, Any]:
+    def values(self) -> ScrubFigures:
         """Return the figures that ``sos scrub`` and the status show."""
         repairer = self._repairer
         return self._progress.values(repairer.lost_blobs, unrepaired=len(repairer.unrepaired))
@@ -186,7 +193,7 @@ class Scrub:
         if position is self._progress.position:  # Otherwise a manual pass has superseded this one.
             self._progress.finish_pass(position)
 
-    async def _watch(self, report: Report) -> None:
+    async def _watch(self, report: Report[ScrubFigures]) -> None:
         """Periodically check on repairs and lost blobs, and report the figures.
 
         A blob that no member holds is missing on every member, so the local list shows it.
@@ -211,7 +218,7 @@ class Scrub:
                 log.error("scrub.unseen", exc_info=True)
             await asyncio.sleep(WATCH_INTERVAL_S)
 
-    async def _report_periodically(self, report: Report) -> None:
+    async def _report_periodically(self, report: Report[ScrubFigures]) -> None:
         while True:
             with suppress(Unavailable):
                 report(self.values())

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final, TypedDict
 
 from sos.base.telemetry import log
 from sos.workers.lost_blobs import LostBlobs
@@ -18,6 +18,30 @@ if TYPE_CHECKING:
 
 _SAVE_S: Final = 10.0  # A restart repeats at most this much of the paced pass.
 _RECOUNT_S: Final = 10.0
+
+
+class ScrubFigures(TypedDict, total=False):
+    """A node's scrub figures, under their keys in the status. Empty before the first report."""
+
+    running: str
+    reads: str
+    last_pass_ms: int | None
+    last_blobs: int
+    last_bytes: int
+    last_bytes_s: int | None
+    last_found: int
+    last_unreadable: int
+    blobs_done: int
+    bytes_done: int
+    bytes_total: int
+    bytes_s: int | None
+    eta_s: float | None
+    found: int
+    repaired: int
+    unrepaired: int
+    damaged_blobs: int
+    damaged: list[str]
+    damaged_objects: list[str]
 
 
 class ScrubProgress:
@@ -44,7 +68,7 @@ class ScrubProgress:
         self._last_bytes_s: int | None = None
         self._saved_at = clock.monotonic()
 
-    def values(self, lost: LostBlobs, *, unrepaired: int) -> dict[str, Any]:
+    def values(self, lost: LostBlobs, *, unrepaired: int) -> ScrubFigures:
         """Return the figures that ``sos scrub`` and the status show."""
         position = self.manual or self.position
         total = max(self.bytes_total(), position.bytes_total, position.bytes_done)

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from math import ceil
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import EXIT_DISK, Corruption, FatalStop, Unavailable
@@ -28,6 +28,7 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.store.environment import INCOMING, LmdbError
 from sos.host.disk import free_bytes, write_all
 from sos.host.io_errors import is_disk_fault
+from sos.link.jobs import Job, Report
 from sos.link.snapshot_progress import OWN_DISK_WORDS
 
 if TYPE_CHECKING:
@@ -40,7 +41,6 @@ if TYPE_CHECKING:
     from sos.catalog.store.reader import CatalogReader
     from sos.host.gateway_locks import GatewayLocks
     from sos.service.peers import MemberAddresses
-    from sos.workers.resync import Report
 
 ROUTE: Final = "/snapshot/"
 SERVED: Final = "outgoing"  # A subdirectory of DATA/catalog.
@@ -54,6 +54,17 @@ RETRY_PAUSE_S: Final = 0.5  # The pause before a fetch resumes.
 _ABANDONED_S: Final = 60.0
 # How long the size of a snapshot that did not fit is remembered. Deletes may shrink the catalog.
 _SIZE_KEPT_S: Final = 300.0
+
+
+class Downloaded(NamedTuple):
+    bytes_done: int
+    bytes_total: int  # 0 until the peer has written the snapshot.
+
+
+class FetchSnapshot(Job[Downloaded, str], frozen=True):
+    """Downloads a snapshot, and returns its path."""
+
+    peer: NodeId
 
 
 class _NoSpace(Unavailable):
@@ -225,11 +236,10 @@ class SnapshotFetcher:
         # The time and size of the last snapshot that did not fit.
         self._too_large: tuple[float, int] | None = None
 
-    async def fetch(self, node: NodeId, report: Report = lambda _: None) -> dict[str, Any]:
-        """Fetch a durable, verified snapshot from ``node``, and return ``{"path": file}``.
+    async def fetch(self, node: NodeId, report: Report[Downloaded] = lambda _: None) -> str:
+        """Fetch a durable, verified snapshot from ``node``, and return its path.
 
-        The core installs or deletes the file. ``report`` receives ``bytes_done`` and
-        ``bytes_total``. Raises: Unavailable.
+        The core installs or deletes the file. Raises: Unavailable.
         """
         found = self._members.of(frozenset((node,)))
         if not found:
@@ -239,7 +249,7 @@ class SnapshotFetcher:
         at, size_bytes = self._too_large or (0.0, 0)
         is_known = asyncio.get_running_loop().time() - at < _SIZE_KEPT_S
         _check_space(self._directory, self._floor_bytes + (size_bytes if is_known else 0))
-        report({"bytes_done": 0, "bytes_total": 0})  # This signals that the space check passed.
+        report(Downloaded(0, 0))  # This signals that the space check passed.
         token = self._ids.random_bytes(_TOKEN_HEX // 2).hex()
         path = self._directory / token
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
@@ -253,10 +263,10 @@ class SnapshotFetcher:
             raise
         finally:
             os.close(descriptor)
-        return {"path": str(path)}
+        return str(path)
 
     async def _download(
-        self, peer: PeerAddress, token: str, descriptor: int, report: Report
+        self, peer: PeerAddress, token: str, descriptor: int, report: Report[Downloaded]
     ) -> None:
         offset, size_bytes, attempts = 0, -1, 0
         while attempts < _ATTEMPTS_MAX:
@@ -268,13 +278,13 @@ class SnapshotFetcher:
                 ) as answer:
                     size_bytes = answer.head.size_bytes
                     _check_space(self._directory, size_bytes - offset + self._floor_bytes)
-                    report({"bytes_done": offset, "bytes_total": size_bytes})
+                    report(Downloaded(offset, size_bytes))
                     async for piece, _ in answer.body():
                         await await_uncancelled(
                             asyncio.to_thread(write_all, os.pwrite, descriptor, piece, offset)
                         )
                         offset += len(piece)
-                        report({"bytes_done": offset, "bytes_total": size_bytes})
+                        report(Downloaded(offset, size_bytes))
                         if piece:
                             attempts = 0
                         if offset % COPY_SYNC_BYTES < len(piece):

@@ -11,7 +11,7 @@ import os
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from sos.base.errors import DiskFull, Unavailable, is_shortage
 from sos.base.telemetry import log
@@ -20,8 +20,9 @@ from sos.blob.store.layout import FAN_OUT, blob_id_of_name
 from sos.cluster.disks.enrolment import with_disk
 from sos.cluster.disks.monitor import DiskMonitor
 from sos.cluster.disks.probe import in_thread
-from sos.cluster.jobs import Jobs
+from sos.cluster.jobs import Jobs, JobSlot
 from sos.host.disk_usage import DiskState
+from sos.workers.disk_moves import MoveBlobs, MoveStep
 
 _NOTICE_S: Final = 3 * FOLLOW_S  # Every running gateway has read a new record after this time.
 _RETRY_S: Final = 5.0
@@ -114,14 +115,14 @@ class DiskMoves:
             step = await self._step("" if path == self._monitor.home else path, after)
             if self._due() != due:
                 return False
-            progress.blobs_done += step.get("blobs_moved", 0)
-            progress.bytes_done += step.get("bytes_moved", 0)
-            found += step.get("blobs_found", 0)
-            if step.get("is_writing"):
+            progress.blobs_done += step.blobs_moved
+            progress.bytes_done += step.bytes_moved
+            found += step.blobs_found
+            if step.is_writing:
                 obstacle = "an upload to this disk is in progress"
-            progress.waiting_for = obstacle = step["error"] or obstacle
-            after = step.get("after")
-        quarantined = step.get("quarantined", 0) if drains else 0
+            progress.waiting_for = obstacle = step.error or obstacle
+            after = step.after
+        quarantined = step.quarantined if drains else 0
         progress.has_only_quarantined = bool(quarantined) and not found and not obstacle
         if progress.has_only_quarantined:
             progress.waiting_for = f"{quarantined} corrupt replicas in quarantine await repair"
@@ -131,16 +132,12 @@ class DiskMoves:
         # Only a pass that finds nothing proves that the disk is empty.
         return not drains or not found
 
-    async def _step(self, path: str, after: str) -> dict[str, Any]:
-        result: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
-
-        def ended(_: bool, values: dict[str, Any]) -> None:
-            if not result.done():
-                result.set_result(values)
-
-        if self._jobs.start("move_blobs", {"path": path, "after": after}, ended) is None:
-            return {"error": "gateway 0 is not running"}
-        return await result
+    async def _step(self, path: str, after: str) -> MoveStep:
+        # Each step has a new slot, because a stopped pass may have left its step on a hung disk.
+        step = await JobSlot[None, MoveStep](self._jobs).run(MoveBlobs(path, after))
+        if isinstance(step, MoveStep):
+            return step
+        return MoveStep(error=str(step or "gateway 0 is not running"))
 
     def _finish(self, path: str, *, drains: bool) -> None:
         record = self._monitor.record

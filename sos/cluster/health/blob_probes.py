@@ -9,23 +9,38 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from sos.base.clock import Clock
+from sos.blob.rpc.client import PeerClient
 from sos.catalog.schema.model import NodeId
-from sos.cluster.health.under_replication import StartJob
+from sos.cluster.jobs import Jobs, JobSlot
 from sos.cluster.membership.join_candidates import JoinCandidate
+from sos.link.jobs import Job, JobFailed
 from sos.raft.member_list import RaftMember
+from sos.service.peers import MemberAddresses
 
 _PROBE_PERIOD_S: Final = 10.0  # The delay after a successful probe of a member.
 # Fewer consecutive failures are not reported, because the peer's gateway may just be restarting.
 _FAILURES_MIN: Final = 4
 
 
+class ProbeBlobPort(Job[None, None], frozen=True):
+    """Fails unless ``node`` answers at ``address``."""
+
+    node: NodeId
+    address: str
+    is_learner: bool = False
+
+    async def run(self, peers: PeerClient, members: MemberAddresses) -> None:
+        probe = peers.try_out if self.is_learner else peers.ping
+        await probe(members.at(self.node, self.address))
+
+
 @dataclass(slots=True)
 class _Probe:
+    slot: JobSlot[None, None]
     error: str | None = ""  # None after a success; empty before the first result.
-    is_running: bool = False
     has_answered: bool = False  # At least one probe has succeeded.
     failures: int = 0
     due_at: float = 0.0
@@ -34,8 +49,8 @@ class _Probe:
 class BlobProbes:
     """Schedules the probes, which gateway 0 sends. Called twice a second."""
 
-    def __init__(self, start_job: StartJob, clock: Clock) -> None:
-        self._start_job = start_job
+    def __init__(self, jobs: Jobs, clock: Clock) -> None:
+        self._jobs = jobs
         self._clock = clock
         self._learner_probes: dict[JoinCandidate, _Probe] = {}
         self._member_probes: dict[RaftMember, _Probe] = {}
@@ -45,32 +60,34 @@ class BlobProbes:
         learners.
         """
         self._learner_probes = {
-            one: self._learner_probes.get(one) or _Probe() for one in learners.values()
+            one: self._learner_probes.get(one) or _Probe(JobSlot(self._jobs))
+            for one in learners.values()
         }
         for learner, probe in self._learner_probes.items():
-            if probe.error is not None and not probe.is_running:
-                self._send_probe("try_out", learner, probe)
+            if probe.error is not None:
+                job = ProbeBlobPort(learner.node, learner.blob_address, is_learner=True)
+                self._send_probe(job, probe)
 
     def probe_members(self, members: Iterable[RaftMember]) -> None:
         """Probe these running members at once and then periodically, and forget all others."""
         now = self._clock.monotonic()
-        self._member_probes = {one: self._member_probes.get(one) or _Probe() for one in members}
+        self._member_probes = {
+            one: self._member_probes.get(one) or _Probe(JobSlot(self._jobs)) for one in members
+        }
         for member, probe in self._member_probes.items():
-            if now >= probe.due_at and not probe.is_running:
-                self._send_probe("ping", member, probe)
+            if now >= probe.due_at:
+                self._send_probe(ProbeBlobPort(NodeId(member.node), member.blob_address), probe)
 
-    def _send_probe(self, job: str, target: JoinCandidate | RaftMember, probe: _Probe) -> None:
-        def ended(is_done: bool, values: dict[str, Any]) -> None:
-            probe.is_running = False
-            if is_done:
+    def _send_probe(self, job: ProbeBlobPort, probe: _Probe) -> None:
+        def ended(failure: JobFailed | None) -> None:
+            if failure is None:
                 probe.error, probe.failures, probe.has_answered = None, 0, True
                 probe.due_at = self._clock.monotonic() + _PROBE_PERIOD_S
             else:
-                probe.error = str(values["error"]).removeprefix("PeerUnreachable: ")
+                probe.error = str(failure).removeprefix("PeerUnreachable: ")
                 probe.failures += 1
 
-        arguments = {"node": target.node, "address": target.blob_address}
-        probe.is_running = self._start_job(job, arguments, ended) is not None
+        probe.slot.start(job, ended)
 
     def unreached(self) -> dict[NodeId, str]:
         """Return the error of each learner that has not answered. It is empty during the first

@@ -15,6 +15,10 @@ from sos.base.telemetry import log
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
+from sos.cluster.jobs import Jobs, JobSlot
+from sos.link.jobs import JobFailed
+from sos.workers.scrub import ScrubForever, ScrubNow
+from sos.workers.scrub_progress import ScrubFigures
 
 # An unchanged state is sent again at this interval, because a peer may have just connected.
 _BROADCAST_S: Final = 2.0
@@ -22,8 +26,6 @@ _REQUEST_BYTES: Final = 8
 _REQUESTS_KEPT: Final = 8
 # How long a request is resent. `sos scrub` waits slightly longer for a node to start.
 _REPEAT_S: Final = 12.0
-
-StartJob = Callable[[str, dict[str, Any], Callable[[bool, dict[str, Any]], None]], int | None]
 
 
 @value()
@@ -39,39 +41,35 @@ class ScrubScheduler:
         self,
         *,
         node: NodeId,
-        start_job: StartJob,
+        jobs: Jobs,
         broadcast: Callable[[bytes], object],
         clock: Clock,
         ids: IdSource,
     ) -> None:
         """``broadcast`` sends to every connected peer."""
         self._node = node
-        self._start_job = start_job
         self._broadcast = broadcast
         self._clock = clock
         self._ids = ids
-        self._background_job: int | None = None
-        self._now_job: int | None = None
+        self._background: JobSlot[ScrubFigures, None] = JobSlot(jobs)
+        self._manual: JobSlot[ScrubFigures, ScrubFigures] = JobSlot(jobs)
         self._is_pending = False  # No job has started for the newest request yet.
         # The newest pass satisfies all of these requests.
         self._requests: deque[str] = deque(maxlen=_REQUESTS_KEPT)
         # A request that originated here, and the time until which it is resent.
         self._repeated: tuple[str, float] | None = None
         self._error: str | None = None  # Why the last requested pass ended early.
-        self._values: dict[str, Any] = {}
+        self._values: ScrubFigures = {}
         self._peer_states: dict[NodeId, _PeerState] = {}
         self._sent_state: dict[str, Any] = {}
         self._sent_at = 0.0
 
     def update(self) -> None:
         """Start the jobs that are due, and broadcast this node's state."""
-        if self._background_job is None:
-            self._background_job = self._start_job("scrub", {}, self._background_ended)
-        if self._is_pending and self._now_job is None:
-            self._now_job = self._start_job("scrub_now", {}, self._now_ended)
-            if self._now_job is not None:
-                self._is_pending, self._error = False, None
-                log.info("core.scrub.started", request=self._requests[-1])
+        self._background.start(ScrubForever(), lambda _: None, self._take_figures)
+        if self._is_pending and self._manual.start(ScrubNow(), self._ended, self._take_figures):
+            self._is_pending, self._error = False, None
+            log.info("core.scrub.started", request=self._requests[-1])
         now = self._clock.monotonic()
         state = self.own()
         if state != self._sent_state or now - self._sent_at >= _BROADCAST_S:
@@ -81,21 +79,15 @@ class ScrubScheduler:
             if self._repeated is not None and now < self._repeated[1]:
                 self._broadcast(messages.encode_scrub_request(self._repeated[0]))
 
-    def _background_ended(self, is_done: bool, values: dict[str, Any]) -> None:
-        self._background_job = None
+    def _ended(self, outcome: ScrubFigures | JobFailed) -> None:
+        if isinstance(outcome, JobFailed):
+            self._error = str(outcome)
+            log.warning("core.scrub.failed", why=self._error)
+        else:
+            self._values = outcome
 
-    def _now_ended(self, is_done: bool, values: dict[str, Any]) -> None:
-        self._now_job = None
-        if is_done:
-            self._values = values
-            return
-        self._error = str(values.get("error", "it ended early"))
-        log.warning("core.scrub.failed", why=self._error)
-
-    def progress(self, job_id: int, values: dict[str, Any]) -> None:
-        """Record the progress of a running job."""
-        if job_id in (self._background_job, self._now_job):
-            self._values = values
+    def _take_figures(self, figures: ScrubFigures) -> None:
+        self._values = figures
 
     # --- Requested passes -------------------------------------------------------------------------
     def start_now(self, request: str | None = None) -> str:
@@ -131,7 +123,7 @@ class ScrubScheduler:
         self._is_pending = True
 
     def _is_done(self) -> bool:
-        return not self._is_pending and self._now_job is None
+        return not self._is_pending and not self._manual.is_running
 
     def take_state(self, peer: NodeId, state: dict[str, Any]) -> None:
         self._peer_states[peer] = _PeerState(at=self._clock.monotonic(), state=state)
@@ -167,5 +159,4 @@ class ScrubScheduler:
     @property
     def damaged_blobs(self) -> int | None:
         """The number of blobs without a good replica, or None until a gateway has reported it."""
-        count = self._values.get("damaged_blobs")
-        return count if isinstance(count, int) else None
+        return self._values.get("damaged_blobs")

@@ -23,21 +23,21 @@ from sos.catalog.store.catalog_store import (
     check_snapshot,
     snapshot_members,
 )
+from sos.cluster.jobs import Jobs, JobSlot
 from sos.cluster.member_list import to_raft_list
 from sos.cluster.messages import encode_hold_log, encode_point_question
 from sos.cluster.schedulers.log_holds import RENEW_S
 from sos.cluster.schedulers.transfer_rate import RecentRate
+from sos.link.jobs import JobFailed
 from sos.link.snapshot_progress import OWN_DISK_WORDS, SnapshotProgress
 from sos.raft.node import RaftNode
 from sos.raft.snapshot import InstallDecision, SnapshotPoint
+from sos.workers.snapshot_transfer import Downloaded, FetchSnapshot
 
 _RETRY_S: Final = 1.0
 _POINT_S_MAX: Final = 10.0
 # How long a failure is reported. With another leader, the node may need no snapshot.
 _FAILURE_SHOWN_S: Final = 10.0
-
-FetchJob = Callable[[str, dict[str, Any], Callable[[bool, dict[str, Any]], None]], int | None]
-CancelJob = Callable[[int], None]
 
 
 def encode_point(point: SnapshotPoint) -> bytes:
@@ -102,16 +102,14 @@ class SnapshotFetch:
         raft: RaftNode,
         store: CatalogStore,
         sources: Callable[[], Sequence[NodeId]],
-        start_job: FetchJob,
-        cancel_job: CancelJob,
+        jobs: Jobs,
         on_installed: Callable[[], None],
     ) -> None:
         """``sources`` returns the connected members."""
         self._sources = sources
         self._raft = raft
         self._store = store
-        self._start_job = start_job
-        self._cancel_job = cancel_job
+        self._slot: JobSlot[Downloaded, str] = JobSlot(jobs)
         self._loop = asyncio.get_running_loop()
         self._task: asyncio.Task[None] | None = None
         self._point: asyncio.Future[SnapshotPoint | None] | None = None
@@ -120,7 +118,6 @@ class SnapshotFetch:
         self._failures: Counter[NodeId] = Counter()
         # The leader that triggered the running fetch, and its source.
         self._running: tuple[NodeId, NodeId] | None = None
-        self._job_id: int | None = None
         self._bytes = (0, 0)  # The bytes done and the total bytes of the running fetch.
         self._rate = RecentRate(self._loop.time())
         self._failure: _Failure | None = None  # Set if the last fetch failed.
@@ -142,16 +139,13 @@ class SnapshotFetch:
         why = "" if self._failure is None else self._failure.why
         return SnapshotProgress(name_of(source), *counts, why)
 
-    def take_progress(self, job_id: int, values: dict[str, Any]) -> None:
-        """Record the progress of a running job."""
-        if job_id != self._job_id:
-            return
+    def _take_progress(self, progress: Downloaded) -> None:
         if self._failure is not None and OWN_DISK_WORDS in self._failure.why:
             self._failure = None  # A job reports progress only after it has found disk space.
         if not self._bytes[1]:  # Do not count the wait for the source in the transfer rate.
             self._rate = RecentRate(self._loop.time())
-        self._bytes = (values["bytes_done"], values["bytes_total"])
-        self._rate.note(values["bytes_done"], self._loop.time())
+        self._bytes = progress
+        self._rate.note(progress.bytes_done, self._loop.time())
 
     def warnings(self) -> list[str]:
         """Return a warning while a failed fetch is being retried."""
@@ -175,11 +169,11 @@ class SnapshotFetch:
         because the leader's catalog may be corrupt or its disk full.
         """
         sources = [leader, *(node for node in self._sources() if node != leader)]
-        if self._running is not None and self._job_id is not None:
+        if self._running is not None:
             led, source = self._running
             if led != leader or source not in sources:
                 # The source may be paused, and the job would keep waiting for it.
-                self._cancel_job(self._job_id)
+                self._slot.cancel()
         if self._task is None:
             source = sources[self._failures[leader] % len(sources)]
             log.info("core.snapshot.needed", peer=source, index=index)
@@ -223,22 +217,13 @@ class SnapshotFetch:
             self._raft.send_app(node, encode_hold_log(fetch))
 
     async def _fetch_and_install(self, leader: NodeId, peer: NodeId) -> bool:
-        done: asyncio.Future[tuple[bool, dict[str, Any]]] = self._loop.create_future()
-
-        def ended(is_done: bool, values: dict[str, Any]) -> None:
-            if not done.done():
-                done.set_result((is_done, values))
-
-        self._job_id = self._start_job("fetch_snapshot", {"peer": peer}, ended)
-        if self._job_id is None:
+        path = await self._slot.run(FetchSnapshot(peer), self._take_progress)
+        if path is None:
             return False  # No gateway is running yet.
         self._failures[leader] += 1
-        is_done, values = await done
-        self._job_id = None
-        if not is_done:
-            log.warning("core.snapshot.failed", peer=peer, why=values.get("error"))
-            return self._fail(peer, str(values.get("error")))
-        path = values["path"]
+        if isinstance(path, JobFailed):
+            log.warning("core.snapshot.failed", peer=peer, why=str(path))
+            return self._fail(peer, str(path))
         try:
             return await self._install(peer, path)
         finally:

@@ -491,7 +491,7 @@ def test_nothing_expires_until_a_pause_ends(tmp_path: Path, scope: str | None) -
         harness.put("key")
         harness.do(_lifecycle(rule(days=1)))
         harness.do(_pause(scope))
-        assert asyncio.run(harness.walk.run(later_ms)) == {"proposed": 0}
+        assert asyncio.run(harness.walk.run(later_ms)) == 0
         harness.do(Expire(bucket="bucket", now_ms=later_ms, versions=(DueVersion("key", 0, None),)))
         with harness.store.view() as view:
             assert view.counters().object_count == 1

@@ -334,9 +334,9 @@ def test_a_fetch_resumes(
     """Bytes that have arrived are not requested again."""
     monkeypatch.setattr(snapshot_transfer, "RETRY_PAUSE_S", 0.0)
     peers = FakePeers(*cuts)
-    values = asyncio.run(_fetcher(tmp_path, peers).fetch(N2))
+    path = asyncio.run(_fetcher(tmp_path, peers).fetch(N2))
 
-    assert Path(values["path"]).read_bytes() == COPY
+    assert Path(path).read_bytes() == COPY
     assert peers.offsets == offsets
 
 

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
-
 import pytest
 
 from sos.base.clock import ManualClock
@@ -12,7 +9,9 @@ from sos.catalog.schema.model import NodeId
 from sos.cluster.clocks import time_of_majority
 from sos.cluster.messages import AppKind, decode_app, encode_clock
 from sos.cluster.peer_state import PeerState
-from sos.cluster.schedulers.lifecycle import LifecycleScheduler
+from sos.cluster.schedulers.leader_jobs import LeaderJobScheduler
+from sos.workers.lifecycle import JOB, ExpireDue
+from tests.support.job_gateway import JobGateway
 
 
 @pytest.mark.parametrize(
@@ -40,42 +39,24 @@ def test_clock_counts_only_while_its_node_reports() -> None:
 def test_one_lifecycle_scan_runs_at_a_time() -> None:
     """A scan starts once a period, sooner after a failure, and at once on a new leader."""
     clock = ManualClock()
-    started: list[dict[str, Any]] = []
-    ends: list[Callable[[bool, dict[str, Any]], None]] = []
-    cancelled: list[int] = []
-
-    def start(
-        kind: str, arguments: dict[str, Any], ended: Callable[[bool, dict[str, Any]], None]
-    ) -> int:
-        assert kind == "expire"
-        started.append(arguments)
-        ends.append(ended)
-        return len(started)
-
-    times: list[int | None] = [None]
-    expiry = LifecycleScheduler(
-        clock=clock,
-        now_ms=lambda: times[0],
-        start_job=start,
-        cancel_job=cancelled.append,
-        period_s=3600,
-    )
-    expiry.update()
+    gateway = JobGateway()
+    started = gateway.started
+    expiry = LeaderJobScheduler(JOB, gateway.jobs, clock, pause_s=3600)
+    expiry.update(None, None)
     assert started == [], "no majority of clocks"
-    times[0] = 5
-    expiry.update()
-    expiry.update()
-    assert started == [{"now_ms": 5}]
-    ends[0](True, {})
+    expiry.update(None, 5)
+    expiry.update(None, 5)
+    assert started == [ExpireDue(5)]
+    gateway.finish()
     clock.advance(3599)
-    expiry.update()
+    expiry.update(None, 5)
     assert len(started) == 1
     clock.advance(1)
-    expiry.update()
+    expiry.update(None, 5)
     assert len(started) == 2
-    ends[1](False, {"error": "no leader"})
+    gateway.fail("no leader")
     clock.advance(30)
-    expiry.update()
+    expiry.update(None, 5)
     assert len(started) == 3
     expiry.reset()
-    assert cancelled == [3]
+    assert gateway.cancelled == [ExpireDue(5)]

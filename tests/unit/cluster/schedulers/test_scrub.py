@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 from sos.base.clock import ManualClock
@@ -15,9 +14,9 @@ from sos.cluster.messages import AppKind, decode_app
 from sos.cluster.schedulers.resync import ResyncScheduler
 from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.raft.member_list import MemberList
+from tests.support.job_gateway import JobGateway
 
 N1, N2, N3 = (NodeId(f"n{n}@000000000000000{n}") for n in (1, 2, 3))
-Ended = Callable[[bool, dict[str, Any]], None]
 
 
 class Ids:
@@ -30,50 +29,43 @@ class Ids:
 
 
 class Harness:
-    """The scheduler of one core, which has no gateway until ``has_gateway`` is set."""
+    """The scheduler of one core."""
 
     def __init__(self) -> None:
         self.clock = ManualClock()
-        self.has_gateway = True
-        self.jobs: list[tuple[str, Ended]] = []
+        self.gateway = JobGateway()
         self.sent: list[tuple[AppKind, Any]] = []
         self.scrubs = ScrubScheduler(
             node=N1,
-            start_job=self.start,
+            jobs=self.gateway.jobs,
             broadcast=self.broadcast,
             clock=self.clock,
             ids=Ids(),
         )
-
-    def start(self, kind: str, arguments: dict[str, Any], ended: Ended) -> int | None:
-        if not self.has_gateway:
-            return None
-        self.jobs.append((kind, ended))
-        return len(self.jobs)
 
     def broadcast(self, payload: bytes) -> None:
         kind, fields = decode_app(payload)
         self.sent.append((kind, fields[0]))
 
     def kinds(self) -> list[str]:
-        return [kind for kind, _ in self.jobs]
+        return [type(job).__name__ for job in self.gateway.started]
 
 
 def test_background_scrub_runs_whenever_there_is_a_gateway() -> None:
     """The background scrub is restarted after each gateway restart."""
     harness = Harness()
-    harness.has_gateway = False
+    harness.gateway.is_connected = False
     harness.scrubs.update()
     assert harness.kinds() == []
-    harness.has_gateway = True
+    harness.gateway.is_connected = True
     harness.scrubs.update()
     harness.scrubs.update()
-    assert harness.kinds() == ["scrub"]
+    assert harness.kinds() == ["ScrubForever"]
 
-    harness.jobs[0][1](False, {"error": "gateway lost"})
+    harness.gateway.fail()
     harness.scrubs.update()
 
-    assert harness.kinds() == ["scrub", "scrub"]
+    assert harness.kinds() == ["ScrubForever", "ScrubForever"]
 
 
 def test_a_request_reaches_every_node_and_runs_once() -> None:
@@ -84,10 +76,10 @@ def test_a_request_reaches_every_node_and_runs_once() -> None:
     assert harness.scrubs.start_now() == request
     harness.scrubs.take_request(request)
     harness.scrubs.update()
-    assert harness.kinds().count("scrub_now") == 1
+    assert harness.kinds().count("ScrubNow") == 1
     assert harness.scrubs.own()["is_done"] is False
 
-    harness.jobs[-1][1](True, {"found": 2, "damaged_blobs": 1})
+    harness.gateway.finish({"found": 2, "damaged_blobs": 1})
 
     own = harness.scrubs.own()
     assert (own["request"], own["is_done"], own["error"]) == (request, True, None)
@@ -101,16 +93,16 @@ def test_another_request_waits_for_the_running_pass() -> None:
     harness = Harness()
     first = harness.scrubs.start_now()
     harness.scrubs.take_request("second")
-    assert harness.kinds().count("scrub_now") == 1
-    harness.jobs[-1][1](True, {})
+    assert harness.kinds().count("ScrubNow") == 1
+    harness.gateway.finish({})
     assert harness.scrubs.own()["is_done"] is False
 
     harness.scrubs.update()
 
-    assert harness.kinds().count("scrub_now") == 2
+    assert harness.kinds().count("ScrubNow") == 2
     assert first != harness.scrubs.own()["request"] == "second"
     harness.scrubs.take_request(first)  # The request is resent.
-    harness.jobs[-1][1](True, {})
+    harness.gateway.finish({})
     (row,) = harness.scrubs.states([N1])
     assert scrub_problems([row | {"name": "n1"}], first) == [], (
         "the first request was reported as unserved"
@@ -137,18 +129,18 @@ def test_scrub_request_lost_in_a_restart_is_accepted_again() -> None:
     harness = Harness()
     assert harness.scrubs.start_now("forgotten") == "forgotten"
     assert (AppKind.SCRUB_REQUEST, "forgotten") in harness.sent
-    harness.jobs[-1][1](True, {})
+    harness.gateway.finish({})
 
     harness.scrubs.start_now("forgotten")
 
-    assert harness.kinds().count("scrub_now") == 1
+    assert harness.kinds().count("ScrubNow") == 1
 
 
 def test_pass_that_died_with_its_gateway_reports_an_error() -> None:
     """The pass is reported with an error, because the unread replicas may be corrupt."""
     harness = Harness()
     request = harness.scrubs.start_now()
-    harness.jobs[-1][1](False, {"error": "gateway lost"})
+    harness.gateway.fail()
     own = harness.scrubs.own()
     assert (own["request"], own["is_done"], own["error"]) == (request, True, "gateway lost")
 
@@ -173,7 +165,7 @@ def test_scrub_state_is_broadcast_on_change_and_periodically() -> None:
     sent_count = len(harness.sent)
     harness.scrubs.update()
     assert len(harness.sent) == sent_count
-    harness.scrubs.progress(1, {"found": 1})
+    harness.gateway.report({"found": 1})
     harness.scrubs.update()
     assert len(harness.sent) == sent_count + 1
     harness.clock.advance(2.5)
@@ -185,16 +177,16 @@ def test_removal_check_reports_repairs_after_the_scrub() -> None:
     """During the repairs, the check reports their number instead of "MiB read 0"."""
     harness = Harness()
     resync_scheduler = ResyncScheduler(
-        clock=harness.clock, start_job=harness.start, cancel_job=lambda _: None
+        clock=harness.clock, start_job=lambda *_: None, cancel_job=lambda _: None
     )
     look, members = RemovalCheck(resync_scheduler, harness.scrubs), MemberList(members=())
     look.state("n2", members)
     look.begin({N1})
     reading = {"reads": "blobs", "bytes_done": 7 * MIB, "unrepaired": 3}
-    harness.scrubs.progress(len(harness.jobs), reading)
+    harness.gateway.report(reading)
     assert look.state("n2", members) == RemovalCheckState(read_mib=7)
 
     read = {"reads": "nothing", "bytes_done": 0, "last_bytes": 9 * MIB, "unrepaired": 3}
-    harness.scrubs.progress(len(harness.jobs), read)
+    harness.gateway.report(read)
 
     assert look.state("n2", members) == RemovalCheckState(read_mib=9, unrepaired=3)
