@@ -1,4 +1,10 @@
-"""The parts of a node id, ``name@incarnation``."""
+"""The parts of a node id, ``name@incarnation``. Pure."""
+
+import re
+from typing import Final
+
+# Apply checks log entries against this pattern, so changing it needs a new feature level.
+NODE_ID: Final = re.compile(r"[a-z0-9-]{1,32}@[0-9a-f]{16}")
 
 
 def name_of(node: str) -> str:

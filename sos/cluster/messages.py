@@ -19,6 +19,7 @@ import msgspec
 
 from sos.base.features import LEVEL_BASE
 from sos.base.limits import COMMAND_BYTES_MAX
+from sos.base.node_id import NODE_ID
 from sos.base.packing import PackingError, check_request_rows, pack, unpack
 from sos.base.roles import Role
 from sos.base.values import value
@@ -29,7 +30,7 @@ from sos.cluster.health.status_types import LeaderTable, to_document, to_release
 from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.membership.join_candidates import JoinCandidate
 from sos.link.snapshot_progress import SnapshotProgress
-from sos.raft.member_list import NODE_ID, RaftMember
+from sos.raft.member_list import RaftMember
 from sos.raft.messages import MEMBERS_MAX
 
 _ADDRESS_CHARS_MAX: Final = 300

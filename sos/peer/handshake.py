@@ -15,23 +15,28 @@ versions that its sender supports. New fields are appended, and an older reader 
 
 from __future__ import annotations
 
-import re
+from contextlib import suppress
 from enum import Enum, IntEnum
-from typing import Final, assert_never
+from typing import Annotated, Final, assert_never
+
+from msgspec import Meta, ValidationError, convert
+from msgspec.structs import astuple
 
 from sos.base.limits import KIB
 from sos.base.node_id import name_of
 from sos.base.packing import PackingError, pack, unpack
 from sos.base.values import value
+from sos.base.wire import Extensible, Id, Node
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
 
 VERSION: Final = 3  # Versions 1 and 2 are the released protocols without TLS.
 VERSION_LOWEST: Final = 3
 MESSAGE_BYTES_MAX: Final = 2 * KIB
-NODE_ID: Final = re.compile(r"[a-z0-9-]{1,32}@[0-9a-f]{16}")
 ANY_NAME: Final = ""  # The dialed name for a join address, where any node may answer.
-_CLUSTER_ID_BYTES: Final = 16
+_CLAIM_FIELDS_MIN: Final = 8
 _REASON_CHARS_MAX: Final = 300
+
+_Unsigned = Annotated[int, Meta(ge=0)]
 
 
 class Port(Enum):
@@ -49,19 +54,18 @@ class Kind(IntEnum):
     REFUSAL = 5
 
 
-@value()
-class Claim:
-    """One side's statement of its identity. The blob port omits the fields with defaults."""
+class Claim(Extensible, frozen=True, kw_only=True):
+    """One side's statement of its identity. The blob port leaves the defaults as they are."""
 
-    node: str
-    cluster_id: bytes | None
+    node: Node
+    cluster_id: Id | None
     wanted: str  # The node that the dialer expects to reach, or "" from the acceptor.
-    boot: int = 0
-    epoch: int = 0
     # 8 random bytes per process, which reveal a second process with the same identity.
     session: bytes = b""
-    wall_ms: int = 0
-    connection: int = 0  # The dialer's attempt number, which the acceptor echoes.
+    boot: _Unsigned = 0
+    epoch: _Unsigned = 0
+    wall_ms: _Unsigned = 0
+    connection: _Unsigned = 0  # The dialer's attempt number, which the acceptor echoes.
 
     @property
     def name(self) -> str:
@@ -80,10 +84,7 @@ def encode(port: Port, message: Message) -> tuple[Kind, bytes]:
     """Return the frame type and the payload of ``message``."""
     match message:
         case Claim():
-            protocol = [port.value, VERSION_LOWEST, VERSION]
-            identity = [message.node, message.cluster_id, message.wanted, message.session]
-            numbers = [message.boot, message.epoch, message.wall_ms, message.connection]
-            return Kind.CLAIM, pack([*protocol, *identity, *numbers])
+            return Kind.CLAIM, pack([port.value, VERSION_LOWEST, VERSION, *astuple(message)])
         case Refusal():
             reason = message.reason[:_REASON_CHARS_MAX]
             return Kind.REFUSAL, pack([message.code.value, message.detail, message.node, reason])
@@ -111,7 +112,9 @@ def decode(port: Port, kind: int, payload: bytes | memoryview) -> Message:
                     "the blob port",
                 )
             common_version(lowest, highest, own=(VERSION_LOWEST, VERSION))
-            return _decode_claim(rest)
+            if len(rest) >= _CLAIM_FIELDS_MIN:
+                with suppress(ValidationError):
+                    return convert(rest, Claim, builtin_types=(bytes,))
         case Kind.REFUSAL, [int(code), int(detail), str(node), str(reason), *_] if detail >= 0:
             reason = reason[:_REASON_CHARS_MAX]
             return Refusal(code=RefusalCode.of(code), detail=detail, node=node, reason=reason)
@@ -130,29 +133,6 @@ def common_version(lowest: int, highest: int, *, own: tuple[int, int]) -> int:
             f"{_range(*own)}: upgrade the older node through a release that supports both",
         )
     return common
-
-
-def _decode_claim(fields: list[object]) -> Claim:
-    match fields[:4], fields[4:8]:
-        case (
-            [str(node), bytes() | None as cluster_id, str(wanted), bytes(session)],
-            [int(boot), int(epoch), int(wall_ms), int(connection)],
-        ) if (
-            NODE_ID.fullmatch(node)
-            and (cluster_id is None or len(cluster_id) == _CLUSTER_ID_BYTES)
-            and min(boot, epoch, wall_ms, connection) >= 0
-        ):
-            return Claim(
-                node=node,
-                cluster_id=cluster_id,
-                wanted=wanted,
-                boot=boot,
-                epoch=epoch,
-                session=session,
-                wall_ms=wall_ms,
-                connection=connection,
-            )
-    raise HandshakeFailed(RefusalCode.NOT_A_NODE)
 
 
 def _range(lowest: int, highest: int) -> str:

@@ -7,44 +7,23 @@ identified by ``name@incarnation``, never by name alone.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from enum import Enum
-from typing import Final
 
-from sos.base.node_id import name_of
+from sos.base.node_id import NODE_ID
 from sos.base.roles import Role
 from sos.base.values import value
+from sos.catalog.schema.model import Member
 
-NODE_ID: Final = re.compile(r"[a-z0-9-]{1,32}@[0-9a-f]{16}")
-
-
-@value()
-class RaftMember:
-    """A member. One that is ``leaving`` no longer counts toward blob write quorums."""
-
-    node: str
-    address: str
-    blob_address: str = ""
-    s3_address: str = ""
-    leaving: bool = False
-    role: Role = Role.VOTER
-
-    @property
-    def is_voter(self) -> bool:
-        return self.role is not Role.STORAGE
-
-    @property
-    def name(self) -> str:
-        return name_of(self.node)
+RaftMember = Member
 
 
 @value()
 class MemberList:
     """All members, sorted by node id. ``epoch`` is from the last `sos recover`, or 0."""
 
-    members: tuple[RaftMember, ...]
+    members: tuple[Member, ...]
     epoch: int = 0
 
     def __post_init__(self) -> None:
@@ -52,6 +31,11 @@ class MemberList:
         assert len(set(names)) == len(names), "one name, one incarnation"
         assert all(NODE_ID.fullmatch(member.node) for member in self.members)
         assert list(self.members) == sorted(self.members, key=lambda member: member.node)
+
+    @classmethod
+    def of(cls, members: Iterable[Member], *, epoch: int = 0) -> MemberList:
+        """Return the list of ``members``, which may be in any order."""
+        return cls(members=tuple(sorted(members, key=lambda member: member.node)), epoch=epoch)
 
     @property
     def nodes(self) -> frozenset[str]:
@@ -80,14 +64,14 @@ class MemberList:
         """Return the list without ``node``."""
         return replace(self, members=tuple(m for m in self.members if m.node != node))
 
-    def with_role(self, member: RaftMember, role: Role) -> MemberList:
+    def with_role(self, member: Member, role: Role) -> MemberList:
         """Return the list in which ``member`` has ``role``."""
         return self.with_member(replace(member, role=role))
 
-    def with_member(self, member: RaftMember) -> MemberList:
+    def with_member(self, member: Member) -> MemberList:
         """Return the list with ``member`` added, or replacing the member with the same node id."""
         others = [m for m in self.members if m.node != member.node]
-        return replace(self, members=tuple(sorted([*others, member], key=lambda m: m.node)))
+        return MemberList.of([*others, member], epoch=self.epoch)
 
 
 class ChangeRefusal(Enum):

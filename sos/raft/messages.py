@@ -1,43 +1,38 @@
 """The Raft messages between nodes and their encoding, validated before use. Pure.
 
 A frame is the msgpack array ``[kind, fields...]``. An application frame is the byte 0xC1, which is
-never valid msgpack, followed by raw bytes, so that large payloads are not packed twice. Kinds and
-field positions are never reused.
+never valid msgpack, followed by raw bytes, so that large payloads are not packed twice.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
-from typing import Any, Final, TypeAlias
+from itertools import pairwise
+from typing import Annotated, Final, TypeAlias
 
+from msgspec import Meta, Struct
+from msgspec.structs import astuple
+
+from sos.base import wire
 from sos.base.errors import SosError
-from sos.base.features import check_version
 from sos.base.limits import ENTRY_BYTES_MAX, FRAME_BYTES_MAX
-from sos.base.node_id import name_of
-from sos.base.packing import PackingError, pack, unpack
-from sos.base.roles import Role
-from sos.base.values import value
-from sos.raft.member_list import NODE_ID, MemberList, RaftMember
+from sos.base.packing import PackingError
+from sos.base.wire import Fixed, Number
+from sos.catalog.schema import codec
+from sos.raft.member_list import MemberList
 
 APP_BYTE: Final = b"\xc1"
 MEMBERS_BYTE: Final = b"\x02"
-MEMBERS_TAG: Final = 1
-MEMBERS_VERSION: Final = 1
-MEMBERS_VERSION_EPOCH: Final = 2
-MEMBERS_VERSION_ROLES: Final = 3
 MEMBERS_MAX: Final = 64
 ADDRESS_CHARS_MAX: Final = 300
 COMMAND_BYTES_MAX: Final = ENTRY_BYTES_MAX + 1  # PySyncObj's type byte precedes the payload.
-NUMBER_MAX: Final = 2**63
 
 
 class MessageRefused(SosError):
     """A frame is invalid. None of it was used, and the caller must close the connection."""
 
 
-@value(kw_only=False)
-class Append:
+class Append(Struct, frozen=True):
     """The entries after (prev_index, prev_term), one term per command. Empty for a heartbeat."""
 
     term: int
@@ -48,112 +43,109 @@ class Append:
     commands: Sequence[bytes]
 
 
-@value(kw_only=False)
-class AppendReply:
+class _PackedAppend(Fixed, frozen=True, tag=1):
+    """An ``Append`` as it is sent. If all terms are equal, as is usual, they are one number."""
+
+    term: Number
+    commit_index: Number
+    prev_index: Number
+    prev_term: Number
+    terms: int | Sequence[int]
+    commands: Sequence[Annotated[bytes, Meta(min_length=1, max_length=COMMAND_BYTES_MAX)]]
+
+
+class AppendReply(Fixed, frozen=True, tag=2):
     """The reply to an append.
 
     With ``success``, all entries below ``next_index`` are durable. With ``reset``, the leader must
     continue from ``next_index``.
     """
 
-    term: int
-    next_index: int
+    term: Number
+    next_index: Number
     reset: bool
     success: bool
 
 
-@value(kw_only=False)
-class NeedSnapshot:
+class NeedSnapshot(Fixed, frozen=True, tag=3):
     """A heartbeat to a peer that needs entries from before the leader's ``first_index``."""
 
-    term: int
-    first_index: int
+    term: Number
+    first_index: Number
 
 
-@value(kw_only=False)
-class RequestVote:
-    term: int
-    last_index: int
-    last_term: int
+class RequestVote(Fixed, frozen=True, tag=4):
+    term: Number
+    last_index: Number
+    last_term: Number
 
 
-@value(kw_only=False)
-class Vote:
-    term: int
+class Vote(Fixed, frozen=True, tag=5):
+    term: Number
 
 
-@value(kw_only=False)
-class PreVote:
+class PreVote(Fixed, frozen=True, tag=6):
     """Asks whether the peer would vote for the sender in ``term`` (Raft dissertation 9.6)."""
 
-    term: int
-    last_index: int
-    last_term: int
+    term: Number
+    last_index: Number
+    last_term: Number
 
 
-@value(kw_only=False)
-class PreVoteOk:
-    term: int
+class PreVoteOk(Fixed, frozen=True, tag=7):
+    term: Number
 
 
-@value(kw_only=False)
-class NewerTerm:
+class NewerTerm(Fixed, frozen=True, tag=8):
     """Reports the sender's term to a peer whose term is stale."""
 
-    term: int
+    term: Number
 
 
-@value(kw_only=False)
-class ConfirmTerm:
+class ConfirmTerm(Fixed, frozen=True, tag=9):
     """The leader's request that a voter confirm its term (Raft dissertation 6.4)."""
 
-    seq: int
-    term: int
+    seq: Number
+    term: Number
 
 
-@value(kw_only=False)
-class ConfirmTermReply:
-    seq: int
-    term: int
+class ConfirmTermReply(Fixed, frozen=True, tag=10):
+    seq: Number
+    term: Number
     is_current: bool
 
 
-@value(kw_only=False)
-class ReadIndexRequest:
+class ReadIndexRequest(Fixed, frozen=True, tag=11):
     """A request to the leader for a read index. ``term`` is the sender's current term."""
 
-    seq: int
-    term: int
+    seq: Number
+    term: Number
 
 
-@value(kw_only=False)
-class ReadIndexReply:
+class ReadIndexReply(Fixed, frozen=True, tag=12):
     """The read index. An ``index`` of 0 means that the sender is not the leader."""
 
-    seq: int
-    term: int
-    index: int
+    seq: Number
+    term: Number
+    index: Number
 
 
-@value(kw_only=False)
-class Transfer:
+class Transfer(Fixed, frozen=True, tag=13):
     """The leader's request that an up-to-date peer campaign now (TimeoutNow in the
     dissertation).
     """
 
-    term: int
+    term: Number
 
 
-@value(kw_only=False)
-class App:
+class App(Struct, frozen=True):
     """An application message, which is opaque to Raft."""
 
     payload: bytes
 
 
-Message: TypeAlias = (
-    Append
-    | AppendReply
+_Control: TypeAlias = (
+    AppendReply
     | NeedSnapshot
     | RequestVote
     | Vote
@@ -165,63 +157,26 @@ Message: TypeAlias = (
     | ReadIndexRequest
     | ReadIndexReply
     | Transfer
-    | App
 )
+Message: TypeAlias = Append | App | _Control
 # Sends a message to a peer, or drops it if the peer is not connected.
 Send: TypeAlias = Callable[[str, Message], None]
 
-_APPEND: Final = 1
-# kind -> (class, number of integer fields, number of boolean fields after them)
-_PLAIN: Final[dict[int, tuple[Callable[..., Message], int, int]]] = {
-    2: (AppendReply, 2, 2),
-    3: (NeedSnapshot, 2, 0),
-    4: (RequestVote, 3, 0),
-    5: (Vote, 1, 0),
-    6: (PreVote, 3, 0),
-    7: (PreVoteOk, 1, 0),
-    8: (NewerTerm, 1, 0),
-    9: (ConfirmTerm, 2, 0),
-    10: (ConfirmTermReply, 2, 1),
-    11: (ReadIndexRequest, 2, 0),
-    12: (ReadIndexReply, 3, 0),
-    13: (Transfer, 1, 0),
-}
-_KIND: Final[dict[object, tuple[int, tuple[str, ...]]]] = {
-    cls: (kind, tuple(cls.__slots__))  # type: ignore[attr-defined]
-    for kind, (cls, _, _) in _PLAIN.items()
-}
+_decode: Final[Callable[[bytes], _PackedAppend | _Control]] = wire.decoder(
+    _PackedAppend | _Control, MessageRefused
+)
 
 
 def encode(message: Message) -> bytes:
     """Encode ``message`` as a frame."""
-    if type(message) is Append:
-        return encode_append(
-            message.term,
-            message.commit_index,
-            message.prev_index,
-            message.prev_term,
-            message.terms,
-            message.commands,
-        )
     if type(message) is App:
         return APP_BYTE + message.payload
-    kind, names = _KIND[type(message)]
-    return pack([kind, *[getattr(message, name) for name in names]])
-
-
-def encode_append(
-    term: int,
-    commit_index: int,
-    prev_index: int,
-    prev_term: int,
-    terms: Sequence[int],
-    commands: Sequence[bytes],
-) -> bytes:
-    """Encode an ``Append``. If all terms are equal, as is usual, they are sent as one number."""
-    packed: object = list(terms)
+    if type(message) is not Append:
+        return wire.encode(message)
+    term, commit_index, prev_index, prev_term, terms, commands = astuple(message)
     if terms and terms[0] == terms[-1]:  # Terms never decrease along a log.
-        packed = terms[0]
-    return pack([_APPEND, term, commit_index, prev_index, prev_term, packed, list(commands)])
+        terms = terms[0]
+    return wire.encode(_PackedAppend(term, commit_index, prev_index, prev_term, terms, commands))
 
 
 def decode(frame: bytes) -> Message:
@@ -230,131 +185,44 @@ def decode(frame: bytes) -> Message:
         raise MessageRefused("frame too long")
     if frame[:1] == APP_BYTE:
         return App(frame[1:])
-    fields = _unpack(frame)
-    if not fields or type(fields[0]) is not int:
-        raise MessageRefused("frame without a kind")
-    if fields[0] == _APPEND:
-        return _decode_append(fields)
-    plain = _PLAIN.get(fields[0])
-    if plain is None:
-        raise MessageRefused(f"unknown kind {fields[0]}")
-    cls, numbers, flags = plain
-    if len(fields) != 1 + numbers + flags:
-        raise MessageRefused("wrong number of fields")
-    _check_numbers(fields[1 : 1 + numbers])
-    if any(type(flag) is not bool for flag in fields[1 + numbers :]):
-        raise MessageRefused("not a flag")
-    return cls(*fields[1:])
+    message = _decode(frame)
+    return _unpack_append(message) if isinstance(message, _PackedAppend) else message
 
 
-def _decode_append(fields: list[Any]) -> Append:
-    if len(fields) != 7:
-        raise MessageRefused("wrong number of fields")
-    _, term, commit_index, prev_index, prev_term, terms, commands = fields
-    _check_numbers((term, commit_index, prev_index, prev_term))
-    if type(commands) is not list:
-        raise MessageRefused("commands are not a list")
-    for command in commands:
-        if type(command) is not bytes or not 0 < len(command) <= COMMAND_BYTES_MAX:
-            raise MessageRefused("not a command")
-    if type(terms) is int:
-        if not prev_term <= terms <= term:
-            raise MessageRefused("entry terms are out of order")
-        return Append(term, commit_index, prev_index, prev_term, [terms] * len(commands), commands)
-    if type(terms) is not list or len(terms) != len(commands):
+def _unpack_append(packed: _PackedAppend) -> Append:
+    term, commit_index, prev_index, prev_term, terms, commands = astuple(packed)
+    if isinstance(terms, int):
+        is_ordered = prev_term <= terms <= term
+        terms = [terms] * len(commands)
+    else:
+        is_ordered = not terms or all(a <= b for a, b in pairwise([prev_term, *terms, term]))
+    if not is_ordered:
+        raise MessageRefused("entry terms are out of order")
+    if len(terms) != len(commands):
         raise MessageRefused("terms do not match commands")
-    last = prev_term
-    for entry_term in terms:
-        if type(entry_term) is not int or not last <= entry_term <= term:
-            raise MessageRefused("entry terms are out of order")
-        last = entry_term
     return Append(term, commit_index, prev_index, prev_term, terms, commands)
 
 
-def _check_numbers(values: Sequence[object]) -> None:
-    for number in values:
-        if type(number) is not int or not 0 <= number < NUMBER_MAX:
-            raise MessageRefused("not a number")
-
-
-def _unpack(frame: bytes) -> list[Any]:
-    try:
-        value = unpack(frame)
-    except PackingError as error:
-        raise MessageRefused("not msgpack") from error
-    if type(value) is not list:
-        raise MessageRefused("not an array")
-    return value
-
-
 def encode_members(members: MemberList) -> bytes:
-    """Encode the payload of a member list entry.
-
-    The payload is 0x02 followed by ``[tag, 1, [[node, name, address, blob, s3, leaving]...]]``.
-    After a `sos recover` it is ``[tag, 2, epoch, [...]]``; until then version 1 is written, which
-    older releases can read. While the cluster has a storage node, the payload has version 3, and
-    each row ends with the role. The catalog decodes the same bytes when it applies the entry.
-    """
-    rows = [
-        [m.node, m.name, m.address, m.blob_address, m.s3_address, m.leaving]
-        for m in members.members
-    ]
-    if any(m.role is not Role.VOTER for m in members.members):
-        rows = [[*row, m.role.value] for row, m in zip(rows, members.members, strict=True)]
-        return MEMBERS_BYTE + pack([MEMBERS_TAG, MEMBERS_VERSION_ROLES, members.epoch, rows])
-    if members.epoch:
-        return MEMBERS_BYTE + pack([MEMBERS_TAG, MEMBERS_VERSION_EPOCH, members.epoch, rows])
-    return MEMBERS_BYTE + pack([MEMBERS_TAG, MEMBERS_VERSION, rows])
+    """Encode the payload of a member list entry."""
+    return codec.encode_members(members.members, epoch=members.epoch)
 
 
 def decode_members(payload: bytes) -> MemberList:
-    """Decode the payload of a member list entry.
+    """Decode a member list entry, and check the limits and the order that Raft relies on.
 
     Raises: MessageRefused, or NewerFormat if the leader runs a release that this node cannot
     follow.
     """
-    if payload[:1] != MEMBERS_BYTE:
-        raise MessageRefused("not a member list")
-    fields = _unpack(payload[1:])
-    match fields:
-        case [tag, version, rows] if (tag, version) == (MEMBERS_TAG, MEMBERS_VERSION):
-            epoch = 0
-        case [tag, version, epoch, rows] if (tag, version) == (MEMBERS_TAG, MEMBERS_VERSION_EPOCH):
-            _check_numbers((epoch,))
-        case [tag, version, epoch, rows] if (tag, version) == (MEMBERS_TAG, MEMBERS_VERSION_ROLES):
-            _check_numbers((epoch,))
-        case _:
-            if len(fields) > 1 and fields[0] == MEMBERS_TAG:
-                check_version("the member list", fields[1], MEMBERS_VERSION_ROLES)
-            raise MessageRefused("unknown form of member list")
-    if type(rows) is not list or len(rows) > MEMBERS_MAX:
-        raise MessageRefused("not a list of members")
-    decode_row = _decode_member_with_role if version == MEMBERS_VERSION_ROLES else _decode_member
-    members = tuple(decode_row(row) for row in rows)
-    names = [member.node for member in members]
-    if names != sorted(names) or len({member.name for member in members}) != len(members):
+    try:
+        epoch, members = codec.decode_member_list(payload)
+    except PackingError as error:
+        codec.check_member_list_version(payload)
+        raise MessageRefused(str(error)) from error
+    addresses = [text for m in members for text in (m.address, m.blob_address, m.s3_address)]
+    if len(members) > MEMBERS_MAX or any(len(text) > ADDRESS_CHARS_MAX for text in addresses):
+        raise MessageRefused("the member list or an address is too long")
+    nodes = [member.node for member in members]
+    if nodes != sorted(nodes) or len({member.name for member in members}) != len(members):
         raise MessageRefused("members are unsorted or duplicated")
     return MemberList(members=members, epoch=epoch)
-
-
-def _decode_member_with_role(row: object) -> RaftMember:
-    if type(row) is not list or not row or row[-1] not in [role.value for role in Role]:
-        raise MessageRefused("not a member")
-    return replace(_decode_member(row[:-1]), role=Role(row[-1]))
-
-
-def _decode_member(row: object) -> RaftMember:
-    if type(row) is not list or len(row) != 6 or type(row[5]) is not bool:
-        raise MessageRefused("not a member")
-    if any(type(text) is not str or len(text) > ADDRESS_CHARS_MAX for text in row[:5]):
-        raise MessageRefused("not a member")
-    node, name, address, blob_address, s3_address, leaving = row
-    if not NODE_ID.fullmatch(node) or name != name_of(node):
-        raise MessageRefused("not a member")
-    return RaftMember(
-        node=node,
-        address=address,
-        blob_address=blob_address,
-        s3_address=s3_address,
-        leaving=leaving,
-    )

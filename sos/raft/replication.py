@@ -10,7 +10,7 @@ from typing import Final
 from sos.base.clock import Clock
 from sos.raft.api import Entry, Log, NodeId, RaftSettings
 from sos.raft.engine import RaftEngine
-from sos.raft.messages import AppendReply, NeedSnapshot, encode, encode_append
+from sos.raft.messages import Append, AppendReply, NeedSnapshot, encode
 
 ENTRIES_PER_APPEND: Final = 4096
 _ROUNDING_S: Final = 1e-4  # A timer that fires less than this early is not set again.
@@ -217,6 +217,6 @@ class Replicator:
             commands = [entry[0] for entry in entries]
             terms = [entry[2] for entry in entries]
             prev_term = self._log.term_at(prev_index)
-            self._frame = encode_append(key[0], key[1], prev_index, prev_term, terms, commands)
+            self._frame = encode(Append(key[0], key[1], prev_index, prev_term, terms, commands))
             self._frame_key = key
         return self._frame

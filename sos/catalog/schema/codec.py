@@ -12,7 +12,8 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from sos.base.features import LEVEL_BASE, LEVEL_UNKNOWN
+from sos.base.features import LEVEL_BASE, LEVEL_UNKNOWN, check_version
+from sos.base.node_id import name_of
 from sos.base.packing import PackingError, check_request_rows, pack, unpack
 from sos.base.roles import Role
 from sos.catalog.schema.commands import (
@@ -318,9 +319,10 @@ def _member_fields(member: Member) -> tuple[str, ...]:
 
 def _member(value: object) -> Member:
     node, name, address, blob_address, s3_address = items(value)
+    if name != name_of(text(node)):
+        raise refuse("name of a member")
     return Member(
         node=node_id(node),
-        name=text(name),
         address=text(address),
         blob_address=text(blob_address),
         s3_address=text(s3_address),
@@ -334,9 +336,9 @@ def _members(value: object) -> tuple[Member, ...]:
 def encode_members(members: Sequence[Member], *, epoch: int = 0) -> bytes:
     """Return the payload of a log entry that sets the whole member list.
 
-    ``sos.raft`` parses the same bytes. Version 2 adds the recovery epoch. A cluster that was never
-    recovered writes version 1, which older releases can read. Version 3 adds the roles, and is
-    written only while the cluster has a storage node.
+    Version 2 adds the recovery epoch. A cluster that was never recovered writes version 1, which
+    older releases can read. Version 3 adds the roles, and is written only while the cluster has a
+    storage node.
     """
     rows = [(*_member_fields(member), member.leaving) for member in members]
     if any(member.role is not Role.VOTER for member in members):
@@ -355,6 +357,14 @@ def decode_member_list(payload: bytes) -> tuple[int, tuple[Member, ...]]:
     if payload[:1] != _MEMBERS_PREFIX:
         raise refuse("members entry")
     return decode_versioned(_MEMBER_LISTS, payload[1:], "member list")
+
+
+def check_member_list_version(payload: bytes) -> None:
+    """Raise NewerFormat if ``payload`` is a member list of a later release."""
+    with suppress(PackingError):
+        match unpack(payload[1:]):
+            case [1, version, *_] if payload[:1] == _MEMBERS_PREFIX:
+                check_version("the member list", version, max(_MEMBER_LISTS)[1])
 
 
 def _members_fields(fields: list[Any]) -> tuple[int, tuple[Member, ...]]:

@@ -12,6 +12,7 @@ from functools import lru_cache
 from typing import Annotated, Any, Final, NamedTuple
 
 from sos.base.limits import KEY_BYTES_MAX, PARTS_MAX
+from sos.base.node_id import NODE_ID
 from sos.base.packing import PackingError
 from sos.catalog.schema.model import (
     ALWAYS,
@@ -47,7 +48,6 @@ NUMBER_MAX: Final = (1 << 63) - 1
 # fail on every node.
 _BLOB_BYTES_MAX: Final = 1 << 46
 
-_NODE: Final = re.compile(r"[a-z0-9-]{1,32}@[0-9a-f]{16}")
 _ACCESS_KEY: Final = re.compile(r"[!-~]{1,128}( [0-9]{1,19})?")  # ``signers`` adds the number.
 
 # These numbers are stored in every object row. Never reuse one.
@@ -154,7 +154,7 @@ def account_id(value: object) -> AccountId:
 
 @lru_cache(maxsize=256)
 def _is_node(value: str) -> bool:
-    return _NODE.fullmatch(value) is not None
+    return NODE_ID.fullmatch(value) is not None
 
 
 def node_id(value: object) -> NodeId:

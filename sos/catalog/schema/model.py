@@ -7,6 +7,7 @@ from enum import Enum
 from typing import Final, NamedTuple, NewType
 
 from sos.base.key_wrapping import WrappedKey
+from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.values import value
 
@@ -390,12 +391,15 @@ class Member:
     """A node in the member list. ``address`` is the HOST:PORT of its Raft port."""
 
     node: NodeId
-    name: str
     address: str
-    blob_address: str
-    s3_address: str
+    blob_address: str = ""
+    s3_address: str = ""
     leaving: bool = False  # A leaving member's replicas do not count toward a write quorum.
     role: Role = Role.VOTER
+
+    @property
+    def name(self) -> str:
+        return name_of(self.node)
 
     @property
     def is_voter(self) -> bool:

@@ -5,15 +5,17 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Annotated, Final, Protocol
 
 from sos.base.values import value
 from sos.catalog.schema.fields import Codec, number, refuse, text
-from sos.config.parsers import ZONE_PATTERN
 
 AWAY_DEFAULT_S: Final = 600
 AWAY_MAX_S: Final = 365 * 24 * 3600
+# Every release must accept the same log entries, so this does not follow the syntax of `--zone`.
+_ZONE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 
 
 def _replicas(item: object) -> int | None:
@@ -29,7 +31,7 @@ def _away_s(item: object) -> int:
 
 
 def _zone(item: object) -> str:
-    if (zone := text(item)) and not ZONE_PATTERN.fullmatch(zone):
+    if (zone := text(item)) and not _ZONE.fullmatch(zone):
         raise refuse("zone")
     return zone
 

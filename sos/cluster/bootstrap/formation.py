@@ -18,13 +18,13 @@ from sos.base.limits import PEER_CONFLICT_S_MAX
 from sos.base.node_id import name_of
 from sos.base.packing import PackingError
 from sos.base.telemetry import log
+from sos.base.wire import encode
 from sos.catalog.schema.model import FormationRecord
 from sos.cluster.bootstrap.formation_messages import (
     FormationReport,
     FormedNotice,
     Prepare,
     decode,
-    encode,
 )
 from sos.cluster.bootstrap.formation_record import (
     FormationConfig,
@@ -181,7 +181,7 @@ class FormationDriver:
 
     def on_disconnected(self, peer: str, /) -> None:
         report = self._reports.get(name_of(peer))
-        if report is not None and report.state.node == peer:
+        if report is not None and report.node == peer:
             del self._reports[name_of(peer)]
         self._notices.pop(peer, None)
         self._changed.set()
@@ -194,7 +194,7 @@ class FormationDriver:
         try:
             match message:
                 case FormationReport():
-                    if message.state.node != peer:
+                    if message.node != peer:
                         raise MessageRefused("the report is about another node")
                     self._reports[name_of(peer)] = message
                     self._advance()
@@ -259,8 +259,8 @@ class FormationDriver:
             return
         request = encode(Prepare(round_number=promise.round_number, record=formation.record))
         for report in self._reports.values():
-            peer = report.state.node
-            if peer in promise.nodes and report.state.promise != promise:
+            peer = report.node
+            if peer in promise.nodes and report.promise != promise:
                 self._transport.send_formation(peer, request)
 
     def _on_prepare(self, peer: str, message: Prepare) -> None:
@@ -383,8 +383,11 @@ class FormationDriver:
 
     def _report(self) -> FormationReport:
         founder = self._founder
+        state = self._state()
         return FormationReport(
-            state=self._state(),
+            node=state.node,
+            phase=state.phase,
+            promise=state.promise,
             seeds=founder.seed_texts,
             blob_address=founder.blob_address,
             s3_address=founder.s3_address,

@@ -100,7 +100,6 @@ def make_record(
         members.append(
             Member(
                 node=NodeId(report.state.node),
-                name=seed.name,
                 address=str(seed.address),
                 blob_address=report.blob_address,
                 s3_address=report.s3_address,

@@ -15,10 +15,17 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from enum import Enum
+from typing import Annotated
+
+from msgspec import Meta
 
 from sos.base.node_id import name_of
 from sos.base.values import value
+from sos.base.wire import Fixed, Id, Node
 from sos.raft.api import NodeId
+from sos.raft.messages import MEMBERS_MAX
+
+Round = Annotated[int, Meta(ge=0, lt=2**32)]
 
 
 class Phase(Enum):
@@ -29,13 +36,12 @@ class Phase(Enum):
     FORMED = 2
 
 
-@value()
-class Promise:
+class Promise(Fixed, frozen=True):
     """A node's promise to form this cluster with these incarnations in this round."""
 
-    round_number: int
-    cluster_id: bytes
-    nodes: tuple[NodeId, ...]
+    round_number: Round
+    cluster_id: Id
+    nodes: Annotated[tuple[Node, ...], Meta(max_length=MEMBERS_MAX)]
 
 
 @value()

@@ -23,7 +23,7 @@ from typing import Final
 from sos.base.advice import without_advice
 from sos.base.clock import Clock
 from sos.base.errors import EXIT_DAMAGE, Corruption, FatalStop, StartRefused
-from sos.base.node_id import incarnation_of, name_of
+from sos.base.node_id import NODE_ID, incarnation_of, name_of
 from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.codec import decode_formation
@@ -63,7 +63,7 @@ from sos.net.address import parse_address
 from sos.raft.engine import COMMAND
 from sos.raft.epochs import count_of, epoch_of, is_of, next_epoch
 from sos.raft.log.journal import FileJournal
-from sos.raft.member_list import NODE_ID, ListHistory, MemberList, RaftMember
+from sos.raft.member_list import ListHistory, MemberList, RaftMember
 from sos.raft.messages import MEMBERS_BYTE, decode_members, encode_members
 from sos.raft.snapshot import detached_message, will_attach
 from sos.raft.transport.boot_numbers import PeerBoots, reset_boot_numbers

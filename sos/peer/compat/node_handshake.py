@@ -22,9 +22,9 @@ from collections.abc import Sequence
 from enum import Enum
 from typing import Final
 
-from sos.base.node_id import incarnation_of, name_of
+from sos.base.node_id import NODE_ID, incarnation_of, name_of
 from sos.base.values import value
-from sos.peer.handshake import NODE_ID, Acceptance, Claim, Message, common_version
+from sos.peer.handshake import Acceptance, Claim, Message, common_version
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
 
 VERSION: Final = 2  # The highest supported version. It differs from version 1 in the MAC of frames.

@@ -10,9 +10,9 @@ from dataclasses import field
 from typing import Final
 
 from sos.base.limits import CLOCK_SKEW_S_MAX
-from sos.base.node_id import name_of
+from sos.base.node_id import NODE_ID, name_of
 from sos.base.values import value
-from sos.peer.handshake import NODE_ID, Claim
+from sos.peer.handshake import Claim
 from sos.peer.refusals import Refusal, RefusalCode
 from sos.raft import epochs
 from sos.raft.api import NodeId

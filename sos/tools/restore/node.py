@@ -123,7 +123,7 @@ async def restore_node(
         epoch=0,
         formation=Empty(),
     )
-    member = _member(identity.node, name)
+    member = _member(identity.node)
     cluster = await plan_cluster(repository, manifest, member, target.cluster_id, ids)
     _check_space(disks, manifest, cluster, is_metadata_only=request.is_metadata_only)
     meter.begin("reading the backup's index")
@@ -202,11 +202,10 @@ def _check_master_keys(manifest: Manifest, master_keys: KeyWrapper) -> None:
         )
 
 
-def _member(node: NodeId, name: str) -> Member:
+def _member(node: NodeId) -> Member:
     """Use the default addresses. The only member of a cluster corrects them when it starts."""
     return Member(
         node=node,
-        name=name,
         address=f"127.0.0.1:{NODE_PORT_DEFAULT}",
         blob_address=f"127.0.0.1:{NODE_PORT_DEFAULT + 1}",
         s3_address=str(_DEFAULTS.listen),

@@ -67,7 +67,6 @@ def formation(region: str = "us-east-1") -> FormationRecord:
     """Return the formation record of a single-node cluster."""
     member = Member(
         node=NODE,
-        name="n1",
         address="127.0.0.1:1",
         blob_address="127.0.0.1:2",
         s3_address="127.0.0.1:3",

@@ -144,7 +144,6 @@ def member(node: NodeId) -> Member:
     name = node.partition("@")[0]
     return Member(
         node=node,
-        name=name,
         address=f"127.0.0.1:{11000 + int(name[1:])}",
         blob_address=f"127.0.0.1:{12000 + int(name[1:])}",
         s3_address=f"127.0.0.1:{9000 + int(name[1:])}",

@@ -192,9 +192,7 @@ def test_only_resync_reports_count_as_long() -> None:
 
 def test_a_member_with_a_foreign_node_id_is_refused() -> None:
     """Node ids become database keys, so only name@incarnation is accepted."""
-    members = [
-        Member(node=NodeId("n1@x\x00"), name="n1", address="", blob_address="", s3_address="")
-    ]
+    members = [Member(node=NodeId("n1@x\x00"), address="", blob_address="", s3_address="")]
 
     with pytest.raises(PackingError):
         decode_members(encode_members(members))

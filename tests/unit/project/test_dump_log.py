@@ -43,7 +43,6 @@ def _journal(directory: Path) -> Path:
     key = CreateAccessKey(access_key=AccessKeyId("NEW"), secret_key=SECRET, created_ms=1)
     member = Member(
         node=NodeId(f"n1@{INCARNATION}"),
-        name="n1",
         address="127.0.0.1:1",
         blob_address="127.0.0.1:2",
         s3_address="127.0.0.1:3",
@@ -78,7 +77,7 @@ def test_entries_are_decoded_without_secrets(tmp_path: Path) -> None:
     bucket, key = lines[1]["operations"]
     assert (bucket["command"], bucket["bucket"]) == ("CreateBucket", "photos")
     assert (key["command"], key["secret_key"]) == ("CreateAccessKey", "left out")
-    assert lines[2]["members"][0]["name"] == "n1"
+    assert lines[2]["members"][0]["node"] == f"n1@{INCARNATION}"
     assert lines[-1] == {"vote": {"term": 2, "voted_for": f"n1@{INCARNATION}"}}
     assert {path.name: path.read_bytes() for path in directory.iterdir()} == before
     assert [line["index"] for line in _dump(directory, "--first", "2", "--last", "3")[1][:-1]] == [

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
+from msgspec import structs
 
 from sos.base.limits import FRAME_BYTES_MAX
 from sos.peer.compat.node_frames import SealedFrameReader, SealedFrameWriter
@@ -47,7 +48,7 @@ def _claim(name: str = "n2", **changes: object) -> Claim:
         connection=7,
         wanted="n1",
     )
-    return replace(claim, **changes)  # type: ignore[arg-type]
+    return structs.replace(claim, **changes)  # type: ignore[arg-type]
 
 
 def _sides(dialer_key: bytes = KEY, acceptor_key: bytes = KEY) -> tuple[Handshake, Handshake]:

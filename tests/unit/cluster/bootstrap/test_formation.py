@@ -7,17 +7,18 @@ from dataclasses import replace
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
+from msgspec import structs
 
 from sos.base.clock import ManualIds
 from sos.base.errors import StartRefused
 from sos.base.packing import pack
+from sos.base.wire import encode
 from sos.cluster.bootstrap import formation_rules as rules
 from sos.cluster.bootstrap.formation_messages import (
     FormationReport,
     FormedNotice,
     Prepare,
     decode,
-    encode,
 )
 from sos.cluster.bootstrap.formation_record import (
     FormationConfig,
@@ -71,13 +72,15 @@ def _formed(name: str, promise: Promise = PROMISE) -> FormationState:
 
 def _report(state: FormationState, **changes: object) -> FormationReport:
     report = FormationReport(
-        state=state,
+        node=state.node,
+        phase=state.phase,
+        promise=state.promise,
         seeds=FOUNDER.seed_texts,
         blob_address="10.0.0.9:9301",
         s3_address="10.0.0.9:9000",
         root_keys=None,
     )
-    return replace(report, **changes)  # type: ignore[arg-type]
+    return structs.replace(report, **changes)  # type: ignore[arg-type]
 
 
 # --- messages -------------------------------------------------------------------------------------
@@ -157,7 +160,7 @@ def test_a_wiped_proposer_begins_above_what_the_others_promised() -> None:
 
 def test_a_promise_is_kept_while_its_incarnations_exist() -> None:
     """A prepared node changes its promise only if an incarnation in it is gone."""
-    offer = replace(PROMISE, round_number=2, cluster_id=b"d" * 16)
+    offer = structs.replace(PROMISE, round_number=2, cluster_id=b"d" * 16)
     seen = {"n1": _prepared("n1", offer), "n3": _empty("n3")}
     assert not rules.may_prepare(_prepared("n2"), NAMES, seen, NODES[0], offer)
     assert rules.may_prepare(_prepared("n2"), NAMES, seen, NODES[0], PROMISE)
@@ -165,10 +168,10 @@ def test_a_promise_is_kept_while_its_incarnations_exist() -> None:
 
 def test_a_formed_peer_counts_as_one_that_promised() -> None:
     """A formed peer does not keep its round number, so the cluster id identifies its promise."""
-    seen = {"n2": _formed("n2", replace(PROMISE, round_number=0)), "n3": _prepared("n3")}
+    seen = {"n2": _formed("n2", structs.replace(PROMISE, round_number=0)), "n3": _prepared("n3")}
     assert rules.may_form(_prepared("n1"), seen)
     assert not rules.may_form(_prepared("n1"), {"n2": _prepared("n2")})
-    other = replace(PROMISE, cluster_id=b"d" * 16)
+    other = structs.replace(PROMISE, cluster_id=b"d" * 16)
     assert not rules.may_form(_prepared("n1"), seen | {"n3": _prepared("n3", other)})
 
 

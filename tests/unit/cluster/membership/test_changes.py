@@ -1153,7 +1153,6 @@ def test_gateways_and_apply_use_the_same_write_quorum(count: int) -> None:
         listed = tuple(
             model.Member(
                 node=NodeId(row.node),
-                name=row.name,
                 address=row.address,
                 blob_address=row.blob_address,
                 s3_address=row.s3_address,
