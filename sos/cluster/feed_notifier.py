@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Set
 from typing import Final, Protocol
 
-from sos.cluster.messages import encode_apply_now, encode_watched_feeds
+from sos.cluster.messages import ApplyNow, WatchedFeeds
 from sos.link.protocol import Watch
 
 # A node names at most this many buckets to its peers. Further ones get the normal latency.
@@ -107,7 +107,7 @@ class FeedNotifier:
             self._broadcast(self._announcement())
 
     def _announcement(self) -> bytes:
-        return encode_watched_feeds(list(self._urgent)[:_ANNOUNCED_MAX])
+        return WatchedFeeds(list(self._urgent)[:_ANNOUNCED_MAX]).encode()
 
     # --- events -----------------------------------------------------------------------------------
     def on_applied(self, index: int) -> None:
@@ -124,7 +124,7 @@ class FeedNotifier:
             for peer, bucket_ids in self._peers.items():
                 if not bucket_ids.isdisjoint(changed):
                     raft.send_commit_index(peer)
-                    raft.send_app(peer, encode_apply_now(index))
+                    raft.send_app(peer, ApplyNow(index).encode())
 
     def release(self) -> None:
         """Notify the gateways of the events that have become visible. Called after every tick."""

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 from sos.base.packing import PackingError
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
-from sos.cluster import messages
+from sos.cluster import messages as m
 from sos.cluster.feed_notifier import FeedNotifier
 from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.requests import ChangeRequests
-from sos.cluster.messages import AppKind, InvalidMessage, UnknownKind
+from sos.cluster.messages import (
+    InvalidMessage,
+    UnknownKind,
+)
 from sos.cluster.node_tls.coordinator import TlsCoordinator
-from sos.cluster.node_tls.messages import decode_cluster_key, decode_tls_report
+from sos.cluster.node_tls.key_state import ClusterKey
 from sos.cluster.peer_state import PeerState, check_leader
 from sos.cluster.proposer import Proposer, RemoteOrigin
 from sos.cluster.schedulers.compaction_turns import CompactionTurns
@@ -22,7 +26,7 @@ from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch, encode_point
 from sos.raft.node import RaftNode
 
-_ANSWER_MAX: Final = 255  # A later release may define more answer codes than this one.
+_Message = TypeVar("_Message", bound=m.Message)
 
 
 class Inbox:
@@ -44,91 +48,73 @@ class Inbox:
         compaction_turns: CompactionTurns,
     ) -> None:
         self._raft = raft
-        self._proposer = proposer
         self._peers = peers
-        self._snapshots = snapshots
-        self._scrubs = scrubs
         self._discovery = discovery
-        self._change_requests = change_requests
-        self._log_holds = log_holds
-        self._node_tls = node_tls
-        self._feeds = feeds
-        self._compaction_turns = compaction_turns
         self._origins: dict[NodeId, RemoteOrigin] = {}
+        self._handlers: dict[type[m.Message], Callable[[NodeId, Any], None]] = {}
+        on = self._register
+        on(m.Proposals, lambda peer, sent: proposer.enqueue(sent.rows, self._origin(peer)))
+        on(m.Answers, lambda peer, sent: proposer.take_answers(peer, sent.rows))
+        on(
+            m.WatchedFeeds,
+            lambda peer, sent: feeds.set_peer_watches(peer, frozenset(sent.bucket_ids)),
+        )
+        on(m.ApplyNow, lambda _, sent: raft.apply_promptly(sent.index))
+        on(m.NodeReport, self._take_report)
+        on(m.Disk, lambda peer, sent: peers.take_disk(peer, sent.report()))
+        on(m.WallClock, lambda peer, sent: peers.take_clock(peer, sent.wall_ms))
+        on(m.LogEnd, self._take_log_end)
+        on(m.Tls, lambda peer, sent: peers.take_tls(peer, sent.report))
+        on(m.Storage, lambda peer, sent: peers.take_storage(peer, sent.report))
+        on(m.ConnectivityReport, lambda peer, sent: peers.take_unreached(peer, sent.shortened()))
+        on(m.SnapshotDownload, lambda peer, sent: peers.take_catalog_copy(peer, sent.progress()))
+        on(m.Table, lambda peer, sent: peers.take_table(peer, sent.table))
+        on(m.PointQuestion, self._send_point)
+        on(m.PointAnswer, lambda _, sent: snapshots.take_point(sent.point))
+        on(m.HoldLog, lambda peer, sent: log_holds.asked(peer, fetch=sent.fetch))
+        on(m.Join, lambda peer, sent: discovery.take_join(sent.candidate(peer)))
+        on(m.Members, lambda _, sent: discovery.take_members(sent.members()))
+        on(m.MemberRequest, change_requests.take_request)
+        on(m.MemberAnswer, lambda _, sent: change_requests.take_answer(sent))
+        on(
+            m.NewClusterKey,
+            lambda peer, sent: node_tls.take_key(peer, ClusterKey(sent.text, sent.rotation)),
+        )
+        on(m.ScrubRequest, lambda _, sent: scrubs.take_request(sent.request))
+        on(m.ScrubReport, lambda peer, sent: scrubs.take_state(peer, sent.state))
+        on(m.CompactionReport, lambda peer, sent: compaction_turns.take_state(peer, sent.state))
+        on(m.CompactionRequest, lambda _, sent: compaction_turns.take_request(sent.request))
+        assert len(self._handlers) == len(m.KINDS), "a message has no handler"
+
+    def _register(self, kind: type[_Message], handler: Callable[[NodeId, _Message], None]) -> None:
+        self._handlers[kind] = handler
 
     def receive(self, peer: str, payload: bytes) -> None:
         """Handle one message from a connected peer. A malformed message is logged and dropped
         whole.
         """
         try:
-            kind, fields = messages.decode_app(payload)
-            self._dispatch(NodeId(peer), kind, fields)
+            message = m.decode(payload)
+            self._handlers[type(message)](NodeId(peer), message)
         except UnknownKind as error:
             log.debug("core.message.unknown", peer=peer, why=str(error))
         except (InvalidMessage, PackingError) as error:
             log.warning("core.message.refused", peer=peer, why=str(error))
 
-    def _dispatch(self, peer: NodeId, kind: AppKind, fields: list[Any]) -> None:
-        if kind is AppKind.PROPOSALS:
-            self._proposer.enqueue(
-                messages.check_rows(fields[0], middle_max=1 << 62), self._origin(peer)
-            )
-        elif kind is AppKind.ANSWERS:
-            rows = messages.check_rows(fields[0], middle_max=_ANSWER_MAX)
-            self._proposer.take_answers(peer, rows)
-        elif kind is AppKind.APPLY_NOW and type(fields[0]) is int:
-            self._raft.apply_promptly(fields[0])
-        elif kind is AppKind.WATCHED_FEEDS:
-            self._feeds.set_peer_watches(peer, messages.decode_watched_feeds(fields))
-        elif kind is AppKind.REPORT:
-            report = messages.decode_report(fields)
-            self._peers.take_report(peer, report, commit_index=self._raft.commit_index)
-            if self._discovery.is_listed:
-                # An applied entry was durable in the peer's log first.
-                self._peers.record_durable_index(peer, report.applied_index)
-        elif kind is AppKind.DISK:
-            self._peers.take_disk(peer, messages.decode_disk(fields))
-        elif kind is AppKind.STORAGE:
-            self._peers.take_storage(peer, messages.decode_storage(fields))
-        elif kind is AppKind.TLS_REPORT:
-            self._peers.take_tls(peer, decode_tls_report(fields))
-        elif kind is AppKind.CLUSTER_KEY:
-            self._node_tls.take_key(peer, decode_cluster_key(fields))
-        elif kind is AppKind.UNREACHED:
-            self._peers.take_unreached(peer, messages.decode_connectivity(fields))
-        elif kind is AppKind.CATALOG_COPY:
-            self._peers.take_catalog_copy(peer, messages.decode_snapshot_progress(fields))
-        elif kind is AppKind.CLOCK and type(fields[0]) is int:
-            self._peers.take_clock(peer, fields[0])
-        elif kind is AppKind.LOG_END:
-            end = messages.decode_log_end(fields)
-            self._peers.take_log_end(peer, end)
-            self._check_for_rollback(peer, end.last_index, end.last_term)
-        elif kind is AppKind.TABLE:
-            self._peers.take_table(peer, messages.decode_table(fields))
-        elif kind is AppKind.POINT_QUESTION:
-            index = fields[0]
-            point = self._raft.snapshot_point(index) if type(index) is int and index > 1 else None
-            data = b"" if point is None else encode_point(point)
-            self._raft.send_app(peer, messages.encode_point_answer(data))
-        elif kind is AppKind.POINT and type(fields[0]) is bytes:
-            self._snapshots.take_point(fields[0])
-        elif kind is AppKind.SCRUB_REQUEST and type(fields[0]) is str:
-            self._scrubs.take_request(fields[0])
-        elif kind is AppKind.SCRUB_STATE and type(fields[0]) is dict:
-            self._scrubs.take_state(peer, fields[0])
-        elif kind is AppKind.COMPACTION_REQUEST and type(fields[0]) is str:
-            self._compaction_turns.take_request(fields[0])
-        elif kind is AppKind.COMPACTION_STATE:
-            self._compaction_turns.take_state(peer, fields)
-        elif kind is AppKind.JOIN:
-            self._discovery.take_join(messages.decode_join(peer, fields))
-        elif kind is AppKind.MEMBERS:
-            self._discovery.take_members(messages.check_members(fields))
-        elif kind in (AppKind.MEMBER_REQUEST, AppKind.MEMBER_ANSWER):
-            self._change_requests.take(peer, kind, fields)
-        elif kind is AppKind.HOLD_LOG and type(fields[0]) is int:
-            self._log_holds.asked(peer, fetch=fields[0])
+    def _take_report(self, peer: NodeId, report: m.NodeReport) -> None:
+        self._peers.take_report(peer, report, commit_index=self._raft.commit_index)
+        if self._discovery.is_listed:
+            # An applied entry was durable in the peer's log first.
+            self._peers.record_durable_index(peer, report.applied_index)
+
+    def _send_point(self, peer: NodeId, question: m.PointQuestion) -> None:
+        point = self._raft.snapshot_point(question.index) if question.index > 1 else None
+        answer = m.PointAnswer(b"" if point is None else encode_point(point))
+        self._raft.send_app(peer, answer.encode())
+
+    def _take_log_end(self, peer: NodeId, end: m.LogEnd) -> None:
+        self._peers.take_log_end(peer, end)
+        self._check_for_rollback(peer, end.last_index, end.last_term)
 
     def _check_for_rollback(self, peer: NodeId, index: int, term: int) -> None:
         """React if a peer's log has lost committed entries that it once held.

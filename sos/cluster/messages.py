@@ -1,73 +1,40 @@
-"""Encodes and decodes the messages that cores exchange over Raft's connections. Pure.
+"""The messages that cores exchange over Raft's connections. Pure.
 
-Each message is the msgpack array ``[kind, ...]``. A peer is authenticated but may be faulty, so a
-message that does not fit its schema is rejected whole.
-
-During an upgrade, a peer may run another release. Unknown kinds are therefore ignored, and fields
-are only ever appended: an older reader ignores them, and a newer reader uses a default if they are
-absent.
+A peer is authenticated but may be faulty, so a message that does not fit its class is rejected
+whole. During an upgrade, a peer may run another release. Unknown tags are therefore ignored, and
+fields are only ever appended, with a default. ``sos.cluster.inbox`` names each message's handler.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field
-from enum import IntEnum
-from typing import Any, Final, NamedTuple
+from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
+from msgspec import Meta
+from msgspec.structs import asdict, astuple
 
+from sos.base import wire
 from sos.base.features import LEVEL_BASE
 from sos.base.limits import COMMAND_BYTES_MAX
-from sos.base.node_id import NODE_ID
-from sos.base.packing import PackingError, check_request_rows, pack, unpack
+from sos.base.packing import PackingError, unpack
 from sos.base.roles import Role
-from sos.base.values import value
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.health.capacity_types import StorageReport
-from sos.cluster.health.partitions import ConnectivityReport
-from sos.cluster.health.status_types import LeaderTable, to_document, to_released_document
+from sos.cluster.health.status_types import LeaderTable, to_released_document
 from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.membership.join_candidates import JoinCandidate
 from sos.link.snapshot_progress import SnapshotProgress
-from sos.raft.member_list import RaftMember
 from sos.raft.messages import MEMBERS_MAX
 
 _ADDRESS_CHARS_MAX: Final = 300
 # An error text goes into the table, which every member receives twice a second.
 _ERROR_CHARS_MAX: Final = 500
 
-
-class AppKind(IntEnum):
-    """The first field of every message."""
-
-    PROPOSALS = 1
-    ANSWERS = 2
-    REPORT = 3
-    TABLE = 4
-    POINT_QUESTION = 5
-    POINT = 6
-    HOLD_LOG = 7
-    SCRUB_REQUEST = 20
-    SCRUB_STATE = 21
-    JOIN = 8
-    MEMBERS = 9
-    MEMBER_REQUEST = 10
-    MEMBER_ANSWER = 11
-    # This is separate from REPORT, so that a release that does not know it still accepts the
-    # report.
-    DISK = 16
-    CLOCK = 17
-    LOG_END = 18
-    UNREACHED = 22
-    CATALOG_COPY = 23
-    TLS_REPORT = 30
-    CLUSTER_KEY = 31
-    WATCHED_FEEDS = 40
-    APPLY_NOW = 41
-    COMPACTION_STATE = 70
-    COMPACTION_REQUEST = 71
-    STORAGE = 50
+_Schema = TypeVar("_Schema")
+_Text = Annotated[str, Meta(max_length=_ADDRESS_CHARS_MAX)]
+_Level = Annotated[int, Meta(ge=LEVEL_BASE)]
+_Payload = Annotated[bytes, Meta(max_length=COMMAND_BYTES_MAX)]
 
 
 class InvalidMessage(ValueError):
@@ -78,8 +45,52 @@ class UnknownKind(InvalidMessage):
     """The message kind belongs to a later release."""
 
 
-@value()
-class NodeReport:
+class Message(wire.Extensible, frozen=True):
+    """The base of the messages between cores."""
+
+    def encode(self) -> bytes:
+        return wire.encode(self)
+
+    def _encode_through(self, last_field: str) -> bytes:
+        """Encode the message without the fields after ``last_field``."""
+        count = self.__struct_fields__.index(last_field) + 1
+        return wire.encode((self.__struct_config__.tag, *astuple(self)[:count]))
+
+    @staticmethod
+    def sanitize(array: list[Any]) -> None:
+        """Replace the received values that are unusable, but no reason to reject the message.
+
+        This runs before the types are checked. ``array[0]`` is the tag.
+        """
+
+
+# --- Writes and change feeds ----------------------------------------------------------------------
+class Proposals(Message, frozen=True, tag=1):
+    """The (request id, first index, command) rows that a follower forwards to the leader."""
+
+    rows: Sequence[tuple[wire.Id, Annotated[int, Meta(ge=0, le=1 << 62)], _Payload]]
+
+
+class Answers(Message, frozen=True, tag=2):
+    """The leader's (request id, answer, result) rows. A later release may define more answers."""
+
+    rows: Sequence[tuple[wire.Id, Annotated[int, Meta(ge=0, le=255)], _Payload]]
+
+
+class WatchedFeeds(Message, frozen=True, tag=40):
+    """The buckets for whose change feed events the sender has urgent waiters."""
+
+    bucket_ids: list[int]
+
+
+class ApplyNow(Message, frozen=True, tag=41):
+    """The leader's notice that the entries up to ``index`` change a watched feed."""
+
+    index: int
+
+
+# --- Reports to every peer, twice a second --------------------------------------------------------
+class NodeReport(Message, frozen=True, tag=3):
     """The report that every core sends to its peers twice a second."""
 
     applied_index: int
@@ -91,148 +102,143 @@ class NodeReport:
     # The inventory generation. It rises whenever a replica may have been lost unreported, and the
     # leader then compares the node's blobs with the catalog again.
     inventory_generation: int
-    level: int = LEVEL_BASE  # The highest level that the release supports (``sos.base.features``).
+    level: _Level = LEVEL_BASE  # The highest feature level that the release supports.
     # The settings that should be equal on all members, by flag.
-    settings: Mapping[str, str] = field(default_factory=dict)
+    settings: Mapping[str, str] = {}
     # The ids of the master keys that the node is configured with, and that its catalog needs.
     master_keys: tuple[str, ...] = ()
     master_keys_needed: tuple[str, ...] = ()
 
+    def encode(self) -> bytes:
+        if self.level == LEVEL_BASE:  # The first release rejects a message with more fields.
+            return self._encode_through("inventory_generation")
+        if self.master_keys:
+            return wire.encode(self)
+        return self._encode_through("settings" if self.settings else "level")
 
-def encode_proposals(rows: Sequence[tuple[bytes, int, bytes]]) -> bytes:
-    return pack([int(AppKind.PROPOSALS), rows])
-
-
-def encode_answers(rows: Sequence[tuple[bytes, int, bytes]]) -> bytes:
-    return pack([int(AppKind.ANSWERS), rows])
-
-
-def encode_report(report: NodeReport) -> bytes:
-    return pack(
-        [
-            int(AppKind.REPORT),
-            report.applied_index,
-            [list(row) for row in report.digests],
-            report.is_disk_low,
-            report.is_fit,
-            report.version,
-            report.free_bytes,
-            report.inventory_generation,
-            *_encode_level(report.level),
-            *_encode_settings(report),
-        ]
-    )
+    @staticmethod
+    def sanitize(array: list[Any]) -> None:
+        """Skip the settings and key ids that are too long or not strings."""
+        array[9:10] = map(_usable_settings, array[9:10])
+        array[10:12] = map(_usable_key_ids, array[10:12])
 
 
-def encode_disk(disk: DiskReport) -> bytes:
-    """Encode the disk report, which is sent twice a second."""
-    sync_us = -1 if disk.sync_s is None else round(disk.sync_s * 1e6)
-    flags = (disk.is_full, disk.is_rolled_back, disk.takes_rows, disk.is_hung)
-    return pack([int(AppKind.DISK), sync_us, *flags])
+def _is_short_text(sent: object) -> bool:
+    return type(sent) is str and len(sent) <= _ADDRESS_CHARS_MAX
 
 
-def decode_disk(fields: Sequence[Any]) -> DiskReport:
-    """Decode a DISK message. Raises: InvalidMessage."""
-    sync_us, is_full = known_fields(fields, (int, bool), "DiskReport")
-    # Early releases omit these fields.
-    is_rolled_back, takes_rows, is_hung = (
-        len(fields) > at and fields[at] is True for at in (2, 3, 4)
-    )
-    return DiskReport(
-        sync_s=None if sync_us < 0 else sync_us / 1e6,
-        is_full=is_full,
-        is_rolled_back=is_rolled_back,
-        takes_rows=takes_rows,
-        is_hung=is_hung,
-    )
+def _usable_settings(sent: object) -> dict[str, str]:
+    pairs = sent.items() if type(sent) is dict else ()
+    return {flag: text for flag, text in pairs if type(flag) is str and _is_short_text(text)}
 
 
-def encode_storage(storage: StorageReport) -> bytes:
-    """Encode the node's zone and space, which go to the leader twice a second."""
-    return pack([int(AppKind.STORAGE), msgspec.to_builtins(storage)])
+def _usable_key_ids(sent: object) -> list[str]:
+    return list(filter(_is_short_text, sent)) if type(sent) is list else []
 
 
-def decode_storage(fields: Sequence[Any]) -> StorageReport:
-    """Decode a STORAGE message. Raises: InvalidMessage."""
-    try:
-        return msgspec.convert(fields[0], StorageReport)
-    except msgspec.ValidationError as error:
-        raise InvalidMessage(f"invalid StorageReport: {error}") from error
+class Disk(Message, frozen=True, tag=16):
+    """A ``DiskReport``. It is no part of ``NodeReport``, which the first release must accept."""
+
+    sync_us: int  # Negative if there are too few samples.
+    is_full: bool
+    is_rolled_back: object = False
+    takes_rows: object = False
+    is_hung: object = False
+
+    @classmethod
+    def of(cls, disk: DiskReport) -> Disk:
+        sync_us = -1 if disk.sync_s is None else round(disk.sync_s * 1e6)
+        return cls(sync_us, disk.is_full, disk.is_rolled_back, disk.takes_rows, disk.is_hung)
+
+    def report(self) -> DiskReport:
+        return DiskReport(
+            sync_s=None if self.sync_us < 0 else self.sync_us / 1e6,
+            is_full=self.is_full,
+            is_rolled_back=self.is_rolled_back is True,
+            takes_rows=self.takes_rows is True,
+            is_hung=self.is_hung is True,
+        )
 
 
-def encode_clock(wall_ms: int) -> bytes:
-    """Encode the node's wall clock, which is sent twice a second."""
-    return pack([int(AppKind.CLOCK), wall_ms])
+class WallClock(Message, frozen=True, tag=17):
+    wall_ms: int
 
 
-class LogEnd(NamedTuple):
-    """A node's last durable and last applied log entry. Older releases omit the applied one."""
+class LogEnd(Message, frozen=True, tag=18):
+    """A node's last durable and last applied log entry. Also sent first on a new connection."""
 
     last_index: int
     last_term: int
     applied_index: int = 0
     applied_term: int = 0
 
-
-def encode_log_end(last: tuple[int, int], applied: tuple[int, int]) -> bytes:
-    """Encode two (index, term) pairs. Sent first on a new connection, and then twice a second."""
-    return pack([int(AppKind.LOG_END), *last, *applied])
-
-
-def decode_log_end(fields: Sequence[Any]) -> LogEnd:
-    """Decode a LOG_END message. Raises: InvalidMessage."""
-    kinds = (int,) * (4 if len(fields) >= 4 else 2)
-    return LogEnd(*known_fields(fields, kinds, "LogEnd"))
+    @staticmethod
+    def sanitize(array: list[Any]) -> None:
+        if len(array) == 4:  # An applied index means nothing without its term.
+            array.pop()
 
 
-def encode_connectivity(unreached: ConnectivityReport) -> bytes:
-    """Encode the connectivity report, which goes to the leader twice a second."""
-    ports = dict(unreached.blob_ports)
-    return pack([int(AppKind.UNREACHED), unreached.cores, ports, unreached.tried])
+class TlsReport(msgspec.Struct, frozen=True, kw_only=True):
+    """A node's durable TLS state, which it sends to its peers twice a second."""
+
+    is_enabled: bool
+    trusted_rotation: int  # The rotation of the newest key that the node trusts.
+    used_rotation: int  # The rotation of the key that it presents.
+    trusts_old_key: bool
+    are_settings_outdated: bool
 
 
-def decode_connectivity(fields: Sequence[Any]) -> ConnectivityReport:
-    """Decode an UNREACHED message. Raises: InvalidMessage."""
-    cores, ports = known_fields(fields, (list, dict), "connectivity report")
-    tried = fields[2] if len(fields) > 2 else None
-    if tried is not None and type(tried) is not list:
-        raise InvalidMessage("invalid connectivity report: the probed members must be a list")
-    if not all(type(text) is str for text in (*cores, *ports, *ports.values(), *(tried or ()))):
-        raise InvalidMessage(
-            "invalid connectivity report: ids, addresses and errors must be strings"
-        )
-    errors = {address: why[:_ERROR_CHARS_MAX] for address, why in ports.items()}
-    return ConnectivityReport(
-        cores=tuple(cores), blob_ports=errors, tried=None if tried is None else tuple(tried)
-    )
+class Tls(Message, frozen=True, tag=30):
+    report: TlsReport
 
 
-def encode_snapshot_progress(copy: SnapshotProgress) -> bytes:
-    """Encode the progress of a snapshot download, which goes to the leader twice a second."""
-    return pack([int(AppKind.CATALOG_COPY), *copy])
+# --- Reports to the leader, and its table, twice a second -----------------------------------------
+class Storage(Message, frozen=True, tag=50):
+    report: StorageReport
 
 
-def decode_snapshot_progress(fields: Sequence[Any]) -> SnapshotProgress:
-    """Decode a CATALOG_COPY message. Raises: InvalidMessage."""
-    kinds = (str, int, int, int, str)
-    source, done, total, bytes_s, error = known_fields(fields, kinds, "snapshot progress")
-    return SnapshotProgress(
-        source[:_ADDRESS_CHARS_MAX], done, total, bytes_s, error[:_ERROR_CHARS_MAX]
-    )
+class ConnectivityReport(Message, frozen=True, tag=22):
+    """One member's connectivity report.
+
+    ``cores`` lists the members to which it has no connection.
+
+    ``blob_ports`` gives the error for each blob port of a running member that fails. It is keyed by
+    address, because a member that is behind may probe an outdated one.
+
+    ``tried`` lists the members whose blob port has answered since they last connected. An older
+    release sends None.
+    """
+
+    cores: tuple[NodeId, ...]
+    blob_ports: Mapping[str, str]
+    tried: tuple[NodeId, ...] | None = None
+
+    def shortened(self) -> ConnectivityReport:
+        errors = {address: why[:_ERROR_CHARS_MAX] for address, why in self.blob_ports.items()}
+        return ConnectivityReport(self.cores, errors, self.tried)
 
 
-def encode_table(table: LeaderTable, *, is_for_released: bool = False) -> bytes:
-    """Encode the leader's status table, which goes to every connected peer twice a second."""
-    document = to_released_document(table) if is_for_released else to_document(table)
-    return pack([int(AppKind.TABLE), document])
+class SnapshotDownload(Message, frozen=True, tag=23):
+    """The fields of the sender's ``SnapshotProgress``."""
+
+    source: str
+    bytes_done: int
+    bytes_total: int
+    bytes_s: int
+    last_error: str
+
+    def progress(self) -> SnapshotProgress:
+        source, error = self.source[:_ADDRESS_CHARS_MAX], self.last_error[:_ERROR_CHARS_MAX]
+        return SnapshotProgress(source, self.bytes_done, self.bytes_total, self.bytes_s, error)
 
 
-def decode_table(fields: Sequence[Any]) -> LeaderTable:
-    """Decode a TABLE message for display. Raises: InvalidMessage."""
-    try:
-        return msgspec.convert(fields[0], LeaderTable)
-    except msgspec.ValidationError as error:
-        raise InvalidMessage(f"invalid LeaderTable: {error}") from error
+class Table(Message, frozen=True, tag=4):
+    """The leader's status table, which goes to every connected peer for display."""
+
+    table: LeaderTable
+
+    def encode_for_released(self) -> bytes:
+        return wire.encode((self.__struct_config__.tag, to_released_document(self.table)))
 
 
 class MemberProgress(msgspec.Struct, frozen=True, kw_only=True):
@@ -246,7 +252,7 @@ class MemberProgress(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CommitProgress(msgspec.Struct, frozen=True, kw_only=True):
-    """The facts in a TABLE message on which a damaged node decides whether it may rebuild.
+    """The facts in a ``Table`` on which a damaged node decides whether it may rebuild.
 
     This schema is separate from ``LeaderTable``, so that no field that exists only for display can
     affect recovery. A message that lacks one of these facts is rejected.
@@ -263,235 +269,218 @@ class CommitProgress(msgspec.Struct, frozen=True, kw_only=True):
         return next((row.applied_index for row in self.members if row.node == leader), None)
 
 
-def decode_commit_progress(fields: Sequence[Any]) -> CommitProgress:
-    """Decode the replication facts of a TABLE message. Raises: InvalidMessage."""
-    try:
-        return msgspec.convert(fields[0], CommitProgress)
-    except msgspec.ValidationError as error:
-        raise InvalidMessage(f"invalid CommitProgress: {error}") from error
+def decode_commit_progress(payload: bytes) -> CommitProgress:
+    """Decode only the replication facts of a ``Table``. Raises: InvalidMessage."""
+    kind, array = _unpack(payload)
+    if kind is not Table:
+        raise InvalidMessage("not a table")
+    return _convert(array[1], CommitProgress)
 
 
-def encode_point_question(index: int) -> bytes:
-    """Encode a request for the two log entries at the boundary of a catalog snapshot."""
-    return pack([int(AppKind.POINT_QUESTION), index])
+# --- Catalog snapshots ----------------------------------------------------------------------------
+class PointQuestion(Message, frozen=True, tag=5):
+    """A request for the two log entries at the boundary of a catalog snapshot."""
+
+    index: int
 
 
-def encode_point_answer(point: bytes) -> bytes:
-    """Encode the result of ``snapshot_install.encode_point``. Empty means that the log was
-    compacted.
+class PointAnswer(Message, frozen=True, tag=6):
+    point: bytes  # From ``snapshot_install.encode_point``, or empty if the log was compacted.
+
+
+class HoldLog(Message, frozen=True, tag=7):
+    """A request to keep the log after a snapshot. It is renewed during the download."""
+
+    fetch: int  # Identifies the download. 0 releases the hold.
+
+
+# --- Membership -----------------------------------------------------------------------------------
+class Join(Message, frozen=True, tag=8):
+    """The announcement that a node outside the member list sends twice a second.
+
+    A storage node asks for automatic promotion in a field of its own, because an older leader
+    would add it as a voter.
     """
-    return pack([int(AppKind.POINT), point])
 
+    address: _Text
+    blob_address: _Text
+    s3_address: _Text
+    asks_as_voter: bool
+    version: _Text
+    level: _Level = LEVEL_BASE
+    role: Role = Role.VOTER
+    asks_in_role: bool | None = None
 
-def encode_watched_feeds(bucket_ids: list[int]) -> bytes:
-    """Encode the buckets for whose change feed events this node has urgent waiters."""
-    return pack([int(AppKind.WATCHED_FEEDS), bucket_ids])
+    def __post_init__(self) -> None:
+        if self.role is Role.STORAGE and self.asks_in_role is None:
+            raise ValueError("a storage node must say whether it asks for promotion")
 
+    @classmethod
+    def of(cls, own: JoinCandidate) -> Join:
+        addresses = (own.address, own.blob_address, own.s3_address)
+        asks_as_voter = own.asks and own.role is Role.VOTER
+        return cls(*addresses, asks_as_voter, own.version, own.level, own.role, own.asks)
 
-def decode_watched_feeds(fields: Sequence[Any]) -> frozenset[int]:
-    """Return the bucket ids of a WATCHED_FEEDS message. Raises: InvalidMessage."""
-    bucket_ids = fields[0]
-    if type(bucket_ids) is not list or not all(type(each) is int for each in bucket_ids):
-        raise InvalidMessage("invalid watched feeds: expected a list of bucket ids")
-    return frozenset(bucket_ids)
-
-
-def encode_apply_now(index: int) -> bytes:
-    """Encode the leader's notice that the entries up to ``index`` change a watched feed."""
-    return pack([int(AppKind.APPLY_NOW), index])
-
-
-def encode_hold_log(fetch: int) -> bytes:
-    """Encode a request to keep the log after a snapshot. It is renewed during the download.
-
-    ``fetch`` identifies the download, and 0 releases the hold.
-    """
-    return pack([int(AppKind.HOLD_LOG), fetch])
-
-
-def encode_join(candidate: JoinCandidate) -> bytes:
-    """Encode the announcement that a node outside the member list sends twice a second.
-
-    A storage node appends its role and its request for automatic promotion. It leaves the older
-    field for that request False, because an older leader would add it as a voter.
-    """
-    is_voter = candidate.role is Role.VOTER
-    with_role = (candidate.level, candidate.role.value, candidate.asks)
-    return pack(
-        [
-            int(AppKind.JOIN),
-            candidate.address,
-            candidate.blob_address,
-            candidate.s3_address,
-            candidate.asks and is_voter,
-            candidate.version,
-            *(_encode_level(candidate.level) if is_voter else with_role),
-        ]
-    )
-
-
-def encode_members(members: Sequence[RaftMember]) -> bytes:
-    """Encode the reply to an announcement: the member addresses, for a node with an outdated
-    catalog.
-    """
-    rows = [[m.node, m.address, m.blob_address, m.s3_address, m.leaving] for m in members]
-    return pack([int(AppKind.MEMBERS), rows])
-
-
-def encode_scrub_request(request: str) -> bytes:
-    """Encode a request to scrub all of a node's replicas now."""
-    return pack([int(AppKind.SCRUB_REQUEST), request])
-
-
-def encode_scrub_state(state: dict[str, Any]) -> bytes:
-    """Encode the progress of this node's scrub, which peers display unchanged."""
-    return pack([int(AppKind.SCRUB_STATE), state])
-
-
-def decode_app(payload: bytes) -> tuple[AppKind, list[Any]]:
-    """Return a message's kind and its fields, of which there is at least one.
-
-    Raises: InvalidMessage, or its subclass UnknownKind, which is expected during an upgrade.
-    """
-    try:
-        fields = unpack(payload)
-    except PackingError as error:
-        raise InvalidMessage(str(error)) from error
-    if type(fields) is not list or len(fields) < 2 or type(fields[0]) is not int:
-        raise InvalidMessage("invalid message: expected a list that starts with the kind")
-    try:
-        kind = AppKind(fields[0])
-    except ValueError as error:
-        raise UnknownKind(f"unknown kind {fields[0]}") from error
-    return kind, fields[1:]
-
-
-def known_fields(fields: Sequence[Any], kinds: Sequence[type], what: str) -> Sequence[Any]:
-    """Check the types of the fields that this release knows, and drop any later ones.
-
-    Raises: InvalidMessage.
-    """
-    known = fields[: len(kinds)]
-    if [type(one) for one in known] != [*kinds]:
-        expected = ", ".join(kind.__name__ for kind in kinds)
-        raise InvalidMessage(f"invalid {what}: expected ({expected})")
-    return known
-
-
-def _encode_level(level: int) -> Sequence[int]:
-    """Omit the first level, because the first release rejects a message with extra fields."""
-    return () if level == LEVEL_BASE else (level,)
-
-
-def _decode_level(fields: Sequence[Any], at: int) -> int:
-    """Read the feature level, which the first release does not send. Raises: InvalidMessage."""
-    level = fields[at] if len(fields) > at else LEVEL_BASE
-    if type(level) is not int or level < LEVEL_BASE:
-        raise InvalidMessage("invalid feature level: expected a positive integer")
-    return level
-
-
-def _encode_settings(report: NodeReport) -> Sequence[object]:
-    """Return the fields after the level. They are omitted whenever the level is."""
-    if report.master_keys and _encode_level(report.level):
-        return (report.settings, report.master_keys, report.master_keys_needed)
-    return (report.settings,) if report.settings and _encode_level(report.level) else ()
-
-
-def _decode_settings(fields: Sequence[Any], at: int) -> dict[str, str]:
-    """Read the settings, which early releases omit. Skip values that are too long or not
-    strings.
-    """
-    sent = fields[at] if len(fields) > at and type(fields[at]) is dict else {}
-    return {
-        flag: text
-        for flag, text in sent.items()
-        if type(flag) is str and type(text) is str and len(text) <= _ADDRESS_CHARS_MAX
-    }
-
-
-def _decode_key_ids(fields: Sequence[Any], at: int) -> tuple[str, ...]:
-    """Read master key ids, which a node without a master key omits."""
-    sent = fields[at] if len(fields) > at and type(fields[at]) is list else ()
-    return tuple(one for one in sent if type(one) is str and len(one) <= _ADDRESS_CHARS_MAX)
-
-
-def check_rows(rows: object, *, middle_max: int) -> list[tuple[bytes, int, bytes]]:
-    """Validate the (request id, number, bytes) rows of PROPOSALS and ANSWERS. Raises:
-    InvalidMessage.
-    """
-    try:
-        return check_request_rows(rows, number_max=middle_max, size_max_bytes=COMMAND_BYTES_MAX)
-    except PackingError as error:
-        raise InvalidMessage(str(error)) from error
-
-
-def decode_report(fields: Sequence[Any]) -> NodeReport:
-    """Decode a REPORT message. Raises: InvalidMessage."""
-    kinds = (int, list, bool, bool, str, int, int)
-    known = known_fields(fields, kinds, "NodeReport")
-    applied, digests, disk_low, is_fit, version, free, inventory_generation = known
-    if not all(
-        type(row) is list and len(row) == 2 and type(row[0]) is int and type(row[1]) is bytes
-        for row in digests
-    ):
-        raise InvalidMessage("invalid NodeReport: digests must be (int, bytes) pairs")
-    return NodeReport(
-        applied_index=applied,
-        digests=tuple((row[0], row[1]) for row in digests),
-        is_disk_low=disk_low,
-        is_fit=is_fit,
-        version=version,
-        free_bytes=free,
-        inventory_generation=inventory_generation,
-        level=_decode_level(fields, len(kinds)),
-        settings=_decode_settings(fields, len(kinds) + 1),
-        master_keys=_decode_key_ids(fields, len(kinds) + 2),
-        master_keys_needed=_decode_key_ids(fields, len(kinds) + 3),
-    )
-
-
-def decode_join(peer: NodeId, fields: Sequence[Any]) -> JoinCandidate:
-    """Decode a JOIN message. Raises: InvalidMessage."""
-    kinds = (str, str, str, bool, str)
-    known = known_fields(fields, kinds, "join announcement")
-    address, blob_address, s3_address, asks, version = known
-    if max(map(len, (address, blob_address, s3_address, version))) > _ADDRESS_CHARS_MAX:
-        raise InvalidMessage("invalid join announcement: an address is too long")
-    role = Role.VOTER
-    if (added := fields[len(kinds) + 1 :]) and added[0] == Role.STORAGE.value:
-        role, asks = Role.STORAGE, known_fields(added, (str, bool), "join announcement")[1]
-    return JoinCandidate(
-        node=peer,
-        address=address,
-        blob_address=blob_address,
-        s3_address=s3_address,
-        asks=asks,
-        version=version,
-        level=_decode_level(fields, len(kinds)),
-        role=role,
-    )
-
-
-def check_members(fields: Sequence[Any]) -> tuple[RaftMember, ...]:
-    """Decode a MEMBERS message, sorted by node id. Raises: InvalidMessage."""
-    if not fields or type(fields[0]) is not list or len(fields[0]) > MEMBERS_MAX:
-        raise InvalidMessage("invalid member list: expected a list within the size limit")
-    members = []
-    for row in fields[0]:
-        if type(row) is not list:
-            raise InvalidMessage("invalid member: expected a list")
-        known = known_fields(row, (str, str, str, str, bool), "member")
-        node, address, blob_address, s3_address, leaving = known
-        if NODE_ID.fullmatch(node) is None:
-            raise InvalidMessage("invalid member: malformed node id")
-        members.append(
-            RaftMember(
-                node=node,
-                address=address,
-                blob_address=blob_address,
-                s3_address=s3_address,
-                leaving=leaving,
-            )
+    def candidate(self, node: NodeId) -> JoinCandidate:
+        return JoinCandidate(
+            node=node,
+            address=self.address,
+            blob_address=self.blob_address,
+            s3_address=self.s3_address,
+            asks=self.asks_as_voter if self.asks_in_role is None else self.asks_in_role,
+            version=self.version,
+            level=self.level,
+            role=self.role,
         )
-    return tuple(sorted(members, key=lambda member: member.node))
+
+    def encode(self) -> bytes:
+        if self.role is not Role.VOTER:
+            return wire.encode(self)
+        # The first release rejects a message with a level.
+        return self._encode_through("version" if self.level == LEVEL_BASE else "level")
+
+    @staticmethod
+    def sanitize(array: list[Any]) -> None:
+        if array[7:8] != [Role.STORAGE.value]:  # Ignore a role of a later release.
+            del array[7:]
+
+
+class _MemberRow(wire.Extensible, frozen=True):
+    node: wire.Node
+    address: str
+    blob_address: str
+    s3_address: str
+    leaving: bool
+
+
+class Members(Message, frozen=True, tag=9):
+    """The reply to ``Join``: the members' addresses, for a node with an outdated catalog."""
+
+    rows: Annotated[list[_MemberRow], Meta(max_length=MEMBERS_MAX)]
+
+    @classmethod
+    def of(cls, members: Sequence[Member]) -> Members:
+        return cls(
+            [
+                _MemberRow(m.node, m.address, m.blob_address, m.s3_address, m.leaving)
+                for m in members
+            ]
+        )
+
+    def members(self) -> tuple[Member, ...]:
+        return tuple(Member(**asdict(row)) for row in sorted(self.rows, key=lambda row: row.node))
+
+
+class MemberRequest(Message, frozen=True, tag=10):
+    """A membership ``Change``, forwarded to the leader with the root key that signed it."""
+
+    number: int
+    action: str
+    name: str
+    address: str
+    new: str
+    lost: int = 0
+    access_key: str = ""
+    role: str | None = None
+
+    def encode(self) -> bytes:
+        return self._encode_through("access_key" if self.role is None else "role")
+
+
+class MemberAnswer(Message, frozen=True, tag=11):
+    """The leader's ``ChangeResponse`` to the request with the same ``number``."""
+
+    number: int
+    state: str
+    reason: str
+    step: str
+    progress: dict[str, int]
+    eta_ms: int  # Negative if it is unknown.
+    needs_person: object = False
+
+
+class NewClusterKey(Message, frozen=True, tag=31):
+    """The key of a rotation. Send it only while plain connections are refused."""
+
+    text: str
+    rotation: int
+
+    def __repr__(self) -> str:
+        return "NewClusterKey(...)"
+
+
+# --- Scrub and compaction -------------------------------------------------------------------------
+class ScrubRequest(Message, frozen=True, tag=20):
+    """A request to scrub all of a node's replicas now."""
+
+    request: str
+
+
+class ScrubReport(Message, frozen=True, tag=21):
+    """The progress of the sender's scrub, which peers display unchanged."""
+
+    state: dict[Any, Any]
+
+
+class Outcome(msgspec.Struct, frozen=True, kw_only=True):
+    """The size of the catalog's pages around a compaction, and the reason if it failed."""
+
+    before_bytes: int
+    after_bytes: int
+    error: str | None = None
+
+    @classmethod
+    def unchanged(cls, size_bytes: int, error: str | None) -> Outcome:
+        return cls(before_bytes=size_bytes, after_bytes=size_bytes, error=error)
+
+
+Phase = Literal["idle", "waiting", "running"]
+
+
+class CompactionState(msgspec.Struct, frozen=True, kw_only=True):
+    """What a member announces. Its ``requests`` have ended once its ``phase`` is idle."""
+
+    phase: Phase = "idle"
+    turn: str | None = None  # The member that may compact now, in the sender's view.
+    requests: tuple[str, ...] = ()  # The ids of the most recent requests.
+    copied_bytes: int = 0
+    outcome: Outcome | None = None  # Of the last compaction.
+
+
+class CompactionReport(Message, frozen=True, tag=70):
+    state: CompactionState
+
+
+class CompactionRequest(Message, frozen=True, tag=71):
+    request: str
+
+
+# --- Decoding -------------------------------------------------------------------------------------
+KINDS: Final = {kind.__struct_config__.tag: kind for kind in Message.__subclasses__()}
+assert len(KINDS) == len(Message.__subclasses__()), "two messages have the same tag"
+
+
+def decode(payload: bytes) -> Message:
+    """Raises: InvalidMessage, or its subclass UnknownKind, which is expected during an upgrade."""
+    kind, array = _unpack(payload)
+    kind.sanitize(array)
+    return _convert(array, kind)
+
+
+def _unpack(payload: bytes) -> tuple[type[Message], list[Any]]:
+    try:
+        array = unpack(payload)
+    except PackingError as error:
+        raise InvalidMessage(str(error)) from error
+    if type(array) is not list or len(array) < 2 or type(array[0]) is not int:
+        raise InvalidMessage("invalid message: expected a list that starts with the kind")
+    if array[0] not in KINDS:
+        raise UnknownKind(f"unknown kind {array[0]}")
+    return KINDS[array[0]], array
+
+
+def _convert(sent: object, schema: type[_Schema]) -> _Schema:
+    try:
+        return msgspec.convert(sent, schema, builtin_types=(bytes,))
+    except msgspec.ValidationError as error:
+        raise InvalidMessage(f"invalid {schema.__name__}: {error}") from error

@@ -12,11 +12,9 @@ from sos.base.node_id import name_of
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.capacity_types import StorageReport
-from sos.cluster.health.partitions import ConnectivityReport
 from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.leader_transfer import DiskReport
-from sos.cluster.messages import LogEnd, NodeReport
-from sos.cluster.node_tls.messages import TlsReport
+from sos.cluster.messages import ConnectivityReport, LogEnd, NodeReport, TlsReport
 from sos.link.snapshot_progress import SnapshotProgress
 from sos.raft.member_list import MemberList
 

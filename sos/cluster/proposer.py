@@ -29,7 +29,7 @@ from sos.catalog.schema.codec import (
 from sos.catalog.schema.commands import Command, Operation, RaiseLevel
 from sos.catalog.schema.model import NodeId, RequestId
 from sos.catalog.schema.results import Rejection, Result
-from sos.cluster.messages import encode_answers, encode_proposals
+from sos.cluster.messages import Answers, Proposals
 from sos.link.pending import Operations
 from sos.link.protocol import DISKS_FULL, Answer, answer_of, answers_by_frame
 from sos.raft.api import Applied, ProposeOutcome, Refused, RefusedReason
@@ -239,7 +239,7 @@ class Proposer:
         deadline = self._clock.monotonic() + COMMIT_S_MAX
         for row in rows:
             self._forwarded[row[0]] = (leader, origin, deadline)
-        if not self._raft.send_app(leader, encode_proposals(rows)):
+        if not self._raft.send_app(leader, Proposals(rows).encode()):
             for row in rows:
                 del self._forwarded[row[0]]
                 origin.answer(row[0], Answer.NO_LEADER)
@@ -328,7 +328,7 @@ class RemoteOrigin:
         answers, self._answers = self._answers, []
         for rows in answers_by_frame(answers):
             # If the message is lost, the peer sees an unknown outcome and resends the request id.
-            self._raft.send_app(self._peer, encode_answers(rows))
+            self._raft.send_app(self._peer, Answers(rows).encode())
 
 
 class CoreProposals:

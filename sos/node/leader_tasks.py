@@ -232,12 +232,12 @@ class LeaderTasks:
 
     def _send_table(self, views: list[MemberView], peers: Sequence[str]) -> None:
         member = self._member
-        table = leader_table(member, views)
+        table = messages.Table(leader_table(member, views))
         frames: dict[bool, bytes] = {}
         for peer in peers:
             is_released = not member.peers.supports(NodeId(peer), features.LEVEL_TRANSACTIONS)
             if is_released not in frames:
-                frames[is_released] = messages.encode_table(table, is_for_released=is_released)
+                frames[is_released] = table.encode_for_released() if is_released else table.encode()
             member.raft.send_app(peer, frames[is_released])
 
     def _record_recovery(self) -> None:

@@ -15,11 +15,10 @@ from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
 from sos.cluster.health.member_status import reporting_members
-from sos.cluster.health.partitions import ConnectivityReport
 from sos.cluster.health.storage_report import own_storage
 from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.local_member import LocalMember
-from sos.cluster.messages import NodeReport
+from sos.cluster.messages import ConnectivityReport, NodeReport
 from sos.cluster.peer_state import REPORT_S
 from sos.config.model import Config
 from sos.node.gateway_state import GatewayState
@@ -146,10 +145,10 @@ class Reporter:
         member, raft = self.member, self.member.raft
         wall_ms = self._clock.wall_ms()
         payloads = (
-            messages.encode_report(report),
-            messages.encode_disk(disk),
-            messages.encode_clock(wall_ms),
-            messages.encode_log_end(raft.log_end, raft.last_applied),
+            report.encode(),
+            messages.Disk.of(disk).encode(),
+            messages.WallClock(wall_ms).encode(),
+            messages.LogEnd(*raft.log_end, *raft.last_applied).encode(),
         )
         for peer in peers:
             for payload in payloads:
@@ -183,11 +182,11 @@ class Reporter:
         if member.raft.is_leader:
             member.peers.take_unreached(member.node, unreached)
         elif (leader := member.raft.leader) is not None:
-            member.raft.send_app(leader, messages.encode_connectivity(unreached))
+            member.raft.send_app(leader, unreached.encode())
             if member.peers.supports(NodeId(leader), features.LEVEL_TRANSACTIONS):
-                member.raft.send_app(leader, messages.encode_storage(storage))
+                member.raft.send_app(leader, messages.Storage(storage).encode())
             if (progress := member.storage.snapshots.progress()) is not None:
-                member.raft.send_app(leader, messages.encode_snapshot_progress(progress))
+                member.raft.send_app(leader, messages.SnapshotDownload(*progress).encode())
 
 
 def _check_disk_space(member: LocalMember, gateway_state: GatewayState) -> None:

@@ -13,7 +13,7 @@ from sos.catalog.schema.model import NodeId
 from sos.cluster.inbox import Inbox
 from sos.cluster.local_member import LocalMember
 from sos.cluster.master_keys.rotation import MasterKeyRotation
-from sos.cluster.messages import encode_log_end
+from sos.cluster.messages import LogEnd
 from sos.cluster.peer_state import ApplyBacklog
 from sos.cluster.recovery.epoch_fencing import EpochFence
 from sos.cluster.root_key_sync import RootKeySync
@@ -136,7 +136,7 @@ class Replica:
         if member.consensus.ticker.is_stopped:
             return
         # The log end goes first, so that a rolled-back disk is detected before its node can vote.
-        member.raft.send_app(peer, encode_log_end(member.raft.log_end, member.raft.last_applied))
+        member.raft.send_app(peer, LogEnd(*member.raft.log_end, *member.raft.last_applied).encode())
         member.raft.on_connected(peer)
         member.consensus.feeds.announce(peer)
         member.membership.discovery.silent_since[NodeId(peer)] = self.clock.monotonic()

@@ -10,32 +10,14 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from sos.base.clock import Clock
-from sos.base.values import value
 from sos.catalog.schema.model import NodeId
+from sos.cluster.messages import ConnectivityReport
 from sos.raft.member_list import RaftMember
 
 # A shorter partition is not reported, because a restarted member connects to the leader slightly
 # before the others, and reports can be seconds old.
 _PARTITION_S_MIN: Final = 10.0
 _ELECTION_RISK: Final = ", and an election may need it (with three members, the next one does)"
-
-
-@value()
-class ConnectivityReport:
-    """One member's connectivity report.
-
-    ``cores`` lists the members to which it has no connection.
-
-    ``blob_ports`` gives the error for each blob port of a running member that fails. It is keyed by
-    address, because a member that is behind may probe an outdated one.
-
-    ``tried`` lists the members whose blob port has answered since they last connected. An older
-    release sends None.
-    """
-
-    cores: tuple[NodeId, ...]
-    blob_ports: Mapping[str, str]
-    tried: tuple[NodeId, ...] | None = None
 
 
 class PartitionDetector:

@@ -430,7 +430,7 @@ class PeerDiscovery:
             self.relocated.take(own)
             if _addresses_of(own) == _addresses_of(listed):
                 return
-        payload = messages.encode_join(own)
+        payload = messages.Join.of(own).encode()
         for peer in self._transport.connected():
             self._raft.send_app(peer, payload)
 
@@ -445,7 +445,7 @@ class PeerDiscovery:
             candidate = replace(candidate, asks=False)
         self.announcements.take(candidate)
         if self.is_listed:
-            payload = messages.encode_members(self._raft.members.members)
+            payload = messages.Members.of(self._raft.members.members).encode()
             self._raft.send_app(candidate.node, payload)
 
     def take_members(self, members: tuple[RaftMember, ...]) -> None:

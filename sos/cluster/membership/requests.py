@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from typing import Any, Final, Protocol
+
+from msgspec.structs import asdict
 
 from sos.base.features import LEVEL, LEVEL_TRANSACTIONS
 from sos.base.node_id import name_of
-from sos.base.packing import pack
 from sos.catalog.schema.model import NodeId
 from sos.cluster.membership.change_types import (
     ROLES_NEED_UPGRADE,
@@ -21,7 +22,7 @@ from sos.cluster.membership.change_types import (
 )
 from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.promotion import LeaderView
-from sos.cluster.messages import AppKind, InvalidMessage, known_fields
+from sos.cluster.messages import InvalidMessage, MemberAnswer, MemberRequest
 from sos.net.address import parse_address
 from sos.net.resolver import Resolved, Resolver
 from sos.raft.member_list import MemberList
@@ -226,74 +227,45 @@ class ChangeRequests:
         self._barrier(passed)
 
     # --- Messages from peers ----------------------------------------------------------------------
-    def take(self, peer: NodeId, kind: AppKind, fields: Sequence[Any]) -> None:
-        """Handle a forwarded request, or the leader's response to one. Raises: InvalidMessage."""
-        if kind is AppKind.MEMBER_REQUEST:
-            number, change, access_key = _decode_request(fields)
-            if self._raft.is_leader:
-                self._decide(
-                    change,
-                    access_key,
-                    lambda answer: self._send(peer, _encode_response(number, answer)),
-                )
-            else:
-                self._send(peer, _encode_response(number, _NO_LEADER))
+    def take_request(self, peer: NodeId, request: MemberRequest) -> None:
+        """Handle a forwarded request. Raises: InvalidMessage."""
+        try:
+            change = parse_change(asdict(request))
+        except BadChange as error:
+            raise InvalidMessage(str(error)) from error
+
+        def answered(answer: ChangeResponse) -> None:
+            self._raft.send_app(peer, _encode_response(request.number, answer))
+
+        if self._raft.is_leader:
+            self._decide(change, request.access_key, answered)
         else:
-            number, answer = _decode_response(fields)
-            answered = self._waiting.get(number)
-            if answered is not None:
-                answered(answer)
+            answered(_NO_LEADER)
 
-    def _send(self, peer: NodeId, payload: bytes) -> None:
-        self._raft.send_app(peer, payload)
+    def take_answer(self, sent: MemberAnswer) -> None:
+        """Handle the leader's response to a forwarded request. Raises: InvalidMessage."""
+        is_known = sent.state in {state.value for state in ChangeState}
+        if not is_known or len(sent.reason + sent.step) > _TEXT_CHARS_MAX:
+            raise InvalidMessage("invalid member change response: unknown state or oversized text")
+        answer = ChangeResponse(
+            state=ChangeState(sent.state),
+            reason=sent.reason,
+            step=sent.step,
+            progress=sent.progress,
+            eta_s=None if sent.eta_ms < 0 else sent.eta_ms / 1000,
+            needs_person=sent.needs_person is True,
+        )
+        if (answered := self._waiting.get(sent.number)) is not None:
+            answered(answer)
 
 
-# --- Wire format ----------------------------------------------------------------------------------
 def _encode_request(number: int, change: Change, access_key: str) -> bytes:
-    fields = [number, change.action.value, change.name, change.address, change.new]
-    added = [change.lost, access_key]  # Older releases ignore these fields.
-    role = [] if change.role is None else [change.role.value]
-    return pack([int(AppKind.MEMBER_REQUEST), *fields, *added, *role])
-
-
-def _decode_request(fields: Sequence[Any]) -> tuple[int, Change, str]:
-    """Decode a request into its number, change and access key. Raises: InvalidMessage."""
-    known = known_fields(fields, (int, str, str, str, str), "a member change")
-    number, action, name, address, new = known
-    added = fields[len(known) :]
-    lost = added[0] if added else 0
-    access_key = added[1] if len(added) > 1 else ""
-    if not isinstance(access_key, str):
-        raise InvalidMessage("invalid member change: the access key is not a string")
-    document = {"action": action, "name": name, "address": address, "new": new, "lost": lost}
-    document["role"] = added[2] if len(added) > 2 else None
-    try:
-        return number, parse_change(document), access_key
-    except BadChange as error:
-        raise InvalidMessage(str(error)) from error
+    texts = (change.action.value, change.name, change.address, change.new)
+    role = None if change.role is None else change.role.value
+    return MemberRequest(number, *texts, change.lost, access_key, role).encode()
 
 
 def _encode_response(number: int, answer: ChangeResponse) -> bytes:
+    texts = (answer.state.value, answer.reason, answer.step)
     eta_ms = -1 if answer.eta_s is None else round(answer.eta_s * 1000)
-    fields = [number, answer.state.value, answer.reason, answer.step, dict(answer.progress), eta_ms]
-    return pack([int(AppKind.MEMBER_ANSWER), *fields, answer.needs_person])
-
-
-def _decode_response(fields: Sequence[Any]) -> tuple[int, ChangeResponse]:
-    """Decode a response and its request number. Raises: InvalidMessage."""
-    kinds = (int, str, str, str, dict, int)
-    known = known_fields(fields, kinds, "an answer to a member change")
-    number, state, reason, step, progress, eta_ms = known
-    added = fields[len(known) :]  # Older releases send no further fields.
-    if not all(type(key) is str and type(count) is int for key, count in progress.items()):
-        raise InvalidMessage("invalid member change response: progress must map names to integers")
-    if state not in {one.value for one in ChangeState} or len(reason + step) > _TEXT_CHARS_MAX:
-        raise InvalidMessage("invalid member change response: unknown state or oversized text")
-    return number, ChangeResponse(
-        state=ChangeState(state),
-        reason=reason,
-        step=step,
-        progress=progress,
-        eta_s=None if eta_ms < 0 else eta_ms / 1000,
-        needs_person=bool(added) and added[0] is True,
-    )
+    return MemberAnswer(number, *texts, dict(answer.progress), eta_ms, answer.needs_person).encode()

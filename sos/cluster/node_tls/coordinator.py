@@ -23,9 +23,9 @@ from sos.catalog.schema.tables import NODE_TLS
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.feature_gate import FeatureGate
 from sos.cluster.health.status_types import NodeTlsStatus
+from sos.cluster.messages import NewClusterKey, Tls, TlsReport
 from sos.cluster.node_tls.key_state import ClusterKey
 from sos.cluster.node_tls.local import LocalTls
-from sos.cluster.node_tls.messages import TlsReport, encode_cluster_key, encode_tls_report
 from sos.cluster.peer_state import PeerState
 from sos.cluster.proposer import CoreProposals
 from sos.raft.node import RaftNode
@@ -81,14 +81,15 @@ class TlsCoordinator:
             are_settings_outdated=self.local.are_settings_outdated,
         )
         self._peers.take_tls(self._node, report)
-        payload = encode_tls_report(report)
+        payload = Tls(report).encode()
         for peer in self._connected():
             self._raft.send_app(peer, payload)
         if record is not None and self._holds_key_in_rotation(record):
             assert not self.local.credentials.allows_plain
             for node, other in self._reports().items():
                 if node != self._node and other and other.trusted_rotation != record.rotation:
-                    self._raft.send_app(node, encode_cluster_key(self.local.state.newest))
+                    key = self.local.state.newest
+                    self._raft.send_app(node, NewClusterKey(key.text, key.rotation).encode())
 
     def take_key(self, sender: NodeId, key: ClusterKey) -> None:
         """Trust the key of the running rotation. The sender repeats a key that comes too early."""

@@ -303,7 +303,7 @@ def _resolve_survivor(text: str, members: MemberList, *, may_be_new: bool) -> Ra
         return replace(listed, leaving=False)
     if may_be_new and address and NODE_ID.fullmatch(node):
         # The other addresses arrive with the log of a survivor that knows this member.
-        return RaftMember(node=node, address=address)
+        return RaftMember(node=NodeId(node), address=address)
     names = ", ".join(member.node for member in members.members)
     raise StartRefused(f"--only: {text!r} is not a member: {names}")
 

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Sequence
 
 from sos.cluster import messages
-from sos.cluster.messages import AppKind, CommitProgress, InvalidMessage, MemberProgress
+from sos.cluster.messages import CommitProgress, InvalidMessage, MemberProgress
 from sos.raft.api import NodeId
 from sos.raft.messages import App, decode
 
@@ -40,10 +40,7 @@ class RebuildQuorum:
         if not isinstance(message, App):
             return
         try:
-            kind, fields = messages.decode_app(message.payload)
-            if kind is not AppKind.TABLE:
-                return
-            progress = messages.decode_commit_progress(fields)
+            progress = messages.decode_commit_progress(message.payload)
         except InvalidMessage:
             return
         self._evaluate(peer, progress)

@@ -12,32 +12,19 @@ from math import inf
 from pathlib import Path
 from typing import Final
 
-import msgspec
-
 from sos.base.clock import Clock
 from sos.base.errors import EXIT_DISK, Corruption, FatalStop, Shortage
 from sos.base.failpoints import hit
 from sos.base.telemetry import log
-from sos.catalog.store.catalog_store import CatalogStore, Space
+from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import LmdbError
 from sos.cluster.health.disk_space import DiskSpaceMonitor
+from sos.cluster.messages import Outcome
 from sos.cluster.schedulers.snapshot_install import encode_point, installed_at
 from sos.host.io_errors import is_disk_fault
 
 _RETRY_S: Final = 60.0  # Each attempt delays deletes and reads.
 _RETRY_FACTOR: Final = 100  # Failed automatic attempts take at most 1% of the time.
-
-
-class Outcome(msgspec.Struct, frozen=True, kw_only=True):
-    """The size of the catalog's pages around a compaction, and the reason if it failed."""
-
-    before_bytes: int
-    after_bytes: int
-    error: str | None = None
-
-    @classmethod
-    def unchanged(cls, space: Space, error: str | None) -> Outcome:
-        return cls(before_bytes=sum(space), after_bytes=sum(space), error=error)
 
 
 class Compaction:
@@ -155,7 +142,7 @@ class Compaction:
             log.warning("core.catalog.not_compacted", why=why)
             self._failed_at = self._clock.monotonic()
             self._attempt_s = self._failed_at - began_s
-            self.outcome = Outcome.unchanged(space, why)
+            self.outcome = Outcome.unchanged(sum(space), why)
             await asyncio.to_thread(file.unlink, missing_ok=True)
             return
         log.info("core.catalog.compacted", bytes=space.live_bytes, freed_bytes=space.free_bytes)

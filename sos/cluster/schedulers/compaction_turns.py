@@ -12,18 +12,21 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Any, Final, Literal
-
-import msgspec
+from typing import Final
 
 from sos.base.clock import Clock
 from sos.base.limits import MIB
-from sos.base.packing import pack
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore, Space
 from sos.cluster.health.disk_space import DiskSpaceMonitor
-from sos.cluster.messages import AppKind, InvalidMessage
-from sos.cluster.schedulers.compaction import Compaction, Outcome
+from sos.cluster.messages import (
+    CompactionReport,
+    CompactionRequest,
+    CompactionState,
+    Outcome,
+    Phase,
+)
+from sos.cluster.schedulers.compaction import Compaction
 
 # An automatic compaction stops delaying requests before their read barriers time out.
 PAUSE_S_MAX: Final = 2.0
@@ -33,18 +36,6 @@ _SMALL_SHARE: Final = 0.01
 _HAND_OVER_BYTES: Final = 64 * MIB  # A smaller catalog is copied faster than a leader changes.
 _FRESH_S: Final = 3.0
 _REQUESTS_KEPT: Final = 8
-
-Phase = Literal["idle", "waiting", "running"]
-
-
-class CompactionState(msgspec.Struct, frozen=True, kw_only=True):
-    """What a member announces. Its ``requests`` have ended once its ``phase`` is idle."""
-
-    phase: Phase = "idle"
-    turn: str | None = None  # The member that may compact now, in the sender's view.
-    requests: tuple[str, ...] = ()  # The ids of the most recent requests.
-    copied_bytes: int = 0
-    outcome: Outcome | None = None  # Of the last compaction.
 
 
 class IdleSpace:
@@ -131,7 +122,7 @@ class CompactionTurns:
             error = f"the copy does not fit: free {lacking_bytes // MIB + 1} MiB on its disk"
         else:
             return
-        self._compaction.outcome = Outcome.unchanged(space, error)
+        self._compaction.outcome = Outcome.unchanged(sum(space), error)
         self._is_requested = False
 
     def _start(self, space: Space, hand_over: Callable[[], bool]) -> None:
@@ -172,16 +163,11 @@ class CompactionTurns:
         state = self.state_of(self._node)
         if repeats or state != self._announced:
             self._announced = state
-            payload = pack([int(AppKind.COMPACTION_STATE), msgspec.to_builtins(state)])
+            payload = CompactionReport(state).encode()
             for peer in self._peers():
                 self._send(peer, payload)
 
-    def take_state(self, peer: NodeId, fields: Sequence[Any]) -> None:
-        """Handle a COMPACTION_STATE message. Raises: InvalidMessage."""
-        try:
-            state = msgspec.convert(fields[0], CompactionState)
-        except msgspec.ValidationError as error:
-            raise InvalidMessage(f"invalid CompactionState: {error}") from error
+    def take_state(self, peer: NodeId, state: CompactionState) -> None:
         self._states[peer] = (self._clock.monotonic(), state)
         if self._turn() != self._announced.turn:
             self._announce(repeats=False)
@@ -196,7 +182,7 @@ class CompactionTurns:
         if node == self._node:
             self.take_request(request)
         else:
-            self._send(node, pack([int(AppKind.COMPACTION_REQUEST), request]))
+            self._send(node, CompactionRequest(request).encode())
 
     def take_request(self, request: str) -> None:
         """Handle a COMPACTION_REQUEST message. The state is the answer, also to a repeated one."""

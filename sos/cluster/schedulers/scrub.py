@@ -73,11 +73,11 @@ class ScrubScheduler:
         now = self._clock.monotonic()
         state = self.own()
         if state != self._sent_state or now - self._sent_at >= _BROADCAST_S:
-            self._broadcast(messages.encode_scrub_state(state))
+            self._broadcast(messages.ScrubReport(state).encode())
             self._sent_state, self._sent_at = state, now
             # A peer may have just connected.
             if self._repeated is not None and now < self._repeated[1]:
-                self._broadcast(messages.encode_scrub_request(self._repeated[0]))
+                self._broadcast(messages.ScrubRequest(self._repeated[0]).encode())
 
     def _ended(self, outcome: ScrubFigures | JobFailed) -> None:
         if isinstance(outcome, JobFailed):
@@ -101,7 +101,7 @@ class ScrubScheduler:
         if request not in self._requests:
             self._enqueue(request)
         self._repeated = (request, self._clock.monotonic() + _REPEAT_S)
-        self._broadcast(messages.encode_scrub_request(request))
+        self._broadcast(messages.ScrubRequest(request).encode())
         self.update()
         return request
 

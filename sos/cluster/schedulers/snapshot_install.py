@@ -25,7 +25,7 @@ from sos.catalog.store.catalog_store import (
 )
 from sos.cluster.jobs import Jobs, JobSlot
 from sos.cluster.member_list import to_raft_list
-from sos.cluster.messages import encode_hold_log, encode_point_question
+from sos.cluster.messages import HoldLog, PointQuestion
 from sos.cluster.schedulers.log_holds import RENEW_S
 from sos.cluster.schedulers.transfer_rate import RecentRate
 from sos.link.jobs import JobFailed
@@ -214,7 +214,7 @@ class SnapshotFetch:
 
     def _send_hold(self, holders: Sequence[NodeId], fetch: int) -> None:
         for node in holders:
-            self._raft.send_app(node, encode_hold_log(fetch))
+            self._raft.send_app(node, HoldLog(fetch).encode())
 
     async def _fetch_and_install(self, leader: NodeId, peer: NodeId) -> bool:
         path = await self._slot.run(FetchSnapshot(peer), self._take_progress)
@@ -261,7 +261,7 @@ class SnapshotFetch:
 
     async def _ask_point(self, peer: NodeId, index: int) -> SnapshotPoint | None:
         self._point = self._loop.create_future()
-        if not self._raft.send_app(peer, encode_point_question(index)):
+        if not self._raft.send_app(peer, PointQuestion(index).encode()):
             return None
         try:
             async with asyncio.timeout(_POINT_S_MAX):

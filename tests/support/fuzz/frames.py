@@ -19,10 +19,9 @@ from sos.catalog.schema.codec import (
     decode_result,
     encode_command,
 )
-from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
 from sos.cluster.bootstrap import formation_messages
-from sos.cluster.messages import AppKind, InvalidMessage
+from sos.cluster.messages import InvalidMessage
 from sos.link import protocol
 from sos.peer.compat import blob as released_blob
 from sos.peer.frames import FrameError
@@ -30,31 +29,12 @@ from sos.raft import messages as raft_messages
 from sos.raft.messages import MessageRefused
 from sos.s3.http.parser import WireError
 
-_PEER: Final = NodeId("n2@0000000000000002")
-# The decoders that ``sos.cluster.inbox`` uses.
-_FIELDS: Final[dict[AppKind, Callable[[list[Any]], object]]] = {
-    AppKind.PROPOSALS: lambda fields: messages.check_rows(fields[0], middle_max=1 << 62),
-    AppKind.ANSWERS: lambda fields: messages.check_rows(fields[0], middle_max=255),
-    AppKind.REPORT: messages.decode_report,
-    AppKind.DISK: messages.decode_disk,
-    AppKind.LOG_END: messages.decode_log_end,
-    AppKind.UNREACHED: messages.decode_connectivity,
-    AppKind.CATALOG_COPY: messages.decode_snapshot_progress,
-    AppKind.JOIN: lambda fields: messages.decode_join(_PEER, fields),
-    AppKind.MEMBERS: messages.check_members,
-}
-
 
 def _raft(data: bytes) -> object:
     """Decode a Raft message and check that it survives a round trip."""
     message = raft_messages.decode(data)
     assert raft_messages.decode(raft_messages.encode(message)) == message
     return message
-
-
-def _core(data: bytes) -> object:
-    kind, fields = messages.decode_app(data)
-    return kind, _FIELDS[kind](fields) if kind in _FIELDS else None
 
 
 def _blob(data: bytes) -> object:
@@ -106,7 +86,7 @@ def _with_declared_errors(decode: Callable[[bytes], object], *declared: type[Exc
 DECODERS: Final[dict[str, Callable[[bytes], object]]] = {
     "frame_blob": _with_declared_errors(_blob, FrameError),
     "frame_catalog": _with_declared_errors(_catalog, PackingError),
-    "frame_core": _with_declared_errors(_core, InvalidMessage, PackingError),
+    "frame_core": _with_declared_errors(messages.decode, InvalidMessage),
     "frame_formation": _with_declared_errors(formation_messages.decode, MessageRefused),
     "frame_link": _with_declared_errors(_link, protocol.ProtocolError),
     "frame_raft": _with_declared_errors(_raft, MessageRefused),

@@ -26,7 +26,7 @@ from sos.base.features import (
     LEVEL_RECOVERY_EPOCH,
     LEVEL_UNKNOWN,
 )
-from sos.base.packing import pack
+from sos.base.packing import pack, unpack
 from sos.catalog.integrity.probe import probe
 from sos.catalog.schema import keys
 from sos.catalog.schema.codec import command_level, decode_command, encode_command, encode_entry
@@ -39,7 +39,7 @@ from sos.cluster import messages
 from sos.cluster.bootstrap.identity import DataDirectory, read_identity
 from sos.cluster.membership.join_candidates import JoinCandidate
 from sos.cluster.membership.promotion import LeaderView, Wait, learners, next_step
-from sos.cluster.messages import AppKind, InvalidMessage, NodeReport, UnknownKind
+from sos.cluster.messages import InvalidMessage, NodeReport, UnknownKind
 from sos.cluster.peer_state import PeerState
 from sos.cluster.proposer import Proposer
 from sos.cluster.recovery import quarantine
@@ -429,40 +429,39 @@ def _join_candidate(level: int = LEVEL_BASE) -> JoinCandidate:
 
 def test_a_setting_of_any_length_is_not_passed_on() -> None:
     """Domains are forwarded to gateways, and one that overflows a frame would stop the core."""
-    _, fields = messages.decode_app(messages.encode_report(_report(2)))
+    _, *fields = unpack(_report(2).encode())
     reported = {"--s3-domain": "a." * 200, "--s3-superset": "true"}
-    assert messages.decode_report([*fields, reported]).settings == {"--s3-superset": "true"}
+    assert messages.decode(pack([3, *fields, reported])).settings == {"--s3-superset": "true"}
 
 
 def test_messages_of_another_release_are_understood() -> None:
     """In a rolling upgrade, extra fields and unknown kinds are ignored and missing fields
     default.
     """
-    kind, fields = messages.decode_app(messages.encode_report(_report(2)))
-    assert kind is AppKind.REPORT
-    assert messages.decode_report([*fields, "more", {}]) == _report(2)
-    _, first = messages.decode_app(messages.encode_report(_report(LEVEL_BASE)))
+    _, *fields = unpack(_report(2).encode())
+    assert messages.decode(pack([3, *fields, "more", {}])) == _report(2)
+    _, *first = unpack(_report(LEVEL_BASE).encode())
     assert first == fields[:-1], "as the first release says and reads it"
-    assert messages.decode_report(first) == _report(LEVEL_BASE)
+    assert messages.decode(pack([3, *first])) == _report(LEVEL_BASE)
     with pytest.raises(InvalidMessage):
-        messages.decode_report(fields[:-2])
+        messages.decode(pack([3, *fields[:-2]]))
     with pytest.raises(InvalidMessage):
-        messages.decode_report([*fields[:-1], "no level"])
+        messages.decode(pack([3, *fields[:-1], "no level"]))
 
-    _, fields = messages.decode_app(messages.encode_join(_join_candidate(2)))
+    _, *fields = unpack(messages.Join.of(_join_candidate(2)).encode())
     node = _join_candidate().node
-    assert messages.decode_join(node, [*fields, "more"]) == _join_candidate(2)
-    assert messages.decode_join(node, fields[:-1]) == _join_candidate(LEVEL_BASE)
+    assert messages.decode(pack([8, *fields, "more"])).candidate(node) == _join_candidate(2)
+    assert messages.decode(pack([8, *fields[:-1]])).candidate(node) == _join_candidate(LEVEL_BASE)
 
     members = [RaftMember(node=N1, address="a:1"), RaftMember(node=N2, address="b:1")]
-    _, (rows,) = messages.decode_app(messages.encode_members(members))
+    tag, rows = unpack(messages.Members.of(members).encode())
     longer = [[*row, "more"] for row in rows]
-    assert messages.check_members([longer, "more"]) == tuple(members)
+    assert messages.decode(pack([tag, longer, "more"])).members() == tuple(members)
 
     with pytest.raises(UnknownKind):
-        messages.decode_app(pack([120, "of a later release"]))
+        messages.decode(pack([120, "of a later release"]))
     with pytest.raises(InvalidMessage) as garbage:
-        messages.decode_app(pack("garbage"))
+        messages.decode(pack("garbage"))
     assert not isinstance(garbage.value, UnknownKind)
 
 

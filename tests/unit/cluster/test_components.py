@@ -32,18 +32,12 @@ from sos.catalog.schema.commands import (
 )
 from sos.catalog.schema.model import AccessKeyId, BlobId, NodeId
 from sos.catalog.schema.results import Done, Rejection, Result
+from sos.cluster import messages
 from sos.cluster.clocks import is_clock_off
 from sos.cluster.health.digests import check_digests, diverged_members
 from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.messages import (
-    AppKind,
-    InvalidMessage,
     NodeReport,
-    check_rows,
-    decode_app,
-    decode_report,
-    encode_proposals,
-    encode_report,
 )
 from sos.cluster.peer_state import REPORT_S, ApplyBacklog, PeerState, check_leader
 from sos.cluster.proposer import CoreProposals, Proposer, RemoteOrigin
@@ -277,9 +271,7 @@ def test_followers_forward_and_answer_unknown_when_the_leader_is_lost() -> None:
         proposer = Proposer(raft, clock=clock)
         rows = _rows(4)
         proposer.submit(rows[:1], origin)
-        kind, fields = decode_app(raft.sent[0][1])
-        assert kind is AppKind.PROPOSALS
-        assert check_rows(fields[0], middle_max=9) == rows[:1]
+        assert messages.decode(raft.sent[0][1]) == messages.Proposals(rows[:1])
         proposer.take_answers(N2, [(rows[0][0], int(Answer.RESULT), b"r")])
         proposer.submit(rows[1:2], origin)
         proposer.abandon_forwarded(lambda leader: leader == N2)
@@ -772,30 +764,6 @@ def test_leader_table_expires() -> None:
     assert peers.table(N2) is None
     clock.advance(10)
     assert peers.table(N1) is None
-
-
-@given(st.binary(max_size=200))
-def test_hostile_messages_are_refused(data: bytes) -> None:
-    """Arbitrary bytes from a faulty peer raise only InvalidMessage."""
-    try:
-        kind, fields = decode_app(data)
-        if kind is AppKind.REPORT:
-            decode_report(fields)
-        else:
-            check_rows(fields[0], middle_max=3)
-    except InvalidMessage:
-        return
-
-
-def test_message_round_trips() -> None:
-    report = _report({1024: b"a"})
-    kind, fields = decode_app(encode_report(report))
-    assert kind is AppKind.REPORT
-    assert decode_report(fields) == report
-    kind, fields = decode_app(encode_proposals(_rows(2)))
-    assert check_rows(fields[0], middle_max=1) == _rows(2)
-    with pytest.raises(InvalidMessage):
-        check_rows([[b"short", 0, b""]], middle_max=1)
 
 
 def test_end_of_a_backlog_is_signalled_once() -> None:

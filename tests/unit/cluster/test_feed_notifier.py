@@ -1,7 +1,8 @@
 """Only watched buckets end a batch early, and gateways learn only of visible events."""
 
+from sos.cluster import messages
 from sos.cluster.feed_notifier import FeedNotifier
-from sos.cluster.messages import decode_app, decode_watched_feeds, encode_apply_now
+from sos.cluster.messages import ApplyNow
 from sos.link.protocol import Watch
 
 
@@ -31,7 +32,7 @@ class Core:
         return self.calls
 
     def _broadcast(self, payload):
-        self.announced.append(decode_watched_feeds(decode_app(payload)[1]))
+        self.announced.append(frozenset(messages.decode(payload).bucket_ids))
 
     def apply_promptly(self, index):
         self.calls.append(("commit", index))
@@ -70,7 +71,7 @@ def test_the_leader_hurries_only_the_followers_that_watch_the_bucket():
     core = Core()
     core.feeds.set_peer_watches("a", frozenset({1}))
     core.feeds.set_peer_watches("b", frozenset({2}))
-    assert core.apply(5, 1) == [("heartbeat", "a"), ("a", encode_apply_now(5))]
+    assert core.apply(5, 1) == [("heartbeat", "a"), ("a", ApplyNow(5).encode())]
     core.is_leader = False
     assert core.apply(6, 1) == []
 

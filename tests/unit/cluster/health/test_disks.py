@@ -13,12 +13,14 @@ import pytest
 
 from sos.base.clock import ManualClock
 from sos.base.limits import ENTRY_BYTES_MAX, GIB, JOURNAL_KEPT_BYTES_MIN, JOURNAL_SEGMENT_BYTES, MIB
+from sos.base.packing import pack
 from sos.catalog.schema.model import NodeId
+from sos.cluster import messages
 from sos.cluster.health.disk_latency import SyncTimes, TimedDisk
 from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.health.metrics import directory_bytes
 from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor
-from sos.cluster.messages import AppKind, InvalidMessage, decode_app, decode_disk, encode_disk
+from sos.cluster.messages import Disk, InvalidMessage
 from sos.config.disk_sizes import sizes_for
 from sos.config.model import TestConfig
 
@@ -248,12 +250,10 @@ def test_sizes_scale_with_the_disk_unless_overridden() -> None:
 
 @pytest.mark.parametrize("disk", [SLOW, FULL])
 def test_disk_report_round_trips(disk: DiskReport) -> None:
-    kind, fields = decode_app(encode_disk(disk))
-    assert kind is AppKind.DISK
-    assert decode_disk(fields) == disk
+    assert messages.decode(Disk.of(disk).encode()).report() == disk
 
 
 @pytest.mark.parametrize("fields", [[], [1], [True, True], [1, 1], ["1", False]])
 def test_malformed_disk_report_is_rejected(fields: list[object]) -> None:
     with pytest.raises(InvalidMessage):
-        decode_disk(fields)
+        messages.decode(pack([16, *fields]))

@@ -5,9 +5,11 @@ from __future__ import annotations
 import pytest
 
 from sos.base.clock import ManualClock
+from sos.base.packing import pack
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
-from sos.cluster.health.partitions import ConnectivityReport, PartitionDetector
+from sos.cluster.health.partitions import PartitionDetector
+from sos.cluster.messages import ConnectivityReport
 from sos.raft.member_list import RaftMember
 
 _MEMBERS = [
@@ -55,15 +57,15 @@ def test_member_that_is_down_is_not_a_partition() -> None:
 def test_malformed_connectivity_report_is_rejected(fields: list[object]) -> None:
     """An authenticated peer may still be faulty."""
     with pytest.raises(messages.InvalidMessage):
-        messages.decode_connectivity(fields)
+        messages.decode(pack([22, *fields]))
 
 
 def test_a_member_of_an_older_release_is_not_waited_for() -> None:
     """An older release does not report its probes, so the doctor would wait for them forever."""
     cuts = PartitionDetector(ManualClock())
     older, newer = (
-        messages.decode_connectivity([[], {}]),
-        messages.decode_connectivity([[], {}, [N2]]),
+        messages.decode(pack([22, [], {}])),
+        messages.decode(pack([22, [], {}, [N2]])),
     )
 
     cuts.update(_MEMBERS, {N2: older, N3: newer})

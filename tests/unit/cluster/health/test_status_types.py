@@ -2,6 +2,7 @@
 
 import pytest
 
+from sos.base.packing import pack, unpack
 from sos.cluster import messages
 from sos.cluster.health.status_types import (
     ClusterStatus,
@@ -35,24 +36,24 @@ def test_status_survives_a_round_trip(status):
 
 def test_table_survives_a_round_trip():
     table = LeaderTable(members=[ROW], acknowledged_index=7, warnings=["w"], risk=[0, None])
-    _, fields = messages.decode_app(messages.encode_table(table))
-    assert messages.decode_table(fields) == table
+    _, *fields = unpack(messages.Table(table).encode())
+    assert messages.decode(pack([4, *fields])).table == table
 
 
 def test_released_peer_gets_the_table_of_its_release():
     table = LeaderTable(members=[ROW])
-    _, (document,) = messages.decode_app(messages.encode_table(table, is_for_released=True))
+    _, document = unpack(messages.Table(table).encode_for_released())
     assert list(document) == ["members", "acknowledged_index", "waiting", "warnings", "risk"]
     assert list(document["members"][0])[-1] == "settings"
-    assert messages.decode_table([document]) == table
+    assert messages.decode(pack([4, document])).table == table
 
 
 def test_unknown_fields_are_ignored_and_missing_fields_take_defaults():
-    table = messages.decode_table([{"members": [{"name": "n1", "later": 1}], "later": 2}])
+    table = messages.decode(pack([4, {"members": [{"name": "n1", "later": 1}], "later": 2}])).table
     assert table == LeaderTable(members=[MemberStatus(name="n1")])
 
 
 @pytest.mark.parametrize("table", [5, {"members": [1]}, {"members": [{"name": 1}]}])
 def test_malformed_table_is_rejected(table):
     with pytest.raises(messages.InvalidMessage):
-        messages.decode_table([table])
+        messages.decode(pack([4, table]))

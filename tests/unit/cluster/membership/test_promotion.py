@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from sos.base.clock import ManualClock
+from sos.base.packing import pack, unpack
 from sos.catalog.schema.model import NodeId, Removal
 from sos.cluster import messages
 from sos.cluster.membership.join_candidates import JoinCandidate, JoinCandidates
@@ -174,18 +175,15 @@ def test_silent_and_disconnected_candidates_expire() -> None:
 
 def test_join_messages_are_validated() -> None:
     """P20: a message that does not match the schema is refused as a whole."""
-    kind, fields = messages.decode_app(messages.encode_join(WIPED))
-    assert kind is messages.AppKind.JOIN
-    assert messages.decode_join(WIPED.node, fields) == WIPED
-    kind, rows = messages.decode_app(messages.encode_members(THREE.members))
-    assert kind is messages.AppKind.MEMBERS
-    assert messages.check_members(rows) == THREE.members
+    _, *fields = unpack(messages.Join.of(WIPED).encode())
+    assert messages.decode(pack([8, *fields])).candidate(WIPED.node) == WIPED
+    assert messages.decode(messages.Members.of(THREE.members).encode()).members() == THREE.members
     for bad in ([], [1, "", "", True, ""], ["x" * 1000, "", "", True, ""]):
         with pytest.raises(messages.InvalidMessage):
-            messages.decode_join(WIPED.node, bad)
+            messages.decode(pack([8, *bad])).candidate(WIPED.node)
     for wrong in ([], ["x"], [[["a@1", "", "", "", False]]], [[[_node("a"), "", "", ""]]]):
         with pytest.raises(messages.InvalidMessage):
-            messages.check_members(wrong)
+            messages.decode(pack([9, *wrong]))
 
 
 def test_no_promotion_while_a_member_advertises_a_wildcard_address() -> None:

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from sos.base.packing import PackingError, pack
+from sos.base.packing import PackingError, pack, unpack
 from sos.base.roles import Role
 from sos.catalog.schema import codec
 from sos.catalog.schema.model import Removal
@@ -76,10 +76,10 @@ def test_list_with_an_unknown_role_is_rejected(role):
 
 def test_older_leader_does_not_see_a_storage_node_ask_to_join():
     (candidate,) = storage_candidate("n4")["candidates"].values()
-    _, fields = messages.decode_app(messages.encode_join(candidate))
+    _, *fields = unpack(messages.Join.of(candidate).encode())
 
-    assert messages.decode_join(candidate.node, fields) == candidate
-    assert not messages.decode_join(candidate.node, fields[:6]).asks
+    assert messages.decode(pack([8, *fields])).candidate(candidate.node) == candidate
+    assert not messages.decode(pack([8, *fields[:6]])).candidate(candidate.node).asks
 
 
 def test_storage_nodes_are_in_no_majority():

@@ -9,7 +9,6 @@ import pytest
 from sos.base.packing import pack
 from sos.cluster import messages
 from sos.cluster.health.status_types import LeaderTable, MemberStatus
-from sos.cluster.messages import AppKind
 from sos.cluster.recovery.rebuild_quorum import RebuildQuorum
 from sos.raft.messages import APP_BYTE
 
@@ -37,7 +36,7 @@ def _may_rebuild_after(*payloads: bytes) -> bool:
 
 
 def _table(rows: list[Any], **fields: object) -> bytes:
-    return pack([int(AppKind.TABLE), {"members": rows, "warnings": [], **fields}])
+    return pack([messages.Table.__struct_config__.tag, {"members": rows, "warnings": [], **fields}])
 
 
 @pytest.mark.parametrize(
@@ -78,13 +77,13 @@ def test_acknowledged_index_overrides_the_leaders_applied_index(
 
 
 def test_other_and_malformed_messages_are_ignored() -> None:
-    assert not _may_rebuild_after(b"", b"\xc1", messages.encode_clock(5), _table([1]))
+    assert not _may_rebuild_after(b"", b"\xc1", messages.WallClock(5).encode(), _table([1]))
 
 
 def test_the_table_of_this_release_carries_the_facts_that_recovery_needs() -> None:
     rows = [MemberStatus(**_row(node)) for node in (A, B, C)]
     table = LeaderTable(members=rows, acknowledged_index=10)
-    assert _may_rebuild_after(messages.encode_table(table))
+    assert _may_rebuild_after(messages.Table(table).encode())
 
 
 def test_display_fields_do_not_affect_recovery() -> None:

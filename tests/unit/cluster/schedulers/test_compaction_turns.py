@@ -8,8 +8,8 @@ import pytest
 from sos.base.clock import ManualClock
 from sos.base.limits import GIB, KIB, MIB
 from sos.catalog.store.catalog_store import CatalogStore, Space
+from sos.cluster import messages
 from sos.cluster.health.disk_space import DiskSpaceMonitor
-from sos.cluster.messages import AppKind, decode_app
 from sos.cluster.schedulers.compaction import Compaction
 from sos.cluster.schedulers.compaction_turns import PAUSE_S_MAX, CompactionTurns, IdleSpace
 from sos.config.disk_sizes import sizes_for
@@ -59,9 +59,7 @@ class Bed:
             member.turns.update(lambda: False, has_leader=True)
         while self.network:
             sender, receiver, payload = self.network.pop(0)
-            kind, fields = decode_app(payload)
-            assert kind is AppKind.COMPACTION_STATE
-            self.members[receiver].turns.take_state(sender, fields)
+            self.members[receiver].turns.take_state(sender, messages.decode(payload).state)
         return [name for name, member in self.members.items() if member.compaction.is_running]
 
 

@@ -7,7 +7,6 @@ import pytest
 from sos.base.clock import ManualClock
 from sos.catalog.schema.model import NodeId
 from sos.cluster.clocks import time_of_majority
-from sos.cluster.messages import AppKind, decode_app, encode_clock
 from sos.cluster.peer_state import PeerState
 from sos.cluster.schedulers.leader_jobs import LeaderJobScheduler
 from sos.workers.lifecycle import JOB, ExpireDue
@@ -27,9 +26,7 @@ def test_clock_counts_only_while_its_node_reports() -> None:
     clock = ManualClock()
     peers, node = PeerState(clock=clock), NodeId("n1@0000000000000001")
     assert peers.clock_ms(node) is None
-    kind, fields = decode_app(encode_clock(7_000))
-    assert kind is AppKind.CLOCK
-    peers.take_clock(node, fields[0])
+    peers.take_clock(node, 7_000)
     clock.advance(2)
     assert peers.clock_ms(node) == 9_000
     clock.advance(2)

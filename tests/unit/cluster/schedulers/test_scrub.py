@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from sos.base.clock import ManualClock
 from sos.base.limits import MIB
 from sos.catalog.schema.model import NodeId
 from sos.cli.scrub import scrub_problems
+from sos.cluster import messages
 from sos.cluster.membership.promotion import RemovalCheckState
 from sos.cluster.membership.removal_check import RemovalCheck
-from sos.cluster.messages import AppKind, decode_app
 from sos.cluster.schedulers.resync import ResyncScheduler
 from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.raft.member_list import MemberList
@@ -34,7 +32,7 @@ class Harness:
     def __init__(self) -> None:
         self.clock = ManualClock()
         self.gateway = JobGateway()
-        self.sent: list[tuple[AppKind, Any]] = []
+        self.sent: list[messages.Message] = []
         self.scrubs = ScrubScheduler(
             node=N1,
             jobs=self.gateway.jobs,
@@ -44,8 +42,7 @@ class Harness:
         )
 
     def broadcast(self, payload: bytes) -> None:
-        kind, fields = decode_app(payload)
-        self.sent.append((kind, fields[0]))
+        self.sent.append(messages.decode(payload))
 
     def kinds(self) -> list[str]:
         return [type(job).__name__ for job in self.gateway.started]
@@ -72,7 +69,7 @@ def test_a_request_reaches_every_node_and_runs_once() -> None:
     """Neither a repeated request nor the same request from a peer starts a second pass."""
     harness = Harness()
     request = harness.scrubs.start_now()
-    assert (AppKind.SCRUB_REQUEST, request) in harness.sent
+    assert messages.ScrubRequest(request) in harness.sent
     assert harness.scrubs.start_now() == request
     harness.scrubs.take_request(request)
     harness.scrubs.update()
@@ -118,7 +115,7 @@ def test_scrub_request_is_resent_for_a_while() -> None:
         harness.sent.clear()
         harness.clock.advance(seconds)
         harness.scrubs.update()
-        return (AppKind.SCRUB_REQUEST, request) in harness.sent
+        return messages.ScrubRequest(request) in harness.sent
 
     assert is_resent_after(3.0)
     assert not is_resent_after(60.0)
@@ -128,7 +125,7 @@ def test_scrub_request_lost_in_a_restart_is_accepted_again() -> None:
     """The request keeps its id, so nodes that already know it do not scrub again."""
     harness = Harness()
     assert harness.scrubs.start_now("forgotten") == "forgotten"
-    assert (AppKind.SCRUB_REQUEST, "forgotten") in harness.sent
+    assert messages.ScrubRequest("forgotten") in harness.sent
     harness.gateway.finish({})
 
     harness.scrubs.start_now("forgotten")
