@@ -18,11 +18,13 @@ class Backoff:
 
     def reset(self) -> None:
         """Forget the failures, so that the next attempt is due at once."""
+        self.failures = 0
         self.pause_s = 0.0  # The pause after the latest failure.
         self._failed_at = -math.inf
 
     def next_pause_s(self) -> float:
         """Count a failure, and return the pause that follows it."""
+        self.failures += 1
         self.pause_s = min(max(2 * self.pause_s, self._first_s), self._max_s)
         return self.pause_s
 

@@ -1,4 +1,4 @@
-"""Rate limits for background I/O: a token bucket, and the resync limit that is built on it.
+"""Rate limits for background I/O: a token bucket, and the throttles that are built on it.
 
 See docs/internals/blob-lifecycle.md, "Resync rate limit".
 """
@@ -32,7 +32,8 @@ class TokenBucket:
     the debt is repaid.
     """
 
-    def __init__(self, clock: Clock, bytes_s: float) -> None:
+    def __init__(self, clock: Clock, bytes_s: float, *, burst_s: float = _BURST_S) -> None:
+        self._burst_s = burst_s
         self._bytes_s = bytes_s
         self._clock = clock
         self._repaid_at = clock.monotonic() - _BURST_S
@@ -40,7 +41,7 @@ class TokenBucket:
     def reserve(self, size_bytes: int) -> float:
         """Take ``size_bytes`` tokens and return the seconds to wait before using them."""
         now = self._clock.monotonic()
-        begin = max(self._repaid_at, now - _BURST_S)
+        begin = max(self._repaid_at, now - self._burst_s)
         self._repaid_at = begin + size_bytes / self._bytes_s
         return max(begin - now, 0.0)
 
@@ -49,6 +50,18 @@ class TokenBucket:
         wait_s = self.reserve(size_bytes)
         if wait_s > 0:
             await asyncio.sleep(wait_s)
+
+
+def average_throttle(clock: Clock, bytes_s: int) -> Throttle:
+    """Return a throttle that holds an average rate. A rate of 0 means no limit."""
+    # Up to a second of unused time is credited, so that pauses do not lower the average.
+    bucket = TokenBucket(clock, bytes_s, burst_s=1.0)
+
+    async def throttle(size_bytes: int) -> None:
+        bucket.reserve(size_bytes)
+        await bucket.take(0)  # Each caller waits for its own debt, so the last bytes count too.
+
+    return throttle if bytes_s else unthrottled
 
 
 def resync_throttle(bucket: TokenBucket, is_disk_behind: Callable[[float], bool]) -> Throttle:

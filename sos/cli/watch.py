@@ -13,6 +13,7 @@ from typing import Final
 import click
 import msgspec
 
+from sos.base.backoff import Backoff
 from sos.base.bucket_names import check_bucket_name
 from sos.base.log_text import printable
 from sos.cli.options import TRIMMED, fail
@@ -141,12 +142,11 @@ class _Watcher:
                 _note("reconnected")
 
     async def _reconnect(self, client: S3Client) -> _Page:
-        pause_s = _FIRST_PAUSE_S
+        backoff = Backoff(_FIRST_PAUSE_S, _PAUSE_S_MAX)
         while True:
-            await asyncio.sleep(pause_s)
+            await asyncio.sleep(backoff.next_pause_s())
             with suppress(S3Unreachable, S3Refused):
                 return await self._read(client, wait_s=0)
-            pause_s = min(2 * pause_s, _PAUSE_S_MAX)
 
     async def _read(self, client: S3Client, wait_s: int) -> _Page:
         """Raises: S3Unreachable or S3Refused if a retry may succeed, and else CommandFailed."""

@@ -14,6 +14,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final, NamedTuple
 
+from sos.base.backoff import Backoff
 from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
@@ -69,7 +70,7 @@ class Subscription:
         self._bucket_id = 0
         self._position = EventPosition(0, 0)  # This runs ahead of the stored position.
         self._error: str | None = None
-        self._back_off_s = BACK_OFF_S_MIN
+        self._backoff = Backoff(BACK_OFF_S_MIN, BACK_OFF_S_MAX)
         self._commit_at_s = 0.0
         self._changed = asyncio.Event()
 
@@ -88,7 +89,7 @@ class Subscription:
                     await self._take(step)
                 except (Unavailable, OutcomeUnknown) as error:
                     self._log(log.info, "webhook.later", why=str(error))
-                    await self._back_off()
+                    await asyncio.sleep(self._backoff.next_pause_s())
 
     async def _take(self, step: _Step) -> None:
         if step.is_gap:
@@ -102,12 +103,13 @@ class Subscription:
                 self._log(log.warning, "webhook.failing", why=error)
             self._error = error
             await self._commit_if_due(step.stored)
-            await self._back_off()
+            await asyncio.sleep(self._backoff.next_pause_s())
             return
         if step.message is not None and self._error is not None:
             self._log(log.info, "webhook.recovered")
         is_at_end = step.position == self._position
-        self._position, self._error, self._back_off_s = step.position, None, BACK_OFF_S_MIN
+        self._position, self._error = step.position, None
+        self._backoff.reset()
         is_committed = await self._commit_if_due(step.stored)
         if not is_at_end:
             await asyncio.sleep(0)  # Let requests run.
@@ -120,10 +122,6 @@ class Subscription:
         if webhook is None:
             return "the webhook is not registered"
         return await self._send(webhook, message)
-
-    async def _back_off(self) -> None:
-        await asyncio.sleep(self._back_off_s)
-        self._back_off_s = min(2 * self._back_off_s, BACK_OFF_S_MAX)
 
     async def _commit_if_due(self, stored: Delivery) -> bool:
         """Commit the progress at most once in each period. Return whether it is committed."""

@@ -10,12 +10,13 @@ import asyncio
 import os
 from collections import defaultdict
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from shlex import quote
 from typing import Final
 
+from sos.base.backoff import Backoff
 from sos.base.clock import IdSource
 from sos.base.errors import EXIT_DISK, DiskFull, Shortage, StartRefused, is_shortage
 from sos.base.telemetry import log
@@ -46,8 +47,7 @@ class _Watch:
     running: asyncio.Future[DiskUsage] | None = None  # A probe, which may hang.
     is_hung: bool = False  # Whether the last probe has timed out.
     write_at: float = 0.0
-    retry_at: float = 0.0
-    pause_s: float = _RETRY_S
+    backoff: Backoff = field(default_factory=lambda: Backoff(_RETRY_S, _RETRY_S_MAX))
 
 
 class DiskMonitor:
@@ -179,7 +179,7 @@ class DiskMonitor:
             prepares = disk.fault is not None or watch.usage is None
             writes = prepares or now >= watch.write_at
             watch.write_at = now + _WRITE_TEST_S if writes else watch.write_at
-            if disk.fault is DiskState.FAILED and now < watch.retry_at:
+            if disk.fault is DiskState.FAILED and not watch.backoff.is_due(now):
                 prepares = writes = False
             claim = Claim(
                 marker=self.record.marker_of(disk),
@@ -214,8 +214,7 @@ class DiskMonitor:
                 self.commit(with_disk(self.record, lost))
                 log.error("core.disk.lost", path=disk.path, state=usage.state, why=usage.reason)
                 if usage.state is DiskState.FAILED:
-                    watch.retry_at = asyncio.get_running_loop().time() + watch.pause_s
-                    watch.pause_s = min(2 * watch.pause_s, _RETRY_S_MAX)
+                    watch.backoff.fail(asyncio.get_running_loop().time())
             return
         if disk.disk_id in self.owner.claimable:
             self._store_owner(replace(self.owner, claimable=self.owner.claimable - {disk.disk_id}))

@@ -12,6 +12,7 @@ import socket
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from sos.base.backoff import Backoff
 from sos.base.clock import IdSource
 from sos.base.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
 from sos.net.address import parse_address
@@ -77,20 +78,19 @@ class Dialer:
             await asyncio.gather(self._task, return_exceptions=True)
 
     async def _run(self) -> None:
-        delay_s = 0.0
+        backoff = Backoff(_DELAY_S_MIN, _DELAY_S_MAX)
         while True:
             if self._is_connected(self.name):
                 await self._pause(None)
                 if self._yields:
                     await asyncio.sleep(_YIELD_S)
-                delay_s = 0.0
+                backoff.reset()
                 continue
             ended = await self._attempt()
             if ended is not None:
                 self._failed(self.name, ended)
-                delay_s = min(max(2 * delay_s, _DELAY_S_MIN), _DELAY_S_MAX)
                 jitter = self._ids.random_bytes(1)[0] / 510  # 0 to 0.5
-                await self._pause(delay_s * (1 - jitter))
+                await self._pause(backoff.next_pause_s() * (1 - jitter))
 
     async def _pause(self, seconds: float | None) -> None:
         self._wake.clear()

@@ -11,6 +11,7 @@ from contextlib import aclosing
 from typing import Final, NamedTuple
 
 from sos.base.limits import MIB
+from sos.blob.rate_limit import Throttle
 from sos.catalog.schema.model import BlobId
 from sos.tools.backup.body_index import BodyIndex
 from sos.tools.backup.errors import BackupError
@@ -20,7 +21,6 @@ from sos.tools.backup.uploads import Uploads
 from sos.tools.transfer.export_client import BodyPiece, Export, MissingBody
 from sos.tools.transfer.locks import Lock
 from sos.tools.transfer.meter import Meter
-from sos.tools.transfer.rate_limit import RateLimiter
 
 _STREAMS: Final = 3
 _REQUEST_BODIES_MAX: Final = 4096
@@ -48,7 +48,7 @@ class BodyCopier:
         *,
         lock: Lock,
         meter: Meter,
-        limiter: RateLimiter,
+        throttle: Throttle,
         on_lost: Callable[[BlobId], None],
     ) -> None:
         self._export = export
@@ -56,7 +56,7 @@ class BodyCopier:
         self._index = index
         self._lock = lock
         self._meter = meter
-        self._limiter = limiter
+        self._throttle = throttle
         self._on_lost = on_lost
         self._writing = asyncio.Lock()  # All streams wait while the destination is behind.
         self.copied_count = 0
@@ -116,7 +116,7 @@ class BodyCopier:
                         self.copied_count += item.is_last
                         ended_count += item.is_last
                         size_bytes += len(item.data)
-                await self._limiter.wait(size_bytes)
+                await self._throttle(size_bytes)
                 async with self._writing:
                     for piece in pieces:
                         if piece.offset // PIECE_BYTES not in request.stored:

@@ -17,6 +17,7 @@ from sos import __version__
 from sos.admin.client import AdminRefused, AdminUnreachable
 from sos.base import failpoints
 from sos.base.clock import SystemClock
+from sos.blob.rate_limit import average_throttle
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.codec import decode_formation
 from sos.net.address import Address
@@ -35,7 +36,6 @@ from sos.tools.transfer.destination import Destination
 from sos.tools.transfer.export_client import Export, SnapshotGone, open_export
 from sos.tools.transfer.locks import Lock, LockKind, hold_lock
 from sos.tools.transfer.meter import Meter
-from sos.tools.transfer.rate_limit import RateLimiter
 
 _RETRY_S_MAX: Final = 15.0  # Then the backup takes a new snapshot, from the next node if it can.
 _SNAPSHOTS_MAX: Final = 6
@@ -115,7 +115,7 @@ class _Backup:
         self._hold = hold
         self._meter = meter
         self._warn = warn
-        self._limiter = RateLimiter(request.bytes_s)
+        self._throttle = average_throttle(SystemClock(), request.bytes_s)
         self._copied_count = 0
 
     async def run(self) -> BackupResult:
@@ -184,7 +184,7 @@ class _Backup:
                     index,
                     lock=self._lock,
                     meter=self._meter,
-                    limiter=self._limiter,
+                    throttle=self._throttle,
                     on_lost=lost.add_body,
                 )
                 try:
@@ -239,7 +239,7 @@ class _Backup:
     async def _copy_rows(self, export: Export, index: BodyIndex, base: Sequence[Run]) -> CopiedRows:
         try:
             return await copy_rows(
-                export, self._repository, index, base, meter=self._meter, limiter=self._limiter
+                export, self._repository, index, base, meter=self._meter, throttle=self._throttle
             )
         except DamagedFile as error:
             assert base, "only the base is read"

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from operator import itemgetter
 from typing import Final
 
+from sos.blob.rate_limit import Throttle
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.tools.backup.body_index import BodyIndex
 from sos.tools.backup.manifest import Run
@@ -17,7 +18,6 @@ from sos.tools.backup.runs import Change, Row, RunWriter, merge_runs
 from sos.tools.backup.uploads import Uploads
 from sos.tools.transfer.export_client import Export
 from sos.tools.transfer.meter import Meter
-from sos.tools.transfer.rate_limit import RateLimiter
 
 _KEY: Final = itemgetter(0)
 _MASTER_KEYS_ROW: Final = MASTER_KEYS.row_key(None)
@@ -41,7 +41,7 @@ async def copy_rows(
     base: Sequence[Run],
     *,
     meter: Meter,
-    limiter: RateLimiter,
+    throttle: Throttle,
 ) -> CopiedRows:
     """Write the difference between ``base`` and the export.
 
@@ -62,7 +62,7 @@ async def copy_rows(
                     if row.key == _MASTER_KEYS_ROW:
                         copied.master_key_ids = MASTER_KEYS.decode(row.key, row.value).key_ids
                 size_bytes = sum(len(row.key) + len(row.value) for row in batch)
-                await limiter.wait(size_bytes)
+                await throttle(size_bytes)
                 meter.advance(size_bytes, len(batch))
                 if batch:
                     yield [(row.key, row.value) for row in batch]

@@ -35,6 +35,7 @@ from sos.admin.client import (
 )
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
+from sos.base.backoff import Backoff
 from sos.base.errors import SosError
 from sos.base.packing import pack
 from sos.net.address import Address
@@ -67,13 +68,13 @@ class BulkInterrupted(SosError):
     """The call did not finish, and may have been applied in part. A repetition may succeed."""
 
 
-class Backoff:
+class RetryBudget:
     """Paces the repetitions of a call. Use a new one after each progress."""
 
     def __init__(self, retry_s_max: float) -> None:
         self._retry_s_max = retry_s_max
         self._deadline_s: float | None = None
-        self._pause_s = _PAUSE_S_MIN
+        self._backoff = Backoff(_PAUSE_S_MIN, _PAUSE_S_MAX)
 
     async def wait(self, error: BulkInterrupted) -> None:
         """Pause before the next attempt. Raises: ``error`` once the time is used up."""
@@ -82,8 +83,7 @@ class Backoff:
             self._deadline_s = now_s + self._retry_s_max
         if now_s >= self._deadline_s:
             raise error
-        await asyncio.sleep(self._pause_s)
-        self._pause_s = min(2 * self._pause_s, _PAUSE_S_MAX)
+        await asyncio.sleep(self._backoff.next_pause_s())
 
 
 class ClientCall:
@@ -199,8 +199,8 @@ class BulkClient:
             except BulkInterrupted as error:
                 await backoff.wait(error)
 
-    def backoff(self) -> Backoff:
-        return Backoff(self._retry_s_max)
+    def backoff(self) -> RetryBudget:
+        return RetryBudget(self._retry_s_max)
 
     def _take_idle(self) -> FrameStream | None:
         while self._idle:

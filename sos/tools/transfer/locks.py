@@ -26,6 +26,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
+from sos.base.backoff import Backoff
 from sos.tools.transfer.destination import (
     Destination,
     DestinationDenied,
@@ -184,7 +185,7 @@ class _Contender:
         """Return the claim that holds the lock."""
         location = self._destination.location
         started = time.monotonic()
-        pause_s = _POLL_S_MIN
+        backoff = Backoff(_POLL_S_MIN, _POLL_S_MAX)
         is_reported = False
         rival = await self._try_claim()
         while rival is not None:
@@ -196,8 +197,7 @@ class _Contender:
             if not is_reported and rival.kind is not self._kind:
                 on_wait(f"waiting up to {wait_s:.0f} s: {location} is in use by {rival.describe()}")
                 is_reported = True
-            await asyncio.sleep(pause_s * random.uniform(0.5, 1))  # noqa: S311 - only jitter
-            pause_s = min(_POLL_S_MAX, pause_s * 1.5)
+            await asyncio.sleep(backoff.next_pause_s() * random.uniform(0.5, 1))  # noqa: S311 - jitter
             rival = await self._find_rival() or await self._try_claim()
         # A prune finds out before it changes anything. The heartbeat file does not exist yet.
         if self._kind is LockKind.PRUNE and not await self._delete(self._claim + _HEARTBEAT_SUFFIX):

@@ -20,6 +20,7 @@ import aiohttp
 from aiohttp.http import HttpProcessingError
 from yarl import URL
 
+from sos.base.backoff import Backoff
 from sos.base.clock import SystemClock
 from sos.base.errors import StartRefused
 from sos.base.log_text import printable
@@ -133,7 +134,7 @@ class S3Client:
             headers["content-md5"] = await asyncio.to_thread(_md5, body) if is_large else _md5(body)
             headers["content-length"] = str(len(body))
         request = _Request(method, bucket, key, query, headers, body, accepts_gzip=method == "HEAD")
-        failures = 0
+        backoff = Backoff(self._retry.first_pause_s, self._retry.pause_s_max)
         while True:
             try:
                 reply = await _read_reply(await self._send(request), reply_bytes_max)
@@ -142,8 +143,7 @@ class S3Client:
                     raise self._refusal(request, reply)
                 return reply
             except (S3Refused, *_NETWORK_ERRORS) as error:
-                failures += 1
-                await self._back_off(request, error, failures)
+                await self._back_off(request, error, backoff)
 
     @asynccontextmanager
     async def download(
@@ -184,19 +184,18 @@ class S3Client:
         etag = response.headers.get("etag")
         offset, last = _range_of(response)
         request = replace(request, accepts_gzip=_is_gzip(response))
-        failures = 0
+        backoff = Backoff(self._retry.first_pause_s, self._retry.pause_s_max)
         while True:
             try:
                 while chunk := await response.content.readany():
                     offset += len(chunk)
-                    failures = 0
+                    backoff.reset()
                     yield chunk
                 return
             except _NETWORK_ERRORS as error:
                 if etag is None:
                     raise self._unreachable(request, error) from error
-                failures += 1
-                await self._back_off(request, error, failures)
+                await self._back_off(request, error, backoff)
             finally:
                 response.release()
             query = [pair for pair in request.query if pair[0] != "partNumber"]
@@ -208,13 +207,12 @@ class S3Client:
                 raise S3Unreachable(f"{self._describe(request)}: cannot resume the download")
 
     async def _open(self, request: _Request) -> aiohttp.ClientResponse:
-        failures = 0
+        backoff = Backoff(self._retry.first_pause_s, self._retry.pause_s_max)
         while True:
             try:
                 return await self._send(request)
             except (S3Refused, *_NETWORK_ERRORS) as error:
-                failures += 1
-                await self._back_off(request, error, failures)
+                await self._back_off(request, error, backoff)
 
     async def _send(self, request: _Request) -> aiohttp.ClientResponse:
         """Make one attempt, with valid keys. Returns a 2xx response with an unread body."""
@@ -322,17 +320,17 @@ class S3Client:
             finally:
                 is_waiting = False
 
-    async def _back_off(self, request: _Request, error: Exception, failures: int) -> None:
+    async def _back_off(self, request: _Request, error: Exception, backoff: Backoff) -> None:
         """Pause before the next attempt, or raise if there must be none."""
+        pause_s = backoff.next_pause_s()
         retry = self._retry
         attempts = retry.attempts if self._has_answered else retry.first_contact_attempts
         if isinstance(error, S3Refused):
-            if not error.is_transient or failures >= attempts:
+            if not error.is_transient or backoff.failures >= attempts:
                 raise error
-        elif isinstance(error, aiohttp.ClientSSLError) or failures >= attempts:
+        elif isinstance(error, aiohttp.ClientSSLError) or backoff.failures >= attempts:
             raise self._unreachable(request, error) from error
         self.retries += 1
-        pause_s = min(retry.pause_s_max, retry.first_pause_s * 2 ** (failures - 1))
         await asyncio.sleep(pause_s * random.uniform(0.5, 1))  # noqa: S311 - only jitter
 
     def _refusal(self, request: _Request, reply: Reply) -> S3Refused:
