@@ -20,8 +20,7 @@ from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Succes
 from sos.cluster.local_member import LocalMember
 from sos.cluster.schedulers.capacities import changed_capacities
 from sos.cluster.schedulers.feed_expiry import FeedExpiry
-from sos.cluster.schedulers.gc_watermark import WatermarkSamples
-from sos.cluster.schedulers.hold_expiry import HoldLeases
+from sos.cluster.schedulers.gc_watermark import HoldLeases, WatermarkSamples
 from sos.cluster.schedulers.leader_jobs import LEADER_JOBS, LeaderJobScheduler
 from sos.cluster.schedulers.resync import MemberView
 from sos.config.model import Config

@@ -22,9 +22,9 @@ from sos.cluster.messages import ConnectivityReport, NodeReport
 from sos.cluster.peer_state import REPORT_S
 from sos.config.model import Config
 from sos.node.gateway_state import GatewayState
-from sos.node.gateway_watchdog import GatewayWatchdog
 from sos.node.leader_tasks import LeaderTasks
 from sos.node.member_list_watcher import MemberListWatcher
+from sos.node.watchdogs import GatewayWatchdog
 
 _HOUSEKEEPING_S: Final = 1.0
 

@@ -12,11 +12,13 @@ from typing import Any, Final
 
 from sos import __version__
 from sos.base.metrics import Metrics, render
-from sos.cluster.health.backup_metrics import observe_backups
-from sos.cluster.health.bucket_metrics import BucketMetrics
 from sos.cluster.health.capacity_metrics import CapacityMetrics
-from sos.cluster.health.feed_metrics import FeedMetrics
-from sos.cluster.health.master_key_metrics import observe_master_keys
+from sos.cluster.health.catalog_metrics import (
+    BucketMetrics,
+    FeedMetrics,
+    observe_backups,
+    observe_master_keys,
+)
 from sos.cluster.health.status import all_warnings, leader_rows, under_replication
 from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.health.webhooks import WebhookMonitor

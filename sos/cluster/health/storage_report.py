@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 from sos.cluster.health.capacity_types import BlobDisk, StorageReport
-from sos.cluster.health.space_usage import measure_space
 from sos.cluster.local_member import LocalMember
 from sos.host.disk_usage import DiskUsage
 
 
 def own_storage(member: LocalMember, zone: str) -> StorageReport:
     """Return this node's report. It runs twice a second on Raft's event loop."""
-    space = measure_space(member.store, member.consensus.journal)
+    space, journal = member.store.space(), member.consensus.journal  # Counters, so there is no I/O.
     return StorageReport(
         zone=zone,
         disks=[_blob_disk(disk) for disk in member.storage.disk.disks()],
         capacity_bytes=member.storage.disk.capacity_bytes,
-        catalog_bytes=space.catalog_file_bytes,
-        journal_bytes=space.journal_bytes,
-        preallocated_bytes=space.preallocated_bytes,
+        catalog_bytes=space.live_bytes + space.free_bytes,
+        journal_bytes=journal.retained_bytes,
+        preallocated_bytes=journal.preallocated_bytes + member.store.preallocated_bytes,
     )
 
 

@@ -1,13 +1,16 @@
-"""Computes the GC watermark: the lowest log index at which a committable upload began. Pure.
+"""Times what delays garbage collection: the watermark, and the leases of holds. Pure.
 
+The watermark is the lowest log index at which a committable upload began.
 See docs/internals/blob-lifecycle.md.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Sequence
 
 from sos.base.clock import Clock
+from sos.catalog.schema.backups import GcHold
 
 
 class WatermarkSamples:
@@ -36,3 +39,25 @@ class WatermarkSamples:
         if floor is not None:
             self._samples.appendleft((oldest_allowed, floor))
         return floor
+
+
+class HoldLeases:
+    """Remembers when this leader first saw the latest renewal of each hold.
+
+    Only the monotonic clock counts, and a new leader starts every lease again. A hold can
+    therefore expire late, but never early.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._seen_at_s: dict[GcHold, float] = {}  # A renewal makes a different key.
+
+    def reset(self) -> None:
+        """Forget all times, because this node has gained or lost leadership."""
+        self._seen_at_s = {}
+
+    def expired(self, holds: Sequence[GcHold]) -> list[GcHold]:
+        """Observe the current holds, and return those that were not renewed within their lease."""
+        now_s = self._clock.monotonic()
+        self._seen_at_s = {hold: self._seen_at_s.get(hold, now_s) for hold in holds}
+        return [hold for hold in holds if now_s - self._seen_at_s[hold] >= hold.lease_s]

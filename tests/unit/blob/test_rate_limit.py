@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from sos.base.clock import ManualClock
-from sos.blob.rate_limit import BACKOFF_FACTOR, TokenBucket, resync_throttle
+from sos.blob.rate_limit import BACKOFF_FACTOR, TokenBucket, average_throttle, resync_throttle
 
 
 def test_bucket_allows_a_short_burst_and_then_its_rate():
@@ -35,3 +35,19 @@ def test_resync_backs_off_only_while_the_disk_is_behind():
         clock.advance(60)
 
     assert delays_s == pytest.approx([1, BACKOFF_FACTOR, 1], abs=0.02)
+
+
+def test_an_average_rate_counts_the_last_bytes_and_credits_one_idle_second(monkeypatch):
+    clock, waits_s = ManualClock(), []
+
+    async def sleep(seconds):
+        waits_s.append(seconds)
+
+    monkeypatch.setattr(asyncio, "sleep", sleep)
+    throttle = average_throttle(clock, 1000)
+    asyncio.run(throttle(3000))
+    clock.advance(60)
+    asyncio.run(throttle(3000))
+    asyncio.run(average_throttle(clock, 0)(3000))
+
+    assert waits_s == pytest.approx([3, 2], abs=0.02)

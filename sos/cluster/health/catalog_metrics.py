@@ -1,4 +1,7 @@
-"""Per-bucket gauges, with a bounded number of series and bounded work for each scrape."""
+"""The gauges of buckets, feeds, backups and master keys, which every node reads from its catalog.
+
+The number of series and the work for each scrape are bounded.
+"""
 
 from __future__ import annotations
 
@@ -8,13 +11,18 @@ from itertools import islice
 from typing import Final
 
 from sos.base.metrics import Metrics
+from sos.catalog.rules.feed_state import feed_setting, recording_bucket, retention_s
 from sos.catalog.schema import keys, records
+from sos.catalog.schema.backups import BackupState, CompletedBackup
 from sos.catalog.schema.results import BucketUsage
+from sos.catalog.store.changes import event_times_ms, feeds_from
 from sos.catalog.store.views import View
+from sos.cluster.master_keys.local import LocalMasterKeys
 
 BUCKETS_EXPORTED_MAX: Final = 100
 BUCKETS_EXAMINED_MAX: Final = 500  # For each scrape, which runs on Raft's event loop.
 _NEARLY_FULL: Final = 0.8  # This is below the threshold of the alert SosBucketQuotaNearlyFull.
+_NO_BACKUP: Final = CompletedBackup(finished_ms=0, index=0, size_bytes=0)
 
 
 class BucketMetrics:
@@ -81,3 +89,77 @@ _GAUGES: Final[tuple[tuple[str, str, _Reader], ...]] = (
         _quota_used_ratio,
     ),
 )
+
+
+class FeedMetrics:
+    """Exports the first ``BUCKETS_EXPORTED_MAX`` buckets that record, by time of creation."""
+
+    def __init__(self, metrics: Metrics, open_view: Callable[[], View]) -> None:
+        self._open_view = open_view
+        # One value for each gauge. A feed without events has only the first.
+        self._values: dict[str, list[float]] = {}
+        metrics.gauges(
+            "sos_feed_keep_seconds",
+            "How long the bucket keeps the events of its changes",
+            ("bucket",),
+            partial(self._samples, 0),
+        )
+        metrics.gauges(
+            "sos_feed_oldest_event_timestamp_seconds",
+            "Unix time of the bucket's oldest kept event",
+            ("bucket",),
+            partial(self._samples, 1),
+        )
+        metrics.gauges(
+            "sos_feed_newest_event_timestamp_seconds",
+            "Unix time of the bucket's newest kept event",
+            ("bucket",),
+            partial(self._samples, 2),
+        )
+
+    def refresh(self) -> None:
+        """Read the feeds. Call this before each scrape."""
+        self._values = {}
+        with self._open_view() as view:
+            for bucket_id, feed in islice(feeds_from(view, 0), BUCKETS_EXPORTED_MAX):
+                if (bucket := recording_bucket(view, bucket_id, feed)) is not None:
+                    keep_s = retention_s(bucket, feed_setting(view, bucket))
+                    times_s = [time_ms / 1000 for time_ms in event_times_ms(view, bucket) or ()]
+                    self._values[bucket.name] = [keep_s, *times_s]
+
+    def _samples(self, column: int) -> list[tuple[tuple[str, ...], float]]:
+        return [((name,), row[column]) for name, row in self._values.items() if column < len(row)]
+
+
+def observe_backups(metrics: Metrics, open_view: Callable[[], View]) -> None:
+
+    def state() -> BackupState:
+        with open_view() as view:
+            return view.backups()
+
+    metrics.gauge(
+        "sos_backup_last_success_timestamp_seconds",
+        "Unix time at which the last successful backup ended, or 0 if there was none",
+        lambda: (state().last or _NO_BACKUP).finished_ms / 1000,
+    )
+    metrics.gauge(
+        "sos_backup_last_success_bytes",
+        "Size of the data in the last successful backup",
+        lambda: (state().last or _NO_BACKUP).size_bytes,
+    )
+    metrics.gauge(
+        "sos_backups_running", "Backups that hold garbage collection", lambda: len(state().holds)
+    )
+
+
+def observe_master_keys(metrics: Metrics, keys: LocalMasterKeys) -> None:
+    metrics.gauge(
+        "sos_master_keys_in_use",
+        "Master keys that the catalog needs: 0 without a key, and more than 1 during a rotation",
+        lambda: len(keys.needed()),
+    )
+    metrics.gauge(
+        "sos_master_key_rewrapped_keys",
+        "Data keys and secrets that were rewrapped since the current master key was adopted",
+        lambda: 0 if (state := keys.state()) is None else state.rows_rewrapped,
+    )

@@ -1,4 +1,4 @@
-"""Kills gateways that stay stopped or hang, so that the supervisor replaces them.
+"""The core's watchdogs, for gateways that stay stopped or hang and for a replaced data directory.
 
 LMDB does not reuse a page that a reader may still see. So a stopped process (SIGSTOP, a debugger, a
 blocked terminal) with an open view makes the catalog grow with every write, until the disk is full.
@@ -12,12 +12,15 @@ is waiting for the disk is never killed.
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
-from collections.abc import Set
+from collections.abc import Callable, Set
 from typing import Final
 
+from sos.base.errors import EXIT_DISK, FatalStop
 from sos.base.telemetry import log
+from sos.host.disk import DirectoryMark
 
 _STOPPED: Final = "T"
 _ASLEEP: Final = "S"
@@ -25,6 +28,7 @@ _RUNNING: Final = "R"
 # A running gateway gets this multiple of the usual limit. That allows minutes for one loop
 # iteration, by which time all its clients have timed out.
 _RUNNING_LIMIT_FACTOR: Final = 10
+_CHECK_PERIOD_S: Final = 0.25
 
 
 class GatewayWatchdog:
@@ -73,3 +77,25 @@ class GatewayWatchdog:
         except OSError:
             return None
         return state if int(parent) == self._parent else None
+
+
+def watch_directory(path: str, stop: Callable[[FatalStop], None]) -> None:
+    """Stop the core if its data directory is ever replaced, for example by a late mount.
+
+    Open files would stay in the old directory while every path leads to the new one. The node would
+    then garbage-collect the new directory's blobs, and overwrite its identity and its vote.
+    """
+    loop = asyncio.get_running_loop()
+    directory = DirectoryMark(path)
+
+    def check() -> None:
+        loop.call_later(_CHECK_PERIOD_S, check)
+        if directory.is_replaced():
+            why = (
+                f"{path} is another directory than at the start, as after a mount or an unmount: "
+                "mount the right disk and start the node again; the data that it has written so "
+                "far is in the previous directory"
+            )
+            stop(FatalStop(why, exit_code=EXIT_DISK))
+
+    check()
