@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -76,14 +75,8 @@ def _refuse_extension(code: int, data: bytes) -> object:
     raise PackingError(f"extension type {code} is not allowed")
 
 
-def check_request_rows(
-    rows: object, *, number_max: int, size_min_bytes: int = 0, size_max_bytes: int = sys.maxsize
-) -> list[tuple[bytes, int, bytes]]:
-    """Validate unpacked rows of (request id, number, payload) and return them as tuples.
-
-    Log entries, link frames and forwarded proposals all carry such rows, each with its own limits.
-    Raises: PackingError.
-    """
+def check_request_rows(rows: object, *, number_max: int) -> list[tuple[bytes, int, bytes]]:
+    """Validate a log entry's (request id, number, payload) rows. Raises: PackingError."""
     if type(rows) is not list:
         raise PackingError("invalid request rows: expected a list")
     checked = []
@@ -95,7 +88,7 @@ def check_request_rows(
             raise PackingError("invalid request row: the request id must have 16 bytes")
         if type(number) is not int or not 0 <= number <= number_max:
             raise PackingError("invalid request row: the number is out of range")
-        if type(payload) is not bytes or not size_min_bytes <= len(payload) <= size_max_bytes:
-            raise PackingError("invalid request row: the payload has the wrong type or size")
+        if type(payload) is not bytes:
+            raise PackingError("invalid request row: the payload must be bytes")
         checked.append((request_id, number, payload))
     return checked

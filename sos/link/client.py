@@ -14,6 +14,7 @@ from sos.catalog.schema.codec import decode_result, encode_command
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.results import Rejection, Result
+from sos.link import protocol as m
 from sos.link.address import Address
 from sos.link.pending import BarrierRounds, Operations
 from sos.link.protocol import (
@@ -21,11 +22,9 @@ from sos.link.protocol import (
     Barrier,
     FrameBuffer,
     Job,
-    Kind,
     NodeState,
     ProtocolError,
     Watch,
-    decode_state,
     encode_frame,
 )
 from sos.net.listener import adopt
@@ -56,7 +55,7 @@ class JobProgress:
 
     def report(self, values: dict[str, Any]) -> None:
         """Send the job's progress as plain values. The report is dropped if the link is down."""
-        self._link.send_frame(encode_frame(Kind.JOB_PROGRESS, self._job_id, values))
+        self._link.send(m.JobReport(self._job_id, values))
 
 
 class CoreLink:
@@ -72,7 +71,7 @@ class CoreLink:
         # The result is sent with every heartbeat.
         self.is_disk_hung: Callable[[], bool] = lambda: False
         self._address = address
-        self._hello = encode_frame(Kind.HELLO, VERSION, gateway, token)
+        self._hello = encode_frame(m.Hello(VERSION, gateway, token))
         self._clock = clock
         self._operations = Operations(clock=clock, session=ids.random_bytes(8))
         self._rounds = BarrierRounds(clock=clock)
@@ -198,8 +197,7 @@ class CoreLink:
         report = self._report_count  # Other reports change the counter while this one waits.
         answer: asyncio.Future[None] = self._loop.create_future()
         self._reports[report] = answer
-        frame = encode_frame(Kind.HOLDERS, report, list(gained), list(lost), checked_index)
-        self._transport.write(frame)
+        self.send(m.Holders(report, tuple(gained), tuple(lost), checked_index))
         try:
             async with asyncio.timeout(COMMIT_S_MAX):
                 await answer
@@ -217,22 +215,22 @@ class CoreLink:
             self._watches.pop(bucket_id, None)
         else:
             self._watches[bucket_id] = watch, on_change
-        self.send_frame(encode_frame(Kind.WATCH_FEED, bucket_id, int(watch)))
+        self.send(m.WatchFeed(bucket_id, watch))
 
     def report_damage(self, text: str) -> None:
         """Report a catalog checksum failure. The core then stops, as it does for an I/O error."""
-        self.send_frame(encode_frame(Kind.DAMAGE, text[:1000]))
+        self.send(m.Damage(text[:1000]))
 
     def restore_row(self, row_key: bytes, original: bytes) -> None:
         """Ask the core to restore a corrupt row. The core tries that before it passes a later
         barrier.
         """
-        self.send_frame(encode_frame(Kind.RESTORE, row_key, original))
+        self.send(m.Restore(row_key, original))
 
     def set_serving(self) -> None:
         """Report that this gateway serves S3 requests. The node is ready once any gateway does."""
         self._is_serving = True
-        self.send_frame(encode_frame(Kind.SERVING))
+        self.send(m.Serving())
 
     def on_state(self, callback: Callable[[NodeState], None]) -> None:
         """Call ``callback`` with each new state."""
@@ -243,16 +241,16 @@ class CoreLink:
         call.
         """
         self._job_handler = handler
-        self.send_frame(encode_frame(Kind.TAKES_JOBS))
+        self.send(m.TakesJobs())
 
     def on_metrics(self, collect: Callable[[], list[Any]]) -> None:
         """Answer the core's metrics scrapes with the plain values that ``collect()`` returns."""
         self._metrics = collect
 
-    def send_frame(self, frame: bytes) -> None:
-        """Send a frame now, or drop it if the link is down."""
+    def send(self, message: m.Message) -> None:
+        """Send a message now, or drop it if the link is down."""
         if self._transport is not None:
-            self._transport.write(frame)
+            self._transport.write(encode_frame(message))
 
     # --- sending ----------------------------------------------------------------------------------
     def _schedule_flush(self) -> None:
@@ -265,10 +263,10 @@ class CoreLink:
         self._is_flush_due = False
         if self._transport is None or self._is_paused:
             return
-        frames = [encode_frame(Kind.PROPOSE, rows) for rows in self._operations.take_batches()]
+        frames = [encode_frame(m.Propose(rows)) for rows in self._operations.take_batches()]
         round_number = self._rounds.begin()
         if round_number is not None:
-            frames.append(encode_frame(Kind.BARRIER, round_number))
+            frames.append(encode_frame(m.BarrierRequest(round_number)))
         if frames:
             self._transport.write(b"".join(frames) if len(frames) > 1 else frames[0])
 
@@ -277,7 +275,7 @@ class CoreLink:
         self._sweeper = self._loop.call_later(_SWEEP_S, self._sweep)
         if (now_s := self._loop.time()) >= self._heartbeat_at_s:
             self._heartbeat_at_s = now_s + _HEARTBEAT_S
-            self.send_frame(encode_frame(Kind.ALIVE, self.is_disk_hung()))
+            self.send(m.Heartbeat(self.is_disk_hung()))
         self._operations.expire()
         self._rounds.expire(
             NodeFull("no room for log entries")
@@ -300,9 +298,9 @@ class CoreLink:
         self._is_paused = False
         transport.write(self._hello)
         if self._job_handler is not None:
-            transport.write(encode_frame(Kind.TAKES_JOBS))
+            self.send(m.TakesJobs())
         if self._is_serving:
-            transport.write(encode_frame(Kind.SERVING))
+            self.send(m.Serving())
         self._are_watches_due = True
         self._schedule_flush()
 
@@ -323,46 +321,46 @@ class CoreLink:
         if not is_paused:
             self._schedule_flush()
 
-    def received(self, fields: list[Any]) -> None:
-        """Handle a frame. Raises: ProtocolError, IndexError or TypeError if it is malformed."""
-        kind = fields[0]
-        if kind == Kind.RESULTS:
-            self._applied_index = max(self._applied_index, fields[1])
-            if self._operations.answer(fields[2]):
+    def received(self, message: m.Message) -> None:
+        """Handle a message from the core. Raises: ProtocolError."""
+        match message:
+            case m.Results():
+                self.note_applied(message.applied_index)
+                if self._operations.answer(message.rows):
+                    self._loop.call_later(_RETRY_S, self._schedule_flush)
+            case m.BarrierPassed():
+                self.note_applied(message.index)
+                barrier = Barrier(generation=message.generation, index=message.index)
+                self._rounds.passed(message.round_number, barrier)
+                if self._rounds.has_waiters:
+                    self._schedule_flush()
+            case m.BarrierFailed():
+                self._rounds.failed(message.round_number)
                 self._loop.call_later(_RETRY_S, self._schedule_flush)
-        elif kind == Kind.BARRIER_PASSED:
-            _, round_number, generation, index = fields
-            self._applied_index = max(self._applied_index, index)
-            self._rounds.passed(round_number, Barrier(generation=generation, index=index))
-            if self._rounds.has_waiters:
-                self._schedule_flush()
-        elif kind == Kind.BARRIER_FAILED:
-            self._rounds.failed(fields[1])
-            self._loop.call_later(_RETRY_S, self._schedule_flush)
-        elif kind == Kind.STATE:
-            self._adopt(decode_state(fields[1:]))
-        else:
-            self._received_rare(kind, fields)
+            case m.State():
+                self._adopt(message.state)
+            case m.HoldersAnswer():
+                self._end_report(message)
+            case m.FeedsChanged():
+                for bucket_id in self._watches.keys() & message.bucket_ids:
+                    _, on_change = self._watches[bucket_id]
+                    self._loop.call_soon(on_change)
+            case m.Job():
+                self._start_job(message)
+            case m.MetricsRequest():
+                samples = [] if self._metrics is None else self._metrics()
+                self.send(m.Metrics(message.scrape, samples))
+            case _:
+                raise ProtocolError(f"unexpected {type(message).__name__}")
 
-    def _received_rare(self, kind: int, fields: list[Any]) -> None:
-        if kind == Kind.HOLDERS_ANSWER:
-            answer = self._reports.get(fields[1])
-            if answer is not None and not answer.done():
-                if fields[2]:
-                    answer.set_result(None)
-                else:
-                    answer.set_exception(Unavailable("the replica report was not committed"))
-        elif kind == Kind.FEEDS_CHANGED:
-            for bucket_id in self._watches.keys() & fields[1]:
-                _, on_change = self._watches[bucket_id]
-                self._loop.call_soon(on_change)
-        elif kind == Kind.JOB:
-            self._start_job(Job(job_id=fields[1], kind=fields[2], arguments=fields[3]))
-        elif kind == Kind.METRICS_REQUEST:
-            samples = [] if self._metrics is None else self._metrics()
-            self.send_frame(encode_frame(Kind.METRICS, fields[1], samples))
+    def _end_report(self, message: m.HoldersAnswer) -> None:
+        answer = self._reports.get(message.report)
+        if answer is None or answer.done():
+            return
+        if message.is_committed:
+            answer.set_result(None)
         else:
-            raise ProtocolError(f"unknown kind {kind}")
+            answer.set_exception(Unavailable("the replica report was not committed"))
 
     def _adopt(self, state: NodeState) -> None:
         self.state = state
@@ -372,7 +370,7 @@ class CoreLink:
         if state.is_formed and self._are_watches_due:
             self._are_watches_due = False
             for bucket_id, (watch, _) in self._watches.items():
-                self.send_frame(encode_frame(Kind.WATCH_FEED, bucket_id, int(watch)))
+                self.send(m.WatchFeed(bucket_id, watch))
         if state.other_domains is not None:
             self._other_domains = state.other_domains
             self._has_domains.set()
@@ -396,7 +394,7 @@ class CoreLink:
         """Report a cancellation from here, because a cancelled task may never have started."""
         self._jobs.pop(job_id, None)
         if task.cancelled() and not self._are_jobs_over:
-            self.send_frame(encode_frame(Kind.JOB_DONE, job_id, False, {"error": "cancelled"}))
+            self.send(m.JobDone(job_id, False, {"error": "cancelled"}))
 
     async def _run_job(self, job: Job) -> None:
         assert self._job_handler is not None, "the core waits for TAKES_JOBS"
@@ -404,9 +402,9 @@ class CoreLink:
             values = await self._job_handler(job, JobProgress(self, job.job_id))
         except Exception as error:  # noqa: BLE001 - a worker loop: the core decides about a retry
             text = f"{type(error).__name__}: {error}"
-            self.send_frame(encode_frame(Kind.JOB_DONE, job.job_id, False, {"error": text}))
+            self.send(m.JobDone(job.job_id, False, {"error": text}))
             return
-        self.send_frame(encode_frame(Kind.JOB_DONE, job.job_id, True, values))
+        self.send(m.JobDone(job.job_id, True, values))
 
 
 class _ClientProtocol(asyncio.Protocol):
@@ -425,9 +423,9 @@ class _ClientProtocol(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         try:
-            for fields in self._buffer.feed(data):
-                self._link.received(fields)
-        except (ProtocolError, IndexError, TypeError, ValueError):
+            for message in self._buffer.feed(data):
+                self._link.received(message)
+        except ProtocolError:
             self._transport.abort()
 
     def pause_writing(self) -> None:

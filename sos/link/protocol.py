@@ -1,4 +1,4 @@
-"""The link's frames: a u32 length and the msgpack array ``[kind, ...]``. Pure.
+"""The link's frames: a u32 length and a typed message. Pure.
 
 One frame can carry many operations. Both ends run the same release, and a malformed frame closes
 the connection.
@@ -7,55 +7,34 @@ the connection.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import field
 from enum import IntEnum
-from typing import Any, Final
+from functools import reduce
+from operator import or_
+from typing import Annotated, Any, Final
 
+from msgspec import Meta
+
+from sos.base import wire
 from sos.base.features import LEVEL
 from sos.base.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
-from sos.base.packing import PackingError, check_request_rows, pack, unpack
 from sos.base.values import value
-from sos.catalog.schema.layout import Layout
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.placement import FULL_REPLICATION, PlacementPolicy
-from sos.net.tls_state import Certificates, TlsState
+from sos.net.tls_state import TlsState
 
 _LENGTH: Final = struct.Struct(">I")
-VERSION: Final = 1
+VERSION: Final = 2
 _ANSWERS_MAX: Final = 1000
 _ANSWERS_BYTES: Final = LINK_FRAME_BYTES_MAX // 4
 _NO_NODE: Final = NodeId("")
+_Command = Annotated[bytes, Meta(min_length=1, max_length=COMMAND_BYTES_MAX)]
+_BlobId = Annotated[BlobId, Meta(min_length=16, max_length=16)]
 
 
 class ProtocolError(ValueError):
     """The other end of the link sent an invalid frame."""
-
-
-class Kind(IntEnum):
-    """The first field of every frame. Values below 32 go from the gateway to the core."""
-
-    HELLO = 1
-    PROPOSE = 2
-    BARRIER = 3
-    HOLDERS = 4
-    JOB_PROGRESS = 5
-    JOB_DONE = 6
-    DAMAGE = 7
-    METRICS = 8
-    TAKES_JOBS = 9
-    SERVING = 10  # The gateway now serves S3 requests.
-    RESTORE = 11  # The key of a corrupt row and its original value.
-    ALIVE = 12  # The gateway's heartbeat, which also says whether its blob I/O is hung.
-    WATCH_FEED = 13  # A bucket id and a ``Watch``.
-    STATE = 32
-    RESULTS = 33
-    BARRIER_PASSED = 34
-    BARRIER_FAILED = 35
-    JOB = 36
-    METRICS_REQUEST = 37
-    HOLDERS_ANSWER = 38
-    FEEDS_CHANGED = 39  # The ids of watched buckets that may have new events.
 
 
 class Watch(IntEnum):
@@ -144,33 +123,129 @@ class NodeState:
     without_room: tuple[NodeId, ...] = ()  # The members that have no space for new blobs.
 
 
-@value()
-class Job:
+class Message(wire.Fixed, frozen=True):
+    """The base of the link's messages."""
+
+
+# --- from the gateway to the core -----------------------------------------------------------------
+class Hello(Message, frozen=True, tag=1):
+    version: int
+    gateway: int
+    token: str
+
+
+class Propose(Message, frozen=True, tag=2):
+    """(request id, first index, command) rows. Each must eventually be answered."""
+
+    rows: list[tuple[wire.Id, wire.Number, _Command]]
+
+
+class BarrierRequest(Message, frozen=True, tag=3):
+    round_number: int
+
+
+class Holders(Message, frozen=True, tag=4):
+    """The replicas that this node gained or lost, for a ``ReportHolders`` command."""
+
+    report: int
+    gained: tuple[_BlobId, ...]
+    lost: tuple[_BlobId, ...]
+    checked_index: int
+
+
+class JobReport(Message, frozen=True, tag=5):
+    job_id: int
+    values: dict[str, Any]
+
+
+class JobDone(Message, frozen=True, tag=6):
+    job_id: int
+    is_done: bool
+    values: dict[str, Any]
+
+
+class Damage(Message, frozen=True, tag=7):
+    text: str
+
+
+class Metrics(Message, frozen=True, tag=8):
+    scrape: int
+    samples: list[Any]
+
+
+class TakesJobs(Message, frozen=True, tag=9):
+    """The gateway now accepts jobs."""
+
+
+class Serving(Message, frozen=True, tag=10):
+    """The gateway now serves S3 requests."""
+
+
+class Restore(Message, frozen=True, tag=11):
+    row_key: bytes  # Of a corrupt catalog row.
+    original: bytes
+
+
+class Heartbeat(Message, frozen=True, tag=12):
+    is_disk_hung: bool
+
+
+class WatchFeed(Message, frozen=True, tag=13):
+    bucket_id: int
+    watch: Watch
+
+
+# --- from the core to the gateway -----------------------------------------------------------------
+class State(Message, frozen=True, tag=32):
+    state: NodeState
+
+
+class Results(Message, frozen=True, tag=33):
+    applied_index: int
+    rows: list[tuple[bytes, int, bytes]]  # (request id, ``Answer``, result)
+
+
+class BarrierPassed(Message, frozen=True, tag=34):
+    round_number: int
+    generation: int
+    index: int
+
+
+class BarrierFailed(Message, frozen=True, tag=35):
+    round_number: int
+
+
+class Job(Message, frozen=True, tag=36):
     """Work that the core delegates to gateway 0, because the core does no blob I/O."""
 
     job_id: int
     kind: str  # For example "resync", "fetch_snapshot" or "cancel".
-    arguments: dict[str, Any] = field(default_factory=dict)  # Plain values only.
+    arguments: dict[str, Any]  # Plain values only.
+
+
+class MetricsRequest(Message, frozen=True, tag=37):
+    scrape: int
+
+
+class HoldersAnswer(Message, frozen=True, tag=38):
+    report: int
+    is_committed: bool
+
+
+class FeedsChanged(Message, frozen=True, tag=39):
+    bucket_ids: list[int]  # The watched buckets that may have new events.
 
 
 # --- frames ---------------------------------------------------------------------------------------
-def encode_frame(kind: Kind, *fields: object) -> bytes:
+decode_body: Final = wire.decoder(reduce(or_, Message.__subclasses__()), ProtocolError)
+
+
+def encode_frame(message: Message) -> bytes:
     """Encode a frame. Raises: ProtocolError if it exceeds the size limit."""
-    body = pack([int(kind), *fields])
+    body = wire.encode(message)
     if len(body) > LINK_FRAME_BYTES_MAX:
         raise ProtocolError(f"frame of {len(body)} bytes")
     return _LENGTH.pack(len(body)) + body
-
-
-def decode_body(body: bytes | memoryview) -> list[Any]:
-    """Decode the fields of a frame, starting with the kind. Raises: ProtocolError."""
-    try:
-        fields = unpack(body)
-    except PackingError as error:
-        raise ProtocolError(str(error)) from error
-    if type(fields) is not list or not fields or type(fields[0]) is not int:
-        raise ProtocolError("invalid frame: expected a list that starts with its kind")
-    return fields
 
 
 class FrameBuffer:
@@ -181,7 +256,7 @@ class FrameBuffer:
     def __init__(self) -> None:
         self._kept = bytearray()
 
-    def feed(self, data: bytes) -> list[list[Any]]:
+    def feed(self, data: bytes) -> list[Message]:
         """Return the frames that ``data`` completes, in order. Raises: ProtocolError."""
         kept = self._kept
         if kept:
@@ -224,129 +299,3 @@ def answers_by_frame(
         if size_bytes >= _ANSWERS_BYTES or stop == len(answers):
             yield answers[start:stop]
             start, size_bytes = stop, 0
-
-
-def check_operations(rows: object) -> list[tuple[bytes, int, bytes]]:
-    """Validate a PROPOSE frame's (request id, first index, command) rows. Raises: ProtocolError."""
-    try:
-        return check_request_rows(
-            rows, number_max=(1 << 64) - 1, size_min_bytes=1, size_max_bytes=COMMAND_BYTES_MAX
-        )
-    except PackingError as error:
-        raise ProtocolError(str(error)) from error
-
-
-def check_blob_ids(rows: object) -> tuple[BlobId, ...]:
-    """Validate the blob ids of a HOLDERS frame. Raises: ProtocolError."""
-    if type(rows) is not list or not all(type(row) is bytes and len(row) == 16 for row in rows):
-        raise ProtocolError("invalid blob ids: expected 16 bytes each")
-    return tuple(BlobId(row) for row in rows)
-
-
-def check_watch(bucket_id: object, watch: object) -> tuple[int, Watch]:
-    """Validate the fields of a WATCH_FEED frame. Raises: ProtocolError."""
-    if type(bucket_id) is not int or type(watch) is not int or watch not in list(Watch):
-        raise ProtocolError("invalid watch: expected a bucket id and a kind of watch")
-    return bucket_id, Watch(watch)
-
-
-_POLICY: Final = Layout(PlacementPolicy)
-_encode_policy: Final = _POLICY.encoder(1)
-
-
-def encode_state(state: NodeState) -> bytes:
-    """Encode a STATE frame."""
-    certificates = state.tls.certificates and list(state.tls.certificates)
-    return encode_frame(
-        Kind.STATE,
-        state.node,
-        state.cluster_id,
-        state.is_formed,
-        state.generation,
-        state.applied_index,
-        state.leader,
-        state.is_leader,
-        [_member_fields(member) for member in state.members],
-        state.write_quorum,
-        state.is_disk_low,
-        [_member_fields(member) for member in state.others],
-        state.is_removed,
-        state.is_disk_full,
-        state.takes_rows,
-        state.is_clock_off,
-        state.other_domains,
-        state.reported_level,
-        _encode_policy(state.policy),
-        state.without_room,
-        [state.tls.keys, state.tls.is_enabled, state.tls.is_required, certificates],
-    )
-
-
-def decode_state(fields: Sequence[Any]) -> NodeState:
-    """Decode the fields after the kind of a STATE frame. Raises: ProtocolError."""
-    try:
-        node, cluster, formed, generation, applied, leader, leads, *rest, policy, no_room, tls = (
-            fields
-        )
-        members, quorum, low, others, removed, full, takes_rows, is_clock_off, domains, level = rest
-        return NodeState(
-            node=NodeId(node),
-            cluster_id=cluster,
-            is_formed=formed,
-            generation=generation,
-            applied_index=applied,
-            leader=None if leader is None else NodeId(leader),
-            is_leader=leads,
-            members=tuple(_member_from(row) for row in members),
-            write_quorum=quorum,
-            is_disk_low=low,
-            others=tuple(_member_from(row) for row in others),
-            is_removed=removed,
-            is_disk_full=full,
-            takes_rows=takes_rows,
-            is_clock_off=is_clock_off,
-            other_domains=None if domains is None else tuple(domains),
-            reported_level=level,
-            tls=_tls_from(tls),
-            policy=PlacementPolicy(**_POLICY.decode(policy)),
-            without_room=tuple(no_room),
-        )
-    except (TypeError, ValueError) as error:
-        raise ProtocolError("invalid state frame: expected 20 fields") from error
-
-
-def _tls_from(fields: Sequence[Any]) -> TlsState:
-    keys, is_enabled, is_required, certificates = fields
-    return TlsState(
-        keys=tuple(keys),
-        is_enabled=is_enabled,
-        is_required=is_required,
-        certificates=None if certificates is None else Certificates(*certificates),
-    )
-
-
-def _member_fields(member: MemberState) -> list[object]:
-    return [
-        member.node,
-        member.name,
-        member.address,
-        member.blob_address,
-        member.s3_address,
-        member.is_reachable,
-        member.is_voter,
-        member.is_leaving,
-    ]
-
-
-def _member_from(row: Sequence[Any]) -> MemberState:
-    node, name, address, blob_address, s3_address, reachable, voter, leaving = row
-    return MemberState(
-        node=NodeId(node),
-        name=name,
-        address=address,
-        blob_address=blob_address,
-        s3_address=s3_address,
-        is_reachable=reachable,
-        is_voter=voter,
-        is_leaving=leaving,
-    )

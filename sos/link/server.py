@@ -5,26 +5,19 @@ from __future__ import annotations
 import asyncio
 import socket
 import struct
-from typing import Any, Final, Protocol, cast
+from typing import Final, Protocol, cast
 
-from sos.catalog.schema.model import BlobId
+from sos.link import protocol as m
 from sos.link.address import Address
 from sos.link.protocol import (
     VERSION,
     Answer,
-    Barrier,
     FrameBuffer,
     Job,
-    Kind,
     NodeState,
     ProtocolError,
-    Watch,
     answers_by_frame,
-    check_blob_ids,
-    check_operations,
-    check_watch,
     encode_frame,
-    encode_state,
 )
 
 _CREDENTIALS: Final = struct.Struct("iII")  # ``struct ucred`` of unix(7)
@@ -38,41 +31,8 @@ class LinkHandler(Protocol):
 
     def on_gateway_lost(self, connection: GatewayConnection) -> None: ...
 
-    def on_operations(
-        self, connection: GatewayConnection, operations: list[tuple[bytes, int, bytes]]
-    ) -> None:
-        """Handle (request id, first index, command) rows. Each must eventually be answered."""
-
-    def on_barrier(self, connection: GatewayConnection, round_number: int) -> None: ...
-
-    def on_watch(self, connection: GatewayConnection, bucket_id: int, watch: Watch) -> None: ...
-
-    def on_holders(
-        self,
-        connection: GatewayConnection,
-        report: int,
-        gained: tuple[BlobId, ...],
-        lost: tuple[BlobId, ...],
-        checked_index: int,
-    ) -> None: ...
-
-    def on_job_progress(
-        self, connection: GatewayConnection, job_id: int, values: dict[str, Any]
-    ) -> None: ...
-
-    def on_job_done(
-        self, connection: GatewayConnection, job_id: int, is_done: bool, values: dict[str, Any]
-    ) -> None: ...
-
-    def on_damage(self, connection: GatewayConnection, text: str) -> None: ...
-
-    def on_restore(
-        self, connection: GatewayConnection, row_key: bytes, original: bytes
-    ) -> None: ...
-
-    def on_metrics(
-        self, connection: GatewayConnection, scrape: int, samples: list[Any]
-    ) -> None: ...
+    def on_request(self, connection: GatewayConnection, request: m.Message) -> None:
+        """Handle any message that is not about the connection itself. Raises: ProtocolError."""
 
 
 class GatewayConnection(asyncio.Protocol):
@@ -103,32 +63,18 @@ class GatewayConnection(asyncio.Protocol):
         """Send the queued answers."""
         answers, self._answers = self._answers, []
         for rows in answers_by_frame(answers):
-            self.send(encode_frame(Kind.RESULTS, self._server.applied_index, rows))
-
-    def pass_barrier(self, round_number: int, barrier: Barrier) -> None:
-        self.send(
-            encode_frame(Kind.BARRIER_PASSED, round_number, barrier.generation, barrier.index)
-        )
-
-    def fail_barrier(self, round_number: int) -> None:
-        self.send(encode_frame(Kind.BARRIER_FAILED, round_number))
-
-    def answer_holders(self, report: int, is_committed: bool) -> None:
-        self.send(encode_frame(Kind.HOLDERS_ANSWER, report, is_committed))
+            self.send(m.Results(self._server.applied_index, rows))
 
     def notify_feeds(self, bucket_ids: list[int]) -> None:
-        self.send(encode_frame(Kind.FEEDS_CHANGED, bucket_ids))
+        self.send(m.FeedsChanged(bucket_ids))
 
     def send_job(self, job: Job) -> None:
-        self.send(encode_frame(Kind.JOB, job.job_id, job.kind, job.arguments))
+        self.send(job)
 
-    def request_metrics(self, scrape: int) -> None:
-        self.send(encode_frame(Kind.METRICS_REQUEST, scrape))
-
-    def send(self, frame: bytes) -> None:
-        """Send one frame, or drop it if the gateway has disconnected."""
+    def send(self, message: m.Message) -> None:
+        """Send one message, or drop it if the gateway has disconnected."""
         if self._transport is not None:
-            self._transport.write(frame)
+            self._transport.write(encode_frame(message))
 
     # --- from the gateway -------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -148,51 +94,30 @@ class GatewayConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         try:
-            frames = self._buffer.feed(data)
-            for fields in frames:
-                self._received(fields)
+            for message in self._buffer.feed(data):
+                self._received(message)
         except ProtocolError:
             self.abort()
 
-    def _received(self, fields: list[Any]) -> None:
-        kind, count = fields[0], len(fields)
+    def _received(self, message: m.Message) -> None:
         if self.gateway < 0:
-            self._greet(fields)
-        elif kind == Kind.PROPOSE and count == 2:
-            self._handler.on_operations(self, check_operations(fields[1]))
-        elif kind == Kind.BARRIER and count == 2 and type(fields[1]) is int:
-            self._handler.on_barrier(self, fields[1])
-        elif kind == Kind.WATCH_FEED and count == 3:
-            self._handler.on_watch(self, *check_watch(fields[1], fields[2]))
-        elif kind == Kind.HOLDERS and count == 5 and type(fields[1]) is type(fields[4]) is int:
-            gained, lost = check_blob_ids(fields[2]), check_blob_ids(fields[3])
-            self._handler.on_holders(self, fields[1], gained, lost, fields[4])
-        elif kind == Kind.JOB_PROGRESS and count == 3 and type(fields[2]) is dict:
-            self._handler.on_job_progress(self, fields[1], fields[2])
-        elif kind == Kind.JOB_DONE and count == 4 and type(fields[3]) is dict:
-            self._handler.on_job_done(self, fields[1], fields[2] is True, fields[3])
-        elif kind == Kind.DAMAGE and count == 2:
-            self._handler.on_damage(self, str(fields[1]))
-        elif kind == Kind.RESTORE and [*map(type, fields[1:])] == [bytes, bytes]:
-            self._handler.on_restore(self, fields[1], fields[2])
-        elif kind == Kind.ALIVE and count == 2:
-            self.is_alive, self.is_disk_hung = True, fields[1] is True
-        elif kind == Kind.SERVING and count == 1:
+            self._greet(message)
+        elif type(message) is m.Heartbeat:
+            self.is_alive, self.is_disk_hung = True, message.is_disk_hung
+        elif type(message) is m.Serving:
             self.is_serving = True
-        elif kind == Kind.TAKES_JOBS and count == 1:
+        elif type(message) is m.TakesJobs:
             self.takes_jobs = True
-        elif kind == Kind.METRICS and count == 3 and type(fields[2]) is list:
-            self._handler.on_metrics(self, fields[1], fields[2])
         else:
-            raise ProtocolError(f"unknown frame of kind {kind}")
+            self._handler.on_request(self, message)
 
-    def _greet(self, fields: list[Any]) -> None:
-        if len(fields) != 4 or fields[:2] != [Kind.HELLO, VERSION] or type(fields[2]) is not int:
+    def _greet(self, hello: m.Message) -> None:
+        if not isinstance(hello, m.Hello) or hello.version != VERSION:
             raise ProtocolError("expected a hello of this link version")
-        if fields[3] != self._server.token:
+        if hello.token != self._server.token:
             raise ProtocolError("the gateway belongs to another supervisor")
-        self.gateway = fields[2]
-        self.send(encode_state(self._server.state))
+        self.gateway = hello.gateway
+        self.send(m.State(self._server.state))
         self._server.connections[self] = None
         self._handler.on_gateway(self)
 
@@ -231,9 +156,8 @@ class LinkServer:
         """Send ``state`` to every gateway, including those that connect later."""
         self.state = state
         self.applied_index = max(self.applied_index, state.applied_index)
-        frame = encode_state(state)
         for connection in self.connections:
-            connection.send(frame)
+            connection.send(m.State(state))
 
     def flush(self) -> None:
         """Send the queued answers to every gateway."""

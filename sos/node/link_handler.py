@@ -12,10 +12,9 @@ from sos.base.telemetry import log
 from sos.catalog.integrity import check_markers
 from sos.catalog.integrity.scan import scan_running
 from sos.catalog.schema.keys import describe
-from sos.catalog.schema.model import BlobId
 from sos.cluster.health.metrics import CoreMetrics
-from sos.cluster.proposer import Row
-from sos.link.protocol import Answer, Barrier, Watch
+from sos.link import protocol as m
+from sos.link.protocol import Answer
 from sos.link.server import GatewayConnection
 from sos.node.core_state import CoreState
 
@@ -35,6 +34,17 @@ class CoreLinkHandler:
         self._metrics = metrics
         self._crash_check = CrashCheck(catalog, stop)
         self._stop = stop
+        self._handlers: dict[type, Callable[[GatewayConnection, Any], None]] = {
+            m.Propose: self._on_operations,
+            m.BarrierRequest: self._on_barrier,
+            m.WatchFeed: self._on_watch,
+            m.Holders: self._on_holders,
+            m.JobReport: self._on_job_progress,
+            m.JobDone: self._on_job_done,
+            m.Damage: self._on_damage,
+            m.Restore: self._on_restore,
+            m.Metrics: self._on_metrics,
+        }
 
     def on_gateway(self, connection: GatewayConnection) -> None:
         log.info("core.gateway", gateway=connection.gateway)
@@ -50,72 +60,66 @@ class CoreLinkHandler:
             # The gateway may have known of lost replicas that it had not reported yet.
             member.replication.inventory_generation.advance()
 
-    def on_operations(self, connection: GatewayConnection, operations: list[Row]) -> None:
+    def on_request(self, connection: GatewayConnection, request: m.Message) -> None:
+        handler = self._handlers.get(type(request))
+        if handler is None:
+            raise m.ProtocolError(f"unexpected {type(request).__name__}")
+        handler(connection, request)
+
+    def _on_operations(self, connection: GatewayConnection, sent: m.Propose) -> None:
         replica = self._state.replica
         if replica is not None and not replica.epoch_fence.is_checking:
-            replica.member.consensus.proposer.submit(operations, connection)
+            replica.member.consensus.proposer.submit(sent.rows, connection)
             return
-        for row in operations:
+        for row in sent.rows:
             connection.answer(row[0], Answer.NO_LEADER)
 
-    def on_barrier(self, connection: GatewayConnection, round_number: int) -> None:
+    def _on_barrier(self, connection: GatewayConnection, sent: m.BarrierRequest) -> None:
         replica = self._state.replica
         if replica is None:
-            connection.fail_barrier(round_number)
+            connection.send(m.BarrierFailed(sent.round_number))
             return
         member = replica.member
 
         def done(index: int | None) -> None:
             if index is None:
-                connection.fail_barrier(round_number)
+                connection.send(m.BarrierFailed(sent.round_number))
             else:
-                barrier = Barrier(generation=member.store.generation, index=index)
-                connection.pass_barrier(round_number, barrier)
+                connection.send(m.BarrierPassed(sent.round_number, member.store.generation, index))
 
         member.consensus.barriers.request(done)
 
-    def on_watch(self, connection: GatewayConnection, bucket_id: int, watch: Watch) -> None:
+    def _on_watch(self, connection: GatewayConnection, sent: m.WatchFeed) -> None:
         # The gateway repeats its watches when it learns that the node belongs to a cluster.
         if (member := self._state.member) is not None:
-            member.consensus.feeds.set_watch(connection, bucket_id, watch)
+            member.consensus.feeds.set_watch(connection, sent.bucket_id, sent.watch)
 
-    def on_holders(
-        self,
-        connection: GatewayConnection,
-        report: int,
-        gained: tuple[BlobId, ...],
-        lost: tuple[BlobId, ...],
-        checked_index: int,
-    ) -> None:
+    def _on_holders(self, connection: GatewayConnection, sent: m.Holders) -> None:
         if (member := self._state.member) is None:
-            connection.answer_holders(report, False)
+            connection.send(m.HoldersAnswer(sent.report, False))
         else:
             member.replication.replica_reports.add(
-                gained,
-                lost,
-                lambda is_done: connection.answer_holders(report, is_done),
-                checked_index,
+                sent.gained,
+                sent.lost,
+                lambda is_done: connection.send(m.HoldersAnswer(sent.report, is_done)),
+                sent.checked_index,
             )
 
-    def on_job_progress(
-        self, connection: GatewayConnection, job_id: int, values: dict[str, Any]
-    ) -> None:
+    def _on_job_progress(self, connection: GatewayConnection, sent: m.JobReport) -> None:
         if (member := self._state.member) is not None:
-            member.replication.resync_scheduler.progress(job_id, values)
-            member.replication.balance.take_progress(job_id, values)
-            member.jobs.progress(job_id, values)
+            member.replication.resync_scheduler.progress(sent.job_id, sent.values)
+            member.replication.balance.take_progress(sent.job_id, sent.values)
+            member.jobs.progress(sent.job_id, sent.values)
 
-    def on_job_done(
-        self, connection: GatewayConnection, job_id: int, is_done: bool, values: dict[str, Any]
-    ) -> None:
+    def _on_job_done(self, connection: GatewayConnection, sent: m.JobDone) -> None:
         if (member := self._state.member) is not None:
-            member.jobs.done(connection, job_id, is_done, values)
+            member.jobs.done(connection, sent.job_id, sent.is_done, sent.values)
 
-    def on_damage(self, connection: GatewayConnection, text: str) -> None:
+    def _on_damage(self, connection: GatewayConnection, sent: m.Damage) -> None:
         """Stop the node, because a gateway read a record that fails its checksum."""
-        self._stop(FatalStop(f"gateway: {text}", exit_code=EXIT_DAMAGE))
+        self._stop(FatalStop(f"gateway: {sent.text}", exit_code=EXIT_DAMAGE))
 
-    def on_restore(self, connection: GatewayConnection, row_key: bytes, original: bytes) -> None:
+    def _on_restore(self, connection: GatewayConnection, sent: m.Restore) -> None:
         """Overwrite a corrupt catalog row with the bytes that a gateway recovered.
 
         The request is dropped while the catalog accepts no writes. The gateway then reads the
@@ -126,14 +130,14 @@ class CoreLinkHandler:
             return
         try:
             if member.storage.disk_admission.can_apply() and member.store.restore_row(
-                row_key, original
+                sent.row_key, sent.original
             ):
-                log.error("core.catalog.restored", row=describe(row_key))
+                log.error("core.catalog.restored", row=describe(sent.row_key))
         except FatalStop as error:
             self._stop(error)
 
-    def on_metrics(self, connection: GatewayConnection, scrape: int, samples: list[Any]) -> None:
-        self._metrics.answer(connection, scrape, samples)
+    def _on_metrics(self, connection: GatewayConnection, sent: m.Metrics) -> None:
+        self._metrics.answer(connection, sent.scrape, sent.samples)
 
 
 class CrashCheck:

@@ -15,7 +15,7 @@ import pytest
 
 from sos.catalog.store.environment import used_bytes
 from sos.catalog.store.reader import CatalogReader
-from sos.link.protocol import Kind
+from sos.link import protocol as m
 from tests.support.cluster.nodes import Cluster, TestNode
 from tests.support.cluster.objects import (
     BUCKET,
@@ -132,12 +132,12 @@ def test_reads_continue_while_the_catalog_grows(cluster: Cluster) -> None:
 def test_conditional_put_applies_once_wherever_the_link_breaks(cluster: Cluster) -> None:
     """P4, P8: a conditional PUT that was evaluated twice would see its own ETag and fail."""
     (node,) = cluster.nodes
-    kinds = (Kind.PROPOSE, Kind.RESULTS, Kind.BARRIER, Kind.BARRIER_PASSED)
+    kinds = (m.Propose, m.Results, m.BarrierRequest, m.BarrierPassed)
     # These messages are sent on the reconnection after a break.
-    handshake = (Kind.HELLO, Kind.STATE, Kind.SERVING)
+    handshake = (m.Hello, m.State, m.Serving)
     shares = (0.0, 0.5, 1.0)
     plans = [[(kind, share)] for kind in kinds for share in shares]
-    plans += [[(Kind.RESULTS, 0.0), (kind, share)] for kind in handshake for share in shares]
+    plans += [[(m.Results, 0.0), (kind, share)] for kind in handshake for share in shares]
     with closing(LinkRelay(node.data, cluster.directory)) as relay:
         pid = node.children()["gateway-0"]
         os.kill(pid, signal.SIGKILL)

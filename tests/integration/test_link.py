@@ -20,8 +20,9 @@ from sos.catalog.schema.commands import CreateBucket
 from sos.catalog.schema.model import AccessKeyId, BlobId
 from sos.catalog.schema.results import Done, Rejection
 from sos.link import CoreLink, NodeState
+from sos.link import protocol as m
 from sos.link.address import LinkAddress
-from sos.link.protocol import Answer, FrameBuffer, Kind, encode_frame, encode_state
+from sos.link.protocol import Answer, FrameBuffer, encode_frame
 from sos.link.server import GatewayConnection, LinkHandler, LinkServer
 
 COMMAND = CreateBucket(access_key=AccessKeyId("a"), bucket="bucket", created_ms=1)
@@ -43,20 +44,22 @@ class ScriptedCore(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         for frame in self.buffer.feed(data):
-            if frame[0] == Kind.HELLO:
-                self.transport.write(encode_state(NodeState(is_formed=True, applied_index=41)))
+            if type(frame) is m.Hello:
+                self.transport.write(
+                    encode_frame(m.State(NodeState(is_formed=True, applied_index=41)))
+                )
             else:
                 self.core.frames.put_nowait(frame)
 
-    def send(self, kind: Kind, *fields: object) -> None:
-        self.transport.write(encode_frame(kind, *fields))
+    def send(self, message: m.Message) -> None:
+        self.transport.write(encode_frame(message))
 
 
 class Script:
     """A core whose answers are all written by the test."""
 
     def __init__(self, directory: Path) -> None:
-        self.frames: asyncio.Queue[list[Any]] = asyncio.Queue()
+        self.frames: asyncio.Queue[m.Message] = asyncio.Queue()
         self.current: ScriptedCore | None = None
         self.address = LinkAddress(str(directory))
 
@@ -66,11 +69,11 @@ class Script:
             lambda: ScriptedCore(self), sock=self.address.listen()
         )
 
-    async def next(self, kind: Kind) -> list[Any]:
+    async def next(self, kind: type) -> Any:
         async with asyncio.timeout(5):
             while True:
                 frame = await self.frames.get()
-                if frame[0] == kind:
+                if type(frame) is kind:
                     return frame
 
     @property
@@ -125,7 +128,7 @@ def test_an_idle_gateway_sends_heartbeats(tmp_path: Path) -> None:
 
     async def test(script: Script, link: CoreLink) -> None:
         for _ in range(2):
-            assert await script.next(Kind.ALIVE) == [Kind.ALIVE, False]
+            assert await script.next(m.Heartbeat) == m.Heartbeat(False)
 
     _run(tmp_path, test)
 
@@ -135,12 +138,10 @@ def test_operations_of_one_loop_iteration_share_a_frame(tmp_path: Path) -> None:
 
     async def test(script: Script, link: CoreLink) -> None:
         calls = [asyncio.create_task(link.propose(COMMAND)) for _ in range(20)]
-        rows = (await script.next(Kind.PROPOSE))[1]
+        rows = (await script.next(m.Propose)).rows
         assert len(rows) == 20
         assert {row[1] for row in rows} == {41}
-        script.connection.send(
-            Kind.RESULTS, 42, [[row[0], Answer.RESULT, OK] for row in rows[::-1]]
-        )
+        script.connection.send(m.Results(42, [[row[0], Answer.RESULT, OK] for row in rows[::-1]]))
         assert await asyncio.gather(*calls) == [Done()] * 20
         assert link.applied_index == 42
 
@@ -157,15 +158,15 @@ def test_an_unanswered_proposal_is_resent_with_the_same_request_id(
 
     async def test(script: Script, link: CoreLink) -> None:
         call = asyncio.create_task(link.propose(COMMAND))
-        first = (await script.next(Kind.PROPOSE))[1]
+        first = (await script.next(m.Propose)).rows
         if half_frame:
-            answer = encode_frame(Kind.RESULTS, 99, [[first[0][0], Answer.RESULT, OK]])
+            answer = encode_frame(m.Results(99, [[first[0][0], Answer.RESULT, OK]]))
             script.connection.transport.write(answer[:-3])
         script.connection.transport.close()
-        again = (await script.next(Kind.PROPOSE))[1]
+        again = (await script.next(m.Propose)).rows
         assert again == first
         assert not call.done()
-        script.connection.send(Kind.RESULTS, 42, [[again[0][0], Answer.RESULT, OK]])
+        script.connection.send(m.Results(42, [[again[0][0], Answer.RESULT, OK]]))
         assert await call == Done()
 
     _run(tmp_path, test)
@@ -178,13 +179,13 @@ def test_once_unknown_no_refusal_makes_it_definite(tmp_path: Path) -> None:
         call = asyncio.create_task(link.propose(COMMAND, deadline_s=0.5))
         answers = [Answer.UNKNOWN, Answer.NO_LEADER, Answer.QUEUE_FULL]
         while not call.done():
-            waiter = asyncio.create_task(script.next(Kind.PROPOSE))
+            waiter = asyncio.create_task(script.next(m.Propose))
             await asyncio.wait({waiter, call}, return_when=asyncio.FIRST_COMPLETED)
             if not waiter.done():
                 waiter.cancel()
                 break
             answer = answers.pop(0) if len(answers) > 1 else answers[0]
-            script.connection.send(Kind.RESULTS, 0, [[waiter.result()[1][0][0], answer, b""]])
+            script.connection.send(m.Results(0, [[waiter.result().rows[0][0], answer, b""]]))
         [outcome] = await asyncio.gather(call, return_exceptions=True)
         assert isinstance(outcome, OutcomeUnknown)
 
@@ -196,8 +197,8 @@ def test_a_full_queue_is_definite(tmp_path: Path) -> None:
 
     async def test(script: Script, link: CoreLink) -> None:
         call = asyncio.create_task(link.propose(COMMAND))
-        row = (await script.next(Kind.PROPOSE))[1][0]
-        script.connection.send(Kind.RESULTS, 0, [[row[0], Answer.QUEUE_FULL, b""]])
+        row = (await script.next(m.Propose)).rows[0]
+        script.connection.send(m.Results(0, [[row[0], Answer.QUEUE_FULL, b""]]))
         with pytest.raises(Unavailable):
             await call
 
@@ -209,10 +210,10 @@ def test_no_leader_is_retried_then_definite(tmp_path: Path) -> None:
 
     async def test(script: Script, link: CoreLink) -> None:
         call = asyncio.create_task(link.propose(COMMAND, deadline_s=5))
-        lucky = (await script.next(Kind.PROPOSE))[1][0][0]
-        script.connection.send(Kind.RESULTS, 0, [[lucky, Answer.NO_LEADER, b""]])
-        assert (await script.next(Kind.PROPOSE))[1][0][0] == lucky
-        script.connection.send(Kind.RESULTS, 0, [[lucky, Answer.RESULT, OK]])
+        lucky = (await script.next(m.Propose)).rows[0][0]
+        script.connection.send(m.Results(0, [[lucky, Answer.NO_LEADER, b""]]))
+        assert (await script.next(m.Propose)).rows[0][0] == lucky
+        script.connection.send(m.Results(0, [[lucky, Answer.RESULT, OK]]))
         assert await call == Done()
 
     _run(tmp_path, test)
@@ -223,9 +224,9 @@ def test_forgotten_results_are_unknown(tmp_path: Path) -> None:
 
     async def test(script: Script, link: CoreLink) -> None:
         call = asyncio.create_task(link.propose(COMMAND))
-        row = (await script.next(Kind.PROPOSE))[1][0]
+        row = (await script.next(m.Propose)).rows[0]
         result = encode_result(Rejection.TOO_OLD_TO_REMEMBER)
-        script.connection.send(Kind.RESULTS, 0, [[row[0], Answer.RESULT, result]])
+        script.connection.send(m.Results(0, [[row[0], Answer.RESULT, result]]))
         with pytest.raises(OutcomeUnknown):
             await call
 
@@ -237,14 +238,14 @@ def test_a_caller_during_a_round_waits_for_the_next(tmp_path: Path) -> None:
 
     async def test(script: Script, link: CoreLink) -> None:
         early = [asyncio.create_task(link.barrier()) for _ in range(3)]
-        first = await script.next(Kind.BARRIER)
+        first = await script.next(m.BarrierRequest)
         late = asyncio.create_task(link.barrier())
-        script.connection.send(Kind.BARRIER_PASSED, first[1], 1, 50)
+        script.connection.send(m.BarrierPassed(first.round_number, 1, 50))
         assert {(await call).index for call in early} == {50}
-        second = await script.next(Kind.BARRIER)
-        assert second[1] != first[1]
+        second = await script.next(m.BarrierRequest)
+        assert second.round_number != first.round_number
         assert not late.done()
-        script.connection.send(Kind.BARRIER_PASSED, second[1], 2, 60)
+        script.connection.send(m.BarrierPassed(second.round_number, 2, 60))
         barrier = await late
         assert (barrier.generation, barrier.index) == (2, 60)
 
@@ -258,12 +259,12 @@ def test_a_barrier_survives_a_core_restart(tmp_path: Path) -> None:
 
     async def test(script: Script, link: CoreLink) -> None:
         call = asyncio.create_task(link.barrier())
-        await script.next(Kind.BARRIER)
+        await script.next(m.BarrierRequest)
         script.connection.transport.abort()
-        again = await script.next(Kind.BARRIER)
-        script.connection.send(Kind.BARRIER_FAILED, again[1])
-        third = await script.next(Kind.BARRIER)
-        script.connection.send(Kind.BARRIER_PASSED, third[1], 1, 7)
+        again = await script.next(m.BarrierRequest)
+        script.connection.send(m.BarrierFailed(again.round_number))
+        third = await script.next(m.BarrierRequest)
+        script.connection.send(m.BarrierPassed(third.round_number, 1, 7))
         assert (await call).index == 7
 
     _run(tmp_path, test)
@@ -282,15 +283,15 @@ def test_jobs_report_progress_and_end(tmp_path: Path) -> None:
             return {"kind": job.kind}
 
         link.on_job(handler)
-        script.connection.send(Kind.JOB, 1, "resync", {"node": "n2"})
-        assert (await script.next(Kind.JOB_PROGRESS))[1:] == [1, {"done": 1}]
-        assert (await script.next(Kind.JOB_DONE))[1:] == [1, True, {"kind": "resync"}]
-        script.connection.send(Kind.JOB, 2, "fail", {})
-        assert (await script.next(Kind.JOB_DONE))[1:] == [2, False, {"error": "OSError: disk"}]
-        script.connection.send(Kind.JOB, 3, "wait", {})
-        await script.next(Kind.JOB_PROGRESS)
-        script.connection.send(Kind.JOB, 4, "cancel", {"job_id": 3})
-        assert (await script.next(Kind.JOB_DONE))[1:] == [3, False, {"error": "cancelled"}]
+        script.connection.send(m.Job(1, "resync", {"node": "n2"}))
+        assert await script.next(m.JobReport) == m.JobReport(1, {"done": 1})
+        assert await script.next(m.JobDone) == m.JobDone(1, True, {"kind": "resync"})
+        script.connection.send(m.Job(2, "fail", {}))
+        assert await script.next(m.JobDone) == m.JobDone(2, False, {"error": "OSError: disk"})
+        script.connection.send(m.Job(3, "wait", {}))
+        await script.next(m.JobReport)
+        script.connection.send(m.Job(4, "cancel", {"job_id": 3}))
+        assert await script.next(m.JobDone) == m.JobDone(3, False, {"error": "cancelled"})
 
     _run(tmp_path, test)
 
@@ -310,19 +311,19 @@ def test_a_gateway_that_closes_runs_no_job(tmp_path: Path) -> None:
                 running.remove(job.job_id)
 
         link.on_job(handler)
-        script.connection.send(Kind.JOB, 1, "wait", {})
-        await script.next(Kind.JOB_PROGRESS)
+        script.connection.send(m.Job(1, "wait", {}))
+        await script.next(m.JobReport)
 
         await link.end_jobs()
 
         assert running == []
-        link.received([Kind.JOB, 2, "wait", {}])
+        link.received(m.Job(2, "wait", {}))
         await asyncio.sleep(0)  # The job would start in this loop iteration.
         link.set_serving()
         frames = [await script.frames.get()]
-        while frames[-1][0] != Kind.SERVING:
+        while type(frames[-1]) is not m.Serving:
             frames.append(await script.frames.get())
-        assert {frame[0] for frame in frames} <= {Kind.ALIVE, Kind.SERVING}
+        assert {type(frame) for frame in frames} <= {m.Heartbeat, m.Serving}
 
     _run(tmp_path, test)
 
@@ -337,9 +338,9 @@ def test_a_job_that_never_began_is_answered(tmp_path: Path) -> None:
             raise AssertionError("it was cancelled before")
 
         link.on_job(handler)
-        script.connection.send(Kind.JOB, 1, "resync", {"node": "n2"})
-        script.connection.send(Kind.JOB, 2, "cancel", {"job_id": 1})
-        assert (await script.next(Kind.JOB_DONE))[1:] == [1, False, {"error": "cancelled"}]
+        script.connection.send(m.Job(1, "resync", {"node": "n2"}))
+        script.connection.send(m.Job(2, "cancel", {"job_id": 1}))
+        assert await script.next(m.JobDone) == m.JobDone(1, False, {"error": "cancelled"})
 
     _run(tmp_path, test)
 
@@ -350,13 +351,13 @@ def test_each_replica_report_gets_its_own_answer(tmp_path: Path) -> None:
     async def test(script: Script, link: CoreLink) -> None:
         blobs = [BlobId(bytes([number]) * 16) for number in range(3)]
         calls = [asyncio.create_task(link.report_holders([blob], [])) for blob in blobs]
-        reports = [(await script.next(Kind.HOLDERS))[1] for _ in blobs]
+        reports = [(await script.next(m.Holders)).report for _ in blobs]
         assert len(set(reports)) == 3
-        script.connection.send(Kind.HOLDERS_ANSWER, reports[0], True)
+        script.connection.send(m.HoldersAnswer(reports[0], True))
         await calls[0]
-        script.connection.send(Kind.HOLDERS_ANSWER, reports[2], True)
+        script.connection.send(m.HoldersAnswer(reports[2], True))
         await calls[2]
-        script.connection.send(Kind.HOLDERS_ANSWER, reports[1], False)
+        script.connection.send(m.HoldersAnswer(reports[1], False))
         with pytest.raises(Unavailable):
             await calls[1]
 

@@ -23,6 +23,7 @@ from sos.cluster.health.status import all_warnings, leader_rows, under_replicati
 from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.health.webhooks import WebhookMonitor
 from sos.cluster.local_member import LocalMember
+from sos.link.protocol import MetricsRequest
 from sos.link.server import GatewayConnection
 from sos.net.tls import CertificateWarnings
 
@@ -250,7 +251,7 @@ class CoreMetrics:
         asked: dict[GatewayConnection, asyncio.Future[list[Any]]] = {}
         for gateway in gateways:
             asked[gateway] = self._waiting[scrape, gateway] = loop.create_future()
-            gateway.request_metrics(scrape)
+            gateway.send(MetricsRequest(scrape))
         if asked:
             await asyncio.wait(asked.values(), timeout=_GATEWAY_S_MAX)
         for group in (self._buckets, self._capacity, self._feeds, self._webhooks):

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from sos.link.address import SOCKET_NAME, LinkAddress
-from sos.link.protocol import FrameBuffer, Kind, encode_frame
+from sos.link.protocol import FrameBuffer, Message, encode_frame
 
 _POLL_S: Final = 0.1
 
@@ -27,12 +27,12 @@ class LinkRelay:
         self._core = LinkAddress(str(aside))
         with closing(LinkAddress(str(data))) as address:
             self._listener = address.listen()
-        self._plan: list[tuple[Kind, float]] = []
+        self._plan: list[tuple[type[Message], float]] = []
         self._is_closed = False
         self._thread = threading.Thread(target=self._run)
         self._thread.start()
 
-    def break_at(self, *plan: tuple[Kind, float]) -> None:
+    def break_at(self, *plan: tuple[type[Message], float]) -> None:
         """For each (kind, share), forward that share of the next such frame and disconnect."""
         self._plan = list(plan)
 
@@ -63,9 +63,9 @@ class LinkRelay:
                 data = source.recv(1 << 16)
                 if not data:
                     return
-                for fields in frames.feed(data):
-                    frame = encode_frame(*fields)
-                    if self._plan and self._plan[0][0] == fields[0]:
+                for message in frames.feed(data):
+                    frame = encode_frame(message)
+                    if self._plan and self._plan[0][0] is type(message):
                         _, share = self._plan.pop(0)
                         target.sendall(frame[: int(len(frame) * share)])
                         return

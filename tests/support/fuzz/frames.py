@@ -48,15 +48,6 @@ def _blob(data: bytes) -> object:
     return decoders[data[0] % len(decoders)](data[1:]) if data else None
 
 
-def _link(data: bytes) -> object:
-    kind, *fields = protocol.decode_body(data)
-    if kind == protocol.Kind.STATE:
-        return protocol.decode_state(fields)
-    if fields:
-        return protocol.check_operations(fields[0])
-    return kind
-
-
 def _catalog(data: bytes) -> object:
     """Decode a catalog value. The first byte selects the decoder.
 
@@ -88,6 +79,6 @@ DECODERS: Final[dict[str, Callable[[bytes], object]]] = {
     "frame_catalog": _with_declared_errors(_catalog, PackingError),
     "frame_core": _with_declared_errors(messages.decode, InvalidMessage),
     "frame_formation": _with_declared_errors(formation_messages.decode, MessageRefused),
-    "frame_link": _with_declared_errors(_link, protocol.ProtocolError),
+    "frame_link": _with_declared_errors(protocol.decode_body, protocol.ProtocolError),
     "frame_raft": _with_declared_errors(_raft, MessageRefused),
 }

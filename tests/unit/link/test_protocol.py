@@ -8,25 +8,24 @@ from hypothesis import strategies as st
 
 from sos.base.limits import LINK_FRAME_BYTES_MAX
 from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.placement import NodePlacement, PlacementPolicy
+from sos.link import protocol as m
 from sos.link.protocol import (
     FrameBuffer,
-    Kind,
     MemberState,
     NodeState,
     ProtocolError,
-    check_operations,
-    decode_state,
     encode_frame,
-    encode_state,
 )
+from sos.net.tls_state import Certificates, TlsState
 
 
 @given(st.lists(st.binary(max_size=300), max_size=8), st.lists(st.integers(1, 200), min_size=1))
 def test_frames_survive_any_cut_of_the_stream(bodies: list[bytes], cuts: list[int]) -> None:
     """A stream socket can split anywhere, and the frames still arrive whole, once and in order."""
-    stream = b"".join(encode_frame(Kind.RESULTS, body) for body in bodies)
+    stream = b"".join(encode_frame(m.Restore(b"key", body)) for body in bodies)
     buffer = FrameBuffer()
-    frames: list[list[object]] = []
+    frames: list[m.Message] = []
 
     position = step = 0
     while position < len(stream):
@@ -35,7 +34,7 @@ def test_frames_survive_any_cut_of_the_stream(bodies: list[bytes], cuts: list[in
         position += size
         step += 1
 
-    assert frames == [[int(Kind.RESULTS), body] for body in bodies]
+    assert frames == [m.Restore(b"key", body) for body in bodies]
 
 
 def test_a_length_over_the_cap_is_refused_before_its_body() -> None:
@@ -66,7 +65,7 @@ def test_bytes_that_are_no_frame_are_refused(body: bytes) -> None:
 def test_operations_are_checked(rows: object) -> None:
     """The core accepts only well-formed operations."""
     with pytest.raises(ProtocolError):
-        check_operations(rows)
+        FrameBuffer().feed(encode_frame(m.Propose(rows)))
 
 
 def test_state_round_trip() -> None:
@@ -91,10 +90,8 @@ def test_state_round_trip() -> None:
         members=(member,),
         write_quorum=2,
         is_disk_low=True,
+        tls=TlsState(keys=(b"k",), certificates=Certificates(b"a", b"b", b"c")),
+        policy=PlacementPolicy(replicas=3, nodes=(NodePlacement(name="n1", zone="a"),)),
     )
 
-    (frame,) = FrameBuffer().feed(encode_state(state))
-
-    assert decode_state(frame[1:]) == state
-    with pytest.raises(ProtocolError):
-        decode_state(frame[1:-1])
+    assert FrameBuffer().feed(encode_frame(m.State(state))) == [m.State(state)]
