@@ -14,6 +14,7 @@ from sos.tools.backup.body_index import BodyIndex, Location
 from sos.tools.backup.errors import DamagedFile
 from sos.tools.backup.packs import Piece, piece_count
 from sos.tools.backup.repository import Repository
+from sos.tools.transfer.concurrency import batches, for_each
 
 __all__ = ["Piece", "Unreadable", "read_bodies", "read_pieces"]
 
@@ -40,7 +41,8 @@ async def read_bodies(
 
     A body ends with a piece that ``is_last``, or with ``Unreadable``. ``blobs`` is read ahead.
     """
-    windows = _windows(step for blob in blobs for step in _plan(index, blob))
+    steps = (step for blob in blobs for step in _plan(index, blob))
+    windows = batches(steps, _size_of, _WINDOW_PIECES, _WINDOW_BYTES)
 
     def read_ahead() -> tuple[list[_Step], asyncio.Task[dict[Location, Piece]]]:
         window = next(windows, [])
@@ -70,18 +72,11 @@ async def read_pieces(
 ) -> dict[Location, Piece]:
     """Read pieces into memory. The result lacks those that are damaged."""
     pieces: dict[Location, Piece] = {}
-    spans = _spans(locations, repository.sealing.overhead_bytes)
 
-    async def read_spans() -> None:
-        for span in spans:
-            pieces.update(await _read_span(repository, span))
+    async def read(span: list[Location]) -> None:
+        pieces.update(await _read_span(repository, span))
 
-    readers = [asyncio.create_task(read_spans()) for _ in range(_READS_MAX)]
-    try:
-        await asyncio.gather(*readers)
-    finally:
-        for reader in readers:
-            reader.cancel()
+    await for_each(_spans(locations, repository.sealing.overhead_bytes), read, _READS_MAX)
     return pieces
 
 
@@ -93,17 +88,8 @@ def _plan(index: BodyIndex, blob: BlobId) -> Sequence[_Step]:
     return best
 
 
-def _windows(steps: Iterable[_Step]) -> Iterator[list[_Step]]:
-    window: list[_Step] = []
-    size_bytes = 0
-    for step in steps:
-        window.append(step)
-        size_bytes += step.data_bytes if isinstance(step, Location) else 0
-        if size_bytes >= _WINDOW_BYTES or len(window) >= _WINDOW_PIECES:
-            yield window
-            window, size_bytes = [], 0
-    if window:
-        yield window
+def _size_of(step: _Step) -> int:
+    return step.data_bytes if isinstance(step, Location) else 0
 
 
 def _spans(locations: Iterable[Location], overhead_bytes: int) -> Iterator[list[Location]]:

@@ -15,7 +15,7 @@ from sos.base.values import value
 from sos.catalog.schema.model import BucketSetting, Versioning
 from sos.service.ingest.messages import BucketInfo, NewBucket
 from sos.tools.importer.comparison import Comparison
-from sos.tools.importer.copier import Copier
+from sos.tools.importer.copier import VersionImport
 from sos.tools.importer.deletions import apply_deletions, count_deletions
 from sos.tools.importer.inventory import Inventory, State
 from sos.tools.importer.report import BucketReport, Kind, Report
@@ -91,7 +91,7 @@ class BucketImport:
             count, size_bytes = await self._plan(inventory)
             if not options.dry_run:
                 source.may_be_public = await self._prepare(source.settings, before, scan)
-            copier = Copier(
+            copier = VersionImport(
                 source,
                 job.ingest,
                 inventory,

@@ -1,15 +1,16 @@
-"""Copies the missing versions of a bucket: many keys at once, and each key's versions in order."""
+"""Reads the versions that the cluster lacks from the source, verifies them and reports failures."""
 
 from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import AsyncGenerator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import nullcontext
+from functools import partial
 from typing import Final
 
 from sos.base import failpoints
-from sos.base.errors import SosError, first_error
+from sos.base.errors import SosError
 from sos.catalog.schema.model import ObjectLock
 from sos.s3.errors import S3Error
 from sos.service.ingest.messages import (
@@ -30,10 +31,8 @@ from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.s3_client import Download
 from sos.tools.transfer.s3_replies import S3ClientError, S3Refused
+from sos.tools.transfer.version_copier import Result, VersionChain, VersionCopier
 
-# Keys in progress. Most wait for their batch, each with a body of up to ``WHOLE_BYTES_MAX``.
-_KEYS_MAX: Final = 256
-_BATCHES_MAX: Final = 2
 _STREAMS_MAX: Final = 8
 # After this many versions in a row have used up their retries, the source counts as down.
 _OUTAGES_MAX: Final = 16
@@ -57,7 +56,7 @@ def kind_of(outcome: Outcome) -> Kind:
     return _KINDS.get(outcome.status, Kind.REFUSED)
 
 
-class Copier:
+class VersionImport:
     """Applies the pending keys of an inventory. With ``dry_run`` it changes nothing."""
 
     def __init__(
@@ -75,7 +74,6 @@ class Copier:
         self.is_complete = True  # False if another run may copy versions that this one did not.
         self._source = source
         self._ingest = ingest
-        self._bucket = source.name
         self._inventory = inventory
         self._report = report
         self._meter = meter
@@ -83,55 +81,40 @@ class Copier:
         self._dry_run = dry_run
         self._requests = asyncio.Semaphore(parallel)
         self._streams = asyncio.Semaphore(_STREAMS_MAX)
-        self._queue: asyncio.Queue[tuple[NewVersion, bytes, asyncio.Future[Outcome]]]
-        self._queue = asyncio.Queue()
+        self._copier = VersionCopier(ingest, source.name, lambda: failpoints.hit("import.stored"))
         self._outages = 0
         self._gone = Sample()
 
     async def run(self) -> None:
         """Raises: SourceDown, SosError without a master key, and the ingest client's errors."""
-        keys = self._inventory.pending_keys()
-        try:
-            async with asyncio.TaskGroup() as tasks:
-                senders = [tasks.create_task(self._send_batches()) for _ in range(_BATCHES_MAX)]
-                await asyncio.wait([tasks.create_task(self._work(keys)) for _ in range(_KEYS_MAX)])
-                for sender in senders:
-                    sender.cancel()
-        except ExceptionGroup as group:
-            raise first_error(group) from None
+        await self._copier.run(self._pending_keys(), self._copy_key)
         if self._gone.count:
             gone = self._gone.describe("version")
             self._report.note(f"during the run, the source deleted or overwrote {gone}")
 
-    async def _work(self, keys: Iterator[str]) -> None:
-        for key in keys:
-            follows = self._inventory.current_origin(key)
-            is_held_back = False
-            for step in self._inventory.history(key):
-                version = step.version
-                if step.state is State.MISSING and not self._dry_run:
-                    if is_held_back:
-                        self._problem(Kind.ORDER, version, "an older version must be copied first")
-                        self._meter.advance(version.size_bytes)
-                    else:
-                        follows, is_held_back = await self._copy(version, follows)
-                        self.is_complete &= not is_held_back
-                    self._meter.advance(count=1)
-                elif step.state is State.MISSING and version.is_archived:
-                    await self._check_restored(version)
-                    self._meter.advance(count=1)
-                elif self._recheck and not version.is_marker and (copy := step.copy):
-                    await self._revise(version, copy)
-                    self._meter.advance(count=1)
+    async def _pending_keys(self) -> AsyncIterator[str]:
+        for key in self._inventory.pending_keys():
+            yield key
 
-    async def _copy(
-        self, version: SourceVersion, follows: bytes | None
-    ) -> tuple[bytes | None, bool]:
-        """Return the key's current origin, and whether newer versions must wait for another run.
+    async def _copy_key(self, key: str) -> None:
+        chain = VersionChain(self._inventory.current_origin(key))
+        for step in self._inventory.history(key):
+            version = step.version
+            if step.state is State.MISSING and not self._dry_run:
+                result = await chain.append(version.origin, partial(self._copy, version))
+                if result is Result.HELD_BACK:
+                    self._problem(Kind.ORDER, version, "an older version must be copied first")
+                    self._meter.advance(version.size_bytes)
+            elif step.state is State.MISSING and version.is_archived:
+                await self._check_restored(version)
+            elif self._recheck and not version.is_marker and (copy := step.copy):
+                await self._revise(version, copy)
+            else:
+                continue
+            self._meter.advance(count=1)
+        self.is_complete &= not chain.has_failed
 
-        A version cannot be inserted below a newer one. So the newer versions wait if another run
-        may succeed, and are copied if this version is lost anyway.
-        """
+    async def _copy(self, version: SourceVersion, follows: bytes | None) -> Result:
         try:
             outcome = await self._transfer(version, follows)
         except S3Error as error:
@@ -139,8 +122,8 @@ class Copier:
         except S3ClientError as error:
             if await self._report_unreadable(version, error):
                 is_permanent = isinstance(error, S3Refused) and error.code in _PERMANENT_CODES
-                return follows, not is_permanent
-            return follows, False
+                return Result.SKIPPED if is_permanent else Result.FAILED
+            return Result.SKIPPED
         self._outages = 0
         if outcome.status is Status.NO_MASTER_KEY:  # The other versions would fail too.
             raise SosError(
@@ -148,15 +131,15 @@ class Copier:
             )
         if outcome.status is Status.BODY_FAILED and await self._is_gone(version):
             self._gone.add(version.key)
-            return follows, False
+            return Result.SKIPPED
         if not outcome.is_ok:
             self._problem(kind_of(outcome), version, outcome.reason)
-            return follows, outcome.status is not Status.INVALID
+            return Result.SKIPPED if outcome.status is Status.INVALID else Result.FAILED
         counts = self._report.counts
         counts.copied += 1
         counts.copied_bytes += version.size_bytes
         counts.delete_markers += version.is_marker
-        return version.origin, False
+        return Result.STORED
 
     async def _transfer(self, version: SourceVersion, follows: bytes | None) -> Outcome:
         if version.is_marker:
@@ -168,7 +151,7 @@ class Copier:
                 is_null=version.is_null,
                 is_marker=True,
             )
-            return await self._store_in_batch(marker, b"")
+            return await self._copier.store(marker, b"")
         try:
             outcome = await self._store(version, follows, None)
             if outcome.status is not Status.BAD_DIGEST:
@@ -212,7 +195,7 @@ class Copier:
                     outcome = await self._store_stream(version, new, download, checked)
                 else:
                     body = b"".join([one async for one in self._chunks(version, download, checked)])
-        outcome = outcome or await self._store_in_batch(new, body)
+        outcome = outcome or await self._copier.store(new, body)
         if outcome.is_ok and checked:
             self._report.counts.verified_by_second_read += 1
         elif outcome.is_ok and not new.is_etag_digest and new.checksum is None:
@@ -249,25 +232,7 @@ class Copier:
                 async for chunk in self._chunks(version, again, checked):
                     yield chunk
 
-        (outcome,) = await self._ingest.store(self._bucket, [(new, body)])
-        failpoints.hit("import.stored")
-        return outcome
-
-    async def _store_in_batch(self, new: NewVersion, body: bytes) -> Outcome:
-        outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        self._queue.put_nowait((new, body, outcome))
-        return await outcome
-
-    async def _send_batches(self) -> None:
-        """Send all versions that became ready during the previous request as one batch."""
-        while True:
-            batch = [await self._queue.get()]
-            batch += [self._queue.get_nowait() for _ in range(self._queue.qsize())]
-            outcomes = await self._ingest.store(self._bucket, [entry[:2] for entry in batch])
-            failpoints.hit("import.stored")
-            for (_, _, waiter), outcome in zip(batch, outcomes, strict=True):
-                if not waiter.cancelled():
-                    waiter.set_result(outcome)
+        return await self._copier.store(new, body)
 
     async def _revise(self, version: SourceVersion, copy: ListedVersion) -> None:
         """Give a copy the tags and the lock that its version has now."""
@@ -292,7 +257,7 @@ class Copier:
             if is_clients:
                 outcome = Outcome(status=Status.CLIENT_WROTE, reason="a client changed it in SOS")
             elif not self._dry_run:
-                (outcome,) = await self._ingest.revise(self._bucket, [revision])
+                (outcome,) = await self._ingest.revise(self._source.name, [revision])
             if not outcome.is_ok:
                 message = f"the copy keeps its {name}: {outcome.reason}"
                 self._problem(kind_of(outcome), version, message)

@@ -11,7 +11,7 @@ from sos.tools.importer.inventory import Inventory
 from sos.tools.importer.listing import is_outage
 from sos.tools.importer.report import BucketReport, Kind
 from sos.tools.importer.source import SourceBucket
-from sos.tools.importer.workers import for_each
+from sos.tools.transfer.concurrency import for_each
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.s3_replies import S3ClientError

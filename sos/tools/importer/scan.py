@@ -23,7 +23,7 @@ from sos.tools.importer.listing import (
 )
 from sos.tools.importer.report import BucketReport, Kind, Sample
 from sos.tools.importer.source import VERSION_HEADER, SourceBucket
-from sos.tools.importer.workers import for_each
+from sos.tools.transfer.concurrency import for_each
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.s3_replies import S3ClientError
 

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing
 from functools import partial
 from typing import Final
 
-from sos.base.errors import first_error
 from sos.base.failpoints import hit
 from sos.base.limits import MIB
 from sos.catalog.schema.model import BlobId
@@ -19,6 +18,7 @@ from sos.tools.backup.body_reader import Piece, Unreadable, read_bodies
 from sos.tools.backup.repository import Repository
 from sos.tools.restore.staging import TooLittleSpace
 from sos.tools.transfer.bulk_client import ClientCall
+from sos.tools.transfer.concurrency import batches, for_each
 from sos.tools.transfer.export_client import BodyRef
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.missing_client import MissingClient
@@ -53,18 +53,8 @@ class BlobSender:
 
     async def send(self, blobs: Iterable[BodyRef]) -> None:
         """Raises: TooLittleSpace, SosError, OSError."""
-        batches = _batches(blobs)
-
-        async def work() -> None:
-            for batch in batches:
-                await self._store(batch)
-
-        try:
-            async with asyncio.TaskGroup() as tasks:
-                for _ in range(_WORKERS):
-                    tasks.create_task(work())
-        except ExceptionGroup as errors:
-            raise first_error(errors) from None
+        pending = batches(blobs, lambda body: body.size_bytes, _BATCH_BLOBS, _BATCH_BYTES)
+        await for_each(pending, self._store, _WORKERS)
 
     async def _store(self, batch: Sequence[BodyRef]) -> None:
         """Store a batch. A blob whose targets are full is sent again, to members with room."""
@@ -130,16 +120,3 @@ async def _send_blob(
             break
         item = await anext(items)
     await call.send_message([isinstance(item, Piece)])
-
-
-def _batches(blobs: Iterable[BodyRef]) -> Iterator[list[BodyRef]]:
-    batch: list[BodyRef] = []
-    size_bytes = 0
-    for body in blobs:
-        batch.append(body)
-        size_bytes += body.size_bytes
-        if len(batch) >= _BATCH_BLOBS or size_bytes >= _BATCH_BYTES:
-            yield batch
-            batch, size_bytes = [], 0
-    if batch:
-        yield batch

@@ -31,7 +31,7 @@ from sos.tools.restore.staging import (
     history,
     open_staging,
 )
-from sos.tools.restore.versions import VersionCopier
+from sos.tools.restore.versions import VersionRestore
 from sos.tools.transfer.bulk_client import BulkClient, BulkRefused
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
@@ -101,7 +101,7 @@ async def restore_bucket(
                     meter.begin(
                         "restoring", total_bytes=size_bytes, total_count=count, unit="versions"
                     )
-                    copier = VersionCopier(
+                    copier = VersionRestore(
                         repository,
                         index,
                         ingest,

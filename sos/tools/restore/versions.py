@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final
 
-from sos.base.errors import SosError, first_error
+from sos.base.errors import SosError
 from sos.base.failpoints import hit
-from sos.base.limits import MIB
+from sos.base.limits import KIB
 from sos.catalog.schema.encryption import body_size
 from sos.catalog.schema.model import BucketRecord, ObjectRecord, PartRecord
 from sos.catalog.store.row_reader import RowReader
@@ -27,7 +27,6 @@ from sos.service.ingest.messages import (
     EncryptedPart,
     ListedVersion,
     NewVersion,
-    Outcome,
     Part,
     Status,
     origin_of,
@@ -48,12 +47,16 @@ from sos.tools.restore.staging import (
     omitted_version,
     parts_of,
 )
+from sos.tools.transfer.concurrency import Batcher, batches
 from sos.tools.transfer.ingest_client import Body, IngestClient
 from sos.tools.transfer.meter import Meter
+from sos.tools.transfer.version_copier import Result, VersionChain, VersionCopier
 
-_WORKERS: Final = 4
-_BATCH_VERSIONS: Final = 256
-_BATCH_BYTES: Final = 8 * MIB
+_STREAMS_MAX: Final = 4
+# Small bodies are read in batches, because neighbours in a pack share one request.
+_READS_MAX: Final = 4
+_READ_BODIES_MAX: Final = 64
+_READ_AHEAD_BYTES: Final = 64 * KIB  # Within the history of one key.
 _OCCUPIED: Final = "the key has a newer or different version, which was left alone"
 _HELD_BACK: Final = "an older version of the key was not restored"
 
@@ -64,23 +67,16 @@ class _BodyDamaged(SosError):
 
 @dataclass(slots=True, kw_only=True)
 class _Key:
-    """A key with versions to store. ``follows`` is the origin of its version in the cluster."""
+    """A key with versions to store."""
 
     name: str
     current: ObjectRecord
+    chain: VersionChain
     done_count: int = 0  # The number of its oldest versions that need no storing.
-    follows: bytes | None = None
-    is_held_back: bool = False
     is_occupied: bool = False  # A client wrote the key during the restore.
-    newest_omission: Omission | None = None  # It is reported once the older versions are settled.
 
 
-class _Version(NamedTuple):
-    key: _Key
-    record: ObjectRecord
-
-
-class VersionCopier:
+class VersionRestore:
     """Copies the versions of ``source`` from the staged ``rows`` to the bucket ``into``.
 
     If that bucket restricts ACLs less than the original did, every version becomes private.
@@ -100,6 +96,9 @@ class VersionCopier:
         on_omission: OnOmission,
     ) -> None:
         self._read_bodies = partial(read_bodies, repository, index)
+        self._reader = Batcher(self._bodies)
+        self._streams = asyncio.Semaphore(_STREAMS_MAX)
+        self._copier = VersionCopier(ingest, into, lambda: hit("restore.bucket.stored"))
         self._ingest = ingest
         self._rows = rows
         self._source = source
@@ -119,25 +118,16 @@ class VersionCopier:
         self._lacking_restriction = await lacking_restriction(
             self._ingest, self._rows, self._source, self._into
         )
-        slots = asyncio.Semaphore(_WORKERS)
-        try:
-            async with asyncio.TaskGroup() as tasks:
-                async for group in self._groups(prefix):
-                    await slots.acquire()
-                    task = tasks.create_task(self._copy_group(group))
-                    task.add_done_callback(lambda _: slots.release())
-        except ExceptionGroup as errors:
-            raise first_error(errors) from None
+        async with self._reader.serving(parallel=_READS_MAX, count_max=_READ_BODIES_MAX):
+            await self._copier.run(self._pending_keys(prefix), self._copy_key)
 
     # --- comparing --------------------------------------------------------------------------------
-    async def _groups(self, prefix: str) -> AsyncIterator[list[_Key]]:
+    async def _pending_keys(self, prefix: str) -> AsyncIterator[_Key]:
         """Merge the backup's keys with the cluster's listing, and yield those with work to do."""
         listing = self._ingest.list_versions(self._into, prefix)
         listed = await anext(listing, None)
-        group: list[_Key] = []
-        size_bytes = 0
         for name, current in current_versions(self._rows, self._source.bucket_id, prefix):
-            key, newest = _Key(name=name, current=current), None
+            key, newest = _Key(name=name, current=current, chain=VersionChain()), None
             present: set[object] = set()
             while listed is not None and listed.key.encode() <= name.encode():
                 if listed.key == name:
@@ -147,13 +137,7 @@ class VersionCopier:
             if newest is not None:
                 self._compare(key, newest, present)
             if key.done_count <= current.older:
-                group.append(key)
-                size_bytes += current.size_bytes * (current.older + 1)
-            if len(group) >= _BATCH_VERSIONS or size_bytes >= _BATCH_BYTES:
-                yield group
-                group, size_bytes = [], 0
-        if group:
-            yield group
+                yield key
 
     def _compare(self, key: _Key, newest: ListedVersion, present: set[object]) -> None:
         """Account for the versions up to the cluster's current one, or for all if it is foreign."""
@@ -164,9 +148,9 @@ class VersionCopier:
                 self.present_count += 1
                 self._meter.add_total(-record.size_bytes, -1)
             else:
-                self._omit(_Version(key, record), _OCCUPIED)
+                self._omit(key, record, _OCCUPIED)
             if origin == newest.origin:
-                key.follows = origin
+                key.chain.current = origin
                 return
 
     def _history(self, key: _Key) -> Iterator[ObjectRecord]:
@@ -178,76 +162,36 @@ class VersionCopier:
         return origin_of(*identity, is_restored=True)
 
     # --- storing ----------------------------------------------------------------------------------
-    async def _copy_group(self, group: Sequence[_Key]) -> None:
-        batch: list[_Version] = []
-        size_bytes = 0
-        for key in group:
-            for record in islice(self._history(key), key.done_count, None):
-                batch.append(_Version(key, record))
-                size_bytes += record.size_bytes
-                if len(batch) >= _BATCH_VERSIONS or size_bytes >= _BATCH_BYTES:
-                    await self._copy_batch(batch)
-                    batch, size_bytes = [], 0
-        await self._copy_batch(batch)
-        for key in group:
-            if key.newest_omission is not None:
-                has_gone_back = key.follows is not None and not key.is_occupied
-                self._on_omission(replace(key.newest_omission, has_gone_back=has_gone_back))
+    async def _copy_key(self, key: _Key) -> None:
+        missing = islice(self._history(key), key.done_count, None)
+        for records in batches(missing, body_size, _READ_BODIES_MAX, _READ_AHEAD_BYTES):
+            bodies = [self._reader.submit(record) for record in records]
+            for record, body in zip(records, bodies, strict=True):
+                copy = partial(self._copy, key, record, await body)
+                if await key.chain.append(self._origin(record), copy) is Result.HELD_BACK:
+                    self._omit(key, record, _HELD_BACK)
 
-    async def _copy_batch(self, batch: list[_Version]) -> None:
-        """Store a batch. The versions behind a skipped one are sent again, to follow another."""
-        while batch:
-            sent: list[_Version] = []
-            changes: list[tuple[NewVersion, Body]] = []
-            follows = {key.name: key.follows for key, _ in batch}
-            stopped: set[str] = set()
-            later: list[_Version] = []
-            for version, body in zip(batch, await self._bodies(batch), strict=True):
-                key, record = version
-                if key.name in stopped:
-                    later.append(version)
-                elif key.is_held_back:
-                    self._omit(version, _HELD_BACK)
-                elif body is None:
-                    self._omit(version, DAMAGED)
-                    if not self._skips_damaged:
-                        stopped.add(key.name)
-                else:
-                    sent.append(version)
-                    changes.append((self._new_version(version, follows[key.name]), body))
-                    follows[key.name] = self._origin(record)
-            outcomes = await self._ingest.store(self._into, changes)
-            if self._read_error is not None:
-                raise self._read_error
-            hit("restore.bucket.stored")
-            again = self._settle(sent, outcomes)
-            for key, _ in batch:
-                key.is_held_back |= key.name in stopped
-            batch = again + later
+    async def _copy(
+        self, key: _Key, record: ObjectRecord, body: Body | None, follows: bytes | None
+    ) -> Result:
+        if body is None:
+            return self._omit_damaged(key, record)
+        async with nullcontext() if _is_small(record) else self._streams:
+            outcome = await self._copier.store(self._new_version(key, record, follows), body)
+        if self._read_error is not None:
+            raise self._read_error
+        if outcome.status in (Status.BODY_FAILED, Status.BAD_DIGEST):
+            return self._omit_damaged(key, record)
+        if not outcome.is_ok:
+            key.is_occupied = outcome.status in (Status.CLIENT_WROTE, Status.OUT_OF_ORDER)
+            self._omit(key, record, outcome.reason or _OCCUPIED)
+            return Result.FAILED
+        self.restored_count += 1
+        self.restored_bytes += record.size_bytes
+        self._meter.advance(record.size_bytes if _is_small(record) else 0, 1)
+        return Result.STORED
 
-    def _settle(self, sent: Sequence[_Version], outcomes: Sequence[Outcome]) -> list[_Version]:
-        """Record the outcomes, and return the versions that came after a failure of their key."""
-        failed: set[str] = set()
-        again = []
-        for version, outcome in zip(sent, outcomes, strict=True):
-            key, record = version
-            if outcome.is_ok:
-                key.follows = self._origin(record)
-                self.restored_count += 1
-                self.restored_bytes += record.size_bytes
-                self._meter.advance(record.size_bytes if _is_small(record) else 0, 1)
-            elif key.name in failed:
-                again.append(version)
-            else:
-                failed.add(key.name)
-                is_damaged = outcome.status in (Status.BODY_FAILED, Status.BAD_DIGEST)
-                key.is_occupied = outcome.status in (Status.CLIENT_WROTE, Status.OUT_OF_ORDER)
-                key.is_held_back = not (is_damaged and self._skips_damaged)
-                self._omit(version, DAMAGED if is_damaged else outcome.reason or _OCCUPIED)
-        return again
-
-    def _new_version(self, version: _Version, follows: bytes | None) -> NewVersion:
-        key, record = version
+    def _new_version(self, key: _Key, record: ObjectRecord, follows: bytes | None) -> NewVersion:
         parts = parts_of(self._rows, record)
         return NewVersion(
             key=key.name,
@@ -279,23 +223,24 @@ class VersionCopier:
             self._on_omission(Omission(bucket=self._source.name, reason=reason))
         return ""
 
-    def _omit(self, version: _Version, reason: str) -> None:
-        key, record = version
+    def _omit_damaged(self, key: _Key, record: ObjectRecord) -> Result:
+        self._omit(key, record, DAMAGED)
+        return Result.SKIPPED if self._skips_damaged else Result.FAILED
+
+    def _omit(self, key: _Key, record: ObjectRecord, reason: str) -> None:
         secret = self._formation.token_secret
         omission = omitted_version(secret, self._source.name, key.name, record, reason)
-        if record is key.current and reason != _OCCUPIED:
-            key.newest_omission = omission
-        else:
-            self._on_omission(omission)
+        shows_older = key.chain.current is not None and not key.is_occupied
+        self._on_omission(replace(omission, has_gone_back=record is key.current and shows_older))
         self._meter.add_total(-record.size_bytes, -1)
 
     # --- bodies -----------------------------------------------------------------------------------
-    async def _bodies(self, batch: Sequence[_Version]) -> list[Body | None]:
+    async def _bodies(self, batch: Sequence[ObjectRecord]) -> list[Body | None]:
         """Read the small bodies, with None for a damaged one. The others are streamed later."""
-        wanted = [record.blob for _, record in batch if record.blob and _is_small(record)]
+        wanted = [record.blob for record in batch if record.blob and _is_small(record)]
         bodies: list[Body | None] = []
         async with aclosing(self._read_bodies(wanted)) as items:
-            for _, record in batch:
+            for record in batch:
                 if not _is_small(record):
                     bodies.append(partial(self._stream, record))
                 elif record.blob:

@@ -1,0 +1,86 @@
+"""Runs the steps of a transfer concurrently and in batches."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import asynccontextmanager
+from typing import Generic, TypeVar
+
+from sos.base.errors import first_error
+
+_Item = TypeVar("_Item")
+_Result = TypeVar("_Result")
+
+
+@asynccontextmanager
+async def task_group() -> AsyncIterator[asyncio.TaskGroup]:
+    """Open a task group that raises its first error instead of an ``ExceptionGroup``."""
+    try:
+        async with asyncio.TaskGroup() as tasks:
+            yield tasks
+    except ExceptionGroup as group:
+        raise first_error(group) from None
+
+
+async def for_each(
+    items: Iterator[_Item], handle: Callable[[_Item], Awaitable[None]], parallel: int
+) -> None:
+    """Handle up to ``parallel`` items at once. The first error cancels the rest, and is raised."""
+
+    async def work() -> None:
+        for item in items:
+            await handle(item)
+            await asyncio.sleep(0)  # Lets Ctrl-C through.
+
+    async with task_group() as tasks:
+        for _ in range(parallel):
+            tasks.create_task(work())
+
+
+def batches(
+    items: Iterable[_Item], size_of: Callable[[_Item], int], count_max: int, full_bytes: int
+) -> Iterator[list[_Item]]:
+    """Split ``items`` into lists, each of which ends once it reaches either limit."""
+    batch: list[_Item] = []
+    size_bytes = 0
+    for item in items:
+        batch.append(item)
+        size_bytes += size_of(item)
+        if len(batch) >= count_max or size_bytes >= full_bytes:
+            yield batch
+            batch, size_bytes = [], 0
+    if batch:
+        yield batch
+
+
+class Batcher(Generic[_Item, _Result]):
+    """Combines the items that tasks submit during one call of ``handle`` into the next call."""
+
+    def __init__(self, handle: Callable[[list[_Item]], Awaitable[Sequence[_Result]]]) -> None:
+        self._handle = handle
+        self._queue: asyncio.Queue[tuple[_Item, asyncio.Future[_Result]]] = asyncio.Queue()
+
+    @asynccontextmanager
+    async def serving(self, *, parallel: int, count_max: int) -> AsyncIterator[None]:
+        """Handle batches during the block. An error in a batch cancels the block, and is raised."""
+        async with task_group() as tasks:
+            workers = [tasks.create_task(self._serve(count_max)) for _ in range(parallel)]
+            yield
+            for worker in workers:
+                worker.cancel()
+
+    def submit(self, item: _Item) -> asyncio.Future[_Result]:
+        result: asyncio.Future[_Result] = asyncio.get_running_loop().create_future()
+        self._queue.put_nowait((item, result))
+        return result
+
+    async def _serve(self, count_max: int) -> None:
+        while True:
+            batch = [await self._queue.get()]
+            while len(batch) < count_max and not self._queue.empty():
+                batch.append(self._queue.get_nowait())
+            results = await self._handle([item for item, _ in batch])
+            for (_, waiter), result in zip(batch, results, strict=True):
+                if not waiter.cancelled():
+                    waiter.set_result(result)

@@ -1,0 +1,91 @@
+"""Copies versions into a bucket: many keys at once, and each key's versions oldest first.
+
+The caller reads its source and judges failures. This module orders and batches the writes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterable, Awaitable, Callable
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final, TypeVar
+
+from sos.service.ingest.messages import NewVersion, Outcome
+from sos.tools.transfer.concurrency import Batcher, task_group
+from sos.tools.transfer.ingest_client import Body, IngestClient
+
+_Key = TypeVar("_Key")
+
+# Keys in progress. Most wait for their batch, each with a body of up to ``WHOLE_BYTES_MAX``.
+_KEYS_MAX: Final = 256
+_BATCHES_MAX: Final = 2
+
+
+class Result(Enum):
+    """What happened to one version."""
+
+    STORED = auto()
+    SKIPPED = auto()  # It is given up, so the newer versions are copied without it.
+    FAILED = auto()  # Another run may copy it.
+    HELD_BACK = auto()  # It was not tried, because an older version has failed.
+
+
+@dataclass(slots=True)
+class VersionChain:
+    """The versions of one key. None can be inserted below a newer one, so a failure ends it."""
+
+    current: bytes | None = None  # The origin of the key's current version in the cluster.
+    has_failed: bool = False
+
+    async def append(
+        self, origin: bytes, copy: Callable[[bytes | None], Awaitable[Result]]
+    ) -> Result:
+        """Copy the next version. ``copy`` gets the value for ``NewVersion.follows``."""
+        if self.has_failed:
+            return Result.HELD_BACK
+        result = await copy(self.current)
+        if result is Result.STORED:
+            self.current = origin
+        self.has_failed = result is Result.FAILED
+        return result
+
+
+class VersionCopier:
+    """Writes to one bucket, and calls ``on_stored`` after each request."""
+
+    def __init__(self, ingest: IngestClient, bucket: str, on_stored: Callable[[], object]) -> None:
+        self._ingest = ingest
+        self._bucket = bucket
+        self._on_stored = on_stored
+        self._batcher = Batcher(self._send)
+
+    async def run(
+        self, keys: AsyncIterable[_Key], copy_key: Callable[[_Key], Awaitable[None]]
+    ) -> None:
+        """Copy distinct keys concurrently. The first error cancels the rest, and is raised."""
+        slots = asyncio.Semaphore(_KEYS_MAX)
+
+        async def copy(key: _Key) -> None:
+            await copy_key(key)
+            slots.release()
+
+        async with (
+            self._batcher.serving(parallel=_BATCHES_MAX, count_max=_KEYS_MAX // _BATCHES_MAX),
+            task_group() as tasks,
+        ):
+            async for key in keys:
+                await slots.acquire()
+                tasks.create_task(copy(key))
+
+    async def store(self, version: NewVersion, body: Body) -> Outcome:
+        """Store a version during ``run``. A stream takes a connection, so limit their number."""
+        if isinstance(body, bytes):
+            return await self._batcher.submit((version, body))
+        (outcome,) = await self._send([(version, body)])
+        return outcome
+
+    async def _send(self, versions: list[tuple[NewVersion, Body]]) -> list[Outcome]:
+        outcomes = await self._ingest.store(self._bucket, versions)
+        self._on_stored()
+        return outcomes
