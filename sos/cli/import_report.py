@@ -58,6 +58,11 @@ def _notes(report: Report, options: Options) -> list[str]:
             "Objects that the source hides from all listings cannot be found. For example, MinIO"
             " hides `a/b` while the key `a` exists."
         )
+    if not options.buckets:
+        notes.append(
+            "This covers the buckets that the source lists for these keys. Those of other accounts"
+            " need their own keys, or --bucket."
+        )
     if options.dry_run:
         notes.append(
             "This was a dry run. It finds archived objects, but not other unreadable ones or"
@@ -116,6 +121,8 @@ def _conclusion(report: Report, options: Options) -> str:
         return f"Items {verb} carried over, as listed above: {report.problem_count:,}."
     if options.verify:
         return "No difference was found."
+    if not report.buckets:
+        return "Nothing was imported, because the source lists no bucket for these keys."
     if any(counts.changed_during_run for counts in report.comparisons.values()):
         return "The source changed during the run. Import again to carry over the changes."
     return "Everything was carried over, as far as the source's listings show."

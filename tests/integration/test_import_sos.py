@@ -124,3 +124,19 @@ def test_import_of_a_cluster_into_itself_is_refused(node):
 
     assert done.returncode == 2
     assert "is the cluster at" in done.stderr
+
+
+def test_keys_that_list_no_bucket_confirm_nothing(source, node):
+    s3_client(source).create_bucket(Bucket="of-another-account")
+    run_json(source, "account", "create", "bucketless")
+    key = run_json(source, "key", "create", "--account", "bucketless")
+    keys = {"AWS_ACCESS_KEY_ID": key["access_key"], "AWS_SECRET_ACCESS_KEY": key["secret_key"]}
+
+    verified = run_import(node, source.endpoint, keys, "--verify")
+    assert verified.returncode == 1, verified.stdout
+    assert "lists no bucket" in verified.stderr
+
+    imported = run_import(node, source.endpoint, keys)
+    assert imported.returncode == 0
+    assert "Nothing was imported" in imported.stdout
+    assert "other accounts" in imported.stdout

@@ -56,6 +56,11 @@ async def run_import(
                 f"{settings.endpoint} is the cluster at {admin}, or one of them was restored from"
                 " the other: give --from the endpoint of another store"
             )
+        if options.verify and not (options.buckets or found.created_ms):
+            raise SosError(
+                "nothing was compared, because the source lists no bucket for these keys: use the"
+                " keys of the buckets' owner, or name the buckets with --bucket"
+            )
         job = Job(
             source=source,
             ingest=IngestClient(bulk),
