@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterator
 from dataclasses import asdict
 from datetime import UTC, datetime
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any, Final
 
 import click
 
@@ -21,6 +21,10 @@ from sos.tools.transfer.meter import format_bytes
 
 if TYPE_CHECKING:
     from sos.tools.restore.node import RestoredNode
+
+_UNSEEN_CORRUPTION: Final = (
+    "A corrupt file counts as missing only after a read or `sos scrub --now` finds it."
+)
 
 
 class RestoreReport:
@@ -139,8 +143,7 @@ def _describe_blobs(blobs: RestoredBlobs) -> Iterator[str]:
         yield f"{blobs.missing_count:,} of the cluster's {blobs.checked_count:,} blobs are missing."
     else:
         yield f"Each of the cluster's {blobs.checked_count:,} blobs is on a reachable member."
-    if not blobs.restored_count:
-        yield "A corrupt file counts as missing only after a read or `sos scrub --now` finds it."
+    yield _UNSEEN_CORRUPTION
 
 
 def _describe_bucket(manifest: Manifest, bucket: RestoredBucket) -> Iterator[str]:
@@ -152,6 +155,8 @@ def _describe_bucket(manifest: Manifest, bucket: RestoredBucket) -> Iterator[str
         yield f"{bucket.present_count:,} versions were already there."
     if bucket.repaired_count:
         yield f"{bucket.repaired_count:,} of their blobs were missing, and have been restored."
+    if bucket.present_count:
+        yield _UNSEEN_CORRUPTION
     yield from bucket.notes
     yield "Restored versions have new version ids."
     yield f"Lifecycle rules are paused. Check them, then run `sos lifecycle resume {bucket.into}`."

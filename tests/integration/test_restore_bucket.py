@@ -142,7 +142,9 @@ def test_key_whose_newest_version_is_damaged_is_reported_as_gone_back(site, tmp_
     assert {row["key"]: row["has_gone_back"] for row in omitted} == {"big": True, "copy": False}
     assert site.s3.get_object(Bucket="older", Key="big")["Body"].read() == LARGE
     run_json(site.node, "bucket", "quota", "older", "--objects", "100")
-    assert sos(*words).stdout.count("the key has gone back") == 1
+    text = sos(*words).stdout
+    assert text.count("the key has gone back") == 1
+    assert "sos scrub --now" in text, "the versions that were already there are not read"
 
 
 @pytest.mark.parametrize("more", [("missing", "new"), ("data", "new", "--prefix", "nothing")])
