@@ -23,7 +23,7 @@ from xml.etree import ElementTree
 from _environment import ROOT, run_inside
 
 if TYPE_CHECKING:
-    from sos.cli.demo import DemoControl
+    from sos.cli.demo_control import DemoControl
 
 BUCKET = "walk"
 LARGE_BYTES = 64 * 1024 * 1024

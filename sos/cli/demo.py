@@ -9,33 +9,25 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 import click
 from rich.console import Console
 
-from sos.admin.client import AdminUnreachable, send_request
+from sos.admin.client import AdminUnreachable
 from sos.base.clock import SystemClock
 from sos.base.errors import EXIT_FULL, StartRefused
 from sos.base.node_id import name_of
 from sos.cli.demo_config import STATE_FILE, demo_configs
-from sos.cli.demo_control import serving_console
+from sos.cli.demo_control import DemoControl, last_log_line, serving_console
 from sos.cli.demo_examples import show_endpoints
 from sos.cli.options import DIRECTORY
-from sos.cli.progress import StartupProgress
 from sos.config.data_path import check_data_path
 from sos.config.model import Config
-from sos.config.root_keys_file import RootPair, read_file
-from sos.net.address import Address
 from sos.node.launcher import SystemLauncher, prepare_directory
-from sos.node.processes import NodePhase, NodeProcesses
-from sos.node.supervisor import DiskSpaceWaiter
+from sos.node.processes import NodeProcesses
 from sos.node.supervisor_loop import SupervisorLoop
 
-_READY_S_MAX: Final = 120.0
-_DEAD_S_MAX: Final = 10.0
-_DEAD_POLL_S: Final = 0.02
 _RESTARTS_MAX: Final = 5  # A node that keeps failing after this many restarts ends the demo.
 _RESTART_WINDOW_S: Final = 30.0
 # Node ports are stored in the data directory, so another directory gets other ports.
@@ -46,110 +38,7 @@ _PORT_FLAGS: Final = {
     "blob": "--data",
 }
 
-Walk = Callable[["DemoControl"], int]
-
-
-class DemoControl:
-    """Lets a script or the web console control a running demo from another thread."""
-
-    def __init__(
-        self, nodes: list[NodeProcesses], supervision: SupervisorLoop, console: Console
-    ) -> None:
-        self.nodes = nodes
-        self.console = console
-        self._progress = StartupProgress(console)
-        self._supervision = supervision
-        self._held: set[NodeProcesses] = set()
-        self.space_waiter = DiskSpaceWaiter(supervision, self.start)  # Main thread only.
-
-    def names(self) -> list[str]:
-        return [node.config.node.name for node in self.nodes]
-
-    def endpoint(self, number: int) -> Address:
-        """The S3 address of node ``number``, counted from 1."""
-        return self.nodes[number - 1].config.s3.listen
-
-    def root_keys(self) -> RootPair:
-        """The cluster's root keys, as node 1 wrote them."""
-        return read_file(self.nodes[0].config.node.data)
-
-    def kill(self, number: int) -> None:
-        """Send SIGKILL to every process of the node. It stays down until ``restart_node``."""
-        node = self.nodes[number - 1]
-        done = threading.Event()
-
-        def action() -> None:
-            self._held.add(node)
-            self.space_waiter.end(node)
-            node.kill()
-            done.set()
-
-        self._supervision.post(action)
-        done.wait()
-        end = time.monotonic() + _DEAD_S_MAX
-        while node.phase is not NodePhase.DEAD:
-            if time.monotonic() > end:
-                raise StartRefused(f"{node.config.node.name} did not exit after SIGKILL")
-            time.sleep(_DEAD_POLL_S)
-
-    def restart_node(self, number: int) -> None:
-        """Start the node if it is down, without waiting until it is ready."""
-        node = self.nodes[number - 1]
-        done = threading.Event()
-
-        def action() -> None:
-            self._held.discard(node)
-            if node.phase is NodePhase.DEAD and not self._supervision.is_finishing:
-                self.space_waiter.end(node)
-                self.start(node)
-            done.set()
-
-        self._supervision.post(action)
-        done.wait()
-
-    def start(self, node: NodeProcesses) -> None:
-        """Start a stopped node, or end the demo if that fails. Main thread only."""
-        try:
-            node.start()
-        except StartRefused as error:
-            self.console.print(f"sos: {error}")
-            self._supervision.finish(error.exit_code)
-
-    def is_held(self, node: NodeProcesses) -> bool:
-        return node in self._held
-
-    def wait_ready(self, *numbers: int, deadline_s: float = _READY_S_MAX) -> None:
-        """Wait until the nodes serve linearizable requests, and show their progress.
-
-        Raises: StartRefused at the deadline.
-        """
-        self._progress.wait_ready([_Watched(self.nodes[n - 1]) for n in numbers], deadline_s)
-
-    def status(self, number: int) -> dict[str, object]:
-        """The JSON of `sos status` of the node. Raises: AdminUnreachable."""
-        body: dict[str, object] = send_request(
-            self.nodes[number - 1].config.admin.listen, "GET", "/status"
-        ).body
-        return body
-
-    def finish(self, code: int) -> None:
-        """Stop all nodes and end the demo with ``code``."""
-        self._supervision.post(lambda: self._supervision.finish(code))
-
-
-class _Watched:
-    """Adapts a demo node to the ``Watched`` protocol of the progress display."""
-
-    def __init__(self, node: NodeProcesses) -> None:
-        self._node = node
-        self.name = node.config.node.name
-        self.admin = node.config.admin.listen
-
-    def ended(self) -> str | None:
-        # A node that waits for disk space has exit code 0, and its admin port reports the wait.
-        if self._node.phase is not NodePhase.DEAD or not self._node.exit_code:
-            return None
-        return f"ended with {self._node.exit_code}: {_last_line(self._node)}"
+Walk = Callable[[DemoControl], int]
 
 
 @click.command()
@@ -290,21 +179,11 @@ class _Restarter:
         deaths = [at for at in self._deaths.get(node, []) if now - at < _RESTART_WINDOW_S] + [now]
         self._deaths[node] = deaths
         if len(deaths) > _RESTARTS_MAX:
-            console.print(f"{name} keeps ending with {node.exit_code}: {_last_line(node)}")
+            console.print(f"{name} keeps ending with {node.exit_code}: {last_log_line(node)}")
             self._supervision.finish(node.exit_code or 1)
             return
         console.print(f"{name} died ({node.exit_code}); starting it again")
         self._control.start(node)
-
-
-def _last_line(node: NodeProcesses) -> str:
-    path = Path(node.config.node.data).parent / f"{node.config.node.name}.log"
-    try:
-        lines = path.read_text(errors="replace").strip().splitlines()
-    except OSError:
-        return ""
-    errors = [line for line in lines if line.startswith("sos: ")]
-    return (errors or lines or [""])[-1]
 
 
 def _report(control: DemoControl, walk: Walk | None) -> None:

@@ -1,39 +1,147 @@
-"""Serves the console's kill and restart buttons (``sos.console.demo_control``) in `sos demo`."""
+"""Kills, restarts and watches the nodes of `sos demo`, for a script or the web console."""
 
 from __future__ import annotations
 
 import socket
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from typing import Final, Protocol
+from pathlib import Path
+from typing import Final
 
 import msgspec
 from rich.console import Console
 
+from sos.admin.client import send_request
 from sos.base.errors import StartRefused
+from sos.cli.progress import StartupProgress, Watched
+from sos.config.root_keys_file import RootPair, read_file
 from sos.console.demo_control import REQUEST_BYTES_MAX, DemoRequest
 from sos.link.address import LinkAddress
+from sos.net.address import Address
+from sos.node.processes import NodePhase, NodeProcesses
+from sos.node.supervisor import DiskSpaceWaiter
+from sos.node.supervisor_loop import SupervisorLoop
 
+_READY_S_MAX: Final = 120.0
+_DEAD_S_MAX: Final = 10.0
+_DEAD_POLL_S: Final = 0.02
 _REQUEST_S_MAX: Final = 2.0
 _OWN_KILL_DELAY_S: Final = 0.5  # A node that asked to be killed answers the browser meanwhile.
 
 
-class Nodes(Protocol):
-    """The nodes of a demo, numbered from 1."""
+class DemoControl:
+    """Lets a script or the web console control a running demo from another thread."""
 
-    console: Console
+    def __init__(
+        self, nodes: list[NodeProcesses], supervision: SupervisorLoop, console: Console
+    ) -> None:
+        self.nodes = nodes
+        self.console = console
+        self._progress = StartupProgress(console)
+        self._supervision = supervision
+        self._held: set[NodeProcesses] = set()
+        self.space_waiter = DiskSpaceWaiter(supervision, self.start)  # Main thread only.
 
-    def names(self) -> Sequence[str]: ...
+    def names(self) -> list[str]:
+        return [node.config.node.name for node in self.nodes]
 
-    def kill(self, number: int) -> None: ...
+    def endpoint(self, number: int) -> Address:
+        """The S3 address of node ``number``, counted from 1."""
+        return self.nodes[number - 1].config.s3.listen
 
-    def restart_node(self, number: int) -> None: ...
+    def root_keys(self) -> RootPair:
+        """The cluster's root keys, as node 1 wrote them."""
+        return read_file(self.nodes[0].config.node.data)
+
+    def kill(self, number: int) -> None:
+        """Send SIGKILL to every process of the node. It stays down until ``restart_node``."""
+        node = self.nodes[number - 1]
+        done = threading.Event()
+
+        def action() -> None:
+            self._held.add(node)
+            self.space_waiter.end(node)
+            node.kill()
+            done.set()
+
+        self._supervision.post(action)
+        done.wait()
+        end = time.monotonic() + _DEAD_S_MAX
+        while node.phase is not NodePhase.DEAD:
+            if time.monotonic() > end:
+                raise StartRefused(f"{node.config.node.name} did not exit after SIGKILL")
+            time.sleep(_DEAD_POLL_S)
+
+    def restart_node(self, number: int) -> None:
+        """Start the node if it is down, without waiting until it is ready."""
+        node = self.nodes[number - 1]
+        done = threading.Event()
+
+        def action() -> None:
+            self._held.discard(node)
+            if node.phase is NodePhase.DEAD and not self._supervision.is_finishing:
+                self.space_waiter.end(node)
+                self.start(node)
+            done.set()
+
+        self._supervision.post(action)
+        done.wait()
+
+    def start(self, node: NodeProcesses) -> None:
+        """Start a stopped node, or end the demo if that fails. Main thread only."""
+        try:
+            node.start()
+        except StartRefused as error:
+            self.console.print(f"sos: {error}")
+            self._supervision.finish(error.exit_code)
+
+    def is_held(self, node: NodeProcesses) -> bool:
+        return node in self._held
+
+    def wait_ready(self, *numbers: int, deadline_s: float = _READY_S_MAX) -> None:
+        """Wait until the nodes serve linearizable requests, and show their progress.
+
+        Raises: StartRefused at the deadline.
+        """
+        self._progress.wait_ready([_watched(self.nodes[n - 1]) for n in numbers], deadline_s)
+
+    def status(self, number: int) -> dict[str, object]:
+        """The JSON of `sos status` of the node. Raises: AdminUnreachable."""
+        body: dict[str, object] = send_request(
+            self.nodes[number - 1].config.admin.listen, "GET", "/status"
+        ).body
+        return body
+
+    def finish(self, code: int) -> None:
+        """Stop all nodes and end the demo with ``code``."""
+        self._supervision.post(lambda: self._supervision.finish(code))
 
 
+def _watched(node: NodeProcesses) -> Watched:
+    def ended() -> str | None:
+        # A node that waits for disk space has exit code 0, and its admin port reports the wait.
+        if node.phase is not NodePhase.DEAD or not node.exit_code:
+            return None
+        return f"ended with {node.exit_code}: {last_log_line(node)}"
+
+    return Watched(node.config.node.name, node.config.admin.listen, ended)
+
+
+def last_log_line(node: NodeProcesses) -> str:
+    path = Path(node.config.node.data).parent / f"{node.config.node.name}.log"
+    try:
+        lines = path.read_text(errors="replace").strip().splitlines()
+    except OSError:
+        return ""
+    errors = [line for line in lines if line.startswith("sos: ")]
+    return (errors or lines or [""])[-1]
+
+
+# --- the console's buttons (``sos.console.demo_control``) -----------------------------------------
 @contextmanager
-def serving_console(directory: str, nodes: Nodes) -> Iterator[None]:
+def serving_console(directory: str, nodes: DemoControl) -> Iterator[None]:
     """Serve the control socket in ``directory`` from a thread, one request at a time."""
     with closing(LinkAddress(directory)) as address, address.listen() as listener:
         listener.setblocking(True)
@@ -45,7 +153,7 @@ def serving_console(directory: str, nodes: Nodes) -> Iterator[None]:
             listener.shutdown(socket.SHUT_RDWR)  # This ends the thread's ``accept``.
 
 
-def _accept(listener: socket.socket, nodes: Nodes) -> None:
+def _accept(listener: socket.socket, nodes: DemoControl) -> None:
     while True:
         try:
             connection, _ = listener.accept()
@@ -59,7 +167,7 @@ def _accept(listener: socket.socket, nodes: Nodes) -> None:
                 connection.sendall(f"{error}\n".encode())
 
 
-def _serve(connection: socket.socket, nodes: Nodes) -> None:
+def _serve(connection: socket.socket, nodes: DemoControl) -> None:
     with connection.makefile("rb") as stream:
         request = msgspec.json.decode(stream.readline(REQUEST_BYTES_MAX), type=DemoRequest)
     names = nodes.names()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, Protocol
+from typing import Final, NamedTuple
 
 from rich.console import Console
 from rich.markup import escape
@@ -27,17 +27,12 @@ _TRANSFER_REFRESH_S: Final = 0.25
 _TRANSFER_LOG_S: Final = 5.0  # A transfer can take hours, and its output often goes to a log.
 
 
-class Watched(Protocol):
+class Watched(NamedTuple):
     """A node whose startup is being watched."""
 
-    @property
-    def name(self) -> str: ...
-
-    @property
-    def admin(self) -> Address: ...
-
-    def ended(self) -> str | None:
-        """Why the node's processes have exited, or None while they run."""
+    name: str
+    admin: Address
+    ended: Callable[[], str | None]  # Why the node's processes have exited, or None while they run.
 
 
 class StartupProgress:

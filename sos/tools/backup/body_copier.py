@@ -18,6 +18,7 @@ from sos.tools.backup.errors import BackupError
 from sos.tools.backup.packs import PIECE_BYTES, PackWriter, Piece, piece_bytes
 from sos.tools.backup.repository import Repository
 from sos.tools.backup.uploads import Uploads
+from sos.tools.transfer.concurrency import for_each
 from sos.tools.transfer.export_client import BodyPiece, Export, MissingBody
 from sos.tools.transfer.locks import Lock
 from sos.tools.transfer.meter import Meter
@@ -69,18 +70,7 @@ class BodyCopier:
         requests = self._requests()
         async with Uploads() as uploads:
             writer = PackWriter(self._repository, uploads)
-
-            async def stream() -> None:
-                for request in requests:
-                    await self._copy(request, writer)
-
-            try:
-                async with asyncio.TaskGroup() as streams:
-                    for _ in range(_STREAMS):
-                        streams.create_task(stream())
-            except ExceptionGroup as errors:
-                first = errors.exceptions[0]
-                raise first from first.__cause__
+            await for_each(requests, lambda request: self._copy(request, writer), _STREAMS)
             await writer.finish()
 
     def _requests(self) -> Iterator[_Request]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Sequence
 from itertools import groupby
 from operator import attrgetter
 from typing import Final, NamedTuple
@@ -16,7 +16,7 @@ from sos.tools.backup.packs import Piece, piece_count
 from sos.tools.backup.repository import Repository
 from sos.tools.transfer.concurrency import batches, for_each
 
-__all__ = ["Piece", "Unreadable", "read_bodies", "read_pieces"]
+__all__ = ["Piece", "Unreadable", "next_body", "read_bodies", "read_pieces", "whole_body"]
 
 _WINDOW_BYTES: Final = 16 * MIB
 _WINDOW_PIECES: Final = 4096
@@ -137,3 +137,23 @@ async def _read_duplicate(
             if pieces:
                 return pieces[location]
     return Unreadable(damaged.blob, f"the backup file {damaged.pack} is damaged")
+
+
+# --- single bodies of the stream ------------------------------------------------------------------
+async def next_body(items: AsyncIterator[Piece | Unreadable]) -> AsyncIterator[Piece | Unreadable]:
+    """Yield the items of the next body. The caller must consume all of them."""
+    async for item in items:
+        yield item
+        if isinstance(item, Unreadable) or item.is_last:
+            return
+
+
+async def whole_body(items: AsyncIterator[Piece | Unreadable], bytes_max: int) -> bytes | None:
+    """Return the next body, or None if it is unreadable or longer than ``bytes_max``."""
+    data: bytes | None = b""
+    async for item in next_body(items):
+        if data is None or isinstance(item, Unreadable) or len(data) + len(item.data) > bytes_max:
+            data = None
+        else:
+            data += item.data
+    return data

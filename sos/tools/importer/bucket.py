@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import closing
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 
 from sos.admin.messages import JsonObject
@@ -13,18 +14,20 @@ from sos.base import failpoints
 from sos.base.errors import SosError
 from sos.base.values import value
 from sos.catalog.schema.model import BucketSetting, Versioning
-from sos.service.ingest.messages import BucketInfo, NewBucket
+from sos.service.ingest.messages import CHANGES_MAX, BucketInfo, NewBucket
 from sos.tools.importer.comparison import Comparison
-from sos.tools.importer.copier import VersionImport
-from sos.tools.importer.deletions import apply_deletions, count_deletions
+from sos.tools.importer.copier import VersionImport, kind_of
 from sos.tools.importer.inventory import Inventory, State
+from sos.tools.importer.listing import is_outage
 from sos.tools.importer.report import BucketReport, Kind, Report
 from sos.tools.importer.scan import Scan
 from sos.tools.importer.settings import SourceSettings, read_settings, store_settings
 from sos.tools.importer.source import SourceBucket
+from sos.tools.transfer.concurrency import for_each
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.s3_client import S3Client
+from sos.tools.transfer.s3_replies import S3ClientError
 
 # Sends a signed request to an admin route, given its method, path and body.
 AdminRequest = Callable[[str, str, JsonObject], Awaitable[JsonObject]]
@@ -256,3 +259,66 @@ class BucketImport:
             await apply_deletions(
                 source, job.ingest, inventory, self._report, job.meter, job.options.parallel
             )
+
+
+# --- versions that the source has deleted ---------------------------------------------------------
+async def apply_deletions(
+    source: SourceBucket,
+    ingest: IngestClient,
+    inventory: Inventory,
+    report: BucketReport,
+    meter: Meter,
+    parallel: int,
+) -> None:
+    """Delete the surplus versions, after the source has confirmed each key's absence."""
+
+    async def delete(key: str) -> None:
+        if not _count(inventory, key) or not await _confirm(source, inventory, key, report):
+            return
+        surplus = inventory.surplus(key)
+        while versions := list(islice(surplus, CHANGES_MAX)):
+            for outcome in await ingest.delete(source.name, versions):
+                if outcome.is_ok:
+                    report.counts.deleted += 1
+                else:
+                    message = f"a version that the source deleted was kept: {outcome.reason}"
+                    report.problem(kind_of(outcome), message, key)
+            meter.advance(count=len(versions))
+
+    await for_each(inventory.target_keys(), delete, parallel)
+
+
+async def count_deletions(inventory: Inventory) -> int:
+    """Return the number of imported versions that the source's listing lacks."""
+    count = 0
+    for at, key in enumerate(inventory.target_keys()):
+        count += _count(inventory, key)
+        if at % 1000 == 0:
+            await asyncio.sleep(0)  # Lets Ctrl-C through.
+    return count
+
+
+def _count(inventory: Inventory, key: str) -> int:
+    return sum(1 for _ in inventory.surplus(key))
+
+
+async def _confirm(
+    source: SourceBucket, inventory: Inventory, key: str, report: BucketReport
+) -> bool:
+    """Ask the source about one key again, because a paged listing can skip entries."""
+    count, is_listed = _count(inventory, key), False
+    try:
+        async for version in source.versions_of(key):
+            inventory.confirm(version)
+            is_listed = True
+        was_skipped = _count(inventory, key) < count or (not is_listed and await source.exists(key))
+    except S3ClientError as error:
+        if is_outage(error):
+            raise
+        report.problem(
+            Kind.UNREADABLE, f"cannot confirm its deletion, so it was kept: {error}", key
+        )
+        return False
+    if was_skipped:
+        report.problem(Kind.LISTING, "the source has versions that its listing omitted", key)
+    return not was_skipped

@@ -16,14 +16,13 @@ from sos.tools.prove.cleanup import clean
 from sos.tools.prove.client import Credentials
 from sos.tools.prove.extensions.evidence import Evidence, ExtensionResult
 from sos.tools.prove.extensions.rounds import ExtensionCheck
-from sos.tools.prove.final_read import run_final_read
 from sos.tools.prove.history import Kind
 from sos.tools.prove.operations import WORKLOADS, Workload
 from sos.tools.prove.properties import EXTRAS, Property
 from sos.tools.prove.recording import Cell
 from sos.tools.prove.s3 import Endpoint, OutcomeKind, Store, with_retries, xml_text
 from sos.tools.prove.verdict import ANSWERS_MIN, HistoryChecker, PropertyResult, Verdict, worst
-from sos.tools.prove.workload import Client, RequestRateLimiter, Tally
+from sos.tools.prove.workload import Client, RequestRateLimiter, Tally, run_final_read
 
 _CELL_S = 3.0  # how long a cell is used before it is retired
 _FIRST_CELL_S = 1.0  # shorter, so that a store that always fails is reported quickly

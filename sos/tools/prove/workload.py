@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections import Counter, deque
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
 from sos.tools.prove.history import NONE, UNMET, WRITES, Kind, Op, part_name
+from sos.tools.prove.properties import contradicts_writes
 from sos.tools.prove.recording import Cell, Flaw, Upload, value_name
 from sos.tools.prove.s3 import NO_BUCKET, Headers, Outcome, OutcomeKind, Store
 
@@ -293,3 +294,44 @@ def _with_response(cell: Cell, op: Op, outcome: Outcome) -> Op:
     if op.condition not in ("", NONE) and outcome.result != "ok":
         return replace(op, answer=UNMET)  # for a missing key, stores answer 404 or 412
     return replace(op, answer=outcome.result)
+
+
+# --- the final read, after all writes have ended --------------------------------------------------
+async def run_final_read(
+    readers: Sequence[Client], cell: Cell, *, seconds_max: float, pause_s: float
+) -> None:
+    """Read every key through each of ``readers``, and repeat after ``pause_s`` if data seems lost.
+
+    ``seconds_max`` bounds the retries of one reader whose endpoint is failing.
+    """
+    keys = sorted({op.key for op in cell.ops if op.key in cell.keys})
+    await asyncio.gather(*(_read_keys(one, cell, keys, seconds_max) for one in readers))
+    if await asyncio.to_thread(_is_something_lost, cell):
+        cell.wake()
+        await asyncio.sleep(pause_s)
+        await asyncio.gather(*(_read_keys(one, cell, keys, seconds_max) for one in readers))
+
+
+async def _read_keys(reader: Client, cell: Cell, keys: Iterable[str], seconds_max: float) -> None:
+    """Read each key until it gets a definite response. A failing key moves to the end."""
+    end = time.monotonic() + seconds_max
+    left = deque(keys)
+    while left:
+        is_over = time.monotonic() > end
+        outcome = await reader.get(cell, left[0], is_final_read=True)
+        if outcome.fate is OutcomeKind.DEFINITE:
+            left.popleft()
+        elif is_over:
+            return
+        else:
+            left.rotate(-1)
+
+
+def _is_something_lost(cell: Cell) -> bool:
+    """Whether a key is unreadable, or the final read shows a loss that no refused write
+    explains.
+    """
+    if cell.unread() or any(cell.lost_with_bucket()) or any(cell.lost_copies()):
+        return True
+    history = cell.history()
+    return contradicts_writes(history) and contradicts_writes([*history, *cell.refused()])

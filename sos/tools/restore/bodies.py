@@ -19,10 +19,9 @@ from sos.catalog.schema import keys, records
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.host.disk import SystemDisk
 from sos.tools.backup.body_index import BodyIndex
-from sos.tools.backup.body_reader import Piece, Unreadable, read_bodies
+from sos.tools.backup.body_reader import Piece, Unreadable, next_body, read_bodies, whole_body
 from sos.tools.backup.repository import Repository
 from sos.tools.restore.disks import BlobDisks
-from sos.tools.restore.pieces import next_body, whole_body
 from sos.tools.restore.staging import InvalidCatalog, Row, check_row, decoding_rows
 from sos.tools.transfer.meter import Meter
 

@@ -32,10 +32,9 @@ from sos.service.ingest.messages import (
     origin_of,
 )
 from sos.tools.backup.body_index import BodyIndex
-from sos.tools.backup.body_reader import Unreadable, read_bodies
+from sos.tools.backup.body_reader import Unreadable, read_bodies, whole_body
 from sos.tools.backup.repository import Repository
 from sos.tools.restore.access import lacking_restriction
-from sos.tools.restore.pieces import whole_body
 from sos.tools.restore.staging import (
     DAMAGED,
     Omission,

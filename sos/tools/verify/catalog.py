@@ -12,12 +12,13 @@ import json
 import os
 import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from sos.base.errors import Corruption, NewerFormat, Unavailable, is_shortage
+from sos.blob.disks.record import RECORD_NAME, read_marker, read_record
 from sos.blob.store.format import file_bytes
 from sos.blob.store.layout import BEGUN, FAN_OUT, QUARANTINE, TEMPORARY, blob_id_of_name, blob_path
 from sos.blob.store.reader import OpenedFile, Unreadable
@@ -35,7 +36,6 @@ from sos.catalog.store.environment import (
 )
 from sos.catalog.store.views import View
 from sos.cluster.schedulers.snapshot_install import is_as_installed
-from sos.tools.verify.disks import blob_directories
 from sos.tools.verify.findings import FINDINGS_MAX, Finding, shortage_message
 from sos.tools.verify.readonly import ReadOnlyDisk
 
@@ -286,6 +286,35 @@ def _files(root: Path, place: str, reporter: Reporter) -> Iterator[BlobId]:
 def _place(directory: Path, path: str) -> str:
     """Shorten a path that lies in the data directory."""
     return str(Path(path).relative_to(directory)) if Path(path).is_relative_to(directory) else path
+
+
+def blob_directories(data: Path, on_damage: Callable[[str, str], None]) -> list[Path]:
+    """Return ``DIR/blobs`` and every disk in use that is present.
+
+    ``on_damage`` gets the place and a description of each disk that is not. Raises: NewerFormat,
+    Unreadable.
+    """
+    found = [data / "blobs"]
+    try:
+        record = read_record(str(data))
+    except PermissionError as error:
+        raise Unreadable(f"{error.filename} cannot be read") from error
+    except (OSError, Corruption) as error:
+        on_damage(RECORD_NAME, f"{error}, so the node's other disks were not checked")
+        return found
+    if record is None:
+        return found
+    for disk in (disk for disk in record.disks if disk.use.is_read):
+        try:
+            if read_marker(disk.path) == record.marker_of(disk):
+                found.append(Path(disk.path))
+            else:
+                on_damage(disk.path, "the disk is missing: mount it, or run `sos disk remove`")
+        except PermissionError as error:
+            raise Unreadable(f"{error.filename} cannot be read") from error
+        except (OSError, Corruption) as error:
+            on_damage(disk.path, f"the disk cannot be read: {error}")
+    return found
 
 
 if __name__ == "__main__":
