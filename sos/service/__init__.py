@@ -6,8 +6,8 @@ rejected only on the evidence of the log or of a view taken after a barrier. The
 nothing of HTTP, XML or S3 error codes.
 
 Read ``session`` first: every service method takes a ``CatalogSession``, which authorizes each read
-and proposal. ``objects``, ``object_reader``, ``object_copy``, ``multipart`` and ``buckets`` hold
-the services, and ``services`` wires them together.
+and proposal. ``objects``, ``object_reader``, ``object_copy``, ``multipart``, ``buckets``,
+``transactions`` and ``changes`` hold the services, and ``services`` wires them together.
 
 Any method may raise ``Unavailable`` (certainly not applied), ``OutcomeUnknown`` (possibly applied)
 or ``NotAllowed``. See docs/internals/request-paths.md.

@@ -1,4 +1,6 @@
-"""The checking tools: ``prove`` tests a running S3 store, and ``verify`` a stopped node's files.
+"""The work behind the commands that run outside a node. No node process imports this package.
 
-The two packages are independent of each other, and no node process imports them.
+- ``backup``, ``restore`` and ``importer`` move data, with the clients in ``transfer``.
+- ``prove`` checks the consistency of any running S3 store, and ``bench`` measures its speed.
+- ``verify`` checks the files of a stopped node.
 """

@@ -3,9 +3,9 @@
 - ``node``: the steps of a full restore. ``target`` guards its directory, ``catalog`` rewrites the
   rows for the new cluster, and ``bodies`` writes the inline bodies and blob files.
   ``disks`` prepares the directories for those files.
-- ``missing``: the restore of the blobs that a running cluster lacks. ``missing_list`` holds their
-  ids, and ``blob_sender`` streams them.
-- ``bucket``: the restore of one bucket, through the ingest routes.
+- ``missing``: the restore of the blobs that a running cluster lacks. ``blob_sender`` streams them.
+- ``bucket``: the restore of one bucket. ``bucket_setup`` stores its settings, and ``versions`` its
+  objects.
 - ``staging``: a local copy of a backup's rows, in which ``node`` and ``bucket`` look up objects.
 
 See docs/internals/recovery.md, "Restoring a backup".
