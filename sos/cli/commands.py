@@ -62,7 +62,7 @@ _LAZY: Final = {
         "rejoin", "rejoin", "Rebuild a stopped node from its peers, or accept a moved directory."
     ),
     "restore": _Lazy(
-        "restore", "restore", "Restore a whole cluster, or one bucket, from a backup."
+        "restore", "restore", "Restore a cluster, one bucket or missing blobs from a backup."
     ),
     "scrub": _Lazy("scrub", "scrub", "Show or start the verification of replicas."),
     "status": _Lazy("status", "status", "Show the cluster as one node sees it."),
