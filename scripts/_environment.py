@@ -34,9 +34,9 @@ def fail(text: str) -> None:
 
 
 def _stamp_for(kind: str) -> str:
-    digest = hashlib.sha256()
-    for path in (LOCKS[kind], ROOT / "pyproject.toml"):
-        digest.update(path.read_bytes())
+    digest = hashlib.sha256(LOCKS[kind].read_bytes())
+    # The settings of the checkers come last, and do not affect what is installed.
+    digest.update((ROOT / "pyproject.toml").read_bytes().partition(b"[tool.ruff]")[0])
     digest.update(f"{sys.version_info[:2]}{VENV}".encode())
     return f"{kind} {digest.hexdigest()}"
 
