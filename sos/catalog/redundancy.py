@@ -56,6 +56,8 @@ class Redundancy:
         self.is_full_replication = policy.replicas is None
         self.wanted = policy.replicas or len(self.staying)
         self.write_quorum = write_quorum(members, policy.replicas)
+        # Full replication marks no member as out, so nothing may wait for all of them.
+        self._enough = policy.replicas or self.write_quorum
         # A member without a zone is a zone of its own. No zone's name contains the "@" of an id.
         self._zones = {
             node: (zones or {}).get(node, entry.zone) or node for node, entry in entries.items()
@@ -94,12 +96,16 @@ class Redundancy:
         return len(self.usable.intersection(holders)) > self.wanted
 
     def is_restored(self, holders: Holders) -> bool:
-        """Return whether the blob can do without the remains of a corrupt replica.
+        """Return whether the blob can do without the remains of a corrupt replica."""
+        return len(self.counted.intersection(holders)) >= self._enough
 
-        Full replication asks only for a write quorum, because a member may be away for good.
+    def allows_removal(self, holders: Holders) -> bool:
+        """Return whether the blob can do without any node that is not among ``members``.
+
+        It must be restored, or be on every counted member, and a write quorum must be usable.
         """
-        enough = self.write_quorum if self.is_full_replication else self.wanted
-        return len(self.counted.intersection(holders)) >= enough
+        is_placed = self.is_restored(holders) or self.counted.issubset(holders)
+        return is_placed and not self.is_at_risk(holders)
 
     def allows_drop(self, kept: Holders) -> bool:
         """Return whether the replicas on ``kept`` make every other replica droppable.

@@ -48,6 +48,8 @@ def _replication_line(state: ClusterStatus, replication: ReplicationStatus) -> s
     else:
         why = " (indexing)" if replication.is_indexing else ""
         facts.append(f"under-replicated blobs not counted yet{why}")
+    if replication.blobs_short_of_zones:
+        facts.append(f"{replication.blobs_short_of_zones:,} in too few zones")
     if replication.surplus_blobs:
         facts.append(f"{replication.surplus_blobs:,} with surplus replicas")
     return ", ".join(facts)

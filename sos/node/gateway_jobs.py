@@ -29,13 +29,13 @@ from sos.node.disk_errors import SCRUB_NAME
 from sos.node.gateway_services import Gateway
 from sos.s3.protocol.version_ids import version_id
 from sos.workers.balance import Balancer
+from sos.workers.census import TakeCensus
 from sos.workers.disk_moves import DiskMover, MoveBlobs
 from sos.workers.dropped_replicas import DroppedReplicaCollector
 from sos.workers.gc import GarbageCollector
 from sos.workers.inline_repair import restore_inline_bodies
 from sos.workers.leader_job import JobServices
 from sos.workers.pull_protocol import Outcomes, request_outcomes
-from sos.workers.replica_count import count_replicas
 from sos.workers.replica_drop import ReplicaDropper
 from sos.workers.resync import Resync
 from sos.workers.scrub import Scrub, ScrubForever, ScrubNow
@@ -90,6 +90,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
     handlers.register(ProbeBlobPort, lambda job, _: job.run(gateway.peers, gateway.members))
     handlers.register(ScrubForever, lambda _, report: scrub.run_rate_limited(report))
     handlers.register(ScrubNow, lambda _, report: scrub.run_now(report))
+    handlers.register(TakeCensus, lambda job, _: job.run(gateway.access))
     handlers.register(MoveBlobs, mover.step)
     handlers.register(FetchSnapshot, lambda job, report: fetcher.fetch(job.peer, report))
     services = JobServices(
@@ -107,8 +108,6 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
                 )
             case "balance":
                 return await balancer.run(**arguments, report=progress.report)
-            case "count_copies":
-                return await count_replicas(gateway.access, **arguments)
             case _:
                 result = await handlers.run(
                     job.kind, arguments["data"], lambda data: progress.report({"data": data})

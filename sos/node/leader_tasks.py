@@ -15,7 +15,6 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.placement import RecordCapacities, SetNodeOut
 from sos.cluster import messages
 from sos.cluster.health.member_status import leader_table, member_views, reporting_members
-from sos.cluster.health.replication import count_replicas
 from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
 from sos.cluster.local_member import LocalMember
 from sos.cluster.schedulers.capacities import changed_capacities
@@ -94,7 +93,8 @@ class LeaderTasks:
         self._record_capacities()
         if not member.consensus.proposer.is_blocked_by_full_disks:
             self._feed_expiry.update()
-        count_replicas(member, views)
+        to_remove = member.membership.changes.member_to_remove
+        member.replication.under_replication.update(views, to_remove)
         member.membership.partitions.update(reporting_members(member), member.peers.unreached())
         self._send_table(views, peers)
 

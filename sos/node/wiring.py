@@ -47,7 +47,6 @@ from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.reconciler import MembershipReconciler
 from sos.cluster.membership.removal_check import RemovalCheck
-from sos.cluster.membership.replication_reader import ReplicationReader
 from sos.cluster.membership.requests import ChangeRequests
 from sos.cluster.node_tls.coordinator import TlsCoordinator
 from sos.cluster.node_tls.local import LocalTls
@@ -229,6 +228,12 @@ def _build_replication(given: CoreResources, jobs: Jobs, consensus: Consensus) -
         given.clock,
     )
     inventory_generation = InventoryGeneration(identity.boot)
+    resync_scheduler = ResyncScheduler(
+        clock=clock,
+        start_job=jobs.start,
+        cancel_job=jobs.cancel,
+        compare_period_s=given.config.test.compare_period_s,
+    )
     return Replication(
         inventory_generation=inventory_generation,
         replica_reports=ReplicaReportQueue(
@@ -239,12 +244,7 @@ def _build_replication(given: CoreResources, jobs: Jobs, consensus: Consensus) -
             on_overflow=inventory_generation.advance,
             last_sequence=partial(_last_report_sequence, store, node),
         ),
-        resync_scheduler=ResyncScheduler(
-            clock=clock,
-            start_job=jobs.start,
-            cancel_job=jobs.cancel,
-            compare_period_s=given.config.test.compare_period_s,
-        ),
+        resync_scheduler=resync_scheduler,
         balance=BalanceScheduler(
             clock=clock, open_view=store.view, start_job=jobs.start, cancel_job=jobs.cancel
         ),
@@ -255,7 +255,13 @@ def _build_replication(given: CoreResources, jobs: Jobs, consensus: Consensus) -
             clock=clock,
             ids=given.ids,
         ),
-        under_replication=UnderReplicationMonitor(clock=clock, start_job=jobs.start),
+        under_replication=UnderReplicationMonitor(
+            clock=clock,
+            jobs=jobs,
+            store=store,
+            storage=consensus.peers.storage,
+            is_compared=resync_scheduler.is_compared,
+        ),
     )
 
 
@@ -292,9 +298,7 @@ def _build_membership(
         under_replication=replication.under_replication,
         reach=blob_probes,
         removal_check=RemovalCheck(replication.resync_scheduler, replication.scrubs),
-        replication=ReplicationReader(
-            clock=clock, open_view=store.view, peers=peers, progress=replication.balance.progress
-        ),
+        progress=replication.balance.progress,
         away_s_min=given.config.test.wiped_away_s,
         # A learner must support every command that is in the catalog or on its way there.
         level=lambda: max(consensus.feature_gate.applied_level(), consensus.proposer.level),

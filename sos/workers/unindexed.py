@@ -11,10 +11,9 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection
 from functools import partial
-from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.schema.holder_sets import HolderSet
+from sos.catalog.schema.holder_sets import HOLDER_SETS, HolderSet
 from sos.catalog.store.views import View
 
 if TYPE_CHECKING:
@@ -32,7 +31,7 @@ async def holder_sets(catalog: CatalogClient, compared: Collection[NodeId] = ())
     have had an inventory comparison, which completes their rows. Only those rows are then read,
     and all other blobs form one set with just these members, although others may hold them too.
 
-    A blob whose holders change between two pages can be counted twice or not at all.
+    Meanwhile, a blob that gains a replica can be counted twice, and one that loses one be missed.
     """
     if catalog.peek(View.has_holder_index):
         return await _indexed_sets(catalog)
@@ -92,10 +91,12 @@ async def _paged(
 
 
 async def _indexed_sets(catalog: CatalogClient) -> list[HolderSet]:
+    # Between two views, a blob could move to a set that is already read, and a removal miss it.
+    rows = catalog.peek(lambda view: list(view.scan_rows(HOLDER_SETS.prefix, HOLDER_SETS.prefix)))
     sets: list[HolderSet] = []
 
-    def next_page(view: View) -> list[HolderSet]:
-        return list(islice(view.holder_sets(sets[-1].holders if sets else None), _ROWS))
+    def next_page(_: View) -> list[HolderSet]:  # A query, so that corruption is reported.
+        return [HOLDER_SETS.decode(*row) for row in rows[len(sets) : len(sets) + _ROWS]]
 
     while len(page := catalog.peek(next_page)) == _ROWS:
         sets.extend(page)

@@ -1,6 +1,6 @@
 """An operator's drills with blob disks, as another member reports them.
 
-The tests share one cluster with two replicas, encryption, versioning and two disks in each node.
+Most tests share one cluster with two replicas, encryption, versioning and two disks in each node.
 """
 
 from __future__ import annotations
@@ -153,3 +153,26 @@ def test_one_node_is_recovered_and_the_others_rejoin_with_their_disks(cluster, o
         assert result.returncode == 0, result.stderr
     cluster.start(ready_s=WAIT_S)
     _wait_repaired(cluster, objects)
+
+
+def test_member_with_the_only_replicas_on_a_missing_disk_is_not_removed(tmp_path):
+    with Cluster(tmp_path, count=2) as cluster:
+        for node in cluster.nodes:
+            node.flags = disk_flags(*_disks(node))
+        cluster.start()
+        cluster.wait_in_sync()
+        asked, (node,) = cluster.leader(), _followers(cluster)
+        set_replicas(asked, 1)
+        make_bucket(asked)
+        objects = store_objects(asked, "a", 24)
+        disk = max(_disks(node), key=lambda one: len(blob_names(one)))
+        count = len(blob_names(disk))
+        away = unmount(disk)
+        wait_state(cluster, node, disk, "missing")
+
+        assert f"`--lost {count}`" in refusal(asked, "member", "remove", node.name)
+
+        away.rename(disk)
+        wait_state(cluster, node, disk, "active")
+        assert run(asked, "member", "remove", node.name).exit_code == 0
+        wait_readable(asked, objects)

@@ -62,9 +62,7 @@ class _Scenario:
     def unreachable(self) -> int | None:
         leader = self.cluster.leader()
         member = None if leader is None else leader.member
-        return (
-            None if member is None else member.replication.under_replication.shown.unreachable_blobs
-        )
+        return None if member is None else member.replication.under_replication.census.unreachable
 
     def call(self, ask: Callable[[Services], Any]) -> Any:
         answers = self.cluster.call(ask)

@@ -12,7 +12,6 @@ from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.errors import Conflict, Unavailable
 from sos.base.values import value
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.holder_sets import summarize
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.placement import PlacementPolicy, SetAwayTime, SetReplicas, write_quorum
 from sos.catalog.schema.results import Rejection
@@ -95,11 +94,17 @@ class ReplicationSettings:
     def _check_room(self, view: View, staying: Sequence[Member], replicas: int) -> None:
         """Raise Conflict unless ``replicas`` of all blobs fit, with at most one on each member."""
         blob_bytes = view.counters().blob_bytes
-        held = _held_bytes(view, [member.node for member in staying], blob_bytes)
+        rows = leader_rows(self._member) or ()
+        held = {row.node: row.replica_bytes for row in rows if row.replica_bytes is not None}
+        # Until the leader has counted, assume that the replicas are spread evenly.
+        share_bytes = blob_bytes * (placement_policy(view).replicas or len(staying)) // len(staying)
         storage = self._storage()
         reports = {member: storage.get(member.node) for member in staying}
         usable_bytes = sum(
-            min(held[member.node] + (0 if report is None else report.room_bytes), blob_bytes)
+            min(
+                held.get(member.node, share_bytes) + (0 if report is None else report.room_bytes),
+                blob_bytes,
+            )
             for member, report in reports.items()
         )
         if usable_bytes >= replicas * blob_bytes:
@@ -142,15 +147,6 @@ class ReplicationSettings:
         """Return the zone and the space of each member that reports to the leader."""
         rows = leader_rows(self._member) or ()
         return {NodeId(row.node): row.storage for row in rows if row.storage is not None}
-
-
-def _held_bytes(view: View, nodes: Sequence[NodeId], blob_bytes: int) -> dict[NodeId, int]:
-    """Return the bytes of each node's replicas."""
-    if not view.has_holder_index():
-        # The cluster left full replication a moment ago, so no replica has been dropped yet.
-        return dict.fromkeys(nodes, blob_bytes)
-    by_node = summarize(view.holder_sets(), frozenset(nodes)).by_node
-    return {node: by_node[node].size_bytes if node in by_node else 0 for node in nodes}
 
 
 def _too_few_members(replicas: int, count: int) -> Conflict:

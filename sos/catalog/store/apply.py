@@ -22,7 +22,7 @@ from sos.base.features import (
 from sos.base.packing import PackingError
 from sos.base.roles import Role
 from sos.catalog.rules import decide
-from sos.catalog.rules.view import PutAccessKey, SetMasterKeys
+from sos.catalog.rules.view import PutAccessKey, ReplaceBlob, SetMasterKeys
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.codec import (
     MEMBERS,
@@ -35,7 +35,7 @@ from sos.catalog.schema.codec import (
     encode_members,
     encode_result,
 )
-from sos.catalog.schema.commands import Position
+from sos.catalog.schema.commands import Position, ReportHolders
 from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import AccessKeyRecord, FormationRecord, Member, Removal, RequestId
 from sos.catalog.schema.records import CatalogState
@@ -89,6 +89,7 @@ class Batch:
         self._handlers |= self._part_counter.handlers() | self._rewrapper.handlers()
         self._dedupe_entries = dedupe_entries
         self._epoch: int | None = None  # The recovery epoch, loaded on first use.
+        self.loss_index = 0  # The last entry that reported the loss of a listed replica.
         self.held_bytes = 0  # An estimate of how much the commit will write.
 
     def finish(self) -> None:
@@ -175,6 +176,8 @@ class Batch:
             handlers[type(write)](write)
             hit("apply.in_command")
         self._rewrapper.note_writes(decision.writes)
+        if isinstance(command, ReportHolders) and ReplaceBlob in map(type, decision.writes):
+            self.loss_index = index
         return decision.result
 
     def _recovered_epoch(self) -> int:

@@ -88,6 +88,7 @@ class CatalogStore:
         self._batch: Batch | None = None  # The open transaction.
         # Its entries, which are applied again if the map is too small.
         self._held: list[Entry] = []
+        self.loss_index = 0  # The last loss of a listed replica that this process has applied.
         self._resizer = MapResizer()
         self._durable_index = 0
         self._environment = open_writer(generation_directory(directory, generation))
@@ -184,6 +185,7 @@ class CatalogStore:
                 self._resizer.grow_ahead(self._environment)
             results = self._growing_map(lambda: list(map(self._open_batch().apply, entries)))
             self._held += entries
+            self.loss_index = max(self.loss_index, self._open_batch().loss_index)
         if not hold:
             self.commit()
         return results

@@ -100,6 +100,14 @@ def _check_number(status: ClusterStatus, replicas: int) -> Iterator[Finding]:
 
 def _check_zones(status: ClusterStatus, replication: ReplicationStatus) -> Iterator[Finding]:
     """Report zones that give no protection. Failed nodes and repairs have their own findings."""
+    if blobs := replication.blobs_short_of_zones:
+        yield Finding(
+            severity=Severity.AT_RISK,
+            runbook=Runbook.ZONES,
+            what=f"{blobs} blobs have replicas that share a zone, although another zone has room",
+            do="wait until they have moved, which `sos status --watch` shows",
+        )
+        return
     rows = [row for row in status.members if row.is_listed]
     is_settled = replication.progress is None and all(row.in_sync for row in rows)
     if status.tolerance is None or status.tolerance.zones != 0 or not is_settled:

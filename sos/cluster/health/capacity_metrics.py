@@ -45,6 +45,12 @@ _CLUSTER: Final[tuple[_Gauge[CapacitySummary], ...]] = (
         lambda s: s.replication.under_replicated_blobs,
     ),
     _Gauge(
+        "sos_blobs_short_of_zones",
+        "Blobs whose replicas share a zone although another zone could take one",
+        (),
+        lambda s: s.replication.blobs_short_of_zones,
+    ),
+    _Gauge(
         "sos_repair_needed",
         "1 if blobs other than those of the last seconds wait for the leader's repair",
         (),

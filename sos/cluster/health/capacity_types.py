@@ -106,7 +106,7 @@ class ReplicationStatus(Struct, frozen=True, kw_only=True):
     replicas: int | str = "all"
     write_quorum: int = 1
     repair_after_s: int | None = None  # None under full replication.
-    is_indexing: bool = False  # The counts wait for the index of blobs by holder set.
+    is_indexing: bool = False  # The index of blobs by holder set is being built.
     under_replicated_blobs: int | None = None
     # False if only the writes of the last seconds lack replicas, which is normal under load.
     needs_repair: bool = False
@@ -115,6 +115,8 @@ class ReplicationStatus(Struct, frozen=True, kw_only=True):
     fewest_replicas: int | None = None
     fewest_zones: int | None = None
     progress: MoveProgress | None = None
+    # Blobs with all their replicas, but in fewer zones than the members with room allow.
+    blobs_short_of_zones: int | None = None
 
     @property
     def number(self) -> int | None:

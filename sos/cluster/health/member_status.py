@@ -13,7 +13,7 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.placement import PlacementPolicy
 from sos.catalog.schema.results import Counters
 from sos.cluster.health.capacity import balance_ratios
-from sos.cluster.health.replication import counted_replication, zone_of
+from sos.cluster.health.replication import counted_replication
 from sos.cluster.health.stalls import leader_warnings
 from sos.cluster.health.status_types import (
     LeaderTable,
@@ -23,7 +23,6 @@ from sos.cluster.health.status_types import (
     WaitingNode,
 )
 from sos.cluster.local_member import LocalMember
-from sos.cluster.membership.decommission import misses_only_lost
 from sos.cluster.membership.join_candidates import JoinCandidate
 from sos.cluster.schedulers.resync import MemberView
 from sos.raft.member_list import RaftMember
@@ -44,8 +43,7 @@ def member_views(member: LocalMember) -> list[MemberView]:
     commit = member.raft.commit_index
     listed = [NodeId(row.node) for row in member.raft.members.members]
     learners = [node for node in member.membership.reconciler.learners if node not in listed]
-    others = frozenset((*listed, *learners))
-    unreachable = member.replication.under_replication.beyond
+    lost = member.replication.under_replication.latest.lost
     views = []
     with member.store.view() as view:
         # The catalog tracks a member's missing replicas once the entry that adds it is applied.
@@ -68,13 +66,7 @@ def member_views(member: LocalMember) -> list[MemberView]:
                     blobs_owed=missing,
                     bytes_owed=0 if counts is None else counts.bytes_owed,
                     owed_from_index=first_index_of(oldest[0].blob) if oldest else 0,
-                    misses_only_lost=misses_only_lost(
-                        view,
-                        node,
-                        missing,
-                        others=others,
-                        lost=None if unreachable is None else unreachable.lost,
-                    ),
+                    misses_only_lost=0 < missing == lost,
                     is_disk_low=report is not None and report.is_disk_low,
                     since_index=None if counts is None else counts.since_index,
                     is_listed=node in listed and node in tracked,
@@ -86,13 +78,14 @@ def member_views(member: LocalMember) -> list[MemberView]:
 
 def leader_table(member: LocalMember, views: list[MemberView]) -> LeaderTable:
     """Build the table that this node, as the leader, sends to its peers."""
+    rows, census = member_rows(member, views), member.replication.under_replication.census
     return LeaderTable(
-        members=member_rows(member, views),
+        members=rows,
         acknowledged_index=member.raft.acknowledged_index,
         waiting=waiting_nodes(member),
         warnings=leader_warnings(member),
-        risk=list(member.replication.under_replication.shown),
-        replication=counted_replication(member),
+        risk=[census.at_risk, census.unreachable],
+        replication=counted_replication(member, rows),
     )
 
 
@@ -102,8 +95,8 @@ def member_rows(member: LocalMember, views: list[MemberView]) -> list[MemberStat
     by_node |= {NodeId(listed.node): listed for listed in member.raft.members.members}
     with member.store.view() as catalog:
         policy = placement_policy(catalog)
-        # Without an index, a member holds all blobs except its missing replicas.
-        totals = catalog.counters() if catalog.holder_index() is None else None
+        # Under full replication, a member holds all blobs except its missing replicas.
+        totals = catalog.counters() if policy.replicas is None else None
     rows = [
         _with_replicas(_member_row(member, view, by_node[view.node], policy), member, totals)
         for view in views
@@ -114,9 +107,9 @@ def member_rows(member: LocalMember, views: list[MemberView]) -> list[MemberStat
 
 def _with_replicas(row: MemberStatus, member: LocalMember, totals: Counters | None) -> MemberStatus:
     """Add the number and the size of the replicas that the member holds, if they are known."""
-    if (census := member.replication.under_replication.census) is not None:
-        node = NodeId(row.node)
-        count, size_bytes = census.replica_counts[node], census.replica_bytes[node]
+    stored = member.replication.under_replication.census.stored.get(NodeId(row.node))
+    if totals is None and stored is not None:
+        count, size_bytes = stored
     elif totals is not None and row.blobs_owed is not None and row.bytes_owed is not None:
         count, size_bytes = totals.blob_count - row.blobs_owed, totals.blob_bytes - row.bytes_owed
     else:
@@ -162,7 +155,7 @@ def _member_row(
         level=None if report is None else report.level,
         settings=None if report is None else dict(report.settings),
         role="learner" if role is None else role.value,
-        zone=zone_of(member, policy, view.node),
+        zone=member.replication.under_replication.zone_of(policy, view.node),
         out=policy.node(listed.name).is_out,
         storage=member.peers.storage(view.node),
     )

@@ -1,4 +1,4 @@
-"""Connects the leader's replica counts to the member list, the placement policy and the status."""
+"""Builds the part of the status that describes the replicas of blobs."""
 
 from __future__ import annotations
 
@@ -6,64 +6,13 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from sos.base.node_id import name_of
+from sos.catalog.census import Census, CensusMember, Scope, census_from_counters
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.placement import PlacementPolicy, write_quorum
+from sos.catalog.schema.placement import write_quorum
 from sos.cluster.health.capacity_types import ReplicationStatus
-from sos.cluster.health.holder_census import CensusScope
-from sos.cluster.health.under_replication import ReplicaSummary
+from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.local_member import LocalMember
-from sos.cluster.schedulers.resync import MemberView
-
-
-def zone_of(member: LocalMember, policy: PlacementPolicy, node: NodeId) -> str:
-    """Return the zone that a node reports or, while it is away, the one in the policy."""
-    storage = member.peers.storage(node)
-    return policy.node(name_of(node)).zone if storage is None else storage.zone
-
-
-def count_replicas(leader: LocalMember, views: Sequence[MemberView]) -> None:
-    """Update the counts of the blobs that have too few replicas on the connected members."""
-    members, monitor = leader.raft.members, leader.replication.under_replication
-    leaving = frozenset(NodeId(row.node) for row in members.members if row.leaving)
-    listed = [view for view in views if view.node in members.nodes]
-    connected = [view for view in listed if view.is_connected]
-    away = [view.node for view in listed if not view.is_connected]
-    verified = frozenset(
-        one.node for one in connected if leader.replication.resync_scheduler.is_compared(one)
-    )
-    with leader.store.view() as catalog:
-        policy = placement_policy(catalog)
-        quorum = write_quorum(members.members, policy.replicas)
-        monitor.expect(policy.replicas)
-        if catalog.has_holder_index():
-            scope = CensusScope(
-                replicas=policy.replicas or len(members.members) - len(leaving),
-                quorum=quorum,
-                reachable=frozenset(view.node for view in connected),
-                away=frozenset(away),
-                leaving=leaving,
-                verified=verified,
-                zones={
-                    one.node: zone_of(leader, policy, one.node) or one.node for one in connected
-                },
-            )
-            monitor.update_from_index(catalog, scope, applied_index=leader.raft.applied_index)
-            return
-        if catalog.holder_index() is not None:
-            # The index is incomplete, and the missing-replica counters are void or outdated.
-            return
-        blobs = catalog.counters().blob_count
-    summaries = [
-        ReplicaSummary(
-            node=view.node,
-            blobs_owed=view.blobs_owed if view.node in verified else None,
-            is_leaving=view.node in leaving,
-        )
-        for view in connected
-    ]
-    monitor.update(summaries, away=away, quorum=quorum, blobs=blobs)
 
 
 def configured_replication(member: LocalMember) -> ReplicationStatus:
@@ -79,18 +28,45 @@ def configured_replication(member: LocalMember) -> ReplicationStatus:
     )
 
 
-def counted_replication(leader: LocalMember) -> ReplicationStatus | None:
-    """Return the leader's counts from the index by holder set, or None if there is no index."""
-    with leader.store.view() as view:
-        if view.holder_index() is None:
-            return None
-    status = replace(configured_replication(leader), progress=leader.replication.balance.progress())
-    if (census := leader.replication.under_replication.census) is None:
-        return status
+def counted_replication(leader: LocalMember, rows: Sequence[MemberStatus]) -> ReplicationStatus:
+    """Return the settings and the leader's counts."""
+    monitor = leader.replication.under_replication
+    status = _with_counts(configured_replication(leader), monitor.census)
+    is_short = monitor.has_overdue_replicas
+    if status.number is None:  # Each member's state says whether its replicas are merely late.
+        is_behind = any(row.is_listed and not (row.in_sync or row.leaving) for row in rows)
+        is_short = is_behind and bool(status.under_replicated_blobs)
+    return replace(
+        status,
+        needs_repair=is_short or bool(status.blobs_short_of_zones),
+        progress=leader.replication.balance.progress(),
+    )
+
+
+def replication_from_rows(member: LocalMember, rows: Sequence[MemberStatus]) -> ReplicationStatus:
+    """Derive the counts of full replication, which a leader of an earlier release does not send."""
+    members = tuple(
+        CensusMember(
+            node=NodeId(row.node),
+            zone=row.zone,
+            leaving=row.leaving,
+            is_reachable=row.reachable,
+            is_compared=row.blobs_owed is not None,
+        )
+        for row in rows
+        if row.is_listed
+    )
+    missing = {NodeId(row.node): row.blobs_owed or 0 for row in rows}
+    with member.store.view() as view:
+        census = census_from_counters(Scope(None, members), view.counters().blob_count, missing)
+    return _with_counts(configured_replication(member), census or Census())
+
+
+def _with_counts(status: ReplicationStatus, census: Census) -> ReplicationStatus:
     return replace(
         status,
         under_replicated_blobs=census.under_replicated,
-        needs_repair=census.needs_repair,
+        blobs_short_of_zones=census.short_of_zones,
         surplus_blobs=census.surplus,
         fewest_replicas=census.fewest_replicas,
         fewest_zones=census.fewest_zones,

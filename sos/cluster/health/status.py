@@ -18,7 +18,11 @@ from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
 from sos.cluster.health.capacity import raw_space, usable_bytes
 from sos.cluster.health.capacity_types import FailureTolerance, ReplicationStatus
 from sos.cluster.health.member_status import member_rows, member_views, waiting_nodes
-from sos.cluster.health.replication import configured_replication, counted_replication
+from sos.cluster.health.replication import (
+    configured_replication,
+    counted_replication,
+    replication_from_rows,
+)
 from sos.cluster.health.stalls import leader_warnings
 from sos.cluster.health.status_types import (
     BackupStatus,
@@ -35,14 +39,19 @@ from sos.cluster.health.summary import health_of
 from sos.cluster.health.tolerance import (
     failure_tolerance,
     survives_disk_loss,
-    with_missing_replica_counts,
 )
-from sos.cluster.health.under_replication import UnderReplication
 from sos.cluster.local_member import LocalMember
 from sos.cluster.master_keys.status import master_key_status
 from sos.host.disk import name_exists
 
 _PAUSES_COUNTED_MAX: Final = 500  # The status is built on Raft's event loop.
+
+
+class UnderReplication(NamedTuple):
+    """The blobs with fewer reachable replicas than a write quorum, and with none, if known."""
+
+    blobs_at_risk: int | None
+    unreachable_blobs: int | None
 
 
 class CapacitySummary(NamedTuple):
@@ -153,18 +162,19 @@ def waiting_status(
 def leader_rows(member: LocalMember) -> list[MemberStatus] | None:
     """Return the leader's member rows, or None if no leader has sent any recently."""
     if member.leader == member.node:
-        return member_rows(member, member_views(member))
+        views = member_views(member)
+        member.replication.under_replication.refresh(views)
+        return member_rows(member, views)
     return _table(member).members
 
 
 def under_replication(member: LocalMember) -> UnderReplication:
     """Return the leader's counts of under-replicated blobs. Without a leader they are unknown."""
-    if _are_counts_outdated(member):
-        return UnderReplication(None, None)
     if member.leader == member.node:
-        return member.replication.under_replication.shown
+        census = member.replication.under_replication.census
+        return UnderReplication(census.at_risk, census.unreachable)
     match _table(member).risk:
-        case [at_risk, unreachable]:
+        case [at_risk, unreachable] if not _are_counts_outdated(member):
             return UnderReplication(at_risk, unreachable)
     return UnderReplication(None, None)
 
@@ -172,13 +182,12 @@ def under_replication(member: LocalMember) -> UnderReplication:
 def capacity_summary(member: LocalMember, rows: list[MemberStatus]) -> CapacitySummary:
     """Return the capacity and the replication of the members in ``rows``."""
     has_leader = member.leader == member.node or _table(member).members is not None
-    replication = configured_replication(member)
-    if has_leader and not _are_counts_outdated(member):
-        with member.store.view() as view:
-            blobs = view.counters().blob_count
-        replication = _leader_replication(member) or with_missing_replica_counts(
-            replication, rows, under_replication(member), blobs=blobs
-        )
+    if member.leader == member.node:
+        replication = counted_replication(member, rows)
+    elif has_leader and not _are_counts_outdated(member):
+        replication = _table(member).replication or replication_from_rows(member, rows)
+    else:
+        replication = configured_replication(member)
     raw_bytes, raw_used_bytes = raw_space(rows)
     reserve_bytes = member.storage.disk.reserve_bytes
     return CapacitySummary(
@@ -191,18 +200,10 @@ def capacity_summary(member: LocalMember, rows: list[MemberStatus]) -> CapacityS
     )
 
 
-def _leader_replication(member: LocalMember) -> ReplicationStatus | None:
-    if member.leader == member.node:
-        return counted_replication(member)
-    return _table(member).replication
-
-
 def _are_counts_outdated(member: LocalMember) -> bool:
     """Return whether the leader's last counts are for another number of replicas."""
     with member.store.view() as view:
         replicas = placement_policy(view).replicas
-    if member.leader == member.node:
-        return member.replication.under_replication.counted_for != replicas
     counted = _table(member).replication
     return (None if counted is None else counted.number) != replicas
 

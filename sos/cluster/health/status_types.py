@@ -155,7 +155,7 @@ class LeaderTable(Struct, frozen=True, kw_only=True):
     waiting: list[WaitingNode] | None = None
     warnings: list[str] | None = None
     risk: list[int | None] | None = None  # The pair (blobs at risk, unreachable blobs).
-    replication: ReplicationStatus | None = None  # Only once blobs are indexed by holder set.
+    replication: ReplicationStatus | None = None  # Earlier releases omit it without an index.
 
 
 class DiskStatus(Struct, frozen=True, kw_only=True):

@@ -6,11 +6,8 @@ from collections import Counter
 from collections.abc import Sequence
 from itertools import accumulate
 
-from msgspec.structs import replace
-
 from sos.cluster.health.capacity_types import FailureTolerance, ReplicationStatus
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus
-from sos.cluster.health.under_replication import UnderReplication, count_under_replicated
 
 
 def failure_tolerance(
@@ -62,31 +59,3 @@ def describe_disk_loss(status: ClusterStatus) -> str:
     if _is_unreplicated(members, replication):
         return "the loss of one disk would lose data: each blob is stored on one disk only"
     return "the loss of one disk can lose data: some blobs have no second reachable replica"
-
-
-def with_missing_replica_counts(
-    replication: ReplicationStatus,
-    members: Sequence[MemberStatus],
-    risk: UnderReplication,
-    *,
-    blobs: int,
-) -> ReplicationStatus:
-    """Fill in the counts of a fully replicated cluster that has no index of blobs by holder set.
-
-    The members' missing-replica counters do not say which blobs are missing, so the fewest
-    replicas are a lower bound.
-    """
-    staying = [row for row in members if row.is_listed and not row.leaving]
-    present = [row for row in staying if row.reachable]
-    owed = [row.blobs_owed for row in present]
-    replication = replace(
-        replication,
-        under_replicated_blobs=count_under_replicated(owed, len(staying), blobs),
-        surplus_blobs=0,
-    )
-    if blobs and None in owed:
-        return replication
-    complete = [row for row in present if not blobs or row.blobs_owed == 0]
-    fewest = max(len(complete), replication.write_quorum if risk.blobs_at_risk == 0 else 0)
-    zones = len({row.failure_zone for row in complete})
-    return replace(replication, fewest_replicas=fewest, fewest_zones=zones)

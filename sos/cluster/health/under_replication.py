@@ -1,166 +1,154 @@
-"""Counts the blobs that have too few reachable replicas.
+"""Keeps the leader's census of the blobs current, and withholds one that is stale.
 
-The index of blobs by holder set gives the answer. A cluster that has always been fully replicated
-has no index. There, the members' missing-replica counters often suffice, and otherwise the leader's
-gateway counts in a background job, for which no request waits. The leader sends the result in its
-table, so that every node shows the same.
+The leader's gateway counts in a background job, for which no request waits. The leader sends the
+result in its table, so that every node shows the same.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+from math import inf
+from typing import Final
 
 from sos.base.clock import Clock
-from sos.base.values import value
+from sos.base.node_id import name_of
+from sos.catalog.census import Census, CensusMember, Scope, census_from_counters
+from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
-from sos.catalog.store.views import View
-from sos.cluster.health.holder_census import Census, CensusScope, CensusTaker
+from sos.catalog.schema.placement import PlacementPolicy
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.cluster.health.capacity_types import StorageReport
+from sos.cluster.jobs import Jobs, JobSlot
+from sos.cluster.schedulers.resync import MemberView
+from sos.link.jobs import JobFailed
+from sos.workers.census import Counted, TakeCensus
 
-_RECOUNT_S_MIN: Final = 2.0
-# A count is discarded as stale if none was needed for this long.
-_STALE_S: Final = 10.0
-
-
-@value()
-class ReplicaSummary:
-    """A connected member. ``blobs_owed`` is None until its inventory has been compared in full."""
-
-    node: NodeId
-    blobs_owed: int | None
-    is_leaving: bool = False
-
-
-class UnderReplication(NamedTuple):
-    """The blobs with fewer reachable replicas than a write quorum, and with none. None is
-    unknown.
-    """
-
-    blobs_at_risk: int | None
-    unreachable_blobs: int | None
-
-
-class UnreachableBlobs(NamedTuple):
-    """The blobs without a reachable replica.
-
-    ``lost`` counts those that no member holds, and ``held`` those on each disconnected member.
-    """
-
-    lost: int
-    held: Mapping[NodeId, int]
-
-
-StartJob = Callable[[str, dict[str, Any], Callable[[bool, dict[str, Any]], None]], int | None]
-
-
-def count_under_replicated(owed: Sequence[int | None], needed: int, blobs: int) -> int | None:
-    """Return how many of ``blobs`` have fewer than ``needed`` replicas, or None if that is
-    ambiguous.
-
-    ``owed`` holds each member's number of missing replicas.
-    """
-    if not blobs or owed.count(0) >= needed:
-        return 0
-    if len(owed) < needed:
-        return blobs
-    behind = [count for count in owed if count != 0]
-    return behind[0] if len(owed) == needed and len(behind) == 1 else None
+# A write is acknowledged at a quorum, and its other replicas are recorded within this time.
+_LATE_REPLICA_S: Final = 5.0
+_INDEX_SAMPLES: Final = 32  # At two updates a second, this covers ``_LATE_REPLICA_S``.
+# While the log advances, a census expires this long after the next one should have ended.
+_OVERDUE_S: Final = 5.0
 
 
 class UnderReplicationMonitor:
-    """Keeps the counts current. Called twice a second on the leader."""
+    """The leader calls ``update`` twice a second, and ``reset`` when leadership changes."""
 
-    def __init__(self, *, clock: Clock, start_job: StartJob) -> None:
+    def __init__(
+        self,
+        *,
+        clock: Clock,
+        jobs: Jobs,
+        store: CatalogStore,
+        storage: Callable[[NodeId], StorageReport | None],
+        is_compared: Callable[[MemberView], bool],
+    ) -> None:
         self._clock = clock
-        self._start_job = start_job
-        self._is_counting = False
-        self._recount_at = self._needed_at = 0.0
-        # The arguments and the results of the last count.
-        self._counted: tuple[object, UnderReplication, UnreachableBlobs | None] | None = None
-        self.shown = UnderReplication(None, None)
-        self.beyond: UnreachableBlobs | None = None  # None while unknown.
-        self._census_taker = CensusTaker(clock)
-        self.census: Census | None = None
-        self.counted_for: int | None = None  # The number of replicas at the last update.
+        self._job: JobSlot[None, Counted] = JobSlot(jobs)
+        self._store = store
+        self._storage = storage
+        self._is_compared = is_compared
+        self._index_samples: deque[tuple[float, int]] = deque(maxlen=_INDEX_SAMPLES)
+        self._duration_s = 0.0  # Of the last job.
+        self.reset()
 
     def reset(self) -> None:
-        """Discard all results, as when this node gains or loses leadership."""
-        self._counted = None
-        self._census_taker.reset()
-        self._show(None)
+        self.latest = Census()  # It may be stale, so it proves nothing.
+        self._begin(Scope(None, ()))
 
-    def expect(self, replicas: int | None) -> None:
-        """Discard the results if the number of replicas has changed. None means all members."""
-        if replicas != self.counted_for:
-            self.reset()
-            self.counted_for = replicas
+    def _begin(self, scope: Scope) -> None:
+        self._job.cancel()
+        self._scope = scope
+        self._counted_index = -1  # The applied index of ``latest``, or -1 for another scope.
+        self._current_at = -inf  # When ``latest`` was last known to be current.
+        self._recount_at = -inf
+        self._short_since = -inf  # Since when a blob has been under-replicated.
+        self._has_overdue_replicas = False
 
-    def update_from_index(self, view: View, scope: CensusScope, *, applied_index: int) -> None:
-        """Update the counts from a complete index of blobs by holder set."""
-        self._show(self._census_taker.update(view, scope, applied_index=applied_index))
+    @property
+    def census(self) -> Census:
+        """The census, or an empty one if it is overdue or a replica has been lost since."""
+        age_s = self._clock.monotonic() - self._current_at
+        is_overdue = age_s > _OVERDUE_S + 3 * self._duration_s
+        has_missed_loss = self._counted_index < self._store.loss_index
+        return Census() if is_overdue or has_missed_loss else self.latest
 
-    def _show(self, census: Census | None) -> None:
-        self.census, self.shown, self.beyond = census, UnderReplication(None, None), None
-        if census is not None:
-            self.shown = UnderReplication(census.at_risk, census.unreachable)
-            if census.unreachable is not None:
-                self.beyond = UnreachableBlobs(census.lost, census.held)
+    @property
+    def has_overdue_replicas(self) -> bool:
+        """Whether blobs other than the writes of the last seconds are under-replicated."""
+        return self._has_overdue_replicas and bool(self.census.under_replicated)
 
-    def update(
-        self, copies: Sequence[ReplicaSummary], *, away: Sequence[NodeId], quorum: int, blobs: int
-    ) -> None:
-        """Update the counts for the connected members in ``copies``.
+    def zone_of(self, policy: PlacementPolicy, node: NodeId) -> str:
+        """Return the zone that a node reports or, while it is away, the one in the policy."""
+        storage = self._storage(node)
+        return policy.node(name_of(node)).zone if storage is None else storage.zone
 
-        ``quorum`` is the write quorum among the members that are not leaving, and ``blobs`` is the
-        total number of blobs.
-        """
-        staying = [one for one in copies if not one.is_leaving]
-        known = UnderReplication(
-            count_under_replicated([one.blobs_owed for one in staying], quorum, blobs),
-            count_under_replicated([one.blobs_owed for one in copies], 1, blobs),
-        )
-        beyond = None
-        if known.unreachable_blobs is not None and not (known.unreachable_blobs and away):
-            beyond = UnreachableBlobs(known.unreachable_blobs, dict.fromkeys(away, 0))
-        if None in known or beyond is None:
-            is_compared = all(one.blobs_owed is not None for one in copies)
-            self._count(
-                {
-                    "nodes": [one.node for one in copies],
-                    "staying": [one.node for one in staying],
-                    "away": list(away),
-                    "quorum": quorum,
-                    "is_compared": is_compared,
-                }
+    def refresh(self, views: Sequence[MemberView]) -> Census:
+        """Discard the census if the members or the policy have changed, and return what is left."""
+        with self._store.view() as catalog:
+            policy, index = placement_policy(catalog), catalog.applied_index
+            leaving = {one.node for one in catalog.members() if one.leaving}
+            blobs = catalog.counters().blob_count
+        members = tuple(
+            CensusMember(
+                node=view.node,
+                zone=self.zone_of(policy, view.node),
+                leaving=view.node in leaving,
+                is_out=policy.node(name_of(view.node)).is_out,
+                is_full=view.is_disk_low,
+                is_reachable=view.is_connected,
+                is_compared=self._is_compared(view),
             )
-            if self._counted is not None:
-                _, counted, counted_beyond = self._counted
-                known = UnderReplication(
-                    *(b if a is None else a for a, b in zip(known, counted, strict=True))
-                )
-                beyond = beyond or counted_beyond
-        self.shown, self.beyond = known, beyond
+            for view in views
+            if view.is_listed
+        )
+        if (scope := Scope(policy.replicas, members)) != self._scope:
+            self._begin(scope)
+        missing = {view.node: view.blobs_owed for view in views}
+        if index == self._counted_index:
+            self._current_at = self._clock.monotonic()
+        elif census := census_from_counters(scope, blobs, missing):
+            self._accept(Counted(census, index))
+        return self.census
 
-    def _count(self, arguments: dict[str, Any]) -> None:
-        started = self._clock.monotonic()
-        is_old, self._needed_at = started - self._needed_at > _STALE_S, started
-        if self._counted is not None and (is_old or self._counted[0] != arguments):
-            self._counted, self._recount_at = None, 0.0
-        if self._is_counting or started < self._recount_at:
+    def update(self, views: Sequence[MemberView], to_remove: str | None) -> None:
+        """Start a job if one is due. ``to_remove`` names the member whose removal is requested."""
+        self.refresh(views)
+        now, index, scope = self._clock.monotonic(), self._store.applied()[0], self._scope
+        self._index_samples.append((now, index))
+        job = TakeCensus(scope)
+        staying = {name_of(one.node): one.node for one in scope.members if not one.leaving}
+        if scope.replicas is not None and to_remove in staying:
+            room_bytes = {
+                one.node: 0 if one.is_full else report.room_bytes
+                for one in scope.members
+                if (report := self._storage(one.node)) is not None
+            }
+            job = TakeCensus(scope, staying[to_remove], room_bytes)
+        else:
+            self.latest.room.clear()  # Free space changes without a log entry.
+        if index == self._counted_index and now - self._short_since > _LATE_REPLICA_S:
+            self._has_overdue_replicas = True
+        if (index != self._counted_index or job.to_remove) and now >= self._recount_at:
+            self._job.start(job, partial(self._job_ended, scope, now))
+
+    def _job_ended(self, scope: Scope, started: float, outcome: Counted | JobFailed) -> None:
+        # An equal scope is not enough, because a member may have been away in between.
+        if isinstance(outcome, JobFailed) or scope is not self._scope:
             return
+        self._duration_s = self._clock.monotonic() - started
+        self._recount_at = started + 2 * self._duration_s
+        if outcome.applied_index >= self._counted_index:
+            self._accept(outcome)
 
-        def ended(is_done: bool, values: dict[str, Any]) -> None:
-            self._is_counting = False
-            now = self._clock.monotonic()
-            self._recount_at = now + max(_RECOUNT_S_MIN, now - started)
-            if is_done:
-                found = (values["at_risk"], values["unreachable"])
-                # A member that has not been compared may lack replicas that the catalog lists for
-                # it, so a count of zero proves nothing.
-                is_sure = bool(arguments["is_compared"])
-                risk = UnderReplication(*(n if n or is_sure else None for n in found))
-                is_known = risk.unreachable_blobs is not None
-                beyond = UnreachableBlobs(values["lost"], values["held"]) if is_known else None
-                self._counted = (arguments, risk, beyond)
-
-        self._is_counting = self._start_job("count_copies", arguments, ended) is not None
+    def _accept(self, counted: Counted) -> None:
+        now = self._current_at = self._clock.monotonic()
+        if self._counted_index < self._store.loss_index:
+            self._short_since = -inf  # A lost replica is not a late one.
+        self.latest, self._counted_index = counted.census, counted.applied_index
+        # Under steady writes some blob is always short, but the oldest of them keeps changing.
+        before = [at for at, index in self._index_samples if index < counted.short_from_index]
+        since = max([min(self._short_since, now), *before])
+        self._short_since = since if counted.census.under_replicated else inf
+        self._has_overdue_replicas = now - self._short_since > _LATE_REPLICA_S

@@ -71,11 +71,10 @@ def evaluate_addition(name: str, address: str, role: Role | None, situation: Lea
 
 def after_rebalancing(added: Verdict, situation: LeaderView) -> Verdict:
     """Keep a finished addition open while replicas move to the new member."""
-    replication = situation.replication
     is_done = added.answer.state is ChangeState.DONE
-    if not is_done or replication is None or not replication.is_rebalancing:
+    if not is_done or not situation.is_rebalancing:
         return added
-    joined, moving = added.answer.reason, replication.progress
+    joined, moving = added.answer.reason, situation.progress
     if moving is None:
         return working(f"{joined}; rebalancing starts")
     if moving.last_error and moving.stalled_s >= _BLOCKED_S:
@@ -127,8 +126,8 @@ def _judge_listed(member: RaftMember, address: str, situation: LeaderView) -> Ve
     if owed is None:
         text = f"{name} is a member; its blobs are compared, and it gets what it lacks{but}"
         return working(text, eta_s=situation.eta_s.get(node))
-    holders = [one for one, held in situation.sole_holder_blobs.items() if held]
-    if holders and owed == situation.unreachable_blobs:
+    holders = [one for one, held in situation.census.held.items() if held]
+    if holders and owed == situation.census.unreachable:
         text = f"{name} is a member; it lacks {owed} blobs until {names_of(holders)} can be reached"
         silent_s = min(situation.unreachable_s.get(one, 0.0) for one in holders)
         return done(text) if silent_s >= MEMBER_GONE_S and situation.may_change else working(text)

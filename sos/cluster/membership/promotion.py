@@ -21,11 +21,12 @@ from sos.base.key_wrapping import MASTER_KEY_SETTING
 from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.values import value
+from sos.catalog.census import Census
 from sos.catalog.schema.model import NodeId, Removal
 from sos.catalog.schema.placement import write_quorum
+from sos.cluster.health.capacity_types import MoveProgress
 from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
 from sos.cluster.membership.join_candidates import JoinCandidate
-from sos.cluster.membership.replication import Replication
 from sos.link.snapshot_progress import SnapshotProgress
 from sos.net.address import ANY_HOSTS, is_loopback, parse_address
 from sos.raft.member_list import MemberList, RaftMember
@@ -89,18 +90,14 @@ class LeaderView:
     # As last reported by each node.
     applied_index: Mapping[NodeId, int] = field(default_factory=dict)
     in_sync: frozenset[NodeId] = frozenset()
-    # Members that had a full inventory comparison and hold every blob that a removal requires (see
-    # ``decommission``).
-    whole: frozenset[NodeId] = frozenset()
     # The number of missing replicas of each member whose inventory was compared.
     blobs_owed: Mapping[NodeId, int] = field(default_factory=dict)
     # The number of missing blobs that have no good replica anywhere, for members that miss nothing
     # else.
     blobs_lost: Mapping[NodeId, int] = field(default_factory=dict)
-    # The number of blobs that no reachable member holds, or None until they are counted.
-    unreachable_blobs: int | None = None
-    # For each unreachable member, how many of those blobs it holds, once they are counted.
-    sole_holder_blobs: Mapping[NodeId, int] = field(default_factory=dict)
+    census: Census = field(default_factory=Census)  # Empty unless it is current.
+    # Members that had a missing or failed disk, and have not been compared with it back.
+    disk_broken: frozenset[NodeId] = frozenset()
     # The log index at which each member was added.
     since_index: Mapping[NodeId, int] = field(default_factory=dict)
     # The estimated remaining time of each running resync.
@@ -123,7 +120,9 @@ class LeaderView:
     # The wall clock of each voter that has reported it.
     clocks_ms: Mapping[NodeId, int] = field(default_factory=dict)
     look: RemovalCheckState = field(default_factory=RemovalCheckState)
-    replication: Replication | None = None  # None under full replication.
+    replicas: int | None = None  # None under full replication.
+    is_rebalancing: bool = False  # The pass for the current members has not ended.
+    progress: MoveProgress | None = None
 
     def can_commit(self, members: MemberList) -> bool:
         """Return whether a majority of the voters is connected and accepts log entries."""
@@ -137,8 +136,7 @@ class LeaderView:
         """Return whether a new blob can reach its write quorum among ``members``."""
         staying = {member.node for member in members.members if not member.leaving}
         able = self.connected - self.disk_low - self.disk_full
-        replicas = None if self.replication is None else self.replication.replicas
-        return len(staying & able) >= write_quorum(members.members, replicas)
+        return len(staying & able) >= write_quorum(members.members, self.replicas)
 
     def describe_voters(self, members: MemberList) -> str:
         """Describe why the voters of ``members`` cannot commit."""

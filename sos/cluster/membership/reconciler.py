@@ -13,32 +13,31 @@ from typing import Final, Protocol
 from sos.base.clock import Clock
 from sos.base.failpoints import hit
 from sos.base.features import LEVEL, LEVEL_BASE
+from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.telemetry import log
-from sos.catalog.schema.model import NodeId, Removal
+from sos.catalog.census import Census
+from sos.catalog.rules.placement import placement_policy
+from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
+from sos.catalog.store.rebalancing import current_pass
 from sos.cluster.health.blob_probes import BlobProbes
+from sos.cluster.health.capacity_types import MoveProgress
 from sos.cluster.health.under_replication import UnderReplicationMonitor
 from sos.cluster.membership import promotion
 from sos.cluster.membership.addresses import follow, misplaced
-from sos.cluster.membership.decommission import Quorum, ShortfallCache, holds_all_before
 from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.join_candidates import JoinCandidate
 from sos.cluster.membership.promotion import LeaderView, ProposeList, Step, TransferLeadership, Wait
 from sos.cluster.membership.removal_check import RemovalCheck
-from sos.cluster.membership.replication_reader import ReplicationReader
 from sos.cluster.peer_state import PeerState
 from sos.cluster.schedulers.resync import MemberView, ResyncScheduler
 from sos.raft.api import Applied, ProposeOutcome
-from sos.raft.member_list import MemberList
 from sos.raft.messages import encode_members
 from sos.raft.node import RaftNode
 
 # The pause between transfer attempts. Each one blocks writes for up to one election.
 _TRANSFER_INTERVAL_S: Final = 3.0
-# For a member that is low on disk space, the most missing replicas whose other holders are looked
-# up. The lookups block the core's event loop twice a second.
-_MISSING_LOOKUPS_MAX: Final = 2048
 
 
 class RequestedChange(Protocol):
@@ -81,7 +80,7 @@ class MembershipReconciler:
         under_replication: UnderReplicationMonitor,
         reach: BlobProbes,
         removal_check: RemovalCheck,
-        replication: ReplicationReader,
+        progress: Callable[[], MoveProgress | None],
         away_s_min: float,
         level: Callable[[], int] = lambda: LEVEL_BASE,
         supported_level: Callable[[], int] = lambda: LEVEL,
@@ -103,7 +102,7 @@ class MembershipReconciler:
         self._under_replication = under_replication
         self._reach = reach
         self._removal_check = removal_check
-        self._replication = replication
+        self._progress = progress
         self._is_proposing = False
         self._away_s_min = away_s_min
         self._level = level
@@ -111,7 +110,7 @@ class MembershipReconciler:
         self._is_near = False
         self._logged_reason = ""
         self._clock = clock
-        self._shortfall = ShortfallCache(clock)
+        self._disk_broken: set[NodeId] = set()
         self._next_transfer_at_s = 0.0
         self._transfer_attempts = 0
         self.learners: dict[NodeId, JoinCandidate] = {}
@@ -135,13 +134,18 @@ class MembershipReconciler:
         views = self._views() if views is None else views
         reports = {view.node: self._peers.report(view.node) for view in views}
         disks = {view.node: self._peers.disk(view.node) for view in views}
-        removals = self._removals()
+        with self._store.view() as catalog:
+            removals, policy = catalog.removals(), placement_policy(catalog)
+            is_rebalancing = policy.replicas is not None and current_pass(catalog).after is not None
+        present = [view.node for view in views if view.is_listed and view.is_connected]
+        if policy.replicas is not None:  # Recording a new member's capacity starts another pass.
+            is_rebalancing |= any(policy.node(name_of(one)) not in policy.nodes for one in present)
         out = {removal.node for removal in removals}
         etas = {view.node: self._resync.eta_s(view.node) for view in views}
         copies = {view.node: self._peers.catalog_copy(view.node) for view in views}
-        beyond = self._under_replication.beyond
+        census = self._under_replication.refresh(views)
         compared = frozenset(view.node for view in views if self._resync.is_compared(view))
-        replication = self._replication.read(views, compared)
+        self._note_broken_disks(present, compared)
         return LeaderView(
             leader=self._node,
             members=raft.members,
@@ -165,11 +169,11 @@ class MembershipReconciler:
                 node: report.applied_index for node, report in reports.items() if report is not None
             },
             in_sync=frozenset(view.node for view in views if self._resync.is_in_sync(view)),
-            whole=frozenset() if replication else self._complete_members(raft.members, views),
             blobs_owed={view.node: view.blobs_owed for view in views if view.node in compared},
             blobs_lost={view.node: view.blobs_owed for view in views if view.misses_only_lost},
-            unreachable_blobs=self._under_replication.shown.unreachable_blobs,
-            sole_holder_blobs={} if beyond is None else beyond.held,
+            # A member that has not reported yet may have a broken disk.
+            census=Census() if census.lost and not all(map(reports.get, present)) else census,
+            disk_broken=frozenset(self._disk_broken),
             since_index={
                 view.node: view.since_index for view in views if view.since_index is not None
             },
@@ -186,48 +190,19 @@ class MembershipReconciler:
             disk_full=frozenset(node for node, one in disks.items() if one and one.is_full),
             clocks_ms=self._peers.clocks_ms(raft.members),
             look=self._removal_check.state(self._changes.member_to_remove, raft.members),
-            replication=replication,
+            replicas=policy.replicas,
+            is_rebalancing=is_rebalancing,
+            progress=self._progress(),
         )
 
-    def _complete_members(
-        self, members: MemberList, views: Sequence[MemberView]
-    ) -> frozenset[NodeId]:
-        """Return the remaining members that hold every blob.
-
-        This scans the catalog, so it is computed only while a member is leaving.
-        """
-        if not any(member.leaving for member in members.members):
-            return frozenset()
-        rest = MemberList(members=tuple(one for one in members.members if not one.leaving))
-        return self._shortfall.whole(rest, lambda: self._scan_complete_members(rest, views))
-
-    def _scan_complete_members(
-        self, rest: MemberList, views: Sequence[MemberView]
-    ) -> frozenset[NodeId]:
-        staying = rest.nodes
-        # The leaving member counts as a source even while it is unreachable. Other unreachable
-        # members do not, because they keep their replicas after the removal.
-        sources = frozenset(
-            view.node for view in views if view.is_connected or view.node not in staying
-        )
-        compared = [one for one in views if one.node in staying and self._resync.is_compared(one)]
-        quorum = Quorum(frozenset(one.node for one in compared), rest.blob_majority)
-        with self._store.view() as catalog:
-            index = catalog.member_list().index
-            return frozenset(
-                view.node
-                for view in compared
-                if holds_all_before(
-                    catalog,
-                    view.node,
-                    index,
-                    others=sources,
-                    if_many=view.misses_only_lost,
-                    quorum=quorum
-                    if view.is_disk_low and view.blobs_owed <= _MISSING_LOOKUPS_MAX
-                    else None,
-                )
-            )
+    def _note_broken_disks(self, present: Sequence[NodeId], compared: frozenset[NodeId]) -> None:
+        for node in present:
+            if (storage := self._peers.storage(node)) is None:
+                continue
+            if any(disk.is_broken for disk in storage.disks):
+                self._disk_broken.add(node)
+            elif node in compared:
+                self._disk_broken.discard(node)
 
     def _missing_master_keys(self) -> dict[NodeId, tuple[str, ...] | None]:
         """Compare each learner's keys with those that this node's catalog needs."""
@@ -240,10 +215,6 @@ class MembershipReconciler:
             else tuple(key_id for key_id in needed if key_id not in report.master_keys)
             for node in self.learners
         }
-
-    def _removals(self) -> tuple[Removal, ...]:
-        with self._store.view() as view:
-            return view.removals()
 
     def update(self, views: Sequence[MemberView]) -> None:
         """Decide and execute the next step. The leader calls this twice a second."""

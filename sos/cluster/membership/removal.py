@@ -17,7 +17,6 @@ from sos.cluster.membership.promotion import (
     Wait,
     was_wiped,
 )
-from sos.cluster.membership.replication import Replication, estimate_room, restoration
 from sos.cluster.membership.verdicts import (
     BEING_APPLIED,
     IF_STUCK,
@@ -94,34 +93,25 @@ def _capacity_verdict(
     member: RaftMember, rest: MemberList, situation: LeaderView
 ) -> Verdict | None:
     """Return a verdict unless ``rest`` can hold the configured number of replicas."""
-    replication, name = situation.replication, member.name
-    if replication is None:
+    replicas, name = situation.replicas, member.name
+    if replicas is None:
         return None
-    replicas = replication.replicas
     instead = "add a node first, or lower the count with `sos cluster set replicas`"
     if len(rest.members) < replicas:
         return refused(
             f"without {name} there would be {count_members(len(rest.members))}, and each blob "
             f"needs {replicas} replicas: {instead}"
         )
-    counted = _counted(rest, replication)
-    sets = replication.sets_of(NodeId(member.node))
-    if sets is None or not counted & situation.connected <= replication.room_bytes.keys():
+    if (room := situation.census.room.get(NodeId(member.node))) is None:
         text = f"the replicas and the free space are counted before {name} leaves"
         return working(text, Wait(reason=text))
-    room = {node: size for node, size in replication.room_bytes.items() if node in counted}
-    needed, lacking = estimate_room(sets, replicas=replicas, counted=counted, room_bytes=room)
+    needed, lacking = room
     if not lacking:
         return None
     return refused(
         f"without {name} there would be too little room: {needed / MIB:,.1f} MiB must be copied, "
         f"and {lacking / MIB:,.1f} MiB of that fit on no member; free disk space, {instead}"
     )
-
-
-def _counted(rest: MemberList, replication: Replication) -> frozenset[NodeId]:
-    """Return the remaining members whose replicas count."""
-    return frozenset(NodeId(one.node) for one in rest.members if not one.leaving) - replication.out
 
 
 def _mark(member: RaftMember, rest: MemberList, lost: int, situation: LeaderView) -> Verdict:
@@ -135,7 +125,7 @@ def _mark(member: RaftMember, rest: MemberList, lost: int, situation: LeaderView
     if _may_hold_more(member, rest, situation):
         text = f"{name} is compared first: it may have blobs that others lack"
         return working(text, Wait(reason=text))
-    kept = _sole_holder_verdict(member, lost, situation) or _check_verdict(member, rest, situation)
+    kept = _loss_verdict(member, lost, situation) or _check_verdict(member, rest, situation)
     if kept is not None:
         return kept
     marked = situation.members.with_member(replace(member, leaving=True))
@@ -186,8 +176,33 @@ def _check_verdict(member: RaftMember, rest: MemberList, situation: LeaderView) 
 def _may_miss_blobs(node: NodeId, situation: LeaderView) -> bool:
     """Return whether ``node`` may be missing a blob that a reachable member holds."""
     owed = situation.blobs_owed.get(node)
-    has_all = owed is not None and owed <= (situation.unreachable_blobs or 0)
+    has_all = owed is not None and owed <= (situation.census.unreachable or 0)
     return node not in situation.in_sync and not has_all
+
+
+def _loss_verdict(member: RaftMember, lost: int, situation: LeaderView) -> Verdict | None:
+    """Return a verdict if the removal would give up more than ``lost`` blobs."""
+    node, name, census = NodeId(member.node), member.name, situation.census
+    if node in situation.disk_broken and census.lost is None:
+        text = f"the blobs that only a missing or failed disk of {name} holds are being counted"
+        return working(text, Wait(reason=text))
+    unlisted = _on_broken_disk(node, situation)
+    count = unlisted + census.held.get(node, 0)
+    if not unlisted or count <= lost:
+        return _sole_holder_verdict(member, lost, situation)
+    do = "mount the disk" if node in situation.connected else f"start {name} with the disk"
+    if member.leaving:  # A leaving member is not compared, so its files would stay unlisted.
+        do += f", cancel the removal with `sos member add {name}={member.address}`"
+    text = (
+        f"{count} blobs may be only on {name}, where a disk went missing or failed: {do}, and "
+        f"repeat this; if the disk is lost for good, repeat this with `--lost {count}`"
+    )
+    return replace(refused(text), step=Wait(reason=text))
+
+
+def _on_broken_disk(node: NodeId, situation: LeaderView) -> int:
+    """Return how many blobs may be only on a broken disk. The catalog lists no holder for them."""
+    return (situation.census.lost or 0) if node in situation.disk_broken else 0
 
 
 def _sole_holder_verdict(member: RaftMember, lost: int, situation: LeaderView) -> Verdict | None:
@@ -200,14 +215,14 @@ def _sole_holder_verdict(member: RaftMember, lost: int, situation: LeaderView) -
     if node in situation.connected:
         return None
     away_s = situation.unreachable_s.get(node, 0.0)
-    count = situation.sole_holder_blobs.get(node)
+    count = situation.census.held.get(node)
     if count is None:
         text = f"{name} cannot be reached: the blobs that only it holds are being counted"
         is_new = away_s < situation.away_s_min and not member.leaving
         return working(text, Wait(reason=text)) if is_new else None
     if count <= lost:
         return None
-    others = [one for one, held in situation.sole_holder_blobs.items() if held and one != node]
+    others = [one for one, held in situation.census.held.items() if held and one != node]
     here = candidate_of(situation, name)
     do = "start it" + (", and its removal goes on" if member.leaving else "")
     if here is not None:  # The node runs under a new incarnation, and may have kept its blobs.
@@ -236,7 +251,8 @@ def _may_hold_more(member: RaftMember, rest: MemberList, situation: LeaderView) 
     owed = [situation.blobs_owed.get(NodeId(node)) for node in rest.nodes]
     # A new leader has not compared any inventory yet.
     is_unknown = 0 not in owed and situation.in_sync.isdisjoint(rest.nodes)
-    return is_here and not is_compared and (any(owed) or is_unknown)
+    may_have_lost_blobs = bool(situation.census.lost) or member.node in situation.disk_broken
+    return is_here and not is_compared and (any(owed) or is_unknown or may_have_lost_blobs)
 
 
 def _transfer_leadership(leader: RaftMember, rest: MemberList, situation: LeaderView) -> Verdict:
@@ -260,73 +276,36 @@ def _transfer_leadership(leader: RaftMember, rest: MemberList, situation: Leader
 def _finish_removal(
     member: RaftMember, rest: MemberList, lost: int, situation: LeaderView
 ) -> Verdict:
-    """Remove a leaving member once every older blob has a write quorum among the others.
+    """Remove a leaving member once the census finds that no blob depends on it.
 
-    That holds when a majority of ``rest`` is in ``situation.whole``. Blobs written after the mark
-    never counted on the leaving member. A member that merely restarts is waited for. Blobs that
-    only an unreachable member holds are given up only with the operator's consent (``lost``).
+    Blobs written after the census never counted on the leaving member. A member that merely
+    restarts is waited for. Blobs are given up only with the operator's consent (``lost``).
     """
     # Other members may have been removed since the mark.
     if len(rest.members) == 1 and (checking := _check_verdict(member, rest, situation)) is not None:
         return checking
-    if situation.replication is not None:
-        return _finish_restoring(member, rest, lost, situation, situation.replication)
-    holding = situation.whole & rest.nodes
-    if len(holding) >= rest.blob_majority:
-        text = f"{member.name} is to be removed"
-        return working(text, ProposeList(members=rest, why=text))
-    kept = _sole_holder_verdict(member, lost, situation)
-    if kept is not None:
+    if (kept := _loss_verdict(member, lost, situation)) is not None:
         return kept
-    is_away = member.node not in situation.connected
-    given_up = situation.sole_holder_blobs.get(NodeId(member.node), 0) if is_away else 0
-    if 0 < given_up <= lost:
-        text = f"{member.name} is to be removed, and with it {given_up} blobs that only it had"
-        return working(text, ProposeList(members=rest, why=text))
-    behind = [NodeId(m.node) for m in rest.members if m.node not in holding]
-    owed = [situation.blobs_owed.get(node) for node in behind]
-    names = names_of(behind)
-    etas = [situation.eta_s[node] for node in behind if node in situation.eta_s]
-    return working(
-        f"{names} {'gets' if len(behind) == 1 else 'get'} the blobs that would have too few "
-        f"replicas without {member.name}" + obstacle_suffix(rest, situation),
-        Wait(reason=f"{member.name} is leaving; {names} must hold every blob first"),
-        {"blobs owed": sum(count or 0 for count in owed)} if None not in owed else {},
-        max(etas, default=None),
-    )
-
-
-def _finish_restoring(
-    member: RaftMember, rest: MemberList, lost: int, situation: LeaderView, replication: Replication
-) -> Verdict:
-    """Remove a leaving member once repair has restored its replicas on the others."""
-    name, replicas = member.name, replication.replicas
+    node, name = NodeId(member.node), member.name
     text = f"the other members get the replicas of {name}"
-    wait = Wait(reason=f"{name} is leaving; its blobs need {replicas} replicas elsewhere first")
-    sets = replication.sets_of(NodeId(member.node))
-    if sets is None:
+    wait = Wait(reason=f"{name} is leaving; its blobs need enough replicas elsewhere first")
+    if node not in situation.census.departures:
         return working(text, wait)
-    short, stranded = restoration(
-        sets,
-        replicas=replicas,
-        counted=_counted(rest, replication),
-        compared=situation.connected.intersection(situation.blobs_owed),
-        connected=situation.connected,
-    )
-    if not short and stranded <= lost:
-        given_up = f", and with it {stranded} blobs that only it had" if stranded else ""
-        text = f"{name} is to be removed{given_up}"
+    short, stranded = situation.census.departures[node]
+    given_up = stranded + _on_broken_disk(node, situation)
+    if not short and given_up <= lost:
+        loss = f", and with it {given_up} blobs that only it had" if given_up else ""
+        text = f"{name} is to be removed{loss}"
         return working(text, ProposeList(members=rest, why=text))
-    if stranded and (kept := _sole_holder_verdict(member, lost, situation)) is not None:
-        return kept
-    moving = replication.progress
+    moving = situation.progress
     but = obstacle_suffix(rest, situation)
     if moving is not None and moving.phase != "repair":
         moving = None
     if moving is not None and moving.last_error:
         but = but or f", but {moving.last_error}"
-    eta_s = None if moving is None else moving.eta_s
-    return working(text + but, wait, {"blobs left": short + stranded}, eta_s)
+    eta_s = max(situation.eta_s.values(), default=None) if moving is None else moving.eta_s
+    label = "blobs owed" if situation.replicas is None else "blobs left"
+    return working(text + but, wait, {label: short + stranded}, eta_s)
 
 
 def _no_majority(rest: MemberList, situation: LeaderView) -> str | None:
@@ -335,8 +314,8 @@ def _no_majority(rest: MemberList, situation: LeaderView) -> str | None:
         return None
     if not situation.can_commit(rest) and rest.voters != rest.nodes:
         return situation.describe_voters(rest)
-    if situation.can_commit(rest) and situation.replication is not None:
-        quorum = write_quorum(rest.members, situation.replication.replicas)
+    if situation.can_commit(rest) and situation.replicas is not None:
+        quorum = write_quorum(rest.members, situation.replicas)
         return f"{situation.describe_obstacles(rest)}, and a write needs {count_members(quorum)}"
     return (
         f"{situation.describe_obstacles(rest)}, and {rest.blob_majority} of {len(rest.members)} "

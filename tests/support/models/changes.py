@@ -21,6 +21,8 @@ from typing import Final, NamedTuple
 
 from sos.base.clock import ManualClock
 from sos.base.roles import Role
+from sos.catalog.census import Census, CensusMember, Departure, Scope, Tally
+from sos.catalog.schema.holder_sets import HolderSet
 from sos.catalog.schema.model import NodeId, Removal
 from sos.catalog.schema.placement import write_quorum
 from sos.cluster.membership.change_types import Action, Change, ChangeState
@@ -174,22 +176,32 @@ def _ids(whos: Iterable[Who]) -> frozenset[NodeId]:
 
 
 # --- The leader's decisions, by the product's rules -----------------------------------------------
+@cache
+def _census(listed: Listed, leaving: Listed, there: Listed, holders: Listed | None) -> Census:
+    members = tuple(
+        CensusMember(node=node_id(who), leaving=who in leaving, is_reachable=who in there)
+        for who in listed
+    )
+    tally = Tally(Scope(None, members))
+    if holders is not None:
+        tally.add([HolderSet(holders=tuple(_ids(holders)), blob_count=1, size_bytes=1)])
+    return tally.census()
+
+
 def _situation(
     rules: Rules, catalog: Catalog, me: Who, there: Listed, holders: Listed, *, is_counted: bool
 ) -> LeaderView:
     """Build a situation like ``MembershipReconciler.situation``.
 
-    All of ``there`` are up to date and compared. ``is_counted`` says whether the blobs that only
-    unreachable members hold have been counted.
+    All of ``there`` are up to date and compared. ``is_counted`` says whether there is a census.
     """
     listed, leaving, *_ = catalog.lists[-1]
     owing = _NOBODY if catalog.named is None else there - holders
-    # Like ``holds_all_before``, ignore a blob that was written after the mark or has no source.
-    is_old = catalog.named is not None and catalog.named < len(catalog.lists)
-    is_awaited = is_old and bool(holders & (there | leaving)) and not rules.blobs_not_awaited
-    whole = (there & listed) - leaving - (owing if is_awaited else _NOBODY)
-    is_beyond = owing == there
-    away = listed - there if is_counted else _NOBODY
+    # The census may predate a blob that was written after the mark.
+    is_seen = catalog.named is not None and (catalog.named < len(catalog.lists) or not leaving)
+    census = _census(listed, leaving, there, holders if is_seen else None)
+    if rules.blobs_not_awaited:
+        census = Census(departures=dict.fromkeys(_ids(leaving), Departure()))
     new = {
         node_id(who): join_candidate(
             who, asks=False, is_moved=who[1] > 0 and move(who[0]) in rules.requests
@@ -207,10 +219,8 @@ def _situation(
         learners=frozenset(new),
         match_index=dict.fromkeys(_ids(there - {me}), 1),
         in_sync=_ids(there - owing),
-        whole=_ids(whole) if leaving else frozenset(),
         blobs_owed={node_id(who): int(who in owing) for who in there},
-        unreachable_blobs=int(is_beyond) if is_counted else None,
-        sole_holder_blobs={node_id(who): int(is_beyond and who in holders) for who in away},
+        census=census if is_counted else Census(),
         since_index={
             node_id(who): next(at for at, then in enumerate(catalog.lists) if who in then.listed)
             for who in listed

@@ -1061,7 +1061,18 @@ MUTANTS: Final = (
         name="M72",
         bug="With a replica count, GC deletes a quarantined file that may be the last copy.",
         promises=("P7",),
-        edits=[Edit("Redundancy.is_restored", "self.wanted", "0")],
+        edits=[
+            Edit(
+                "Redundancy.is_restored", "self._enough", "self._enough * self.is_full_replication"
+            )
+        ],
         tests={"unit": ["test_quarantined_file_stays_while_it_may_be_needed"]},
+    ),
+    Mutant(
+        name="M73",
+        bug="A removal ignores the blobs that may be only on the member's missing disk.",
+        promises=("P1",),
+        edits=[Edit("_on_broken_disk", "node in situation.disk_broken", "False")],
+        tests={"unit": ["test_blobs_that_may_be_on_a_missing_disk_need_consent"]},
     ),
 )

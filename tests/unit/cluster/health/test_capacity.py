@@ -13,8 +13,7 @@ from sos.cluster.health.capacity_types import (
     StorageReport,
 )
 from sos.cluster.health.status_types import MemberStatus
-from sos.cluster.health.tolerance import failure_tolerance, with_missing_replica_counts
-from sos.cluster.health.under_replication import UnderReplication
+from sos.cluster.health.tolerance import failure_tolerance
 
 
 def row(name, room=100, *, disks=None, **changes):
@@ -106,23 +105,6 @@ def test_failure_tolerance(zones, first, fewest, expected):
     counts = ReplicationStatus(replicas=3, fewest_replicas=fewest[0], fewest_zones=fewest[1])
     found = failure_tolerance(members, counts)
     assert (found.blobs, found.catalog, found.zones) == expected
-
-
-@pytest.mark.parametrize(
-    ("owed", "at_risk", "under_replicated", "fewest"),
-    [
-        ((0, 0, 0), 0, 0, 3),
-        ((0, 0, 4), 0, 4, 2),
-        ((0, 3, 4), 2, None, 1),
-        ((0, 0, None), 0, None, None),
-    ],
-)
-def test_full_replication_counts_from_missing_replicas(owed, at_risk, under_replicated, fewest):
-    members = [row(f"n{number}", blobs_owed=count) for number, count in enumerate(owed)]
-    counts = with_missing_replica_counts(
-        ReplicationStatus(write_quorum=2), members, UnderReplication(at_risk, 0), blobs=9
-    )
-    assert (counts.under_replicated_blobs, counts.fewest_replicas) == (under_replicated, fewest)
 
 
 def test_tolerance_is_stated_by_its_weakest_part():

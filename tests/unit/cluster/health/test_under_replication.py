@@ -1,194 +1,140 @@
-"""Tests of the under-replication counts, which come from counters or from a counting job."""
-
-from __future__ import annotations
+"""The leader's census, taken by the real job from a real catalog, is withheld once it is stale."""
 
 import asyncio
-from collections.abc import Callable
-from typing import Any, cast
-from unittest.mock import patch
+from dataclasses import replace
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
 
 from sos.base.clock import ManualClock
-from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
-from sos.catalog.schema.results import MissingReplica
-from sos.catalog.store.views import View
-from sos.cluster.health.under_replication import (
-    ReplicaSummary,
-    UnderReplication,
-    UnderReplicationMonitor,
-    UnreachableBlobs,
-    count_under_replicated,
-)
-from sos.workers import replica_count
-from sos.workers.replica_count import count_replicas
+from sos.catalog.census import Census
+from sos.catalog.schema.placement import SetReplicas
+from sos.cluster.health.capacity_types import StorageReport
+from sos.cluster.health.under_replication import UnderReplicationMonitor
+from sos.cluster.schedulers.resync import MemberView
+from tests.support.job_gateway import JobGateway
+from tests.support.samples.catalog import NODES, blob_body, blob_id, put
+from tests.support.samples.worker_catalog import worker_catalog
 
-NODES = [NodeId(f"n{n}@{n:016x}") for n in range(1, 6)]
+A, B, C, _ = NODES
 
 
-@pytest.mark.parametrize(
-    ("owed", "needed", "blobs", "expected"),
-    [
-        ((), 1, 0, 0),
-        ((0, 0, 7), 2, 9, 0),  # One member is behind, and two are complete.
-        ((0, 7), 2, 9, 7),  # The same, with one complete member down.
-        ((0, None), 2, 9, None),  # The second member has not been compared yet.
-        ((7,), 2, 9, 9),
-        ((3, 4), 2, 9, None),  # Both may be missing the same blobs.
-        ((0, 3, 4), 2, 9, None),
-    ],
-)
-def test_counters_decide_the_usual_cases(
-    owed: tuple[int | None, ...], needed: int, blobs: int, expected: int | None
-) -> None:
-    """A count is reported only if the counters determine it exactly."""
-    assert count_under_replicated(owed, needed, blobs) == expected
+class Leader:
+    def __init__(self, catalog):
+        self.catalog, self.clock, self.gateway = catalog, ManualClock(), JobGateway()
+        self.down = set()
+        self.monitor = UnderReplicationMonitor(
+            clock=self.clock,
+            jobs=self.gateway.jobs,
+            store=catalog.store,
+            storage=lambda _: StorageReport(),
+            is_compared=lambda view: view.is_connected,
+        )
+
+    def _view(self, node):
+        return MemberView(
+            node=node,
+            is_connected=node not in self.down,
+            is_fit=True,
+            is_caught_up=True,
+            is_up_to_date=True,
+            inventory_generation=0,
+            blobs_owed=self.catalog.peek(lambda view: view.member_replicas(node)).blobs_owed,
+            bytes_owed=0,
+        )
+
+    def tick(self, to_remove=None):
+        """Return the result of the job that this starts, if any, without delivering it."""
+        started = len(self.gateway.started)
+        self.clock.advance(0.5)
+        self.monitor.update([self._view(node) for node in (A, B, C)], to_remove)
+        jobs = self.gateway.started[started:]
+        return asyncio.run(jobs[0].run(self.catalog)) if jobs else None
+
+    def count(self, to_remove=None):
+        if (result := self.tick(to_remove)) is not None:
+            self.gateway.finish(result)
+        return self.monitor.census
+
+    def write(self, *holders):
+        blob = blob_id(0, self.catalog.log.index)
+        self.catalog.do(put(blob.hex(), replace(blob_body(0, holders), blob=blob)))
+        return blob
 
 
-class Jobs:
-    """A fake of the leader's gateway. The test completes its jobs."""
-
-    def __init__(self) -> None:
-        self.asked: list[dict[str, Any]] = []
-        self.end: Callable[[bool, dict[str, Any]], None] = lambda *_: None
-
-    def start(
-        self, kind: str, arguments: dict[str, Any], ended: Callable[[bool, dict[str, Any]], None]
-    ) -> int:
-        assert kind == "count_copies"
-        self.asked.append(arguments)
-        self.end = ended
-        return len(self.asked)
+@pytest.fixture(params=[None, 3])
+def leader(request, tmp_path):
+    with worker_catalog(tmp_path, request.param) as catalog:
+        yield Leader(catalog)
 
 
-def test_stale_count_is_not_shown() -> None:
-    """When the same member is down again, `sos member remove` needs a current count."""
-    clock, jobs = ManualClock(), Jobs()
-    under_replication = UnderReplicationMonitor(clock=clock, start_job=jobs.start)
-    two, away = [ReplicaSummary(node=node, blobs_owed=3) for node in NODES[:2]], NODES[2:3]
-    under_replication.update(two, away=away, quorum=2, blobs=9)
-    jobs.end(True, {"at_risk": 2, "unreachable": 0, "lost": 0, "held": {away[0]: 0}})
-    under_replication.update(
-        [ReplicaSummary(node=node, blobs_owed=0) for node in NODES[:3]], away=(), quorum=2, blobs=9
-    )
-    clock.advance(86_400.0)
-
-    under_replication.update(two, away=away, quorum=2, blobs=9)
-
-    assert (under_replication.shown, under_replication.beyond) == (
-        UnderReplication(None, None),
-        None,
-    )
+@pytest.fixture
+def blob(leader):
+    """Two members are behind, so that only a job can count."""
+    leader.write(B, C)
+    return leader.write(A, B)
 
 
-def test_ambiguous_cases_are_counted_periodically() -> None:
-    """One job runs at a time. It repeats after a delay, and at once when the members change."""
-    clock, jobs = ManualClock(), Jobs()
-    under_replication = UnderReplicationMonitor(clock=clock, start_job=jobs.start)
-    two = [ReplicaSummary(node=node, blobs_owed=3) for node in NODES[:2]]
-    away = NODES[2:3]
-
-    under_replication.update(two, away=away, quorum=2, blobs=9)
-    under_replication.update(two, away=away, quorum=2, blobs=9)
-    assert (under_replication.shown, len(jobs.asked)) == (UnderReplication(None, None), 1)
-
-    clock.advance(1.0)
-    assert under_replication.beyond is None
-    held = {away[0]: 1}
-    jobs.end(True, {"at_risk": 5, "unreachable": 1, "lost": 0, "held": held})
-    under_replication.update(two, away=away, quorum=2, blobs=9)
-    assert (under_replication.shown, len(jobs.asked)) == (UnderReplication(5, 1), 1)
-    assert under_replication.beyond == UnreachableBlobs(0, held)
-
-    clock.advance(10.0)
-    under_replication.update(two, away=away, quorum=2, blobs=9)
-    assert (under_replication.shown, len(jobs.asked)) == (UnderReplication(5, 1), 2)
-    jobs.end(False, {"error": "gateway lost"})
-
-    three = [*two, ReplicaSummary(node=NODES[2], blobs_owed=None)]
-    under_replication.update(three, away=(), quorum=2, blobs=9)
-    assert (under_replication.shown, len(jobs.asked)) == (UnderReplication(None, None), 3)
-    jobs.end(True, {"at_risk": 2, "unreachable": 0, "lost": 0, "held": {}})
-    under_replication.update(three, away=(), quorum=2, blobs=9)
-    assert under_replication.shown == UnderReplication(2, None), (
-        "none found among copies that nobody compared"
-    )
-    assert under_replication.beyond is None
-
-    whole = [ReplicaSummary(node=node, blobs_owed=0) for node in NODES[:2]]
-    under_replication.update(whole, away=away, quorum=2, blobs=9)
-    assert (under_replication.shown, len(jobs.asked)) == (UnderReplication(0, 0), 3)
-    assert under_replication.beyond == UnreachableBlobs(0, {away[0]: 0})
+with_a_count = pytest.mark.parametrize("leader", [3], indirect=True)
 
 
-class FakeView:
-    """A catalog view of blobs and their holders, after every member has been compared."""
-
-    def __init__(self, holders: list[frozenset[NodeId]]) -> None:
-        self.rows = {
-            BlobId(number.to_bytes(16, "big")): BlobRecord(
-                blob=BlobId(number.to_bytes(16, "big")),
-                size_bytes=1,
-                crc64=bytes(8),
-                reference_count=1,
-                inline=False,
-                holders=tuple(sorted(nodes)),
-            )
-            for number, nodes in enumerate(holders)
-        }
-
-    def peek(self, query: Callable[[View], Any], /) -> Any:
-        return query(cast(View, self))
-
-    def blob_file(self, blob: BlobId) -> BlobRecord | None:
-        return self.rows.get(blob)
-
-    def blobs(self, after: bytes, limit: int) -> list[BlobRecord]:
-        return [row for blob, row in self.rows.items() if not after or blob > after][:limit]
-
-    def owed(self, node: NodeId, after: bytes, limit: int) -> list[MissingReplica]:
-        owed = [blob for blob, row in self.rows.items() if node not in row.holders]
-        return [
-            MissingReplica(blob=blob, size_bytes=1) for blob in owed if not after or blob > after
-        ][:limit]
+def test_idle_cluster_is_counted_once(leader, blob):
+    assert {leader.count().under_replicated for _ in range(30)} == {2}
+    assert len(leader.gateway.started) == 1
 
 
-_HOLDERS = st.lists(st.frozensets(st.sampled_from(NODES)), max_size=600)
+@pytest.mark.parametrize("is_during_the_job", [False, True])
+def test_loss_invalidates_the_census_at_once(leader, blob, is_during_the_job):
+    result = leader.tick()
+    if not is_during_the_job:
+        leader.gateway.finish(result)
+        assert leader.monitor.census.at_risk == 0
+    leader.catalog.set_holders(blob, holders=(B,))
+    if is_during_the_job:
+        leader.gateway.finish(result)
+    assert leader.monitor.census == Census()
+    assert leader.count().at_risk == 1
 
 
-@settings(max_examples=50, deadline=None)
-@given(holders=_HOLDERS, live=st.integers(1, 5), leaving=st.booleans())
-def test_both_counting_methods_agree(
-    holders: list[frozenset[NodeId]], live: int, leaving: bool
-) -> None:
-    """The job uses the missing-replica lists if all members were compared, and otherwise all
-    rows.
-    """
-    nodes = NODES[:live]
-    staying = nodes[1:] if leaving else nodes
-    away = NODES[live:4]  # The fifth node is no longer a member.
-    beyond = [held for held in holders if not held & set(nodes)]
-    expected = {
-        "at_risk": sum(len(held & set(staying)) < 3 for held in holders),
-        "unreachable": len(beyond),
-        "lost": sum(not held & set(away) for held in beyond),
-        "held": {node: sum(node in held for held in beyond) for node in away},
-    }
-    view = FakeView(holders)
-    for is_compared in (False, True):
-        with patch.object(replica_count, "PAGE_PAUSE_S", 0):
-            found = asyncio.run(
-                count_replicas(
-                    view,
-                    nodes=nodes,
-                    staying=staying,
-                    away=away,
-                    quorum=3,
-                    is_compared=is_compared,
-                )
-            )
-        if is_compared and len(staying) < 3:
-            continue  # Every blob is then at risk, which the core knows without a job.
-        assert found == expected
+def test_result_from_before_an_outage_is_discarded(leader, blob):
+    result = leader.tick()
+    for leader.down in ({B}, set()):
+        leader.tick()
+    leader.gateway.finish(result)
+    assert leader.monitor.census == Census()
+
+
+def test_census_expires_while_the_gateway_does_not_answer(leader, blob):
+    leader.count()
+    leader.write(A, B)
+    for _ in range(12):
+        leader.tick()
+    assert leader.monitor.census == Census()
+
+
+@with_a_count
+def test_raised_number_of_replicas_needs_repair_at_once(leader, blob):
+    leader.catalog.do(SetReplicas(replicas=2))
+    assert leader.count().under_replicated == 0
+    leader.catalog.do(SetReplicas(replicas=3))
+    assert leader.count().under_replicated == 2
+    assert leader.monitor.has_overdue_replicas
+
+
+@with_a_count
+def test_late_replicas_of_steady_writes_need_no_repair_until_one_stays_missing(leader):
+    leader.count()
+    for _ in range(20):
+        late = leader.write(A, B)
+        assert leader.count().under_replicated == 1
+        assert not leader.monitor.has_overdue_replicas
+        leader.catalog.set_holders(late, holders=(A, B, C))
+    leader.write(A, B)
+    for _ in range(12):
+        leader.count()
+    assert leader.monitor.has_overdue_replicas
+
+
+@with_a_count
+def test_room_is_estimated_only_while_a_removal_is_requested(leader, blob):
+    assert leader.count("n3").room == {C: (100_000, 100_000)}
+    assert leader.count().room == {}

@@ -5,17 +5,16 @@ from __future__ import annotations
 import asyncio
 import socket
 from dataclasses import replace
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
+from sos.catalog.census import Census, Departure
 from sos.catalog.schema import model
-from sos.catalog.schema.model import BlobId, NodeId, Removal
+from sos.catalog.schema.model import NodeId, Removal
 from sos.catalog.schema.placement import write_quorum
-from sos.catalog.schema.results import MissingReplica
 from sos.cluster.membership.addresses import misplaced, moved
 from sos.cluster.membership.change_types import Action, BadChange, Change, ChangeState, parse_change
-from sos.cluster.membership.decommission import holds_all_before
 from sos.cluster.membership.join_candidates import JoinCandidate
 from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.promotion import (
@@ -63,6 +62,12 @@ def _situation(*names: str, leader: str = "n1", leaving: str = "", **more: Any) 
     return LeaderView(**given | more)
 
 
+def _census(name: str, *, held: int = 0, short: int = 0) -> Census:
+    """Return a census in which only ``name`` has ``held`` blobs, and ``short`` depend on it."""
+    node = _node(name)
+    return Census(unreachable=held, held={node: held}, departures={node: Departure(short, held)})
+
+
 def _away(name: str, held: int | None, *, for_s: float = 0.0, **more: Any) -> LeaderView:
     """Return three members, with ``name`` unreachable and the only holder of some blobs.
 
@@ -73,7 +78,7 @@ def _away(name: str, held: int | None, *, for_s: float = 0.0, **more: Any) -> Le
         "connected": others,
         "in_sync": others,
         "unreachable_s": {_node(name): for_s},
-        "sole_holder_blobs": {} if held is None else {_node(name): held},
+        "census": Census() if held is None else _census(name, held=held),
     }
     return _situation("n1", "n2", "n3", **given | more)
 
@@ -180,7 +185,7 @@ def test_learner_catches_up_before_promotion() -> None:
 def test_pending_entry_is_not_reported_as_done() -> None:
     """The entry is not yet proposed when the line is printed, and after Ctrl-C it may never be."""
     three = _situation("n1", "n2", "n3")
-    marked = _situation("n1", "n2", "n3", leaving="n3", whole=_list("n1", "n2").nodes)
+    marked = _situation("n1", "n2", "n3", leaving="n3", census=_census("n3"))
     cases = {
         "n3 is to be marked as leaving": (_remove("n3"), three),
         "n3 is to be removed": (_remove("n3"), marked),
@@ -248,16 +253,16 @@ def test_impossible_change_is_refused(change: Change, message: str) -> None:
 
 # --- Remove ---------------------------------------------------------------------------------------
 def test_a_removal_marks_waits_and_removes() -> None:
-    """The removal waits until a majority of the rest holds every blob from before the mark."""
+    """The removal waits for a census in which no blob depends on the member."""
     assert _proposed(_remove("n3"), _situation("n1", "n2", "n3")) == _list(
         "n1", "n2", "n3", leaving="n3"
     )
     marked = _situation("n1", "n2", "n3", leaving="n3")
     verdict = evaluate_change(_remove("n3"), marked)
     assert isinstance(verdict.step, Wait)
-    half = replace(marked, whole=frozenset({_node("n1"), _node("n3")}))
+    half = replace(marked, census=_census("n3", short=1))
     assert isinstance(evaluate_change(_remove("n3"), half).step, Wait)
-    whole = replace(marked, whole=frozenset({_node("n1"), _node("n2")}))
+    whole = replace(marked, census=_census("n3"))
     assert _proposed(_remove("n3"), whole) == _list("n1", "n2")
     gone = _situation("n1", "n2", removals=(Removal(node=_node("n3"), leaving=True),))
     answer = evaluate_change(_remove("n3"), gone).answer
@@ -274,7 +279,7 @@ def test_member_is_compared_before_leaving_if_others_miss_blobs() -> None:
     assert "n3 is compared first" in verdict.answer.step
     compared = replace(situation, blobs_owed=nodes | {_node("n3"): 1})
     assert isinstance(evaluate_change(_remove("n3"), compared).step, ProposeList)
-    gone = replace(situation, connected=frozenset(nodes), sole_holder_blobs={_node("n3"): 0})
+    gone = replace(situation, connected=frozenset(nodes), census=_census("n3", held=0))
     assert isinstance(evaluate_change(_remove("n3"), gone).step, ProposeList)
 
 
@@ -306,10 +311,10 @@ def test_removal_names_a_last_member_without_space_for_repairs() -> None:
 
 def test_removal_check_also_runs_for_unreachable_and_newly_last_members() -> None:
     """A rebooting member still has its replicas, and a third member may be lost after the mark."""
-    due, whole = RemovalCheckState(is_due=True), frozenset({_node("n1")})
+    due = RemovalCheckState(is_due=True)
     for situation, staying in (
         (_away("n3", 0, look=due), {"n1", "n2"}),
-        (_situation("n1", "n3", leaving="n3", whole=whole, look=due), {"n1"}),
+        (_situation("n1", "n3", leaving="n3", census=_census("n3"), look=due), {"n1"}),
     ):
         step = evaluate_change(_remove("n3"), situation).step
         assert isinstance(step, Wait)
@@ -329,7 +334,7 @@ def test_failing_replacement_does_not_block_a_leaving_member() -> None:
     """With four members and one of them leaving, every write needs the other three."""
     old = frozenset(map(_node, ("n1", "n2", "n3")))
     situation = _situation(
-        "n1", "n2", "n3", "n4", leaving="n3", connected=old, in_sync=old, whole=old
+        "n1", "n2", "n3", "n4", leaving="n3", connected=old, in_sync=old, census=_census("n3")
     )
     assert _proposed(_replace("n3", "n4"), situation) == _list("n1", "n2", "n4")
 
@@ -363,8 +368,8 @@ def test_unreachable_leaving_member_is_kept_for_its_blobs() -> None:
     assert _proposed(_remove("n3", lost=24), away) == _list("n1", "n2")
     long = replace(away, unreachable_s={_node("n3"): 61.0})
     assert evaluate_change(_remove("n3"), long).answer.state is ChangeState.REFUSED
-    # The count is from just before the member reconnected.
-    back = replace(away, connected=frozenset(map(_node, ("n1", "n2", "n3"))))
+    # The member's return has invalidated the census.
+    back = replace(away, census=Census(), connected=frozenset(map(_node, ("n1", "n2", "n3"))))
     assert isinstance(evaluate_change(_remove("n3", lost=24), back).step, Wait)
 
 
@@ -402,7 +407,7 @@ def test_addition_completes_while_another_member_is_lost() -> None:
     """Blobs that only a lost member holds must not block the command, but a restart is waited
     for.
     """
-    owed = {"unreachable_blobs": 24, "blobs_owed": {_node("n3"): 24}, "in_sync": frozenset()}
+    owed = {"blobs_owed": {_node("n3"): 24}, "in_sync": frozenset()}
     gone = _away("n2", 24, for_s=61.0, **owed)
     answer = evaluate_change(_add("n3"), gone).answer
     assert answer.state is ChangeState.DONE
@@ -454,7 +459,7 @@ def test_lost_member_is_removed_once_its_replacement_votes() -> None:
     """
     here = frozenset(map(_node, ("n1", "n2", "n4")))
     whole = frozenset(map(_node, ("n1", "n2")))
-    now: dict[str, Any] = {"connected": here, "in_sync": whole, "whole": whole}
+    now: dict[str, Any] = {"connected": here, "in_sync": whole, "census": _census("n3")}
     situation = _situation("n1", "n2", "n3", "n4", unreachable_s={_node("n3"): 61.0}, **now)
     change = _replace("n3", "n4")
 
@@ -463,11 +468,11 @@ def test_lost_member_is_removed_once_its_replacement_votes() -> None:
     assert _proposed(change, replace(situation, members=marked)) == _list("n1", "n2", "n4")
     restarting = replace(situation, unreachable_s={_node("n3"): 10.0})
     assert evaluate_change(change, restarting).step is None
-    holds_some = replace(situation, sole_holder_blobs={_node("n3"): 16})
+    holds_some = replace(situation, census=_census("n3", held=16))
     verdict = evaluate_change(change, holds_some)
     assert (verdict.answer.state, type(verdict.step)) == (ChangeState.REFUSED, Wait)
     given_up = _proposed(
-        _replace("n3", "n4", lost=16), replace(restarting, sole_holder_blobs={_node("n3"): 16})
+        _replace("n3", "n4", lost=16), replace(restarting, census=_census("n3", held=16))
     )
     assert given_up == marked
     copying = evaluate_change(
@@ -497,11 +502,8 @@ def test_leaving_member_does_not_wait_for_its_own_rebuild() -> None:
     """A member that is wiped while leaving is never readmitted, even if it was rebuilt before."""
     lost = (Removal(node=NodeId(f"n3@{1:016x}"), leaving=False),)
     again = replace(_candidate("n3")["candidates"][_node("n3")], node=NodeId(f"n3@{7:016x}"))
-    rest = frozenset(map(_node, ("n1", "n2")))
     marked = _list("n1", "n2", "n3", leaving="n3")
-    situation = _away(
-        "n3", 0, members=marked, removals=lost, candidates={again.node: again}, whole=rest
-    )
+    situation = _away("n3", 0, members=marked, removals=lost, candidates={again.node: again})
 
     assert _proposed(_remove("n3"), situation) == _list("n1", "n2")
 
@@ -601,7 +603,7 @@ def test_removal_does_not_advance_the_cluster_time(hours: tuple[int, ...], goes:
     clocks = {f"n{number}": one * 3_600_000 for number, one in enumerate(hours, 1)}
     *_, last = clocks
     situation = _situation(*clocks, clocks_ms={_node(name): ms for name, ms in clocks.items()})
-    marked = replace(situation, members=_list(*clocks, leaving=last), whole=situation.connected)
+    marked = replace(situation, members=_list(*clocks, leaving=last), census=_census(last))
 
     assert (evaluate_change(_remove(last), situation).answer.state is ChangeState.WORKING) is goes
     assert isinstance(evaluate_change(_remove(last), marked).step, ProposeList) is goes
@@ -1028,7 +1030,7 @@ def test_marked_removal_continues_without_its_client() -> None:
     """The next leader continues the removal without the client, and `add` can cancel it."""
     clock = _Clock()
     changes = PendingChange(clock=clock)
-    marked = _situation("n1", "n2", "n3", leaving="n3", whole=frozenset({_node("n1"), _node("n2")}))
+    marked = _situation("n1", "n2", "n3", leaving="n3", census=_census("n3"))
     step = changes.next_step(marked)
     assert isinstance(step, ProposeList)
     assert step.members == _list("n1", "n2")
@@ -1161,36 +1163,3 @@ def test_gateways_and_apply_use_the_same_write_quorum(count: int) -> None:
             for row in rows
         )
         assert write_quorum(rows, None) == write_quorum(listed, None)
-
-
-class _FakeView:
-    """A fake catalog view in which a member is missing the given blobs."""
-
-    def __init__(self, holders: dict[BlobId, tuple[NodeId, ...]]) -> None:
-        self._holders = holders
-
-    def owed(self, node: NodeId, after: bytes = b"", limit: int = 1000) -> list[MissingReplica]:
-        rows = [MissingReplica(blob=blob, size_bytes=1) for blob in sorted(self._holders)]
-        return rows[:limit]
-
-    def holders(self, blob: BlobId) -> tuple[NodeId, ...]:
-        return self._holders[blob]
-
-
-def _blob(index: int, number: int = 0) -> BlobId:
-    return BlobId(index.to_bytes(8, "big") + number.to_bytes(8, "big"))
-
-
-def test_only_blobs_from_before_the_mark_delay_a_removal() -> None:
-    """Neither new writes nor blobs without any replica delay the removal."""
-    node, giver = _node("n1"), frozenset({_node("n2")})
-
-    def holds(holders: dict[BlobId, tuple[NodeId, ...]]) -> bool:
-        return holds_all_before(cast("Any", _FakeView(holders)), node, 100, others=giver)
-
-    assert holds({})
-    assert holds({_blob(100): (_node("n2"),), _blob(101): (_node("n2"),)})
-    assert not holds({_blob(99): (_node("n2"),), _blob(101): (_node("n2"),)})
-    assert holds({_blob(99): (_node("n7"),), _blob(100): (_node("n2"),)})
-    # There are more rows than the scan reads, so the result is unknown.
-    assert not holds({_blob(1, number): () for number in range(300)})

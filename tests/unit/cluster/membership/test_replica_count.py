@@ -1,15 +1,15 @@
-"""Additions and removals while the replica count is a number."""
+"""Additions and removals as judged by a census of holder sets."""
 
 from dataclasses import replace
 
 import pytest
 
 from sos.base.limits import MIB
+from sos.catalog.census import Census, CensusMember, Scope, Tally, estimate_room
 from sos.catalog.schema.holder_sets import HolderSet
 from sos.cluster.health.capacity_types import MoveProgress
 from sos.cluster.membership.change_types import Action, Change, ChangeState
 from sos.cluster.membership.promotion import LeaderView, ProposeList
-from sos.cluster.membership.replication import Replication, estimate_room
 from sos.cluster.membership.rules import evaluate_change
 from sos.raft.member_list import MemberList, RaftMember
 
@@ -29,7 +29,9 @@ def held_by(*numbers, mib=10):
     return HolderSet(holders=tuple(sorted(nodes(*numbers))), blob_count=7, size_bytes=mib * MIB)
 
 
-def situation(*sets, replicas=3, is_leaving=False, down=(), room_mib=100, **replication):
+def situation(
+    *sets, replicas=3, is_leaving=False, down=(), out=(), uncompared=(), room_mib=100, **more
+):
     """Return five members, of which n5 may be leaving."""
     members = tuple(
         RaftMember(
@@ -42,6 +44,21 @@ def situation(*sets, replicas=3, is_leaving=False, down=(), room_mib=100, **repl
         for number in range(1, 6)
     )
     connected = nodes(1, 2, 3, 4, 5) - nodes(*down)
+    compared = connected - nodes(*uncompared)
+    counted = tuple(
+        CensusMember(
+            node=one.node,
+            leaving=one.leaving,
+            is_out=one.node in out,
+            is_reachable=one.node in connected,
+            is_compared=one.node in compared,
+        )
+        for one in members
+    )
+    scope = Scope(replicas, counted)
+    census = Tally(scope).add(sets).census()
+    room_bytes = dict.fromkeys(connected, room_mib * MIB)
+    census.room[node(5)] = estimate_room(sets, scope.redundancy(without=node(5)), room_bytes)
     return LeaderView(
         leader=node(1),
         members=MemberList(members=members),
@@ -49,13 +66,10 @@ def situation(*sets, replicas=3, is_leaving=False, down=(), room_mib=100, **repl
         commit_index=100,
         connected=connected,
         in_sync=connected,
-        blobs_owed=dict.fromkeys(connected, 0),
-        replication=Replication(
-            replicas=replicas,
-            sets_of=lambda holder: [each for each in sets if holder in each.holders],
-            room_bytes=dict.fromkeys(connected, room_mib * MIB),
-            **replication,
-        ),
+        blobs_owed=dict.fromkeys(compared, 0),
+        replicas=replicas,
+        census=census,
+        **more,
     )
 
 
@@ -86,7 +100,8 @@ def test_removal_that_just_fits_marks_the_member():
 
 def test_room_on_a_member_that_holds_the_blobs_does_not_count():
     room = {node(1): 1000 * MIB, node(2): 1000 * MIB, node(3): 4 * MIB}
-    estimate = estimate_room([held_by(1, 2, 5)], replicas=3, counted=room.keys(), room_bytes=room)
+    remaining = Scope(3, tuple(CensusMember(node=one) for one in room)).redundancy()
+    estimate = estimate_room([held_by(1, 2, 5)], remaining, room)
     assert estimate == (10 * MIB, 6 * MIB)
 
 
@@ -98,9 +113,30 @@ def test_member_leaves_only_when_its_blobs_have_all_replicas_elsewhere():
 
 
 def test_removal_needs_a_write_quorum_of_compared_replicas():
-    view = situation(held_by(1, 2, 3, 5), is_leaving=True)
-    assert not is_removed(replace(view, blobs_owed=dict.fromkeys(nodes(1, 4), 0)))
-    assert is_removed(replace(view, blobs_owed=dict.fromkeys(nodes(1, 2), 0)))
+    assert not is_removed(situation(held_by(1, 2, 3, 5), is_leaving=True, uncompared=(2, 3)))
+    assert is_removed(situation(held_by(1, 2, 3, 5), is_leaving=True, uncompared=(3, 4)))
+
+
+def test_full_replication_needs_each_readable_blob_on_a_majority_of_the_rest():
+    assert is_removed(situation(held_by(1, 2, 3), held_by(), replicas=None, is_leaving=True))
+    for short in (held_by(1, 2, 5), held_by(1, 2)):
+        assert not is_removed(situation(short, replicas=None, is_leaving=True))
+
+
+@pytest.mark.parametrize("replicas", [1, None])
+@pytest.mark.parametrize("is_leaving", [False, True])
+@pytest.mark.parametrize("down", [(), (5,)])
+def test_blobs_that_may_be_on_a_missing_disk_need_consent(replicas, is_leaving, down):
+    def proceeds(view, lost):
+        return isinstance(evaluate_change(replace(REMOVE, lost=lost), view).step, ProposeList)
+
+    sound = situation(held_by(), replicas=replicas, is_leaving=is_leaving, down=down)
+    broken = replace(sound, disk_broken=nodes(5))
+    assert not proceeds(broken, lost=6), "P1: a removal gives up blobs without consent"
+    assert "`--lost 7`" in evaluate_change(REMOVE, broken).answer.reason
+    assert not proceeds(replace(broken, census=Census()), lost=7)
+    assert proceeds(broken, lost=7)
+    assert proceeds(sound, lost=0)
 
 
 def test_replicas_of_a_member_that_is_out_do_not_count():
@@ -116,7 +152,7 @@ def test_only_replicas_on_an_unreachable_member_need_consent():
 def test_three_replicas_need_only_two_writable_members():
     view = replace(situation(), disk_low=nodes(3, 4, 5))
     assert view.has_write_quorum(view.members)
-    assert not replace(view, replication=None).has_write_quorum(view.members)
+    assert not replace(view, replicas=None).has_write_quorum(view.members)
 
 
 def test_addition_shows_the_rebalancing_until_it_ends_or_is_blocked():

@@ -52,7 +52,10 @@ function underReplicated(replication) {
   if (blobs === null) {
     return stat("Under-replicated", "–", replication.is_indexing ? "Indexing" : "Not counted yet");
   }
-  const detail = surplus > 0 && `${formatCount(surplus)} with surplus replicas`;
+  const shortOfZones = replication.blobs_short_of_zones;
+  const detail =
+    (shortOfZones > 0 && `${formatCount(shortOfZones)} in too few zones`) ||
+    (surplus > 0 && `${formatCount(surplus)} with surplus replicas`);
   return stat("Under-replicated", plural(blobs, "blob"), detail);
 }
 
