@@ -48,7 +48,7 @@ from sos.node.inheritance import Inheritance
 from sos.peer.credentials import NodeCredentials
 from sos.s3.app import S3App
 from sos.s3.auth.authenticate import Authenticator
-from sos.s3.handlers import Handlers
+from sos.s3.dispatch import Handlers
 from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.protocol.checksums import new_hasher
 from sos.s3.settings import S3Settings

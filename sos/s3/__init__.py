@@ -5,6 +5,7 @@ Read ``app`` first. It takes each request through these packages in order:
 - ``http``: the HTTP server. No other package touches a socket.
 - ``auth``: signatures, which establish the sender.
 - ``routing``: selects the operation and parses its parameters.
+- ``dispatch``: starts the authorization and calls the handler.
 - ``access``: bucket policies, ACLs and key restrictions.
 - ``handlers``: one method for each operation, which calls ``sos.service``.
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import BlobLost, Corruption, NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.limits import GIB, MIB, STREAMED_BYTES_MAX
@@ -49,13 +49,12 @@ if TYPE_CHECKING:
     from sos.base.clock import Clock, IdSource
     from sos.base.metrics import Metrics
     from sos.s3.auth.authenticate import Authenticator
-    from sos.s3.client import Client
     from sos.s3.exchange import RawBody
+    from sos.s3.handlers.bucket_config import SettingHandlers
+    from sos.s3.handlers.post import PostHandlers
     from sos.s3.http.connection import Connection
-    from sos.s3.http.head import RequestHead
     from sos.s3.http.parser import WireError, WireHead
     from sos.s3.http.request_body import RequestBody
-    from sos.s3.routing.target import Target
     from sos.s3.settings import S3Settings
 
 # An unread body occupies two TLS buffers, which never shrink, and its own queue.
@@ -106,8 +105,8 @@ class S3App:
         self._clock = clock
         self._authenticator: Authenticator | None = None
         self._dispatch: Callable[[Exchange], Awaitable[Response]] | None = None
-        self._cors: CorsHandler | None = None
-        self._forms: FormHandler | None = None
+        self._cors: SettingHandlers | None = None
+        self._forms: PostHandlers | None = None
         self._settings = settings
         self._ids = RequestIds(ids)
         self._sender = ResponseSender(streamed_bytes_max)
@@ -126,8 +125,8 @@ class S3App:
         authenticator: Authenticator,
         dispatch: Callable[[Exchange], Awaitable[Response]],
         *,
-        cors: CorsHandler,
-        forms: FormHandler,
+        cors: SettingHandlers,
+        forms: PostHandlers,
     ) -> None:
         """Start serving requests. Call this once the cluster is formed."""
         self._authenticator = authenticator
@@ -422,21 +421,3 @@ def _tls_ahead_bytes(body: RequestBody) -> int:
     """The memory that TLS may use for ``body``. Small bodies count as 0, so they never starve."""
     coming = body.remaining_bytes
     return 0 if coming <= QUEUE_BYTES_MAX else int(min(_TLS_COPIES * coming, _TLS_BYTES_MAX))
-
-
-class FormHandler(Protocol):
-    """Handles browser uploads, which are authenticated by their form fields (``handlers.post``)."""
-
-    async def authorize_form(
-        self, head: RequestHead, target: Target, raw: RequestBody, client: Client
-    ) -> Callable[[], Awaitable[Response]]: ...
-
-
-class CorsHandler(Protocol):
-    """Answers CORS preflights and supplies CORS headers (``handlers.bucket_config``)."""
-
-    async def preflight(self, head: RequestHead, target: Target) -> Response: ...
-
-    async def cors_headers(
-        self, head: RequestHead, target: Target
-    ) -> Sequence[tuple[str, str]]: ...

@@ -12,11 +12,11 @@ from urllib.parse import quote_plus
 
 from sos.catalog.schema.model import AccountId, ChecksumAlgorithm
 from sos.catalog.schema.results import KeyPage, ListedObject, VersionPage
-from sos.s3.documents.listing import ListParameters
+from sos.s3.documents.listing import BucketPage, ListParameters
 from sos.s3.protocol.checksums import COMPOSITE, FULL_OBJECT
 from sos.s3.protocol.dates import format_iso
-from sos.s3.protocol.xml import document, element, escape, find_special, render_owner
-from sos.s3.routing.operations import ListObjects, ListObjectsV2, ListObjectVersions
+from sos.s3.protocol.xml import bucket_arn, document, element, escape, find_special, render_owner
+from sos.s3.routing.operations import ListBuckets, ListObjects, ListObjectsV2, ListObjectVersions
 
 _NEEDS_URL_ENCODING: Final = re.compile(r"[^A-Za-z0-9/\-_.*~]")
 _CHECKSUM: Final = {
@@ -246,3 +246,24 @@ def _append_prefixes(parts: list[str], prefixes: list[str], encode: Callable[[st
     parts += [
         f"<CommonPrefixes><Prefix>{encode(prefix)}</Prefix></CommonPrefixes>" for prefix in prefixes
     ]
+
+
+def render_list_buckets(
+    operation: ListBuckets, page: BucketPage, *, owner_id: str, region: str
+) -> bytes:
+    """Render a ``ListAllMyBucketsResult`` document."""
+    shown_region = element("BucketRegion", region) if operation.shows_region else ""
+    parts = [render_owner(owner_id), "<Buckets>"]
+    for bucket in page.buckets:
+        name = escape(bucket.name)
+        created = format_iso(bucket.created_ms // 1000)
+        parts.append(
+            f"<Bucket><Name>{name}</Name><CreationDate>{created}</CreationDate>{shown_region}"
+            f"<BucketArn>{bucket_arn(name)}</BucketArn></Bucket>"
+        )
+    parts.append("</Buckets>")
+    if page.next_token is not None:
+        parts.append(element("ContinuationToken", page.next_token))
+    if operation.shows_region:
+        parts.append(element("Prefix", operation.prefix))
+    return document("ListAllMyBucketsResult", *parts)

@@ -11,24 +11,24 @@ from sos.s3.access.limited_keys import check_object_acl
 from sos.s3.access.policy import parse_bucket_policy
 from sos.s3.errors import NoSuchBucketPolicy
 from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import rejected
+from sos.s3.handlers.common import handles, rejected
 from sos.s3.handlers.versions import VersionFinder
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.display_names import with_display_names
 from sos.s3.protocol.xml import document, element
+from sos.s3.routing.operations import (
+    GetBucketAcl,
+    GetBucketPolicyStatus,
+    GetObjectAcl,
+    PutBucketAcl,
+    PutObjectAcl,
+)
 from sos.service.session import conflict_attempts
 
 if TYPE_CHECKING:
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
-    from sos.s3.routing.operations import (
-        GetBucketAcl,
-        GetBucketPolicyStatus,
-        GetObjectAcl,
-        PutBucketAcl,
-        PutObjectAcl,
-    )
     from sos.s3.settings import S3Settings
     from sos.service.buckets import BucketService
     from sos.service.object_reader import ObjectReader
@@ -54,6 +54,7 @@ class AclHandlers:
         self._versions = VersionFinder(reader, cluster)
 
     # --- buckets --------------------------------------------------------------------------------
+    @handles(GetBucketAcl)
     async def get_bucket_acl(self, exchange: Exchange, operation: GetBucketAcl) -> Response:
         """GetBucketAcl (S3 API)."""
         stored = await self._find(exchange, operation.bucket, BucketSetting.ACL, operation)
@@ -62,6 +63,7 @@ class AclHandlers:
         document = render_acl(acl, owner_id=owner_id, bucket_owner_id=owner_id)
         return xml_response(with_display_names(document, self._settings))
 
+    @handles(PutBucketAcl)
     async def put_bucket_acl(self, exchange: Exchange, operation: PutBucketAcl) -> Response:
         """PutBucketAcl (S3 API). The ACL is in effect on every node when the response is sent."""
         bucket = operation.bucket
@@ -80,6 +82,7 @@ class AclHandlers:
         assert isinstance(result, Done), f"the catalog answered {type(result).__name__}"
         return Response()
 
+    @handles(GetBucketPolicyStatus)
     async def get_policy_status(
         self, exchange: Exchange, operation: GetBucketPolicyStatus
     ) -> Response:
@@ -109,6 +112,7 @@ class AclHandlers:
         return found
 
     # --- objects --------------------------------------------------------------------------------
+    @handles(GetObjectAcl)
     async def get_object_acl(self, exchange: Exchange, operation: GetObjectAcl) -> Response:
         """GetObjectAcl (S3 API)."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
@@ -121,6 +125,7 @@ class AclHandlers:
         )
         return xml_response(with_display_names(document, self._settings))
 
+    @handles(PutObjectAcl)
     async def put_object_acl(self, exchange: Exchange, operation: PutObjectAcl) -> Response:
         """PutObjectAcl (S3 API). This creates no new version."""
         target = self._versions.target(exchange, operation)

@@ -21,9 +21,21 @@ from sos.s3.documents.subresources import render_subresource, states_default
 from sos.s3.documents.tagging import pack_tags
 from sos.s3.errors import FeatureNotImplemented
 from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import rejected
+from sos.s3.handlers.common import handles, rejected
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.xml import bucket_arn, parse_versioning, render_location, render_versioning
+from sos.s3.routing.operations import (
+    BucketOperation,
+    CreateBucket,
+    DeleteBucket,
+    DeleteSubresource,
+    GetBucketLocation,
+    GetBucketVersioning,
+    GetSubresource,
+    HeadBucket,
+    PutBucketVersioning,
+    PutSubresource,
+)
 
 if TYPE_CHECKING:
     from sos.catalog.schema.model import BucketRecord
@@ -31,18 +43,6 @@ if TYPE_CHECKING:
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
-    from sos.s3.routing.operations import (
-        BucketOperation,
-        CreateBucket,
-        DeleteBucket,
-        DeleteSubresource,
-        GetBucketLocation,
-        GetBucketVersioning,
-        GetSubresource,
-        HeadBucket,
-        PutBucketVersioning,
-        PutSubresource,
-    )
     from sos.s3.settings import S3Settings
     from sos.service.buckets import BucketService
 
@@ -66,6 +66,7 @@ class BucketHandlers:
         self._region = settings.region
         self._settings = settings
 
+    @handles(CreateBucket)
     async def create_bucket(self, exchange: Exchange, operation: CreateBucket) -> Response:
         """CreateBucket (S3 API).
 
@@ -148,6 +149,7 @@ class BucketHandlers:
         owner_id = self._cluster.canonical_id(exchange.key.account)
         return simplified(acl, owner_id=owner_id, bucket_owner_id=owner_id)
 
+    @handles(HeadBucket)
     async def head_bucket(self, exchange: Exchange, operation: HeadBucket) -> Response:
         """HeadBucket (S3 API)."""
         await self._find(exchange, operation)
@@ -160,6 +162,7 @@ class BucketHandlers:
             ]
         )
 
+    @handles(DeleteBucket)
     async def delete_bucket(self, exchange: Exchange, operation: DeleteBucket) -> Response:
         """DeleteBucket (S3 API). The bucket must have no objects."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
@@ -168,6 +171,7 @@ class BucketHandlers:
             raise rejected(result, exchange, operation.bucket)
         return Response(status=204)
 
+    @handles(GetBucketLocation)
     async def get_bucket_location(
         self, exchange: Exchange, operation: GetBucketLocation
     ) -> Response:
@@ -175,11 +179,13 @@ class BucketHandlers:
         await self._find(exchange, operation)
         return xml_response(render_location(self._region))
 
+    @handles(GetBucketVersioning)
     async def get_versioning(self, exchange: Exchange, operation: GetBucketVersioning) -> Response:
         """GetBucketVersioning (S3 API)."""
         record = await self._find(exchange, operation)
         return xml_response(render_versioning(record.versioning))
 
+    @handles(PutBucketVersioning)
     async def put_versioning(self, exchange: Exchange, operation: PutBucketVersioning) -> Response:
         """PutBucketVersioning (S3 API). It affects every request that starts after the response."""
         await self._find(exchange, operation)
@@ -192,11 +198,13 @@ class BucketHandlers:
             raise rejected(result, exchange, bucket)
         return Response()
 
+    @handles(GetSubresource)
     async def get_subresource(self, exchange: Exchange, operation: GetSubresource) -> Response:
         """Answer a GET of a stub sub-resource with the fixed behaviour of SOS."""
         await self._find(exchange, operation)
         return xml_response(render_subresource(operation))
 
+    @handles(PutSubresource)
     async def put_subresource(self, exchange: Exchange, operation: PutSubresource) -> Response:
         """Accept a PUT of a stub sub-resource if it changes nothing. Raises: NotImplemented."""
         await self._checker.check_access(exchange, operation)
@@ -205,6 +213,7 @@ class BucketHandlers:
             raise FeatureNotImplemented(selector, f"PUT ?{selector}")
         return Response()
 
+    @handles(DeleteSubresource)
     async def delete_subresource(
         self, exchange: Exchange, operation: DeleteSubresource
     ) -> Response:

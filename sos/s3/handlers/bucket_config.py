@@ -75,8 +75,9 @@ from sos.s3.errors import (
     ServerSideEncryptionConfigurationNotFoundError,
 )
 from sos.s3.exchange import Response
-from sos.s3.handlers.common import rejected
+from sos.s3.handlers.common import handles, rejected
 from sos.s3.protocol.body import read_document
+from sos.s3.routing.operations import DeleteBucketSetting, GetBucketSetting, PutBucketSetting
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -86,7 +87,6 @@ if TYPE_CHECKING:
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
     from sos.s3.http.head import RequestHead
-    from sos.s3.routing.operations import DeleteBucketSetting, GetBucketSetting, PutBucketSetting
     from sos.s3.routing.target import Target
     from sos.s3.settings import S3Settings
     from sos.service.buckets import BucketService
@@ -265,6 +265,7 @@ class SettingHandlers:
         self._checker = checker
         self._settings = settings
 
+    @handles(GetBucketSetting)
     async def get(self, exchange: Exchange, operation: GetBucketSetting) -> Response:
         """Return the current document. Raises: the 404 error of its type."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
@@ -290,6 +291,7 @@ class SettingHandlers:
             body=kind.to_document(stored),
         )
 
+    @handles(PutBucketSetting)
     async def put(self, exchange: Exchange, operation: PutBucketSetting) -> Response:
         """Store the document. It affects every later request on every node."""
         kind = _DOCUMENT_TYPES[operation.setting]
@@ -313,6 +315,7 @@ class SettingHandlers:
         status = kind.minio_put_status if self._settings.minio_compat else None
         return Response(status=status or kind.put_status, headers=[*kind.headers])
 
+    @handles(DeleteBucketSetting)
     async def delete(self, exchange: Exchange, operation: DeleteBucketSetting) -> Response:
         """Remove the document. This also succeeds if there is none."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)

@@ -15,7 +15,8 @@ from sos.s3.documents.event_records import EventSource
 from sos.s3.documents.listener_records import KEEP_ALIVE_LINE, is_selected, render_lines
 from sos.s3.errors import ChangeFeedNotEnabled, CursorExpired, InvalidArgument, S3Error
 from sos.s3.exchange import Response
-from sos.s3.handlers.common import rejected
+from sos.s3.handlers.common import handles, rejected
+from sos.s3.routing.operations import GetBucketChanges, ListenBucketNotification
 from sos.service.changes import FeedPage, FeedQuery
 
 if TYPE_CHECKING:
@@ -26,7 +27,6 @@ if TYPE_CHECKING:
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
-    from sos.s3.routing.operations import GetBucketChanges, ListenBucketNotification
     from sos.service.changes import ChangeService
 
 _PAGE_HEADERS: Final = (("Content-Type", "application/json"), ("Cache-Control", "no-store"))
@@ -47,6 +47,7 @@ class ChangeHandlers:
         self._checker = checker
         self._cluster = cluster
 
+    @handles(GetBucketChanges)
     async def get_changes(self, exchange: Exchange, operation: GetBucketChanges) -> Response:
         """``GET ?sos-changes``. Returns a page of events, and waits for one if there is none."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
@@ -72,6 +73,7 @@ class ChangeHandlers:
         body = render_changes(page.changes, self._cluster.version_id)
         return Response(headers=_PAGE_HEADERS, body=body)
 
+    @handles(ListenBucketNotification)
     async def listen(self, exchange: Exchange, operation: ListenBucketNotification) -> Response:
         """ListenBucketNotification (MinIO). Streams the events that follow the response's head."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)

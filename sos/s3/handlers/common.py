@@ -1,26 +1,61 @@
-"""Checks and error conversions that several handlers use."""
+"""How a handler names its operation, and the checks and errors that several handlers share."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from sos.catalog.schema.model import account_number
 from sos.catalog.schema.results import Rejection
 from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import AccessDenied
+from sos.s3.exchange import Exchange, Response
 from sos.s3.protocol.retries import parse_invocation
+from sos.s3.routing.registry import DECLARATIONS
 
 if TYPE_CHECKING:
     from sos.catalog.schema.model import BucketRecord
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.errors import S3Error
-    from sos.s3.exchange import Exchange
     from sos.s3.routing.operations import BucketOperation
     from sos.service.buckets import BucketService
     from sos.service.requests import Invocation
 
 
 DELETE_MARKER_HEADER: Final = ("x-amz-delete-marker", "true")
+
+_Owner = TypeVar("_Owner")
+_Operation = TypeVar("_Operation")
+_Method = Callable[[_Owner, Exchange, _Operation], Coroutine[Any, Any, Response]]
+Handler = Callable[[Exchange, Any], Coroutine[Any, Any, Response]]
+
+_METHODS: Final[dict[type, _Method[Any, Any]]] = {}  # Filled while the handlers are imported.
+
+
+def handles(
+    operation: type[_Operation],
+) -> Callable[[_Method[_Owner, _Operation]], _Method[_Owner, _Operation]]:
+    """Mark a method as the only handler of ``operation``. The method is not wrapped."""
+
+    def register(method: _Method[_Owner, _Operation]) -> _Method[_Owner, _Operation]:
+        assert operation not in _METHODS, f"{operation.__name__} has two handlers"
+        _METHODS[operation] = method
+        return method
+
+    return register
+
+
+def bind_handlers(*owners: object) -> dict[type, Handler]:
+    """Return the handler of every parsed operation, from among the methods of ``owners``."""
+    handlers = {
+        operation: getattr(owner, method.__name__)
+        for owner in owners
+        for operation, method in _METHODS.items()
+        if method.__qualname__.startswith(f"{type(owner).__name__}.")
+    }
+    unmatched = handlers.keys() ^ {each.operation for each in DECLARATIONS if each.parse}
+    assert not unmatched, f"these operations lack a handler or a declaration: {unmatched}"
+    return handlers
 
 
 class BucketChecker:

@@ -8,15 +8,22 @@ from sos.catalog.schema.model import NULL_VERSION
 from sos.catalog.schema.results import Rejection, VersionPosition
 from sos.s3.documents.listing import ListPosition, list_position, page_buckets, seal_token
 from sos.s3.documents.listing_xml import (
+    render_list_buckets,
     render_list_objects,
     render_list_objects_v2,
     render_list_versions,
 )
 from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import rejected
+from sos.s3.handlers.common import handles, rejected
 from sos.s3.protocol.display_names import with_display_names
 from sos.s3.protocol.version_ids import parse_position_marker, position_marker
-from sos.s3.protocol.xml import render_list_buckets
+from sos.s3.routing.operations import (
+    BucketOperation,
+    ListBuckets,
+    ListObjects,
+    ListObjectsV2,
+    ListObjectVersions,
+)
 
 if TYPE_CHECKING:
     from sos.catalog.schema.results import KeyPage, VersionPage
@@ -24,13 +31,6 @@ if TYPE_CHECKING:
     from sos.s3.documents.listing import ListParameters
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
-    from sos.s3.routing.operations import (
-        BucketOperation,
-        ListBuckets,
-        ListObjects,
-        ListObjectsV2,
-        ListObjectVersions,
-    )
     from sos.s3.settings import S3Settings
     from sos.service.buckets import BucketService
 
@@ -51,6 +51,7 @@ class ListingHandlers:
         self._settings = settings
         self._region = [("x-amz-bucket-region", settings.region)]
 
+    @handles(ListBuckets)
     async def list_buckets(self, exchange: Exchange, operation: ListBuckets) -> Response:
         """ListBuckets (S3 API). Lists the caller's own buckets, sorted by the bytes of their
         names.
@@ -86,6 +87,7 @@ class ListingHandlers:
             )
         )
 
+    @handles(ListObjectsV2)
     async def list_objects_v2(self, exchange: Exchange, operation: ListObjectsV2) -> Response:
         """ListObjectsV2 (S3 API)."""
         constants = self._cluster.constants
@@ -110,6 +112,7 @@ class ListingHandlers:
             self._region,
         )
 
+    @handles(ListObjects)
     async def list_objects(self, exchange: Exchange, operation: ListObjects) -> Response:
         """ListObjects (S3 API), version 1."""
         page = await self._page(exchange, operation, operation.list, ListPosition(operation.marker))
@@ -124,6 +127,7 @@ class ListingHandlers:
             self._region,
         )
 
+    @handles(ListObjectVersions)
     async def list_object_versions(
         self, exchange: Exchange, operation: ListObjectVersions
     ) -> Response:

@@ -29,7 +29,7 @@ from sos.s3.errors import (
     InvalidRequest,
 )
 from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import invocation_if
+from sos.s3.handlers.common import handles, invocation_if
 from sos.s3.protocol.body import Upload, read_document
 from sos.s3.protocol.checksums import COMPOSITE, FULL_OBJECT, TYPE_HEADER, checksum_header
 from sos.s3.protocol.display_names import with_display_names
@@ -40,6 +40,16 @@ from sos.s3.protocol.encryption import (
     mode_of,
 )
 from sos.s3.routing.addressing import object_url
+from sos.s3.routing.operations import (
+    AbortMultipartUpload,
+    CompleteMultipartUpload,
+    CreateMultipartUpload,
+    ListMultipartUploads,
+    ListParts,
+    UploadOperation,
+    UploadPart,
+    UploadPartCopy,
+)
 from sos.service.requests import (
     CompleteRequest,
     CreateUploadRequest,
@@ -57,16 +67,6 @@ if TYPE_CHECKING:
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
     from sos.s3.http.upload_admission import UploadAdmission
-    from sos.s3.routing.operations import (
-        AbortMultipartUpload,
-        CompleteMultipartUpload,
-        CreateMultipartUpload,
-        ListMultipartUploads,
-        ListParts,
-        UploadOperation,
-        UploadPart,
-        UploadPartCopy,
-    )
     from sos.s3.settings import S3Settings
     from sos.service.encryption.defaults import EncryptionDefaults
     from sos.service.multipart import UploadService
@@ -91,6 +91,7 @@ class MultipartHandlers:
         self._settings = settings
         self._admission = admission
 
+    @handles(CreateMultipartUpload)
     async def create(self, exchange: Exchange, operation: CreateMultipartUpload) -> Response:
         """CreateMultipartUpload (S3 API)."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
@@ -123,6 +124,7 @@ class MultipartHandlers:
             ]
         return xml_response(render_initiate(target.bucket, target.key, result.upload), headers)
 
+    @handles(UploadPart)
     async def upload_part(self, exchange: Exchange, operation: UploadPart) -> Response:
         """UploadPart (S3 API). The response has a checksum only if the client sent one."""
         target, upload = await self._find(exchange, operation)
@@ -156,6 +158,7 @@ class MultipartHandlers:
             headers.append(checksum_header(result.checksum))
         return Response(headers=headers)
 
+    @handles(UploadPartCopy)
     async def upload_part_copy(self, exchange: Exchange, operation: UploadPartCopy) -> Response:
         """UploadPartCopy (S3 API)."""
         target, upload = await self._find(exchange, operation)
@@ -201,6 +204,7 @@ class MultipartHandlers:
             headers.append(("x-amz-copy-source-version-id", source_id))
         return xml_response(render_copy_part(result), headers)
 
+    @handles(CompleteMultipartUpload)
     async def complete(self, exchange: Exchange, operation: CompleteMultipartUpload) -> Response:
         """CompleteMultipartUpload (S3 API). No bytes move, so a 200 never contains an error."""
         await self._checker.check_access(exchange, operation)
@@ -255,6 +259,7 @@ class MultipartHandlers:
         check_upload_encryption(upload.encryption, operation.encryption)
         return True
 
+    @handles(AbortMultipartUpload)
     async def abort(self, exchange: Exchange, operation: AbortMultipartUpload) -> Response:
         """AbortMultipartUpload (S3 API)."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
@@ -266,6 +271,7 @@ class MultipartHandlers:
             raise self._rejected(result, exchange, target, upload_id=operation.upload.hex())
         return Response(status=204)
 
+    @handles(ListParts)
     async def list_parts(self, exchange: Exchange, operation: ListParts) -> Response:
         """ListParts (S3 API)."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
@@ -298,6 +304,7 @@ class MultipartHandlers:
             with_display_names(document, self._settings), abort_headers(found.expiry)
         )
 
+    @handles(ListMultipartUploads)
     async def list_uploads(self, exchange: Exchange, operation: ListMultipartUploads) -> Response:
         """ListMultipartUploads (S3 API)."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)

@@ -15,8 +15,10 @@ from sos.s3.documents.object_lock import (
 )
 from sos.s3.errors import NoSuchObjectLockConfiguration
 from sos.s3.exchange import Response, xml_response
+from sos.s3.handlers.common import handles
 from sos.s3.handlers.versions import VersionFinder
 from sos.s3.protocol.body import read_document
+from sos.s3.routing.operations import GetObjectLock, PutObjectLock
 from sos.service.requests import LockRequest
 
 if TYPE_CHECKING:
@@ -24,7 +26,6 @@ if TYPE_CHECKING:
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
-    from sos.s3.routing.operations import GetObjectLock, PutObjectLock
     from sos.service.object_reader import ObjectReader
     from sos.service.objects import ObjectService
 
@@ -47,6 +48,7 @@ class LockHandlers:
         self._checker = checker
         self._versions = VersionFinder(reader, cluster)
 
+    @handles(GetObjectLock)
     async def get(self, exchange: Exchange, operation: GetObjectLock) -> Response:
         """Return the retention or legal hold. Raises: NoSuchObjectLockConfiguration,
         InvalidRequest.
@@ -64,6 +66,7 @@ class LockHandlers:
             raise NoSuchObjectLockConfiguration(operation.key)
         return xml_response(render_retention(lock))
 
+    @handles(PutObjectLock)
     async def put(self, exchange: Exchange, operation: PutObjectLock) -> Response:
         """Set the retention or legal hold. Apply checks it against the command's timestamp."""
         await self._checker.check_access(exchange, operation)

@@ -15,7 +15,7 @@ from sos.s3.documents.object_lock import lock_headers
 from sos.s3.documents.tagging import render_tagging
 from sos.s3.errors import MethodNotAllowed, NoSuchKey
 from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import DELETE_MARKER_HEADER, rejected
+from sos.s3.handlers.common import DELETE_MARKER_HEADER, handles, rejected
 from sos.s3.protocol.checksums import (
     COMPOSITE,
     FULL_OBJECT,
@@ -27,6 +27,14 @@ from sos.s3.protocol.conditional import Full, NotModified, evaluate_read
 from sos.s3.protocol.dates import format_http_date
 from sos.s3.protocol.encryption import encryption_headers
 from sos.s3.protocol.metadata import DEFAULT_CONTENT_TYPE, META_PREFIX, STORAGE_CLASS_HEADER
+from sos.s3.routing.operations import (
+    GetObject,
+    GetObjectAttributes,
+    GetObjectTagging,
+    HeadObject,
+    ReadOperation,
+    VersionOperation,
+)
 from sos.service.encryption.key_requests import check_customer_key
 from sos.service.requests import ObjectRef
 
@@ -38,14 +46,6 @@ if TYPE_CHECKING:
     from sos.s3.errors import S3Error
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
-    from sos.s3.routing.operations import (
-        GetObject,
-        GetObjectAttributes,
-        GetObjectTagging,
-        HeadObject,
-        ReadOperation,
-        VersionOperation,
-    )
     from sos.service.object_reader import ObjectReader
     from sos.service.requests import FoundObject
 
@@ -64,6 +64,7 @@ class ObjectReadHandlers:
         self._cluster = cluster
         self._clock = clock
 
+    @handles(GetObject)
     async def get_object(self, exchange: Exchange, operation: GetObject) -> Response:
         """GetObject (S3 API). Every byte is verified before it is sent."""
         lost_index = -1
@@ -91,6 +92,7 @@ class ObjectReadHandlers:
             )
         raise Corruption("the object was replaced over and over while it was read")
 
+    @handles(HeadObject)
     async def head_object(self, exchange: Exchange, operation: HeadObject) -> Response:
         """HeadObject (S3 API). The response is that of GetObject without the body."""
         found = await self._find(exchange, operation, with_body=False)
@@ -127,11 +129,13 @@ class ObjectReadHandlers:
         return found
 
     # --- tags and attributes ------------------------------------------------------------------
+    @handles(GetObjectTagging)
     async def get_tagging(self, exchange: Exchange, operation: GetObjectTagging) -> Response:
         """GetObjectTagging (S3 API). An object without tags has an empty tag set."""
         found = await self._find_version(exchange, operation)
         return xml_response(render_tagging(found.record.tags), self._version_headers(found))
 
+    @handles(GetObjectAttributes)
     async def get_attributes(self, exchange: Exchange, operation: GetObjectAttributes) -> Response:
         """GetObjectAttributes (S3 API)."""
         found = await self._find_version(exchange, operation)

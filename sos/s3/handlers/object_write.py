@@ -13,7 +13,7 @@ from sos.s3.documents.tagging import OBJECT_TAGS_MAX, parse_tagging
 from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import AccessDenied, InvalidArgument
 from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import DELETE_MARKER_HEADER, invocation_if, rejected
+from sos.s3.handlers.common import DELETE_MARKER_HEADER, handles, invocation_if, rejected
 from sos.s3.http.cooperative import TimeSlicer
 from sos.s3.protocol.body import Upload, read_document
 from sos.s3.protocol.checksums import (
@@ -21,6 +21,15 @@ from sos.s3.protocol.checksums import (
 )
 from sos.s3.protocol.encryption import encryption_headers
 from sos.s3.protocol.xml import parse_delete, render_copy_result, render_delete_result
+from sos.s3.routing.operations import (
+    CopyObject,
+    DeleteObject,
+    DeleteObjects,
+    DeleteObjectTagging,
+    PutObject,
+    PutObjectTagging,
+    VersionOperation,
+)
 from sos.service.requests import CopyRequest, ObjectRef, PutRequest
 from sos.service.session import conflict_attempts
 
@@ -34,15 +43,6 @@ if TYPE_CHECKING:
     from sos.s3.handlers.common import BucketChecker
     from sos.s3.http.upload_admission import UploadAdmission
     from sos.s3.protocol.xml import DeleteRequest
-    from sos.s3.routing.operations import (
-        CopyObject,
-        DeleteObject,
-        DeleteObjects,
-        DeleteObjectTagging,
-        PutObject,
-        PutObjectTagging,
-        VersionOperation,
-    )
     from sos.service.encryption.defaults import EncryptionDefaults
     from sos.service.object_copy import CopyService
     from sos.service.objects import ObjectService
@@ -73,6 +73,7 @@ class ObjectWriteHandlers:
         self._clock = clock
         self._admission = admission
 
+    @handles(PutObject)
     async def put_object(self, exchange: Exchange, operation: PutObject) -> Response:
         """PutObject (S3 API). The response is sent after the write is committed."""
         target = ObjectRef(exchange.access_key, operation.bucket, operation.key)
@@ -110,6 +111,7 @@ class ObjectWriteHandlers:
             headers += expiration_headers(result.expiry)
         return Response(headers=headers)
 
+    @handles(CopyObject)
     async def copy_object(self, exchange: Exchange, operation: CopyObject) -> Response:
         """CopyObject (S3 API). Source and destination are decided at one log index."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
@@ -166,6 +168,7 @@ class ObjectWriteHandlers:
             headers.append((name, self._cluster.version_id(result.source_version)))
         return xml_response(document, headers)
 
+    @handles(DeleteObject)
     async def delete_object(self, exchange: Exchange, operation: DeleteObject) -> Response:
         """DeleteObject (S3 API). The status is 204 even if the key does not exist."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
@@ -191,6 +194,7 @@ class ObjectWriteHandlers:
             raise rejected(result, exchange, operation.bucket, operation.key, operation.version_id)
         return Response(status=204)
 
+    @handles(DeleteObjects)
     async def delete_objects(self, exchange: Exchange, operation: DeleteObjects) -> Response:
         """DeleteObjects (S3 API). One command deletes all keys; the 200 lists the failed ones."""
         bucket = operation.bucket
@@ -257,6 +261,7 @@ class ObjectWriteHandlers:
             )
         return replace(entry, version_id=None, version=version)
 
+    @handles(PutObjectTagging)
     async def put_tagging(self, exchange: Exchange, operation: PutObjectTagging) -> Response:
         """PutObjectTagging (S3 API)."""
         await self._checker.check_access(exchange, operation)
@@ -264,6 +269,7 @@ class ObjectWriteHandlers:
         exchange.authorization.add_document_context(context_of_tags(tags))
         return await self._put_tags(exchange, operation, tags, 200)
 
+    @handles(DeleteObjectTagging)
     async def delete_tagging(self, exchange: Exchange, operation: DeleteObjectTagging) -> Response:
         """DeleteObjectTagging (S3 API)."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)

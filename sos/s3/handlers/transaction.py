@@ -23,11 +23,11 @@ from sos.s3.documents.transaction import (
 from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import AccessDenied, MaxMessageLengthExceeded, PreconditionFailed, S3Error
 from sos.s3.exchange import Response
-from sos.s3.handlers.common import rejected
+from sos.s3.handlers.common import handles, rejected
 from sos.s3.http.cooperative import TimeSlicer
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.retries import parse_invocation
-from sos.s3.routing.operations import Transaction
+from sos.s3.routing.operations import RenameObject, Transaction
 from sos.service.session import conflict_attempts
 from sos.service.transaction_requests import PutData, TransactionRequest
 from sos.service.transactions import Commit, TransactionTooLarge
@@ -42,7 +42,6 @@ if TYPE_CHECKING:
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
     from sos.s3.http.upload_admission import UploadAdmission
-    from sos.s3.routing.operations import RenameObject
     from sos.service.encryption.defaults import EncryptionDefaults
     from sos.service.encryption.key_requests import EncryptionRequest
     from sos.service.transaction_requests import Step
@@ -82,6 +81,7 @@ class TransactionHandlers:
         self._admission = admission
         self._large_parse = asyncio.Lock()
 
+    @handles(Transaction)
     async def transact(self, exchange: Exchange, operation: Transaction) -> Response:
         """``POST /BUCKET?sos-transaction``. See docs/guides/transactions.md."""
         self._transactions.check_level(exchange.session)
@@ -99,6 +99,7 @@ class TransactionHandlers:
         body = render_results(request.steps, list(_etags(request.steps, result)), version_id)
         return Response(headers=_JSON, body=body)
 
+    @handles(RenameObject)
     async def rename_object(self, exchange: Exchange, operation: RenameObject) -> Response:
         """RenameObject (S3 API). The response also has the ETag and the new version."""
         self._transactions.check_level(exchange.session)

@@ -19,7 +19,6 @@ from sos.base.text_input import decode_text
 from sos.catalog.schema.commands import DeleteEntry
 from sos.catalog.schema.model import Checksum, Versioning, VersionNumber
 from sos.catalog.schema.results import Deleted, Rejection
-from sos.s3.documents.listing import BucketPage
 from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import (
     FeatureNotImplemented,
@@ -35,7 +34,6 @@ from sos.s3.protocol.xml_schema import SCHEMAS, Element
 if TYPE_CHECKING:
     from lxml import etree
 
-    from sos.s3.routing.operations import ListBuckets
 
 XmlNode: TypeAlias = "etree._Element"  # noqa: SLF001 - the stubs have no public name
 DECLARATION: Final = '<?xml version="1.0" encoding="UTF-8"?>\n'
@@ -344,27 +342,6 @@ def _quoted(name: str, text: str) -> str:
 def render_owner(owner_id: str) -> str:
     """Render an ``Owner`` element. AWS no longer sends its DisplayName."""
     return f"<Owner><ID>{owner_id}</ID></Owner>"
-
-
-def render_list_buckets(
-    operation: ListBuckets, page: BucketPage, *, owner_id: str, region: str
-) -> bytes:
-    """Render a ``ListAllMyBucketsResult`` document."""
-    shown_region = element("BucketRegion", region) if operation.shows_region else ""
-    parts = [render_owner(owner_id), "<Buckets>"]
-    for bucket in page.buckets:
-        name = escape(bucket.name)
-        created = format_iso(bucket.created_ms // 1000)
-        parts.append(
-            f"<Bucket><Name>{name}</Name><CreationDate>{created}</CreationDate>{shown_region}"
-            f"<BucketArn>{bucket_arn(name)}</BucketArn></Bucket>"
-        )
-    parts.append("</Buckets>")
-    if page.next_token is not None:
-        parts.append(element("ContinuationToken", page.next_token))
-    if operation.shows_region:
-        parts.append(element("Prefix", operation.prefix))
-    return document("ListAllMyBucketsResult", *parts)
 
 
 def bucket_arn(bucket: str) -> str:

@@ -1,7 +1,6 @@
-"""Takes an S3 request from its head to the handler that answers it.
+"""Takes an S3 request from its head to a typed operation.
 
 Each operation is declared once, in a module of ``operations``. Read ``declaration`` first.
-``target`` routes a request before authentication, ``parsing`` turns it into an operation
-afterwards, and ``dispatch`` starts its authorization and calls its handler. The rules are in
-docs/internals/s3-rules.md.
+``target`` routes a request before authentication, and ``parsing`` turns it into an operation
+afterwards. The rules are in docs/internals/s3-rules.md.
 """

@@ -1,7 +1,7 @@
 """What an S3 operation declares about itself. Pure.
 
-Routing, the rule for unknown parameters, permissions, the limits of access keys and dispatch are
-all derived from these declarations. See "Adding an operation" in docs/internals/s3-rules.md.
+Routing, the rule for unknown parameters, permissions and the limits of access keys are all
+derived from these declarations. See "Adding an operation" in docs/internals/s3-rules.md.
 """
 
 from __future__ import annotations
@@ -14,12 +14,10 @@ from sos.base.values import value
 from sos.s3.errors import NoSuchBucket, S3Error
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from sos.s3.auth.sigv4 import Payload
-    from sos.s3.exchange import Exchange, Response
     from sos.s3.http.head import RequestHead
-    from sos.s3.routing.dispatch import Handlers
     from sos.s3.settings import S3Settings
 
 _Operation = TypeVar("_Operation")
@@ -104,11 +102,6 @@ class Declaration(Generic[_Operation]):
     key_level: KeyLevel
     key_scope: KeyScope
     admin_task: str = "delete or configure a bucket"  # completes "this key may not ..."
-
-    # Picks the method that answers the operation.
-    handler: (
-        Callable[[Handlers], Callable[[Exchange, _Operation], Coroutine[Any, Any, Response]]] | None
-    )
 
     def __post_init__(self) -> None:
         if not self.actions and self.key_scope not in _SCOPES_WITHOUT_ACTIONS:

@@ -43,7 +43,7 @@ from sos.peer.credentials import NodeCredentials
 from sos.raft.api import EntryKind, LogEntry
 from sos.s3.app import S3App
 from sos.s3.auth.authenticate import Authenticator
-from sos.s3.handlers import Handlers
+from sos.s3.dispatch import Handlers
 from sos.s3.http.server import HttpServer
 from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.protocol.checksums import new_hasher

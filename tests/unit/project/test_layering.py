@@ -3,6 +3,7 @@
 import ast
 import re
 from collections.abc import Iterator
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 import pytest
@@ -138,6 +139,20 @@ def test_servers_read_the_wall_clock_only_through_the_injected_clock() -> None:
 
     assert "sos.base.clock" in found
     assert [name for name in found if not name.startswith(exempt)] == []
+
+
+@pytest.mark.parametrize("package", ["sos.s3", "sos.admin", "sos.console", "sos.service"])
+def test_files_of_a_front_end_form_no_import_cycle(package):
+    """Type imports count too. import-linter finds only cycles between whole packages."""
+    imports = {name: set() for name in MODULES if name.startswith(package)}
+    for name, imported in imports.items():
+        for node in ast.walk(MODULES[name]):
+            if isinstance(node, ast.ImportFrom):
+                whole = [f"{node.module}.{alias.name}" for alias in node.names]
+                imported.update(one if one in MODULES else node.module for one in whole)
+
+    assert any(imports.values())
+    TopologicalSorter(imports).prepare()  # Its error names the cycle.
 
 
 def test_nothing_is_unpickled() -> None:

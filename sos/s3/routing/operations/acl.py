@@ -45,7 +45,6 @@ declare(
         actions=("s3:getbucketacl",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.BUCKET,
-        handler=lambda handlers: handlers.acls.get_bucket_acl,
     )
 )
 
@@ -76,7 +75,6 @@ declare(
         actions=("s3:putbucketacl",),
         key_level=KeyLevel.ADMIN,
         key_scope=KeyScope.BUCKET,
-        handler=lambda handlers: handlers.acls.put_bucket_acl,
     )
 )
 
@@ -98,7 +96,6 @@ declare(
         version_actions=("s3:getobjectversionacl",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.acls.get_object_acl,
     )
 )
 
@@ -136,7 +133,6 @@ declare(
         version_actions=("s3:putobjectversionacl",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.acls.put_object_acl,
     )
 )
 
@@ -156,6 +152,5 @@ declare(
         actions=("s3:getbucketpolicystatus",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.BUCKET,
-        handler=lambda handlers: handlers.acls.get_policy_status,
     )
 )

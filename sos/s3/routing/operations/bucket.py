@@ -55,7 +55,6 @@ declare(
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.NEW_BUCKET,
         invalid_name_error=InvalidBucketName,
-        handler=lambda handlers: handlers.buckets.create_bucket,
     )
 )
 
@@ -74,7 +73,6 @@ declare(
         actions=("s3:listbucket",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.BUCKET_INFO,
-        handler=lambda handlers: handlers.buckets.head_bucket,
     )
 )
 
@@ -94,7 +92,6 @@ declare(
         actions=("s3:deletebucket",),
         key_level=KeyLevel.ADMIN,
         key_scope=KeyScope.BUCKET,
-        handler=lambda handlers: handlers.buckets.delete_bucket,
     )
 )
 
@@ -115,7 +112,6 @@ declare(
         key_level=KeyLevel.READ,
         key_scope=KeyScope.BUCKET_INFO,
         discovers_region=True,
-        handler=lambda handlers: handlers.buckets.get_bucket_location,
     )
 )
 
@@ -135,7 +131,6 @@ declare(
         actions=("s3:getbucketversioning",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.BUCKET_INFO,
-        handler=lambda handlers: handlers.buckets.get_versioning,
     )
 )
 
@@ -163,6 +158,5 @@ declare(
         actions=("s3:putbucketversioning",),
         key_level=KeyLevel.ADMIN,
         key_scope=KeyScope.BUCKET,
-        handler=lambda handlers: handlers.buckets.put_versioning,
     )
 )

@@ -97,7 +97,6 @@ for _selector, (_setting, _name) in _SETTINGS.items():
             actions=(f"s3:get{_name}",),
             key_level=KeyLevel.READ,
             key_scope=KeyScope.BUCKET,
-            handler=lambda handlers: handlers.settings.get,
         )
     )
     declare(
@@ -111,7 +110,6 @@ for _selector, (_setting, _name) in _SETTINGS.items():
             actions=(f"s3:put{_name}",),
             key_level=KeyLevel.ADMIN,
             key_scope=KeyScope.BUCKET,
-            handler=lambda handlers: handlers.settings.put,
         )
     )
     if _setting is BucketSetting.OBJECT_LOCK:
@@ -129,7 +127,6 @@ for _selector, (_setting, _name) in _SETTINGS.items():
             actions=(f"s3:{_verb}{_name}",),
             key_level=KeyLevel.ADMIN,
             key_scope=KeyScope.BUCKET,
-            handler=lambda handlers: handlers.settings.delete,
         )
     )
 
@@ -210,7 +207,6 @@ for _selector, _name in SUBRESOURCES.items():
             actions=(f"s3:get{_name}",),
             key_level=KeyLevel.READ,
             key_scope=KeyScope.BUCKET,
-            handler=lambda handlers: handlers.buckets.get_subresource,
         )
     )
     declare(
@@ -224,7 +220,6 @@ for _selector, _name in SUBRESOURCES.items():
             actions=(f"s3:put{_name}",),
             key_level=KeyLevel.ADMIN,
             key_scope=KeyScope.BUCKET,
-            handler=lambda handlers: handlers.buckets.delete_subresource,
         )
     )
     if _selector in WITH_DEFAULT:
@@ -238,6 +233,5 @@ for _selector, _name in SUBRESOURCES.items():
                 actions=(f"s3:put{_name}",),
                 key_level=KeyLevel.ADMIN,
                 key_scope=KeyScope.BUCKET,
-                handler=lambda handlers: handlers.buckets.put_subresource,
             )
         )

@@ -76,7 +76,6 @@ declare(
         actions=("s3:listbucket",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.LISTING,
-        handler=lambda handlers: handlers.changes.get_changes,
     )
 )
 
@@ -112,6 +111,5 @@ declare(
         actions=("s3:listbucket",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.LISTING,
-        handler=lambda handlers: handlers.changes.listen,
     )
 )

@@ -58,7 +58,6 @@ declare(
         key_level=KeyLevel.READ,
         key_scope=KeyScope.ACCOUNT,
         discovers_region=True,
-        handler=lambda handlers: handlers.listings.list_buckets,
     )
 )
 
@@ -94,7 +93,6 @@ declare(
         actions=("s3:listbucket",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.LISTING,
-        handler=lambda handlers: handlers.listings.list_objects,
     )
 )
 
@@ -138,7 +136,6 @@ declare(
         actions=("s3:listbucket",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.LISTING,
-        handler=lambda handlers: handlers.listings.list_objects_v2,
     )
 )
 
@@ -172,7 +169,6 @@ declare(
         actions=("s3:listbucketversions",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.LISTING,
-        handler=lambda handlers: handlers.listings.list_object_versions,
     )
 )
 
@@ -210,6 +206,5 @@ declare(
         actions=("s3:listbucketmultipartuploads",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.LISTING,
-        handler=lambda handlers: handlers.multipart.list_uploads,
     )
 )

@@ -125,7 +125,6 @@ declare(
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.multipart.create,
     )
 )
 
@@ -192,7 +191,6 @@ declare(
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
         streams=True,
-        handler=lambda handlers: handlers.multipart.upload_part,
     )
 )
 
@@ -265,7 +263,6 @@ declare(
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.multipart.upload_part_copy,
     )
 )
 
@@ -316,7 +313,6 @@ declare(
         actions=("s3:listmultipartuploadparts",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.multipart.list_parts,
     )
 )
 
@@ -398,7 +394,6 @@ declare(
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.multipart.complete,
     )
 )
 
@@ -427,6 +422,5 @@ declare(
         actions=("s3:abortmultipartupload",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.multipart.abort,
     )
 )

@@ -129,7 +129,6 @@ declare(
         version_actions=("s3:getobjectversion",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.reads.get_object,
     )
 )
 
@@ -151,7 +150,6 @@ declare(
         version_actions=("s3:getobjectversion",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.reads.head_object,
     )
 )
 
@@ -193,7 +191,6 @@ declare(
         version_actions=("s3:getobjectversionattributes", "s3:getobjectversion"),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.reads.get_attributes,
     )
 )
 
@@ -270,7 +267,6 @@ declare(
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
         streams=True,
-        handler=lambda handlers: handlers.writes.put_object,
     )
 )
 
@@ -302,7 +298,6 @@ declare(
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
-        handler=None,
     )
 )
 
@@ -395,7 +390,6 @@ declare(
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.writes.copy_object,
     )
 )
 
@@ -434,7 +428,6 @@ declare(
         version_actions=("s3:deleteobjectversion",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.writes.delete_object,
     )
 )
 
@@ -474,6 +467,5 @@ declare(
         actions=(),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.EACH_KEY,
-        handler=lambda handlers: handlers.writes.delete_objects,
     )
 )

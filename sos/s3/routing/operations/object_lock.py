@@ -37,7 +37,6 @@ declare(
         actions=("s3:getobjectretention",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.locks.get,
     )
 )
 declare(
@@ -51,7 +50,6 @@ declare(
         actions=("s3:getobjectlegalhold",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.locks.get,
     )
 )
 
@@ -92,7 +90,6 @@ declare(
         actions=("s3:putobjectretention",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.locks.put,
     )
 )
 declare(
@@ -108,6 +105,5 @@ declare(
         key_level=KeyLevel.ADMIN,
         key_scope=KeyScope.OBJECT,
         admin_task="change a legal hold",
-        handler=lambda handlers: handlers.locks.put,
     )
 )

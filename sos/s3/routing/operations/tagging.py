@@ -25,7 +25,6 @@ declare(
         version_actions=("s3:getobjectversiontagging",),
         key_level=KeyLevel.READ,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.reads.get_tagging,
     )
 )
 
@@ -57,7 +56,6 @@ declare(
         version_actions=("s3:putobjectversiontagging",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.writes.put_tagging,
     )
 )
 
@@ -79,6 +77,5 @@ declare(
         version_actions=("s3:deleteobjectversiontagging",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
-        handler=lambda handlers: handlers.writes.delete_tagging,
     )
 )

@@ -79,7 +79,6 @@ declare(
         actions=(),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.EACH_KEY,
-        handler=lambda handlers: handlers.transactions.transact,
     )
 )
 
@@ -161,6 +160,5 @@ declare(
         actions=(),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.EACH_KEY,
-        handler=lambda handlers: handlers.transactions.rename_object,
     )
 )

@@ -23,6 +23,7 @@ from sos.catalog.schema.results import (
 from sos.s3.documents.listing import BucketPage
 from sos.s3.documents.listing_xml import (
     encode_url,
+    render_list_buckets,
     render_list_objects,
     render_list_objects_v2,
     render_list_versions,
@@ -37,7 +38,6 @@ from sos.s3.protocol.xml import (
     render_copy_result,
     render_delete_result,
     render_error,
-    render_list_buckets,
     render_location,
 )
 from sos.s3.routing.operations import (

@@ -9,6 +9,8 @@ from sos.base.values import value
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.s3.access.actions import required_permissions
 from sos.s3.access.limited_keys import check_limits
+from sos.s3.handlers.common import bind_handlers, handles
+from sos.s3.handlers.object_read import ObjectReadHandlers
 from sos.s3.routing import operations as ops
 from sos.s3.routing.declaration import Declaration, KeyLevel
 from sos.s3.routing.registry import DECLARATIONS, declaration_of
@@ -41,6 +43,17 @@ def test_undeclared_subclass_inherits_no_permissions():
         required_permissions(operation)
     with pytest.raises(KeyError):
         check_limits(replace(key, read_only=True), operation)
+
+
+def test_operation_cannot_have_a_second_handler():
+    with pytest.raises(AssertionError, match="GetObject has two handlers"):
+        handles(ops.GetObject)(ObjectReadHandlers.head_object)
+
+
+def test_operation_without_a_handler_is_found_at_start():
+    with pytest.raises(AssertionError, match=r"lack a handler.*\.PutObject'") as refusal:
+        bind_handlers(object.__new__(ObjectReadHandlers))
+    assert ".GetObject'" not in str(refusal.value)
 
 
 def test_only_get_and_head_are_open_to_read_only_keys():

@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
-from sos.s3.access.authorize import WITH_SOURCE
+from sos.catalog.rules.versions import has_lock
+from sos.catalog.schema.model import ALWAYS
+from sos.s3.access.authorize import WITH_SOURCE, RequestAuthorization
 from sos.s3.access.authorizer import Authorizer
+from sos.s3.access.evaluation import SourceAccess
+from sos.s3.access.limited_keys import allows_key
 from sos.s3.access.policy_context import PRESIGNED, SIGNED
+from sos.s3.access.transactions import equivalent_copy
 from sos.s3.auth.authenticate import ANONYMOUS_KEY
 from sos.s3.cluster_info import ClusterInfo
 from sos.s3.handlers.acl import AclHandlers
 from sos.s3.handlers.bucket import BucketHandlers
 from sos.s3.handlers.bucket_config import SettingHandlers
 from sos.s3.handlers.changes import ChangeHandlers
-from sos.s3.handlers.common import BucketChecker
+from sos.s3.handlers.common import BucketChecker, bind_handlers
 from sos.s3.handlers.listing import ListingHandlers
 from sos.s3.handlers.multipart import MultipartHandlers
 from sos.s3.handlers.object_lock import LockHandlers
@@ -24,35 +30,25 @@ from sos.s3.handlers.transaction import TransactionHandlers
 from sos.s3.routing import operations as ops
 from sos.s3.routing.empty_values import without_empty_values
 from sos.s3.routing.parsing import parse_operation
-from sos.s3.routing.registry import DECLARATIONS
-from sos.s3.routing.resolution import Resolver
 from sos.service.encryption.defaults import EncryptionDefaults
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Coroutine
 
     from sos.base.clock import Clock
+    from sos.catalog.store.views import View
     from sos.s3.auth.authenticate import Authenticator
     from sos.s3.exchange import Exchange, Response
     from sos.s3.http.upload_admission import UploadAdmission
     from sos.s3.settings import S3Settings
+    from sos.service.catalog_client import CatalogClient
     from sos.service.services import Services
+
+_DELETES: Final = (ops.DeleteObject, ops.DeleteObjects)
 
 
 class Handlers:
     """Holds the handlers of all operations, and dispatches requests to them."""
-
-    # Each declaration picks its handler from one of these.
-    buckets: BucketHandlers
-    listings: ListingHandlers
-    changes: ChangeHandlers
-    reads: ObjectReadHandlers
-    writes: ObjectWriteHandlers
-    settings: SettingHandlers
-    acls: AclHandlers
-    locks: LockHandlers
-    multipart: MultipartHandlers
-    transactions: TransactionHandlers
 
     def __init__(
         self,
@@ -73,26 +69,24 @@ class Handlers:
             objects, defaults, gate, self.authorizer, cluster, settings, clock
         )
         self._settings = settings
-        self._resolver = Resolver(sessions.catalog, self.authorizer)
-        self.buckets = BucketHandlers(buckets, checker, cluster, settings)
-        self.listings = ListingHandlers(buckets, checker, cluster, settings)
-        self.changes = ChangeHandlers(services.changes, checker, cluster)
-        self.reads = ObjectReadHandlers(reader, checker, cluster, clock)
-        self.writes = ObjectWriteHandlers(
-            objects, services.copies, defaults, checker, cluster, clock, admission
-        )
+        self._resolver = _Resolver(sessions.catalog, self.authorizer)
         self.settings = SettingHandlers(buckets, defaults, sessions, checker, settings)
-        self.acls = AclHandlers(buckets, objects, reader, checker, cluster, settings)
-        self.locks = LockHandlers(objects, reader, checker, cluster, clock)
-        self.multipart = MultipartHandlers(
-            services.uploads, defaults, checker, cluster, settings, admission
+        self._handlers = bind_handlers(
+            self.settings,
+            BucketHandlers(buckets, checker, cluster, settings),
+            ListingHandlers(buckets, checker, cluster, settings),
+            ChangeHandlers(services.changes, checker, cluster),
+            ObjectReadHandlers(reader, checker, cluster, clock),
+            ObjectWriteHandlers(
+                objects, services.copies, defaults, checker, cluster, clock, admission
+            ),
+            AclHandlers(buckets, objects, reader, checker, cluster, settings),
+            LockHandlers(objects, reader, checker, cluster, clock),
+            MultipartHandlers(services.uploads, defaults, checker, cluster, settings, admission),
+            TransactionHandlers(
+                services.transactions, defaults, checker, cluster, clock, admission
+            ),
         )
-        self.transactions = TransactionHandlers(
-            services.transactions, defaults, checker, cluster, clock, admission
-        )
-        self._handlers = {
-            each.operation: each.handler(self) for each in DECLARATIONS if each.handler is not None
-        }
 
     def dispatch(self, exchange: Exchange) -> Coroutine[Any, Any, Response]:
         """Parse the operation and return the coroutine that answers it. Raises: S3Error.
@@ -151,4 +145,67 @@ class Handlers:
         return self._handlers[type(operation)](exchange, operation)
 
 
-_DELETES: Final = (ops.DeleteObject, ops.DeleteObjects)
+class _Resolver:
+    """Completes operations whose meaning depends on the catalog, before they are authorized.
+
+    Authorization then sees exactly the operation that runs. Nothing here grants a permission. Each
+    method raises Unavailable.
+    """
+
+    def __init__(self, catalog: CatalogClient, authorizer: Authorizer) -> None:
+        self._catalog = catalog
+        self._authorizer = authorizer
+
+    async def choose_source(
+        self, exchange: Exchange, operation: ops.CopyObject | ops.UploadPartCopy, auth_type: str
+    ) -> ops.CopyObject | ops.UploadPartCopy:
+        """Return the copy with the first reading of its source that the caller can read.
+
+        A key that the caller has no permission for counts as absent, so the answer does not
+        reveal whether it exists. A key that a policy explicitly denies ends the search.
+        """
+        source, key = operation.source, exchange.key
+        permitted = [
+            replace(operation, source=each)
+            for each in (source, *source.alternatives)
+            if allows_key(key, each.key)
+        ]
+
+        def choose(view: View) -> ops.CopyObject | ops.UploadPartCopy:
+            missing = []
+            for copy in permitted:
+                authorization = RequestAuthorization(
+                    self._authorizer.shared, key, copy, exchange.head, exchange.client, auth_type
+                )
+                access = authorization.source_access(view, self._catalog.lookups)
+                if access in (SourceAccess.READABLE, SourceAccess.DENIED):
+                    return copy
+                if access is SourceAccess.MISSING:
+                    missing.append(copy)
+            return missing[0] if missing else operation
+
+        return await self._catalog.read(choose)
+
+    async def choose_rename_source(
+        self, exchange: Exchange, rename: ops.RenameObject, auth_type: str
+    ) -> ops.RenameObject:
+        """Return the rename with the reading of its source that a copy would choose."""
+        copy = equivalent_copy(rename.bucket, rename.key, rename.source, ALWAYS, rename.acl)
+        others = tuple(copy.source._replace(key=key) for key in rename.readings[1:])
+        copy = replace(copy, source=copy.source._replace(alternatives=others))
+        chosen = await self.choose_source(exchange, copy, auth_type)
+        return replace(rename, source=chosen.source.key)
+
+    async def drop_needless_bypass(
+        self, operation: ops.DeleteObject | ops.DeleteObjects
+    ) -> ops.DeleteObject | ops.DeleteObjects:
+        """Return the delete without its governance bypass if the bucket has no object lock.
+
+        If object lock is enabled in the meantime, the delete honours every retention.
+        """
+
+        def is_needed(view: View) -> bool:
+            bucket = view.bucket(operation.bucket)
+            return bucket is not None and has_lock(bucket)
+
+        return replace(operation, bypasses=await self._catalog.read(is_needed))
