@@ -40,7 +40,7 @@ def open_bulk(
         catalog=gateway.access,
         members=gateway.members,
         blobs=gateway.blob_reader,
-        find_original=gateway.elsewhere.find_original,
+        find_original=gateway.peer_rows.find_original,
     ).serve(server)
     opens_new_buckets = gateway.config.s3.new_bucket_acl == "open"
     buckets = BucketImports(services.buckets, gateway.clock, opens_new_buckets=opens_new_buckets)

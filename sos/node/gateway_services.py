@@ -53,10 +53,10 @@ from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.protocol.checksums import new_hasher
 from sos.s3.settings import S3Settings
 from sos.service.catalog_client import CatalogClient
-from sos.service.peer_fallback import PeerFallback
 from sos.service.peers import MemberAddresses
 from sos.service.quorum_read.connections import OpenStreams, serve_positions
 from sos.service.quorum_read.rounds import QuorumReads
+from sos.service.read_repair import PeerRows, serve_rows
 from sos.service.server_side_copy import Copier
 from sos.service.services import Services
 from sos.workers.replica_reports import ReplicaReporter
@@ -98,7 +98,7 @@ class Gateway:
     peers: PeerClient
     peer_server: PeerServer
     blob_reader: BlobReader
-    elsewhere: PeerFallback
+    peer_rows: PeerRows
     notices: ReplicaReporter
     puller: Puller
     snapshots: SnapshotServer
@@ -143,7 +143,7 @@ async def open_gateway(
     identity = PeerIdentity(cluster_id=state.cluster_id, node=state.node, credentials=credentials)
     peers = PeerClient(identity, ids=platform.ids, belongs=lambda node: members.has_any((node,)))
     stack.push_async_callback(peers.close)
-    elsewhere = PeerFallback(members=members, peers=peers, self_id=state.node)
+    peer_rows = PeerRows(members=members, peers=peers, self_id=state.node)
     position_streams = OpenStreams(credentials)
     quorum_reads = QuorumReads(
         link,
@@ -156,7 +156,7 @@ async def open_gateway(
     )
     stack.callback(quorum_reads.close)
     access = CatalogClient(
-        link, reader, barrier=quorum_reads.barrier, find_original=elsewhere.find_original
+        link, reader, barrier=quorum_reads.barrier, find_original=peer_rows.find_original
     )
     link.on_state(access.follow_generation)
     notices = ReplicaReporter(
@@ -195,7 +195,7 @@ async def open_gateway(
     )
     notices.serve(peer_server)
     serve_positions(peer_server, position_streams, quorum_reads.position)
-    elsewhere.serve_rows(peer_server, lambda key: access.peek(lambda view: view.stored(key)))
+    serve_rows(peer_server, lambda key: access.peek(lambda view: view.stored(key)))
     snapshots = SnapshotServer(
         data / "catalog",
         floor_bytes=disk_sizes(config).floor,
@@ -239,7 +239,7 @@ async def open_gateway(
         peers=peers,
         peer_server=peer_server,
         blob_reader=blob_reader,
-        elsewhere=elsewhere,
+        peer_rows=peer_rows,
         notices=notices,
         puller=puller,
         snapshots=snapshots,
@@ -327,7 +327,7 @@ def open_services(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -
         room=UploadMemory(memory_sizes(gateway.config).uploads),
     )
     stack.push_async_callback(writer.close)
-    services = Services.build(
+    return Services.build(
         gateway.access,
         members=gateway.members,
         blob_writer=writer,
@@ -335,9 +335,6 @@ def open_services(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -
         copier=Copier(new_hasher, executor, memory_sizes(gateway.config).uploads),
         clock=clock,
         ids=ids,
-        fallback=gateway.elsewhere,
         master_keys=gateway.master_keys,
         executor=executor,
     )
-    gateway.elsewhere.serve(gateway.peer_server, services.reader, services.sessions)
-    return services

@@ -9,17 +9,18 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from functools import partial
+from traceback import clear_frames
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from sos.base.errors import Corruption, CorruptRow, NodeUnavailable, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
+from sos.catalog.integrity.row_repair import inline_body_error
 from sos.catalog.store.environment import LmdbError
 from sos.catalog.store.reader import ViewBehind
 from sos.catalog.store.views import View
 from sos.service.feed_watcher import FeedLink, FeedWatcher
 from sos.service.lookups import Lookups
-from sos.service.read_repair import DRAIN_S, ReadRepair
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -33,6 +34,9 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 # The core has already applied the barrier's index, so a reopened environment shows it at once.
 _BEHIND_RETRY_S: Final = 0.002
+# A report of corruption ends the gateway, which should send the error response first.
+_REPORT_DELAY_S: Final = 0.05
+_DAMAGED: Final = "the catalog of this node is damaged"
 _SCAN_BATCH_ROWS: Final = 100  # inline bodies checked between two yields to the event loop
 
 
@@ -108,17 +112,16 @@ class CatalogClient:
         *,
         barrier: Callable[[], Awaitable[Barrier]] | None = None,
         find_original: Callable[[CorruptRow], Awaitable[bytes]] | None = None,
-        drain_s: float = DRAIN_S,
     ) -> None:
         """``barrier`` replaces the link's read barrier in ``read``.
 
-        ``find_original`` and ``drain_s`` configure the ``ReadRepair``.
+        ``find_original`` fetches the intact value of an inline body's row from another member.
         """
         self.link = link
         self._barrier = barrier or (lambda: self.link.barrier())
         self.lookups = Lookups()
         self.feeds = FeedWatcher(link)
-        self.repair = ReadRepair(link, find_original, drain_s)
+        self._find_original = find_original
         self._reader = reader
         self._generation = 0  # the newest catalog generation that the core has announced
         self._shared: _SharedView | None = None
@@ -129,24 +132,16 @@ class CatalogClient:
         hit("ack.before_send")
         return result
 
-    async def read(
-        self,
-        query: Callable[[View], T],
-        *,
-        fallback: Callable[[], Awaitable[T]] | None = None,
-        is_for_client: bool = False,
-    ) -> T:
+    async def read(self, query: Callable[[View], T]) -> T:
         """Run ``query`` in a view that shows every write acknowledged before this call.
 
-        A corrupt inline body is repaired first. After any other corruption, ``fallback`` gets the
-        answer from another member, and the core is told to stop the node. ``is_for_client`` delays
-        such a stop while this read waits for its barrier.
+        A corrupt inline body is repaired first. Any other corruption is reported to the core, which
+        stops the node as it does after an I/O error.
 
         Raises: Unavailable if the barrier fails or the local catalog is corrupt.
         """
-        pending = self._barrier()
-        barrier = await (self.repair.track(pending) if is_for_client else pending)
-        return await self._retry(partial(self._query_after, barrier, query), fallback)
+        barrier = await self._barrier()
+        return await self._retry(partial(self._query_after, barrier, query))
 
     def peek(self, query: Callable[[View], T]) -> T:
         """Run ``query`` in the local view, without a barrier.
@@ -160,17 +155,13 @@ class CatalogClient:
             raise self.report_corruption(error) from error
 
     async def peek_or_repair(
-        self,
-        query: Callable[[View], T],
-        *,
-        fallback: Callable[[], Awaitable[T]] | None = None,
-        on_restored: Callable[[], None] = lambda: None,
+        self, query: Callable[[View], T], *, on_restored: Callable[[], None] = lambda: None
     ) -> T:
         """Like ``peek``, but handle corruption as ``read`` does.
 
         ``on_restored`` is called once for each inline body that was repaired.
         """
-        return await self._retry(partial(self._query_now, query), fallback, on_restored)
+        return await self._retry(partial(self._query_now, query), on_restored)
 
     def is_named(self, blob: BlobId) -> bool:
         """Whether the local view references ``blob``. If so, the local replica must be kept.
@@ -190,13 +181,14 @@ class CatalogClient:
             scan = partial(View.corrupt_bodies, after=after, limit=_SCAN_BATCH_ROWS)
             after, corrupt_rows = self.peek(scan)
             for bad in corrupt_rows:
-                await self.repair.restore(bad, ())
+                await self._restore(bad, ())
             await asyncio.sleep(0)  # let requests run
         return bad
 
     def report_corruption(self, error: Corruption) -> Unavailable:
         """Report the corruption to the core, and return the error to raise in its place."""
-        return self.repair.report(error)
+        self.link.report_damage(str(error))
+        return NodeUnavailable(_DAMAGED)
 
     def follow_generation(self, state: NodeState) -> None:
         """Switch to a newly installed catalog. Call this with each new state of the core.
@@ -210,10 +202,7 @@ class CatalogClient:
             self.feeds.notify_all()
 
     async def _retry(
-        self,
-        attempt: Callable[[], T],
-        fallback: Callable[[], Awaitable[T]] | None,
-        on_restored: Callable[[], None] = lambda: None,
+        self, attempt: Callable[[], T], on_restored: Callable[[], None] = lambda: None
     ) -> T:
         """Run ``attempt``. Repeat it while its view is behind, and after each repaired row."""
         waited_s = 0.0
@@ -225,8 +214,10 @@ class CatalogClient:
                 if waited_s >= READ_BARRIER_S_MAX:
                     raise NodeUnavailable("its catalog is behind that of the cluster") from error
             except Corruption as error:
-                if (row_key := await self.repair.restore(error, restored)) is None:
-                    return await self.repair.fall_back(fallback, error)
+                if (row_key := await self._restore(error, restored)) is None:
+                    loop = asyncio.get_running_loop()
+                    loop.call_later(_REPORT_DELAY_S, self.link.report_damage, str(error))
+                    raise NodeUnavailable(_DAMAGED) from error
                 restored += (row_key,)
             else:
                 for _ in restored:
@@ -234,6 +225,24 @@ class CatalogClient:
                 return answer
             waited_s += _BEHIND_RETRY_S
             await asyncio.sleep(_BEHIND_RETRY_S)
+
+    async def _restore(self, error: Corruption, tried: tuple[bytes, ...]) -> bytes | None:
+        """Repair the row if it is an inline body and not in ``tried``, and return its key.
+
+        Returns None if nothing was repaired. Raises: Unavailable.
+        """
+        # The frames refer to the view, which would hold its reader slot during the peer request.
+        clear_frames(error.__traceback__)
+        bad = inline_body_error(error)
+        if bad is None or bad.row_key in tried or self._find_original is None:
+            return None
+        try:
+            original = await self._find_original(bad)
+        except Unavailable:
+            return None
+        self.link.restore_row(bad.row_key, original)
+        await self.link.barrier()
+        return bad.row_key
 
     def _query_after(self, barrier: Barrier, query: Callable[[View], T]) -> T:
         """This is a separate function so that no reference to the view survives an await."""

@@ -9,8 +9,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption
-from sos.catalog.rules.access_keys import account_of
-from sos.catalog.rules.bucket import is_still_authorized
 from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.encryption import body_size, plain_size
 from sos.catalog.schema.lifecycle import first_expiry
@@ -45,7 +43,6 @@ if TYPE_CHECKING:
     from sos.service.encryption.keys import DataKey, DataKeys
     from sos.service.encryption.streams import BodyEncryption, DecryptedStream
     from sos.service.parts import Segment
-    from sos.service.peer_fallback import PeerFallback
     from sos.service.peers import MemberAddresses
     from sos.service.session import CatalogSession
 
@@ -62,14 +59,11 @@ class ObjectReader:
         blobs: BlobReader,
         keys: DataKeys,
         encryption: BodyEncryption,
-        fallback: PeerFallback | None = None,
     ) -> None:
-        """``fallback`` reads from other members when the local catalog is corrupt."""
         self._members = members
         self._blobs = blobs
         self._keys = keys
         self._encryption = encryption
-        self._fallback = fallback
 
     def find(
         self,
@@ -81,55 +75,8 @@ class ObjectReader:
     ) -> Awaitable[FoundObject | Rejection]:
         """Return the target's version from a linearizable read.
 
-        Another member answers if the local rows are corrupt. With ``part_number``, the result
-        includes the byte range of that part.
+        With ``part_number``, the result includes the byte range of that part.
         """
-        peers = self._fallback
-        query = self._query(session, target, with_body=with_body, part_number=part_number)
-        if peers is None:
-            return session.read(query)
-        return session.read(
-            query,
-            fallback=lambda: peers.find(
-                session, target, with_body=with_body, part_number=part_number
-            ),
-        )
-
-    async def find_local(
-        self,
-        session: CatalogSession,
-        target: ObjectRef,
-        *,
-        with_body: bool,
-        part_number: int | None = None,
-    ) -> FoundObject | Rejection:
-        """Like ``find``, but from the local catalog only, for the fallback read of another node.
-
-        Neither node can authorize that request. This method therefore answers only the owner of a
-        bucket whose access settings have never changed.
-        """
-        answer = self._query(session, target, with_body=with_body, part_number=part_number)
-
-        def query(view: View) -> FoundObject | Rejection:
-            account, bucket = account_of(view, target.access_key), view.bucket(target.bucket)
-            if (
-                account is not None
-                and bucket is not None
-                and not is_still_authorized(bucket, account, 0)
-            ):
-                return Rejection.ACCESS_CHANGED
-            return answer(view)
-
-        return await session.read(query)
-
-    def _query(
-        self,
-        session: CatalogSession,
-        target: ObjectRef,
-        *,
-        with_body: bool,
-        part_number: int | None = None,
-    ) -> Callable[[View], FoundObject | Rejection]:
         lookups = session.lookups
 
         def query(view: View) -> FoundObject | Rejection:
@@ -153,7 +100,7 @@ class ObjectReader:
                 return found
             return found._replace(span=find_span(view, record.manifest, part_number))
 
-        return query
+        return session.read(query)
 
     def _locate(self, view: View, record: ObjectRecord) -> FoundObject:
         if record.manifest is not None:
@@ -254,7 +201,9 @@ class ObjectReader:
         start: int,
         stop: int,
     ) -> PartsStream:
-        segments = await self._find_segments(session, manifest, start, stop)
+        segments = await session.peek_or_repair(
+            lambda view: find_segments(view, manifest, start, stop)
+        )
         if segments is None:
             raise Corruption("the parts of the object are let go")
         locations = replica_locations(segments, self._members.of)
@@ -271,26 +220,6 @@ class ObjectReader:
             await stream.aclose()
             raise
         return stream
-
-    async def _find_segments(
-        self, session: CatalogSession, manifest: UploadId, start: int, stop: int
-    ) -> list[Segment] | None:
-        peers = self._fallback
-
-        def query(view: View) -> list[Segment] | None:
-            return find_segments(view, manifest, start, stop)
-
-        if peers is None:
-            return session.peek(query)
-        return await session.peek_or_repair(
-            query, lambda: peers.find_segments(manifest, start, stop)
-        )
-
-    async def find_local_segments(
-        self, session: CatalogSession, manifest: UploadId, start: int, stop: int
-    ) -> list[Segment] | None:
-        """Run ``parts.find_segments`` after a barrier, for the fallback read of another node."""
-        return await session.read(lambda view: find_segments(view, manifest, start, stop))
 
     async def _open_segment(
         self, key: DataKey | None, segment: Segment, position: int

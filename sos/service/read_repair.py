@@ -1,121 +1,91 @@
-"""Handles a read that finds the local catalog corrupt.
-
-A corrupt inline body is fetched from another member and written back, and the node keeps running.
-Any other corruption is reported to the core, which stops the node as it does after an I/O error.
-The request that found the corruption is first answered from another member, where that is possible.
-"""
+"""Fetches the intact row of a corrupt inline body from another member, over the blob port."""
 
 from __future__ import annotations
 
-import asyncio
-from contextlib import contextmanager
-from traceback import clear_frames
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption, CorruptRow, NodeUnavailable, Unavailable
-from sos.catalog.integrity.row_repair import inline_body_error
+from sos.base.limits import KIB
+from sos.base.packing import pack, unpack
+from sos.base.telemetry import log
+from sos.blob.rpc.errors import Damaged, NotHere
+from sos.blob.rpc.messages import Status
+from sos.blob.rpc.server import one_piece
+from sos.catalog.integrity.row_repair import is_original
+from sos.catalog.schema.fields import items
+from sos.catalog.schema.keys import INLINE
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Container, Iterator
+    from collections.abc import Callable
 
-    from sos.link import Barrier
+    from sos.blob.rpc.client import PeerClient
+    from sos.blob.rpc.exchange import PeerExchange
+    from sos.blob.rpc.server import PeerServer
+    from sos.catalog.schema.model import NodeId
+    from sos.service.peers import MemberAddresses
 
-T = TypeVar("T")
-DRAIN_S: Final = 0.5  # long enough to send a response with a small body
-# A busy node is never idle, so the wait is bounded. It covers the 4 s timeout of a peer read.
-_DRAIN_CHECKS_MAX: Final = 10
-
-
-class RepairLink(Protocol):
-    """The part of ``sos.link.CoreLink`` that repair uses."""
-
-    async def barrier(self) -> Barrier: ...
-
-    def report_damage(self, text: str) -> None: ...
-
-    def restore_row(self, row_key: bytes, original: bytes) -> None: ...
+_ROUTE: Final = "/object/row"
+_REQUEST_BYTES_MAX: Final = 16 * KIB
+_RESPONSE_S_MAX: Final = 4.0
 
 
-class ReadRepair:
-    """Repairs corrupt inline bodies, and reports all other corruption."""
+class PeerRows:
+    """The inline bodies in the catalogs of the other members."""
 
-    def __init__(
-        self,
-        link: RepairLink,
-        find_original: Callable[[CorruptRow], Awaitable[bytes]] | None,
-        drain_s: float,
-    ) -> None:
-        """``find_original`` fetches the intact value of a row from another member.
+    def __init__(self, *, members: MemberAddresses, peers: PeerClient, self_id: NodeId) -> None:
+        self._members = members
+        self._peers = peers
+        self._self_id = self_id
 
-        ``drain_s`` is how long the gateway must be idle before a delayed report is sent.
-        """
-        self._link = link
-        self._find_original = find_original
-        self._drain_s = drain_s
-        # These count the waits of client requests for the cluster or for another member.
-        self._waits_begun = self._waits_ended = 0
-
-    async def restore(self, error: Corruption, tried: Container[bytes]) -> bytes | None:
-        """Repair the row if it is an inline body and not in ``tried``, and return its key.
-
-        Returns None if nothing was repaired. Raises: Unavailable.
-        """
-        # The frames refer to the view, which would hold its reader slot during the peer request.
-        clear_frames(error.__traceback__)
-        bad = inline_body_error(error)
-        if bad is None or bad.row_key in tried or self._find_original is None:
-            return None
-        with self._in_flight():
+    async def find_original(self, bad: CorruptRow) -> bytes:
+        """Fetch the intact value of a corrupt inline body's row. Raises: Unavailable."""
+        others = [member for member in self._members.all() if member.node != self._self_id]
+        others.sort(key=lambda member: self._peers.is_suspect(member.node))
+        for member in others:
             try:
-                original = await self._find_original(bad)
-            except Unavailable:
-                return None
-            self._link.restore_row(bad.row_key, original)
-            await self._link.barrier()
-        return bad.row_key
+                async with self._peers.call(
+                    member, "POST", _ROUTE, body=pack([bad.row_key]), answer_s_max=_RESPONSE_S_MAX
+                ) as answer:
+                    data = b"".join([bytes(piece) async for piece, _ in answer.body()])
+                original = _verified_row(bad, data)
+            except (Unavailable, NotHere, Damaged, Corruption, ValueError, TypeError) as error:
+                log.warning("service.elsewhere.failed", peer=member.node, why=str(error))
+                continue
+            log.warning("service.elsewhere.answered", peer=member.node)
+            return original
+        raise NodeUnavailable("the catalog of this node is damaged, and no other member answered")
 
-    async def fall_back(self, fallback: Callable[[], Awaitable[T]] | None, error: Corruption) -> T:
-        """Answer the read through ``fallback``, then report ``error``. Raises: Unavailable."""
-        if fallback is None:
-            raise self.report(error) from error
-        try:
-            with self._in_flight():
-                return await fallback()
-        finally:
-            # Corruption beyond a single row may hide stale rows with valid checksums.
-            checks_max = _DRAIN_CHECKS_MAX if isinstance(error, CorruptRow) else 1
-            self._report_when_idle(str(error), checks_max)
 
-    def report(self, error: Corruption) -> Unavailable:
-        """Report the corruption to the core now, and return the error to raise in its place."""
-        self._link.report_damage(str(error))
-        return NodeUnavailable("the catalog of this node is damaged")
+def _verified_row(bad: CorruptRow, response: bytes) -> bytes:
+    (offered,) = items(unpack(response))
+    if offered is None or not is_original(bad.row_key, corrupt=bad.value, offered=offered):
+        raise Corruption("the peer has no matching row")
+    return bytes(offered)
 
-    async def track(self, answer: Awaitable[T]) -> T:
-        """Await ``answer`` for a client. A delayed report waits for it."""
-        # Every request passes here, so this avoids the cost of ``_in_flight``.
-        self._waits_begun += 1
-        try:
-            return await answer
-        finally:
-            self._waits_ended += 1
 
-    @contextmanager
-    def _in_flight(self) -> Iterator[None]:
-        self._waits_begun += 1
-        try:
-            yield
-        finally:
-            self._waits_ended += 1
+def serve_rows(server: PeerServer, stored: Callable[[bytes], bytes | None]) -> None:
+    """Serve the raw rows of inline bodies. ``stored`` behaves like ``View.stored``.
 
-    def _report_when_idle(self, text: str, checks_max: int) -> None:
-        """The report stops the node, so wait for in-flight responses first."""
-        ended = self._waits_ended
+    The rows are not verified here. Otherwise two members with the same corrupt row would wait for
+    each other.
+    """
+    server.add_route("POST", _ROUTE, partial(_serve_row, stored))
 
-        def check() -> None:
-            if self._waits_begun == ended or checks_max == 1:
-                self._link.report_damage(text)
-            else:
-                self._report_when_idle(text, checks_max - 1)
 
-        asyncio.get_running_loop().call_later(self._drain_s, check)
+async def _serve_row(stored: Callable[[bytes], bytes | None], exchange: PeerExchange) -> None:
+    exchange.accept()
+    received = bytearray()
+    async for piece, _ in exchange.body():
+        received += piece
+        if len(received) > _REQUEST_BYTES_MAX:
+            await exchange.answer(Status.BAD_REQUEST, "the request is too long")
+            return
+    try:
+        (row_key,) = unpack(bytes(received))
+    except (ValueError, TypeError):
+        row_key = None
+    if type(row_key) is bytes and row_key.startswith(INLINE):
+        await exchange.answer_body(one_piece(pack([stored(row_key)])))
+    else:
+        await exchange.answer(Status.BAD_REQUEST, "the request names no inline body")

@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from sos.blob.quorum_writer import BlobWriter
     from sos.blob.reader import BlobReader
     from sos.service.catalog_client import CatalogClient
-    from sos.service.peer_fallback import PeerFallback
     from sos.service.peers import MemberAddresses
     from sos.service.server_side_copy import Copier
 
@@ -60,22 +59,16 @@ class Services:
         copier: Copier,
         clock: Clock,
         ids: IdSource,
-        fallback: PeerFallback | None = None,
         master_keys: KeyWrapper | None = None,
         executor: Executor | None = None,
     ) -> Self:
-        """``fallback`` reads from other members when the local catalog is corrupt.
-
-        ``executor`` encrypts and decrypts large bodies. None means the event loop's own.
-        """
+        """``executor`` encrypts and decrypts large bodies. None means the event loop's own."""
         bodies = BodyStore(
             catalog.link, members=members, writer=blob_writer, reader=blob_reader, ids=ids
         )
         keys = DataKeys(catalog, master_keys or MasterKeys(), clock=clock, ids=ids)
         encryption = BodyEncryption(executor, ids)
-        reader = ObjectReader(
-            members=members, blobs=blob_reader, keys=keys, encryption=encryption, fallback=fallback
-        )
+        reader = ObjectReader(members=members, blobs=blob_reader, keys=keys, encryption=encryption)
         uploads = UploadService(
             bodies=bodies,
             copier=copier,

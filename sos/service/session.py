@@ -155,30 +155,20 @@ class CatalogSession:
         self.served_index = 0
 
     # --- reads ----------------------------------------------------------------------------------
-    def read(
-        self, query: Callable[[View], T], *, fallback: Callable[[], Awaitable[T]] | None = None
-    ) -> Awaitable[T]:
+    def read(self, query: Callable[[View], T]) -> Awaitable[T]:
         """Pass a read barrier, then authorize the request and run ``query`` in the same view.
 
-        ``fallback`` is as in ``CatalogClient.read``. Raises: Unavailable, NotAllowed.
+        Raises: Unavailable, NotAllowed.
         """
-        return self._read(self._authorization, query, fallback)
+        return self._catalog.read(self._authorized(self._authorization, query))
 
     def read_again(self, query: Callable[[View], T]) -> Awaitable[T]:
         """Like ``read``, but without a barrier, for a request that has waited since a ``read``."""
-        authorization = self._authorization
-
-        def authorized_query(view: View) -> T:
-            self.served_index = view.applied_index
-            if authorization is not None:
-                authorization.authorize(view, self.lookups)
-            return query(view)
-
-        return self._catalog.peek_or_repair(authorized_query)
+        return self._catalog.peek_or_repair(self._authorized(self._authorization, query))
 
     def read_unauthorized(self, query: Callable[[View], T]) -> Awaitable[T]:
         """Like ``read``, but do not authorize the request in the view."""
-        return self._read(None, query)
+        return self._catalog.read(self._authorized(None, query))
 
     async def check(self, query: Callable[[View], Rejection | None]) -> Rejection | None:
         """Authorize a write early, and return the rejection that ``query`` predicts, if any.
@@ -207,27 +197,20 @@ class CatalogSession:
         """
         return self._catalog.peek(query)
 
-    def peek_or_repair(
-        self, query: Callable[[View], T], fallback: Callable[[], Awaitable[T]]
-    ) -> Awaitable[T]:
+    def peek_or_repair(self, query: Callable[[View], T]) -> Awaitable[T]:
         """Like ``peek``, but handle corruption as ``read`` does."""
-        return self._catalog.peek_or_repair(query, fallback=fallback)
+        return self._catalog.peek_or_repair(query)
 
-    def _read(
-        self,
-        authorization: Authorization | None,
-        query: Callable[[View], T],
-        fallback: Callable[[], Awaitable[T]] | None = None,
-    ) -> Awaitable[T]:
+    def _authorized(
+        self, authorization: Authorization | None, query: Callable[[View], T]
+    ) -> Callable[[View], T]:
         def authorized_query(view: View) -> T:
             self.served_index = view.applied_index
             if authorization is not None:
                 authorization.authorize(view, self.lookups)
             return query(view)
 
-        return self._catalog.read(
-            authorized_query, fallback=fallback, is_for_client=authorization is not None
-        )
+        return authorized_query
 
     # --- writes ---------------------------------------------------------------------------------
     async def propose(self, command: Command, attempt: Attempt | None = None) -> Result:
@@ -324,7 +307,7 @@ class CatalogSession:
             authorization.needs_precheck or authorization.bucket in factory.fenced_buckets
         ):
             await self.check(_only_authorize)
-        result = await catalog.repair.track(self._send(authorization.fence(command), attempt))
+        result = await self._send(authorization.fence(command), attempt)
         if not authorization.is_stale(result):
             return result
         factory.note_fenced(authorization.bucket)
@@ -373,7 +356,7 @@ class CatalogSession:
 
         # Authorizing again would renew the token on decisions that the handler made under the old.
         checked = None if authorization.handler_retries else authorization
-        if await self._read(checked, depends_on_time):
+        if await self._catalog.read(self._authorized(checked, depends_on_time)):
             raise ExcessiveClockSkew("the clock of this node differs from that of others")
 
 

@@ -17,15 +17,12 @@ import pytest
 
 from sos.catalog.schema.commands import CopyObject, CreateAccessKey, CreateAccount, PutBucketSetting
 from sos.catalog.schema.model import (
-    ANONYMOUS,
     AccessKeyId,
     AccountId,
     BlobId,
     BucketSetting,
     InlineBody,
 )
-from sos.catalog.schema.results import Rejection
-from sos.service.requests import FoundObject, ObjectRef
 from tests.support.s3.endpoint import ACCESS_KEY, Endpoint, serve
 from tests.support.s3.raw_client import Credentials, RawClient, RawResponse
 from tests.support.samples.catalog import put
@@ -161,33 +158,6 @@ def test_revocation_takes_effect_at_every_step_of_a_request(
     assert response.status in (200, 204), "the request must succeed while the grant exists"
     assert step > 1
     assert statuses.count(403) + (name == "delete many") > 0, statuses
-
-
-def test_peer_fallback_serves_only_owners_of_buckets_without_a_policy(endpoint: Endpoint) -> None:
-    """A peer serves a fallback read only if it needs no policy or ACL evaluation.
-
-    A node with corrupt catalog rows sends its peer only the access key and the object's name, so
-    the peer cannot evaluate a policy.
-    """
-    with endpoint.client() as owner:
-        assert owner.request("PUT", "/plain").status == 200
-        assert owner.request("PUT", "/plain/k", body=OPEN).status == 200
-        create_public_bucket(owner, "with-policy")
-
-    def fallback_read(key: str, bucket: str) -> object:
-        target = ObjectRef(access_key=AccessKeyId(key), bucket=bucket, key="k")
-        reader, session = endpoint.services.reader, endpoint.services.sessions.internal()
-        return endpoint.start(reader.find_local(session, target, with_body=True)).result(10)
-
-    assert isinstance(fallback_read(ACCESS_KEY, "plain"), FoundObject)
-    for key, bucket in (
-        (ACCESS_KEY, "with-policy"),
-        (GUEST.access_key, "plain"),
-        (GUEST.access_key, "with-policy"),
-        (ANONYMOUS, "plain"),
-        (ANONYMOUS, "with-policy"),
-    ):
-        assert fallback_read(key, bucket) is Rejection.ACCESS_CHANGED
 
 
 @pytest.mark.parametrize("way", ["overwritten", "untagged", "another ACL"])

@@ -228,22 +228,17 @@ def damage_catalog(node, piece):
             file.write(piece[::-1])
 
 
-def test_damaged_rows_are_read_from_another_member(tmp_path):
-    small, part = content("small", 9000), content("part", 200_000)
+def test_damaged_inline_body_is_repaired_from_another_member(tmp_path):
+    small = content("small", 9000)
     with Cluster(tmp_path, flags=("--s3-superset", "true")) as cluster:
         cluster.start()
         node = cluster.nodes[0]
         make_bucket(node)
         put(node, "small", "sse-c", small)
-        upload(node, "parts", "sse-c", {3: part})
-        assert get(node, "parts", "sse-c") == part
         with catalog_view(node) as view:
             bucket_id = view.bucket(BUCKET).bucket_id
             ciphertext = view.inline_body(view.object(bucket_id, "small").blob)
-            salt = view.part(view.object(bucket_id, "parts").manifest, 3).salt
 
         damage_catalog(node, ciphertext[100:132])
         assert get(node, "small", "sse-c") == small
-        damage_catalog(node, salt)
-        assert get(node, "parts", "sse-c", (70_000, 140_000)) == part[70_000:140_000]
         assert "service.elsewhere.answered" in node.log_path.read_text()

@@ -387,7 +387,7 @@ MUTANTS: Final = (
         tests={
             "unit": ["test_a_damaged_record_is_never_returned"],
             "sim": ["test_corrupt_row_that_still_parses_is_not_served"],
-            "integration": ["test_corrupt_rows_are_read_from_a_peer_and_only_that_node_stops"],
+            "integration": ["test_corrupt_row_gives_503_and_only_that_node_stops[record]"],
         },
     ),
     Mutant(

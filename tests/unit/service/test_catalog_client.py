@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Awaitable
 from dataclasses import replace
 from itertools import count
-from math import inf
 from pathlib import Path
 from types import SimpleNamespace, TracebackType
 from typing import Any, cast
@@ -14,7 +13,7 @@ from typing import Any, cast
 import pytest
 
 from sos.base.clock import ManualClock
-from sos.base.errors import Corruption, CorruptRow, Unavailable
+from sos.base.errors import CorruptRow, Unavailable
 from sos.base.features import LEVEL_DEFERRED_CLEANUP
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
 from sos.catalog.schema.commands import CreateAccount, CreateUpload
@@ -86,6 +85,7 @@ class OneBarrierLink:
     def __init__(self, index: int) -> None:
         self.answer: asyncio.Future[Barrier] = asyncio.get_running_loop().create_future()
         self.damage: list[str] = []
+        self.reported = asyncio.Event()
         self.index = index
 
     async def barrier(self) -> Barrier:
@@ -96,6 +96,7 @@ class OneBarrierLink:
 
     def report_damage(self, text: str) -> None:
         self.damage.append(text)
+        self.reported.set()
 
 
 def index_of(view: Any) -> int:
@@ -151,61 +152,17 @@ def test_failed_read_closes_the_shared_view() -> None:
         link.release()
         with pytest.raises(Unavailable):
             await access.read(_damaged)
-        assert link.damage == ["row"]
+        assert not link.damage, "the report ends the gateway, so the response must come first"
         assert not reader.views[0].is_open
         assert await access.read(index_of) == 7
+        await asyncio.wait_for(link.reported.wait(), 30)
+        assert link.damage == ["row"]
 
     asyncio.run(scenario())
 
 
 def _damaged(view: View) -> str:
     raise CorruptRow("row", b"key", b"value")
-
-
-def _read_with_fallback(access: CatalogClient, *, takes_s: float) -> Awaitable[str]:
-    return access.peek_or_repair(_damaged, fallback=lambda: asyncio.sleep(takes_s, "answer"))
-
-
-def test_corrupt_row_is_reported_after_in_flight_responses(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """P7: the report stops the node, so it waits for fallback reads, but not for a stuck one."""
-
-    async def scenario() -> None:
-        link, reported = OneBarrierLink(7), asyncio.Event()
-        monkeypatch.setattr(link, "report_damage", lambda text: reported.set())
-        access = CatalogClient(cast(Any, link), Reader(), drain_s=0.01)
-        never = asyncio.ensure_future(_read_with_fallback(access, takes_s=inf))
-
-        await asyncio.gather(
-            _read_with_fallback(access, takes_s=0), _read_with_fallback(access, takes_s=0.04)
-        )
-
-        assert not reported.is_set()
-        await asyncio.wait_for(reported.wait(), 30)
-        never.cancel()
-
-    asyncio.run(scenario())
-
-
-def test_structural_corruption_is_reported_without_draining() -> None:
-    """P7: next to a misplaced row, other rows may be stale despite valid checksums."""
-
-    def misplaced(view: View) -> str:
-        raise Corruption("page")
-
-    async def scenario() -> None:
-        link = OneBarrierLink(7)
-        access = CatalogClient(cast(Any, link), Reader(), drain_s=0.01)
-        never = asyncio.ensure_future(_read_with_fallback(access, takes_s=inf))
-
-        await access.peek_or_repair(misplaced, fallback=lambda: asyncio.sleep(0, "answer"))
-        await _read_with_fallback(access, takes_s=0.04)
-
-        assert link.damage == ["page"]
-        never.cancel()
-
-    asyncio.run(scenario())
 
 
 class RestoringLink(DirectLink):
