@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import enum
+import hashlib
+import re
 from collections.abc import Awaitable, Callable
+from importlib import resources
 from typing import Final, NamedTuple
 
 from aiohttp import HttpVersion10, web
@@ -20,12 +23,18 @@ from sos.console.cluster import ClusterRoutes
 from sos.console.demo_control import is_demo
 from sos.console.logins import Logins, set_cookie
 from sos.console.origin import Browser, OriginPolicy, check_same_origin
-from sos.console.responses import ConsoleError, respond, respond_error, respond_json
+from sos.console.responses import (
+    PAGE_POLICY,
+    POLICY_HEADER,
+    ConsoleError,
+    respond,
+    respond_error,
+    respond_json,
+)
 from sos.console.s3_client import S3Client
 from sos.console.s3_proxy import S3Proxy
 from sos.console.sessions import Sessions
 from sos.console.share import Sharing
-from sos.console.static_files import serve_static
 from sos.console.uploads import UploadTracker
 from sos.s3.auth.signer import Signer
 from sos.s3.http.proxies import Origin
@@ -36,6 +45,17 @@ _CLEANUP_INTERVAL_S: Final = 1.0
 # Values of Sec-Fetch-Dest. Scripts, styles and workers are missing, so that the page's policy
 # (script-src 'self') cannot be satisfied with a stored object.
 _API_DESTINATIONS: Final = ("empty", "document", "iframe", "embed", "object", "image")
+_INDEX: Final = "index.html"
+# No segment starts with a dot, so a name cannot leave the directory.
+_NAME: Final = re.compile(r"(?:[\w-]{1,64}/){0,4}[\w-][\w.-]{0,64}\.(\w+)", re.ASCII)
+# The system's table is not used, because some systems map .js to a type that browsers refuse.
+_CONTENT_TYPES: Final = {
+    "html": "text/html; charset=utf-8",
+    "css": "text/css; charset=utf-8",
+    "js": "text/javascript; charset=utf-8",
+    "svg": "image/svg+xml",
+    "png": "image/png",
+}
 
 
 class _KeyCheck(enum.Enum):
@@ -169,3 +189,26 @@ class Console:
                 await self._uploads.abort_abandoned()
             except Exception:  # noqa: BLE001 - a bug must not end the cleanup for good
                 log.error("console.cleanup.bug", exc_info=True)
+
+
+def serve_static(name: str, if_none_match: str) -> web.Response:
+    """Return the file ``name``, or the page for an empty name. Raises: ConsoleError."""
+    name = name or _INDEX
+    not_found = ConsoleError(404, "The console has no such file.")
+    found = _NAME.fullmatch(name)
+    if found is None or found[1] not in _CONTENT_TYPES:
+        raise not_found
+    try:
+        body = resources.files("sos.console").joinpath(f"static/{name}").read_bytes()
+    except (FileNotFoundError, NotADirectoryError, IsADirectoryError) as error:
+        raise not_found from error
+    etag = f'"{hashlib.sha256(body).hexdigest()[:32]}"'
+    headers = {
+        "Content-Type": _CONTENT_TYPES[found[1]],
+        "ETag": etag,
+        "Cache-Control": "no-cache",  # so that an upgrade takes effect at the next load
+        POLICY_HEADER: PAGE_POLICY,
+    }
+    if etag in if_none_match:
+        return respond(b"", 304, headers=headers)
+    return respond(body, headers=headers)

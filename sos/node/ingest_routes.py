@@ -18,6 +18,7 @@ from sos.catalog.schema.results import VersionPosition
 from sos.node.bulk_changes import BodyStream, changes_of, invalid
 from sos.s3.errors import S3Error
 from sos.s3.imports import check_revision, check_target, check_version
+from sos.service.ingest.bodies import sha256_of
 from sos.service.ingest.messages import (
     ImportedVersion,
     NewBucket,
@@ -30,7 +31,6 @@ from sos.service.ingest.messages import (
 )
 from sos.service.ingest.operator import OperatorAuthorization
 from sos.service.ingest.outcomes import ChangeRefused
-from sos.service.ingest.read_back import sha256_of
 from sos.service.requests import ObjectRef
 
 if TYPE_CHECKING:

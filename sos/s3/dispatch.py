@@ -28,8 +28,7 @@ from sos.s3.handlers.object_write import ObjectWriteHandlers
 from sos.s3.handlers.post import PostHandlers
 from sos.s3.handlers.transaction import TransactionHandlers
 from sos.s3.routing import operations as ops
-from sos.s3.routing.empty_values import without_empty_values
-from sos.s3.routing.parsing import parse_operation
+from sos.s3.routing.parsing import parse_operation, without_empty_values
 from sos.service.encryption.defaults import EncryptionDefaults
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""A gateway's access to the catalog: linearizable reads, local reads and proposals.
+"""A gateway's access to the catalog: linearizable reads, local reads, proposals and feed watches.
 
 Nothing here authorizes. Background workers and authentication use the client directly. The
 services reach it only through a ``CatalogSession``.
@@ -7,7 +7,7 @@ services reach it only through a ``CatalogSession``.
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from traceback import clear_frames
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
@@ -19,11 +19,11 @@ from sos.catalog.integrity.row_repair import inline_body_error
 from sos.catalog.store.environment import LmdbError
 from sos.catalog.store.reader import ViewBehind
 from sos.catalog.store.views import View
-from sos.service.feed_watcher import FeedLink, FeedWatcher
+from sos.link.protocol import Watch
 from sos.service.lookups import Lookups
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Iterator
     from types import TracebackType
 
     from sos.catalog.schema.commands import Command
@@ -38,9 +38,11 @@ _BEHIND_RETRY_S: Final = 0.002
 _REPORT_DELAY_S: Final = 0.05
 _DAMAGED: Final = "the catalog of this node is damaged"
 _SCAN_BATCH_ROWS: Final = 100  # inline bodies checked between two yields to the event loop
+# A watch outlives its last user by this long, because a consumer is absent between two requests.
+_LINGER_S: Final = 1.0
 
 
-class CatalogLink(FeedLink, Protocol):
+class CatalogLink(Protocol):
     """The part of ``sos.link.CoreLink`` that the services use."""
 
     @property
@@ -56,6 +58,8 @@ class CatalogLink(FeedLink, Protocol):
     def report_damage(self, text: str) -> None: ...
 
     def restore_row(self, row_key: bytes, original: bytes) -> None: ...
+
+    def watch_feed(self, bucket_id: int, watch: Watch, on_change: Callable[[], None]) -> None: ...
 
 
 class Views(Protocol):
@@ -269,3 +273,70 @@ class CatalogClient:
                 return query(view)
         except ViewBehind as error:
             raise NodeUnavailable("the catalog is being replaced") from error
+
+
+class _Feed:
+    """The users of one bucket's feed, and the watch that the core has for them."""
+
+    __slots__ = ("timer", "users", "watch")
+
+    def __init__(self) -> None:
+        self.users: list[tuple[Callable[[], None], Watch]] = []
+        self.watch = Watch.OFF
+        self.timer: asyncio.TimerHandle | None = None
+
+
+class FeedWatcher:
+    """Calls back when the local catalog has new events for a bucket. It never polls.
+
+    All users of a bucket's feed share one watch at the core.
+    """
+
+    def __init__(self, link: CatalogLink) -> None:
+        self._link = link
+        self._feeds: dict[int, _Feed] = {}
+
+    @contextmanager
+    def watch(
+        self, bucket_id: int, on_change: Callable[[], None], *, is_urgent: bool
+    ) -> Iterator[None]:
+        """Call ``on_change`` after each change of the bucket's events or feed state.
+
+        ``on_change`` is also called soon after the start and whenever a change may have been
+        missed, so a call does not prove a change. ``is_urgent`` makes the cluster commit each event
+        of the bucket to this node's catalog at once, instead of in a batch.
+        """
+        loop = asyncio.get_running_loop()
+        feed = self._feeds.setdefault(bucket_id, _Feed())
+        user = on_change, Watch.URGENT if is_urgent else Watch.BATCHED
+        feed.users.append(user)
+        self._update(bucket_id)
+        first_call = loop.call_soon(on_change)
+        try:
+            yield
+        finally:
+            first_call.cancel()
+            feed.users.remove(user)
+            if feed.timer is not None:
+                feed.timer.cancel()
+            feed.timer = loop.call_later(_LINGER_S, self._update, bucket_id)
+
+    def notify_all(self) -> None:
+        """Call every user, because a snapshot has replaced the catalog."""
+        for feed in list(self._feeds.values()):
+            _notify(feed)
+
+    def _update(self, bucket_id: int) -> None:
+        """Send the core the strongest watch that a user of the bucket needs."""
+        feed = self._feeds[bucket_id]
+        watch = max((watch for _, watch in feed.users), default=Watch.OFF)
+        if watch is not feed.watch:
+            feed.watch = watch
+            self._link.watch_feed(bucket_id, watch, partial(_notify, feed))
+        if watch is Watch.OFF:
+            del self._feeds[bucket_id]
+
+
+def _notify(feed: _Feed) -> None:
+    for on_change, _ in list(feed.users):
+        on_change()

@@ -10,20 +10,14 @@ docs/reference/admin-api.md.
 
 # Importing a module declares its routes.
 from sos.admin.routes import (
-    accounts,
     backups,
     buckets,
-    bulk,
-    cluster_key,
     compaction,
     disks,
     encryption,
     keys,
-    lifecycle,
-    master_keys,
     members,
     monitoring,
-    replication,
     scrub,
     webhooks,
 )
@@ -31,20 +25,14 @@ from sos.admin.routes.table import ROUTES
 
 __all__ = [
     "ROUTES",
-    "accounts",
     "backups",
     "buckets",
-    "bulk",
-    "cluster_key",
     "compaction",
     "disks",
     "encryption",
     "keys",
-    "lifecycle",
-    "master_keys",
     "members",
     "monitoring",
-    "replication",
     "scrub",
     "webhooks",
 ]

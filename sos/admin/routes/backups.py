@@ -1,19 +1,25 @@
-"""The routes with which a backup holds garbage collection."""
+"""The routes of a backup, a restore and an import: GC holds, lifecycle pauses, bulk sessions."""
 
 from __future__ import annotations
 
 from dataclasses import asdict
-from typing import Annotated
+from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
 from sos.admin.audit import Audit
+from sos.admin.bulk.frames import PROTOCOL, SESSION_PATH
 from sos.admin.messages import HOLD_LEASE_S, Response, json_response
-from sos.admin.routes.table import ROUTES
+from sos.admin.routes.table import ROUTES, NoArguments, Page
 from sos.admin.routing import Call
 
 _HoldId = Annotated[str, Meta(pattern=r"\A[0-9a-f]{32}\Z", description="The id of the hold.")]
 _Number = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
+_Bucket = Annotated[
+    Annotated[str, Meta(min_length=1, max_length=63)] | None,
+    Meta(description="The name of the bucket, or null for the whole cluster."),
+]
+_Reason = Literal["operator", "restore", "import"]
 
 
 class NewHold(Struct, frozen=True, forbid_unknown_fields=True):
@@ -75,3 +81,50 @@ async def complete_backup(call: Call, backup: FinishedBackup) -> Response:
     hold = bytes.fromhex(backup.hold)
     await call.stores.holds.complete(hold, index=backup.index, size_bytes=backup.size_bytes)
     return json_response({})
+
+
+class Pause(Struct, frozen=True, forbid_unknown_fields=True):
+    bucket: _Bucket = None
+    reason: Annotated[_Reason, Meta(description="What pauses the rules.")] = "operator"
+
+
+class Resumption(Struct, frozen=True, forbid_unknown_fields=True):
+    bucket: _Bucket = None
+    reason: Annotated[_Reason | None, Meta(description="End only a pause with this reason.")] = None
+
+
+@ROUTES.route("GET", "/lifecycle", body=Page, audit=Audit("lifecycle.status", is_polled=True))
+async def list_pauses(call: Call, page: Page) -> Response:
+    """Return the pause of the `cluster` or null, and one page of the paused `buckets`."""
+    cluster = await call.stores.pauses.of_cluster()
+    buckets = [asdict(row) for row in await call.stores.pauses.of_buckets(page.after)]
+    return json_response({"cluster": cluster and asdict(cluster), "buckets": buckets})
+
+
+@ROUTES.route(
+    "POST",
+    "/lifecycle/pause",
+    body=Pause,
+    audit=Audit("lifecycle.pause", arguments=("bucket", "reason"), result=("changed",)),
+)
+async def pause_lifecycle(call: Call, pause: Pause) -> Response:
+    """Stop lifecycle rules from expiring anything. `changed` is false if they were paused."""
+    return json_response({"changed": await call.stores.pauses.pause(pause.bucket, pause.reason)})
+
+
+@ROUTES.route(
+    "POST",
+    "/lifecycle/resume",
+    body=Resumption,
+    audit=Audit("lifecycle.resume", arguments=("bucket", "reason"), result=("changed",)),
+)
+async def resume_lifecycle(call: Call, resumption: Resumption) -> Response:
+    """End the pause of the cluster or of one bucket. Neither one ends the other."""
+    changed = await call.stores.pauses.resume(resumption.bucket, resumption.reason)
+    return json_response({"changed": changed})
+
+
+@ROUTES.route("POST", SESSION_PATH, body=NoArguments, audit=Audit("bulk.session"))
+async def open_session(call: Call, _: NoArguments) -> Response:
+    """Return the `protocol` of the bulk channel, or switch to it if `Upgrade` names it."""
+    return json_response({"protocol": PROTOCOL})

@@ -1,4 +1,4 @@
-"""The routes that manage access keys."""
+"""The routes that manage access keys and accounts."""
 
 from __future__ import annotations
 
@@ -30,6 +30,7 @@ _SECRET_CHARS: Final = range(8, 129)
 _BucketsOrPrefixes = Annotated[
     tuple[Annotated[str, Meta(min_length=1, max_length=1024)], ...], Meta(max_length=100)
 ]
+_ACCOUNT_NAME: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
 
 
 class NewKey(Struct, frozen=True, forbid_unknown_fields=True):
@@ -236,3 +237,33 @@ async def rotate_root_key(call: Call, _: NoArguments) -> Response:
     if pair is None:
         return error_response(409, "another rotation of the root key came first")
     return json_response(pair._asdict())
+
+
+class NewAccount(Struct, frozen=True):
+    name: Annotated[
+        str, Meta(description="Required: 1 to 64 letters, digits, dots, underscores or hyphens.")
+    ] = ""
+
+    def __post_init__(self) -> None:
+        if not _ACCOUNT_NAME.fullmatch(self.name):
+            raise ValueError(
+                f"an account's name has 1 to {_NAME_CHARS_MAX} of A-Z, a-z, 0-9, . _ -"
+            )
+
+
+@ROUTES.route("GET", "/accounts", body=Page, audit=Audit("account.list"))
+async def list_accounts(call: Call, page: Page) -> Response:
+    """Return one page of `accounts`. An empty page ends the listing."""
+    rows = await call.stores.keys.list_accounts(page.after)
+    return json_response({"accounts": [asdict(row) for row in rows]})
+
+
+@ROUTES.route(
+    "POST",
+    "/accounts",
+    body=NewAccount,
+    audit=Audit("account.create", arguments=("name",), result=("number",)),
+)
+async def create_account(call: Call, account: NewAccount) -> Response:
+    """Create an account and return it. An existing account is left unchanged."""
+    return json_response(asdict(await call.stores.keys.create_account(account.name)))

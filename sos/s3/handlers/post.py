@@ -11,8 +11,14 @@ from sos.catalog.schema.model import AccessKeyId, Stored
 from sos.catalog.schema.results import Rejection
 from sos.s3.access.policy_context import FORM
 from sos.s3.auth.authenticate import ANONYMOUS_KEY
-from sos.s3.auth.form_signature import claimed_access_key, parse_form_claim, verify_form
-from sos.s3.auth.post_policy import check_policy, expand_file_name, parse_policy
+from sos.s3.auth.post_policy import (
+    check_policy,
+    claimed_access_key,
+    expand_file_name,
+    parse_form_claim,
+    parse_policy,
+    verify_form,
+)
 from sos.s3.auth.sigv4 import UNSIGNED, SigningKeys
 from sos.s3.documents.object_lock import LOCK_HEADERS, parse_lock_headers
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, parse_tagging

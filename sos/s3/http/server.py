@@ -6,7 +6,7 @@ import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from sos.base.limits import DRAIN_S_MAX, GIB, KIB, LISTEN_BACKLOG
+from sos.base.limits import DRAIN_S_MAX, FEED_WAITERS_MAX, GIB, KIB, LISTEN_BACKLOG
 from sos.base.telemetry import log
 from sos.net.connection_limits import connection_limit, descriptors_max
 from sos.net.listener import Listener, adopt
@@ -15,7 +15,6 @@ from sos.s3.errors import SlowDown
 from sos.s3.http.connection import LINGER_S_MAX, Connection
 from sos.s3.http.parser import render_head
 from sos.s3.http.unauthenticated import UnauthenticatedConnections
-from sos.s3.http.waiting import WaitingRequests
 from sos.s3.protocol.xml import DECLARATION, element
 
 if TYPE_CHECKING:
@@ -41,6 +40,7 @@ _TLS_CLIENT_BYTES: Final = 128 * KIB  # includes what is read before a request c
 CLIENTS_MIN: Final = 16
 _REFUSED_MAX: Final = 16  # concurrent 503 responses; further connections are just closed
 _LOG_S: Final = 10.0
+_DESCRIPTOR_SHARE: Final = 4  # Half of the descriptors that clients get.
 
 
 class _Client(Connection):
@@ -386,3 +386,23 @@ class HttpServer:
         if max(len(late), len(idle)) > _SWEPT_MAX:
             self._sweep_handle.cancel()
             self._sweep_handle = loop.call_later(_SWEPT_PAUSE_S, self._sweep)
+
+
+class WaitingRequests:
+    """Limits the requests that wait for events, which hold a connection and do no work."""
+
+    def __init__(self) -> None:
+        self.count = 0
+
+    def add(self) -> None:
+        """Count another request. Raises: SlowDown at the limit."""
+        if self.count >= connection_limit(FEED_WAITERS_MAX, share=_DESCRIPTOR_SHARE):
+            raise SlowDown(
+                message="Too many requests are waiting for events. Please try again later, or ask"
+                " another node.",
+                close=True,
+            )
+        self.count += 1
+
+    def remove(self) -> None:
+        self.count -= 1

@@ -12,12 +12,12 @@ from sos.base.metrics import Metrics, render
 from sos.config import parsers
 from sos.console import sessions
 from sos.console.call import Call
+from sos.console.cluster import Traffic
 from sos.console.origin import OriginPolicy
 from sos.console.responses import ConsoleError
 from sos.console.s3_client import S3Reply
 from sos.console.sessions import Sessions, SignInLimit
 from sos.console.share import s3_endpoint
-from sos.console.traffic import Traffic
 from sos.console.uploads import ABANDONED_AFTER_S, Upload, UploadTracker
 from sos.net.address import Address
 from sos.s3.auth.signer import Credentials
