@@ -27,6 +27,7 @@ from sos.link.jobs import JobHandlers
 from sos.link.protocol import Job
 from sos.node.disk_errors import SCRUB_NAME
 from sos.node.gateway_services import Gateway
+from sos.s3.documents.event_records import event_record
 from sos.s3.protocol.version_ids import version_id
 from sos.workers.balance import Balancer
 from sos.workers.census import TakeCensus
@@ -94,7 +95,11 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
     handlers.register(MoveBlobs, mover.step)
     handlers.register(FetchSnapshot, lambda job, report: fetcher.fetch(job.peer, report))
     services = JobServices(
-        access=gateway.access, clock=gateway.clock, master_keys=gateway.master_keys, metrics=metrics
+        access=gateway.access,
+        clock=gateway.clock,
+        master_keys=gateway.master_keys,
+        metrics=metrics,
+        render_event=event_record,
     )
     for declared in LEADER_JOBS:
         handlers.register(declared.job, declared.open_handler(services))

@@ -36,6 +36,7 @@ class WebhookDelivery:
     def __init__(self, services: JobServices) -> None:
         self._access = services.access
         self._master_keys = services.master_keys
+        self._render = services.render_event
         self._clock = services.clock
         self._senders: dict[str, WebhookSender] = {}
         self._sender_type: type[WebhookSender] | None = None
@@ -84,7 +85,12 @@ class WebhookDelivery:
 
     async def _follow(self, bucket: str, webhook: str) -> None:
         subscription = Subscription(
-            bucket, webhook, access=self._access, send=self._send, clock=self._clock
+            bucket,
+            webhook,
+            access=self._access,
+            send=self._send,
+            render=self._render,
+            clock=self._clock,
         )
         try:
             await subscription.run()

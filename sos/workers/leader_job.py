@@ -9,10 +9,15 @@ from sos.base.clock import Clock
 from sos.base.key_wrapping import KeyWrapper
 from sos.base.metrics import Metrics
 from sos.base.values import value
+from sos.catalog.schema.changes import FeedEntry
+from sos.catalog.schema.notifications import EventSource
 from sos.catalog.store.views import View
 from sos.config.model import Config
 from sos.link.jobs import Handler, Job
 from sos.service.catalog_client import CatalogClient
+
+# Renders an event for the rule with the given id (``sos.s3.documents.event_records``).
+RenderEvent = Callable[[FeedEntry, EventSource, str], dict[str, Any]]
 
 
 @value()
@@ -23,6 +28,7 @@ class JobServices:
     clock: Clock
     master_keys: KeyWrapper
     metrics: Metrics
+    render_event: RenderEvent
 
 
 @value()

@@ -21,13 +21,18 @@ from sos.base.telemetry import log
 from sos.catalog.schema.changes import EventPosition, FeedEntry
 from sos.catalog.schema.deliveries import Delivery, RecordDelivery
 from sos.catalog.schema.model import BucketRecord, BucketSetting
-from sos.catalog.schema.notifications import NotificationRule, unpack_notifications
+from sos.catalog.schema.notifications import (
+    EventSource,
+    NotificationRule,
+    matching_rule,
+    unpack_notifications,
+)
 from sos.catalog.schema.tables import DELIVERIES, WEBHOOKS
 from sos.catalog.schema.webhooks import WebhookRecord
 from sos.catalog.store.changes import events_after, oldest_position
 from sos.catalog.store.views import View
-from sos.s3.documents.event_records import EventSource, event_record, matching_rule
 from sos.service.catalog_client import CatalogClient
+from sos.workers.leader_job import RenderEvent
 
 COMMIT_PERIOD_S: Final = 1.0  # A new leader repeats the events of about this much time.
 BACK_OFF_S_MIN: Final = 0.25
@@ -60,12 +65,20 @@ class Subscription:
     """Follows one bucket's feed for one webhook."""
 
     def __init__(
-        self, bucket: str, webhook: str, *, access: CatalogClient, send: Send, clock: Clock
+        self,
+        bucket: str,
+        webhook: str,
+        *,
+        access: CatalogClient,
+        send: Send,
+        render: RenderEvent,
+        clock: Clock,
     ) -> None:
         self._bucket = bucket
         self._webhook = webhook
         self._access = access
         self._send = send
+        self._render = render
         self._clock = clock
         self._bucket_id = 0
         self._position = EventPosition(0, 0)  # This runs ahead of the stored position.
@@ -163,7 +176,7 @@ class Subscription:
         for entry in islice(events_after(view, bucket.bucket_id, position), _SCAN_ROWS_MAX):
             if (rule := matching_rule(rules, self._webhook, entry.event)) is not None:
                 self._position = position
-                message = _message(view, bucket, entry, rule)
+                message = _message(self._render, view, bucket, entry, rule)
                 webhook = view.get(WEBHOOKS, self._webhook)
                 return _Step(stored, entry.position, message=message, webhook=webhook)
             position = entry.position
@@ -173,9 +186,11 @@ class Subscription:
         write(event, webhook=self._webhook, bucket=self._bucket, **fields)
 
 
-def _message(view: View, bucket: BucketRecord, entry: FeedEntry, rule: NotificationRule) -> Message:
+def _message(
+    render: RenderEvent, view: View, bucket: BucketRecord, entry: FeedEntry, rule: NotificationRule
+) -> Message:
     number, ordinal = entry.position
     formation = view.formation()
     message_id = f"evt_{formation.cluster_id.hex()[:16]}{number:016x}{ordinal:08x}"
-    record = event_record(entry, EventSource(bucket=bucket, formation=formation), rule.rule_id)
+    record = render(entry, EventSource(bucket=bucket, formation=formation), rule.rule_id)
     return Message(message_id, json.dumps({"Records": [record]}, separators=(",", ":")).encode())

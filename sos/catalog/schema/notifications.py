@@ -12,7 +12,9 @@ from urllib.parse import unquote_plus
 
 from sos.base.packing import pack, unpack
 from sos.base.values import value
+from sos.catalog.schema.changes import Cause, Event
 from sos.catalog.schema.layout import codec_of
+from sos.catalog.schema.model import BucketRecord, FormationRecord
 from sos.catalog.schema.webhooks import WebhookName
 
 NOTIFICATION_RULES_MAX: Final = 100
@@ -94,3 +96,41 @@ def unpack_notifications(stored: bytes) -> tuple[NotificationRule, ...]:
 def webhooks_of(rules: tuple[NotificationRule, ...]) -> list[str]:
     """Return the names of the webhooks that ``rules`` use, sorted."""
     return sorted({rule.webhook for rule in rules})
+
+
+_NAMES: Final = {
+    Cause.PUT: EventName.PUT,
+    Cause.IMPORT: EventName.PUT,
+    Cause.COPY: EventName.COPY,
+    Cause.MOVE: EventName.COPY,
+    Cause.COMPLETE_UPLOAD: EventName.COMPLETE_UPLOAD,
+    Cause.DELETE: EventName.DELETE,
+    Cause.EXPIRE: EventName.EXPIRE,
+    Cause.PUT_TAGS: EventName.PUT_TAGS,
+    Cause.DELETE_TAGS: EventName.DELETE_TAGS,
+}
+
+
+@value()
+class EventSource:
+    """What all records of one bucket share."""
+
+    bucket: BucketRecord
+    formation: FormationRecord
+
+
+def event_name(event: Event) -> EventName:
+    """Return AWS's name for an event."""
+    if event.is_marker and not event.is_permanent:
+        return EventName.EXPIRE_MARKER if event.cause is Cause.EXPIRE else EventName.DELETE_MARKER
+    return _NAMES[event.cause]
+
+
+def matching_rule(
+    rules: tuple[NotificationRule, ...], webhook: str, event: Event
+) -> NotificationRule | None:
+    """Return the rule that sends ``event`` to ``webhook``, if there is one."""
+    name = event_name(event)
+    return next(
+        (rule for rule in rules if rule.webhook == webhook and rule.selects(name, event.key)), None
+    )

@@ -5,57 +5,17 @@ Source: S3 User Guide, "Event message structure".
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import quote_plus
 
-from sos.base.values import value
-from sos.catalog.schema.changes import Cause, Event, FeedEntry
-from sos.catalog.schema.notifications import EventName, NotificationRule
+from sos.catalog.schema.changes import FeedEntry
+from sos.catalog.schema.notifications import EventSource, event_name
 from sos.s3.protocol.dates import format_iso_ms
 from sos.s3.protocol.version_ids import version_id
 from sos.s3.protocol.xml import bucket_arn
 
-if TYPE_CHECKING:
-    from sos.catalog.schema.model import BucketRecord, FormationRecord
-
-_NAMES: Final = {
-    Cause.PUT: EventName.PUT,
-    Cause.IMPORT: EventName.PUT,
-    Cause.COPY: EventName.COPY,
-    Cause.MOVE: EventName.COPY,
-    Cause.COMPLETE_UPLOAD: EventName.COMPLETE_UPLOAD,
-    Cause.DELETE: EventName.DELETE,
-    Cause.EXPIRE: EventName.EXPIRE,
-    Cause.PUT_TAGS: EventName.PUT_TAGS,
-    Cause.DELETE_TAGS: EventName.DELETE_TAGS,
-}
 # The feed stores no client address, but typed consumers require a valid one.
 _UNKNOWN_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - nothing is bound
-
-
-@value()
-class EventSource:
-    """What all records of one bucket share."""
-
-    bucket: BucketRecord
-    formation: FormationRecord
-
-
-def event_name(event: Event) -> EventName:
-    """Return AWS's name for an event."""
-    if event.is_marker and not event.is_permanent:
-        return EventName.EXPIRE_MARKER if event.cause is Cause.EXPIRE else EventName.DELETE_MARKER
-    return _NAMES[event.cause]
-
-
-def matching_rule(
-    rules: tuple[NotificationRule, ...], webhook: str, event: Event
-) -> NotificationRule | None:
-    """Return the rule that sends ``event`` to ``webhook``, if there is one."""
-    name = event_name(event)
-    return next(
-        (rule for rule in rules if rule.webhook == webhook and rule.selects(name, event.key)), None
-    )
 
 
 def event_record(entry: FeedEntry, source: EventSource, configuration_id: str) -> dict[str, Any]:

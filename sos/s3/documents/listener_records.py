@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sos.catalog.schema.notifications import EventName, names_of_type
-from sos.s3.documents.event_records import EventSource, event_name, event_record
+from sos.catalog.schema.notifications import EventName, EventSource, event_name, names_of_type
+from sos.s3.documents.event_records import event_record
 from sos.s3.errors import InvalidArgument
 
 if TYPE_CHECKING:

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Final
 from sos.base.errors import NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
 from sos.catalog.schema import cursors
+from sos.catalog.schema.notifications import EventSource
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.changes import NotRecording
 from sos.s3.documents.changes import render_changes
-from sos.s3.documents.event_records import EventSource
 from sos.s3.documents.listener_records import KEEP_ALIVE_LINE, is_selected, render_lines
 from sos.s3.errors import ChangeFeedNotEnabled, CursorExpired, InvalidArgument, S3Error
 from sos.s3.exchange import Response

@@ -5,8 +5,14 @@ from types import SimpleNamespace
 import pytest
 
 from sos.catalog.schema.changes import Cause, Event, EventPosition, FeedEntry
-from sos.catalog.schema.notifications import pack_notifications, unpack_notifications
-from sos.s3.documents.event_records import EventSource, event_name, event_record, matching_rule
+from sos.catalog.schema.notifications import (
+    EventSource,
+    event_name,
+    matching_rule,
+    pack_notifications,
+    unpack_notifications,
+)
+from sos.s3.documents.event_records import event_record
 from sos.s3.documents.notification import parse_notification, render_notification
 from sos.s3.errors import S3Error
 from sos.s3.protocol.version_ids import version_id
