@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import pytest
 
-from sos.base.errors import EXIT_DAMAGE, OutcomeUnknown
+from sos.base.errors import EXIT_DAMAGE, NodeUnavailable, OutcomeUnknown
 from sos.base.limits import MIB
 from sos.blob.store.layout import blob_path
 from sos.catalog.schema.model import AccessKeyId, Stored, StoredHeaders
@@ -76,7 +76,7 @@ def test_range_over_a_corrupt_second_block_returns_correct_bytes(run: Run) -> No
 
 
 def test_corrupt_row_that_still_parses_is_not_served(run: Run) -> None:
-    """P7: another member supplies the row."""
+    """P7: the read fails, and the node stops."""
     _store(run, b"small")
     run.machine.may_be_damaged = True
     (path,) = run.machine.catalog.directory.glob("[0-9]*/data.mdb")
@@ -85,7 +85,8 @@ def test_corrupt_row_that_still_parses_is_not_served(run: Run) -> None:
     with path.open("r+b") as file:
         file.write(intact.replace(_TYPE.encode(), _TYPE.capitalize().encode()))
 
-    assert run.ask(_find).record.headers.content_type == _TYPE
+    assert isinstance(run.ask(_find), NodeUnavailable)
+    run.until(lambda: run.cluster.world.counts[f"exit_{EXIT_DAMAGE}"] == 1)
 
 
 def test_two_diverged_catalogs_are_reported_until_a_third_decides(
