@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import traceback
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any, Final
 
-from sos.base.errors import Unavailable
 from sos.base.limits import SCRUB_PARALLEL
 from sos.base.metrics import Metrics
 from sos.base.telemetry import log
@@ -17,7 +16,6 @@ from sos.blob.disks.checker import AllDisksChecker
 from sos.blob.rate_limit import TokenBucket, resync_throttle
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.verify import ReplicaChecker
-from sos.catalog.schema.model import BlobId, NodeId
 from sos.cluster.health.blob_probes import ProbeBlobPort
 from sos.cluster.recovery.quarantine import has_only_copy
 from sos.cluster.schedulers.leader_jobs import LEADER_JOBS
@@ -29,16 +27,16 @@ from sos.node.disk_errors import SCRUB_NAME
 from sos.node.gateway_services import Gateway
 from sos.s3.documents.event_records import event_record
 from sos.s3.protocol.version_ids import version_id
-from sos.workers.balance import Balancer
 from sos.workers.census import TakeCensus
 from sos.workers.disk_moves import DiskMover, MoveBlobs
 from sos.workers.dropped_replicas import DroppedReplicaCollector
 from sos.workers.gc import GarbageCollector
 from sos.workers.inline_repair import restore_inline_bodies
 from sos.workers.leader_job import JobServices
-from sos.workers.pull_protocol import Outcomes, request_outcomes
-from sos.workers.replica_drop import ReplicaDropper
-from sos.workers.resync import Resync
+from sos.workers.repair.messages import ResyncMember, WatchReplicas
+from sos.workers.repair.rebalance import Rebalancer
+from sos.workers.repair.resync import Resync
+from sos.workers.repair.survey import Surveyor
 from sos.workers.scrub import Scrub, ScrubForever, ScrubNow
 from sos.workers.scrub_state import ScrubStateFile
 from sos.workers.snapshot_transfer import FetchSnapshot, SnapshotFetcher
@@ -48,15 +46,6 @@ _RESTART_DELAY_S: Final = 5.0  # The pause before a failed background task is re
 
 def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None:
     """Start the work that only one gateway per node does, such as resync, scrub and GC."""
-    resync = Resync(
-        access=gateway.access,
-        members=gateway.members,
-        files=gateway.files,
-        peers=gateway.peers,
-        puller=gateway.puller,
-        self_id=gateway.self_id,
-        ids=gateway.platform.ids,
-    )
     catalog = Path(gateway.config.node.data) / "catalog"
     fetcher = SnapshotFetcher(
         catalog,
@@ -79,7 +68,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
     )
 
     scrub = _open_scrub(gateway, stack)
-    balancer = _open_balancer(gateway, metrics)
+    rebalancer = Rebalancer(gateway.access, gateway.orders, gateway.clock)
     rate = TokenBucket(gateway.clock, gateway.config.node.resync_bytes_s)
     mover = DiskMover(
         gateway.files,
@@ -92,6 +81,8 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
     handlers.register(ScrubForever, lambda _, report: scrub.run_rate_limited(report))
     handlers.register(ScrubNow, lambda _, report: scrub.run_now(report))
     handlers.register(TakeCensus, lambda job, _: job.run(gateway.access))
+    handlers.register(WatchReplicas, Surveyor(gateway.access, rebalancer, gateway.clock).run)
+    handlers.register(ResyncMember, Resync(gateway.access, gateway.orders, metrics).run)
     handlers.register(MoveBlobs, mover.step)
     handlers.register(FetchSnapshot, lambda job, report: fetcher.fetch(job.peer, report))
     services = JobServices(
@@ -105,19 +96,10 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
         handlers.register(declared.job, declared.open_handler(services))
 
     async def run_job(job: Job, progress: JobProgress) -> dict[str, Any]:
-        arguments = job.arguments
-        match job.kind:
-            case "resync":
-                return await resync.run(
-                    NodeId(arguments["node"]), full=arguments["full"], report=progress.report
-                )
-            case "balance":
-                return await balancer.run(**arguments, report=progress.report)
-            case _:
-                result = await handlers.run(
-                    job.kind, arguments["data"], lambda data: progress.report({"data": data})
-                )
-                return {"data": result}
+        result = await handlers.run(
+            job.kind, job.arguments["data"], lambda data: progress.report({"data": data})
+        )
+        return {"data": result}
 
     gateway.link.on_job(run_job)
     stack.push_async_callback(gateway.link.end_jobs)
@@ -135,27 +117,6 @@ def _open_dropped_collector(gateway: Gateway) -> DroppedReplicaCollector:
         self_id=gateway.self_id,
         unlink_delay_s=gateway.config.test.unlink_delay_s,
         on_kept=lambda blob: gateway.notices.late(blob, gateway.self_id),
-    )
-
-
-def _open_balancer(gateway: Gateway, metrics: Metrics) -> Balancer:
-    def pull(node: NodeId, blobs: list[BlobId]) -> AsyncGenerator[Outcomes, None]:
-        found = gateway.members.of(frozenset((node,)))
-        if not found:
-            raise Unavailable(f"{node} is not a member")
-        return request_outcomes(
-            found[0], blobs, peers=gateway.peers, puller=gateway.puller, self_id=gateway.self_id
-        )
-
-    dropper = ReplicaDropper(
-        access=gateway.access,
-        members=gateway.members,
-        peers=gateway.peers,
-        puller=gateway.puller,
-        self_id=gateway.self_id,
-    )
-    return Balancer(
-        access=gateway.access, pull=pull, drop=dropper.drop, clock=gateway.clock, metrics=metrics
     )
 
 

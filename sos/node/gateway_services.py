@@ -59,6 +59,8 @@ from sos.service.quorum_read.rounds import QuorumReads
 from sos.service.read_repair import PeerRows, serve_rows
 from sos.service.server_side_copy import Copier
 from sos.service.services import Services
+from sos.workers.repair.orders import Orders
+from sos.workers.replica_drop import ReplicaDropper
 from sos.workers.replica_reports import ReplicaReporter
 from sos.workers.resync_pull import Puller
 from sos.workers.snapshot_transfer import SnapshotServer
@@ -101,6 +103,7 @@ class Gateway:
     peer_rows: PeerRows
     notices: ReplicaReporter
     puller: Puller
+    orders: Orders
     snapshots: SnapshotServer
     self_id: NodeId
     master_keys: KeyWrapper
@@ -223,6 +226,20 @@ async def open_gateway(
     )
     BatchServer(files, throttle=throttle, on_sent=sent.add).serve(peer_server)
     puller.serve(peer_server)
+    dropper = ReplicaDropper(
+        access=access, members=members, peers=peers, puller=puller, self_id=state.node
+    )
+    orders = Orders(
+        access=access,
+        members=members,
+        files=files,
+        peers=peers,
+        puller=puller,
+        dropper=dropper,
+        ids=platform.ids,
+        self_id=state.node,
+    )
+    orders.serve(peer_server)
     await peer_server.start(inheritance.sockets["blob"])
     stack.push_async_callback(peer_server.close)
     return Gateway(
@@ -242,6 +259,7 @@ async def open_gateway(
         peer_rows=peer_rows,
         notices=notices,
         puller=puller,
+        orders=orders,
         snapshots=snapshots,
         self_id=state.node,
     )

@@ -84,8 +84,8 @@ class LeaderTasks:
         member.membership.reconciler.update(member_views(member))
         views = member_views(member)  # Read again, because the reconciler may have added learners.
         self._transfer_if_disk_is_bad(own_disk, views)
-        self._schedule_resyncs(views)
         self._balance(views)
+        self._schedule_resyncs(views)
         with member.store.view() as view:
             for job in self._jobs:
                 job.update(view, member.consensus.cluster_clock.majority_time_ms())
@@ -220,7 +220,10 @@ class LeaderTasks:
         raft = self._member.raft
         leaving = {row.node for row in raft.members.members if row.leaving}
         staying = [view for view in views if view.node not in leaving]
-        self._member.replication.resync_scheduler.update(staying, commit_index=raft.commit_index)
+        replication = self._member.replication
+        replication.resync_scheduler.update(
+            staying, replication.balance.plan, commit_index=raft.commit_index
+        )
 
     def _balance(self, views: list[MemberView]) -> None:
         """Keep repair and rebalancing running, and mark members as out or back."""

@@ -107,8 +107,6 @@ class CoreLinkHandler:
 
     def _on_job_progress(self, connection: GatewayConnection, sent: m.JobReport) -> None:
         if (member := self._state.member) is not None:
-            member.replication.resync_scheduler.progress(sent.job_id, sent.values)
-            member.replication.balance.take_progress(sent.job_id, sent.values)
             member.jobs.progress(sent.job_id, sent.values)
 
     def _on_job_done(self, connection: GatewayConnection, sent: m.JobDone) -> None:

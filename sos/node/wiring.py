@@ -229,10 +229,7 @@ def _build_replication(given: CoreResources, jobs: Jobs, consensus: Consensus) -
     )
     inventory_generation = InventoryGeneration(identity.boot)
     resync_scheduler = ResyncScheduler(
-        clock=clock,
-        start_job=jobs.start,
-        cancel_job=jobs.cancel,
-        compare_period_s=given.config.test.compare_period_s,
+        clock=clock, jobs=jobs, compare_period_s=given.config.test.compare_period_s
     )
     return Replication(
         inventory_generation=inventory_generation,
@@ -246,7 +243,7 @@ def _build_replication(given: CoreResources, jobs: Jobs, consensus: Consensus) -
         ),
         resync_scheduler=resync_scheduler,
         balance=BalanceScheduler(
-            clock=clock, open_view=store.view, start_job=jobs.start, cancel_job=jobs.cancel
+            clock=clock, open_view=store.view, jobs=jobs, resync=resync_scheduler
         ),
         scrubs=ScrubScheduler(
             node=node,

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import Corruption, ReplicasUnreachable
+from sos.blob.store.inventory import InventoryCursor
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId, UploadId, VersionNumber
 from sos.catalog.store.views import View
 
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from sos.service.peers import MemberAddresses
 
 _PAGE_ROWS: Final = 500  # Rows decoded between two yields to the event loop.
-_INVENTORY_IDS: Final = 4096
 
 
 class SurveyPage(NamedTuple):
@@ -90,35 +89,14 @@ class MissingBlobs:
         down = {one.node for one in self._catalog.link.state.members if not one.is_reachable}
         return [one for one in self._members.all() if one.node not in down]
 
-    def _inventory(self, member: PeerAddress) -> _Inventory:
+    def _inventory(self, member: PeerAddress) -> InventoryCursor:
         token = secrets.token_hex(8)
         if member.node == self._catalog.link.state.node:
-            return _Inventory(partial(self._files.inventory, comparison=token))
-        return _Inventory(partial(self._peers.inventory, member, comparison=token))
+            return InventoryCursor(partial(self._files.inventory, comparison=token))
+        return InventoryCursor(partial(self._peers.inventory, member, comparison=token))
 
 
-class _Inventory:
-    """One member's blob files, which are looked up in ascending order."""
-
-    def __init__(self, read_page: Callable[[BlobId | None, int], Awaitable[list[BlobId]]]) -> None:
-        self._read_page = read_page
-        self._ids: deque[BlobId] = deque()
-        self._after: BlobId | None = None
-        self._has_more = True
-
-    async def has(self, blob: BlobId) -> bool:
-        while True:
-            while self._ids and self._ids[0] < blob:
-                self._after = self._ids.popleft()
-            if self._ids:
-                return self._ids[0] == blob
-            if not self._has_more:
-                return False
-            self._ids.extend(await self._read_page(self._after, _INVENTORY_IDS))
-            self._has_more = len(self._ids) == _INVENTORY_IDS
-
-
-async def _has_file(record: BlobRecord, inventories: dict[NodeId, _Inventory]) -> bool:
+async def _has_file(record: BlobRecord, inventories: dict[NodeId, InventoryCursor]) -> bool:
     for node in record.holders:
         if node in inventories and await inventories[node].has(record.blob):
             return True

@@ -1,6 +1,6 @@
-"""The leader's side of dropping surplus replicas: verifies the other holders, then commits.
+"""Drops surplus replicas: verifies the other holders, then commits.
 
-``dropped_replicas`` is the member's side. See docs/internals/blob-lifecycle.md, "Dropping a
+``dropped_replicas`` unlinks the files. See docs/internals/blob-lifecycle.md, "Dropping a
 replica".
 """
 

@@ -1,4 +1,4 @@
-"""The member's side of resync: pulls the blobs that the leader lists, and reports the results.
+"""Pulls a list of blobs to this node for repair or scrub, and reports the results.
 
 Failures are reported too, so the list of missing replicas is exact after a full comparison. Data
 that is already on the disk is not pulled again, and a large blob resumes where it stopped.
@@ -235,21 +235,28 @@ class Puller:
     async def _verify_all(self, pulling: _PullState) -> None:
         """Verify local replicas. A file that cannot be read now gets no result."""
         try:
-            for record, _ in (named for group in pulling.queue for named in group.blobs):
-                try:
-                    async with self._slots_for(record):
-                        is_valid = await self._replicas.verify(
-                            blob_id=record.blob,
-                            size_bytes=record.size_bytes,
-                            crc64=record.crc64,
-                            throttle=self._throttle,
-                        )
-                except (Unavailable, DiskFull) as error:
-                    log.warning("resync.blob.unverified", blob=record.blob.hex(), why=str(error))
-                else:
-                    pulling.add(Pulled(record.blob, is_valid))
+            for group in pulling.queue:
+                absent = await self._files.absent([record.blob for record, _ in group.blobs])
+                pulling.add(*(Pulled(blob, is_here=False) for blob in absent))
+                for record, _ in group.blobs:
+                    if record.blob not in absent:
+                        await self._verify_one(record, pulling)
         finally:
             pulling.changed.set()
+
+    async def _verify_one(self, record: BlobRecord, pulling: _PullState) -> None:
+        try:
+            async with self._slots_for(record):
+                is_valid = await self._replicas.verify(
+                    blob_id=record.blob,
+                    size_bytes=record.size_bytes,
+                    crc64=record.crc64,
+                    throttle=self._throttle,
+                )
+        except (Unavailable, DiskFull) as error:
+            log.warning("resync.blob.unverified", blob=record.blob.hex(), why=str(error))
+        else:
+            pulling.add(Pulled(record.blob, is_valid))
 
     def _slots_for(self, record: BlobRecord) -> asyncio.Semaphore:
         return self._slots if record.size_bytes <= RESYNC_LARGE_BYTES else self._large_slots
@@ -331,8 +338,7 @@ class Puller:
         # On a full disk the same blobs fail every time, and repeated log entries would use up the
         # remaining space.
         if lost and not self._files.has_room():
-            node = self._access.link.state.node
-            lost = self._access.peek(lambda view: [b for b in lost if not view.is_owed(node, b)])
+            lost = self._access.peek(partial(_not_known_missing, self._self_id, lost))
         gained = [blob for blob, is_here in reported if is_here and blob in named]
         if not download:
             # Most verifications confirm the catalog, and need no log entry.
@@ -361,6 +367,10 @@ class Puller:
 
 def _listed_on(node: NodeId, blobs: Sequence[BlobId], view: View) -> set[BlobId]:
     return {blob for blob in blobs if node in view.holders(blob)}
+
+
+def _not_known_missing(node: NodeId, blobs: Sequence[BlobId], view: View) -> list[BlobId]:
+    return [blob for blob in blobs if node in view.holders(blob) or not view.is_counted(node, blob)]
 
 
 def _referenced_among(blobs: Sequence[BlobId]) -> Callable[[View], list[_Referenced]]:

@@ -17,7 +17,7 @@ from sos.catalog.schema.holder_sets import HOLDER_SETS, HolderSet
 from sos.catalog.store.views import View
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.model import BlobRecord, NodeId
+    from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
     from sos.service.catalog_client import CatalogClient
 
 _ROWS: Final = 256  # A page blocks the gateway for about a millisecond.
@@ -34,7 +34,7 @@ async def holder_sets(catalog: CatalogClient, compared: Collection[NodeId] = ())
     Meanwhile, a blob that gains a replica can be counted twice, and one that loses one be missed.
     """
     if catalog.peek(View.has_holder_index):
-        return await _indexed_sets(catalog)
+        return [one async for one in indexed_sets(catalog)]
     reads_rows = bool(compared) and catalog.peek(View.lists_missing_replicas)
     nodes = tuple(sorted(compared))
     blobs: Counter[tuple[NodeId, ...]] = Counter()
@@ -54,12 +54,23 @@ async def holder_sets(catalog: CatalogClient, compared: Collection[NodeId] = ())
 
 def missing_on(catalog: CatalogClient, node: NodeId) -> AsyncIterator[BlobRecord]:
     """Yield the blobs for which ``node`` has a missing-replica row, in order of id."""
+    return _paged(catalog, partial(missing_page, node=node))
 
-    def page(view: View, after: bytes, limit: int) -> list[BlobRecord]:
-        records = (view.blob_file(row.blob) for row in view.owed(node, after, limit))
-        return [record for record in records if record is not None]
 
-    return _paged(catalog, page)
+def missing_page(view: View, *, node: NodeId, after: bytes, limit: int) -> list[BlobRecord]:
+    records = (view.blob_file(row.blob) for row in view.owed(node, after, limit))
+    return [record for record in records if record is not None]
+
+
+async def oldest_missing(
+    catalog: CatalogClient, node: NodeId, is_lost: Callable[[Collection[NodeId]], bool]
+) -> AsyncIterator[tuple[HolderSet, BlobId]]:
+    """Yield the blobs that ``node`` lacks as sets of one, up to the first that is not lost."""
+    async for record in missing_on(catalog, node):
+        one = HolderSet(holders=record.holders, blob_count=1, size_bytes=record.size_bytes)
+        yield one, record.blob
+        if not is_lost(record.holders):
+            return
 
 
 def all_blobs(catalog: CatalogClient) -> AsyncIterator[BlobRecord]:
@@ -90,15 +101,16 @@ async def _paged(
         await asyncio.sleep(_PAUSE_S)
 
 
-async def _indexed_sets(catalog: CatalogClient) -> list[HolderSet]:
+async def indexed_sets(catalog: CatalogClient) -> AsyncIterator[HolderSet]:
+    """Yield the sets of the holder index."""
     # Between two views, a blob could move to a set that is already read, and a removal miss it.
     rows = catalog.peek(lambda view: list(view.scan_rows(HOLDER_SETS.prefix, HOLDER_SETS.prefix)))
-    sets: list[HolderSet] = []
 
-    def next_page(_: View) -> list[HolderSet]:  # A query, so that corruption is reported.
-        return [HOLDER_SETS.decode(*row) for row in rows[len(sets) : len(sets) + _ROWS]]
+    def decode(start: int, _: View) -> list[HolderSet]:  # A query, so that corruption is reported.
+        return [HOLDER_SETS.decode(*row) for row in rows[start : start + _ROWS]]
 
-    while len(page := catalog.peek(next_page)) == _ROWS:
-        sets.extend(page)
-        await asyncio.sleep(_PAUSE_S)
-    return sets + page
+    for start in range(0, len(rows), _ROWS):
+        if start:
+            await asyncio.sleep(_PAUSE_S)
+        for one in catalog.peek(partial(decode, start)):
+            yield one

@@ -1,16 +1,19 @@
 """Repair and rebalancing on five simulated nodes with two replicas of each blob."""
 
+import asyncio
 from dataclasses import replace
 
 import pytest
 
 from sos.blob.store.layout import blob_path
 from sos.catalog.placement import Placement
+from sos.catalog.schema.commands import RaiseSweepFloor
 from sos.catalog.schema.model import AccessKeyId, StoredHeaders
 from sos.catalog.schema.placement import SetAwayTime
 from sos.catalog.schema.rebalancing import RecordRebalance
 from sos.catalog.store.rebalancing import current_pass
 from sos.service.requests import ObjectRef, PutRequest
+from sos.workers.resync_pull import Puller
 from tests.support.node_sim.clients import BUCKET, Body, body_of
 from tests.support.node_sim.cluster import ACCESS_KEY
 from tests.support.node_sim.placement_faults import PlacedCluster
@@ -95,6 +98,8 @@ def test_repair_waits_for_the_away_time_and_changes_only_affected_blobs(cluster)
 
 
 def test_new_leader_continues_the_pass_from_its_position(cluster):
+    # The blobs that this test skips must be too old for the search for substitutes.
+    cluster.propose(RaiseSweepFloor(floor_index=cluster.leader().member.raft.applied_index))
     away, before = cluster.follower(), cluster.holders()
     away.kill()
     new = cluster.add("n6", "10.0.0.6")
@@ -140,3 +145,45 @@ def test_blob_without_any_replica_is_retried_with_back_off(cluster):
 
     assert cluster.entries_within(30.0) < 15
     assert f"blob {blob.hex()} could not be copied" in cluster.progress().last_error
+
+
+def test_substitutes_hand_their_replicas_to_the_member_that_returns(cluster):
+    """The member was the leader, so its successor does not know when the outage began."""
+    away = cluster.leader()
+    node = away.node_id
+    away.kill()
+    cluster.wait(lambda: cluster.leader() is not None)
+    for number in range(40, 52):
+        cluster.put(number)
+    placement = Placement(cluster.watch.policy, cluster.watch.members)
+    expected = {blob: set(placement.targets(blob)) for blob in cluster.holders()}
+    assert any(node in expected[blob] - holders for blob, holders in cluster.holders().items())
+
+    away.start()
+
+    cluster.wait(lambda: cluster.holders() == expected)
+
+
+def test_stuck_member_blocks_no_repair_and_others_take_its_share(cluster, monkeypatch):
+    lost, stuck, *_ = (one for one in cluster.machines.values() if one is not cluster.leader())
+    node, pull = lost.node_id, Puller.pull
+
+    async def hang_on_one_member(puller, blobs, **options):
+        if puller._self_id == stuck.node_id:
+            await asyncio.Event().wait()
+        async for page in pull(puller, blobs, **options):
+            yield page
+
+    def short_count():
+        return sum(len(holders - {node}) < 2 for holders in cluster.holders().values())
+
+    monkeypatch.setattr(Puller, "pull", hang_on_one_member)
+    monkeypatch.setattr("sos.cluster.schedulers.resync._STUCK_S", 4.0)
+    cluster.propose(SetAwayTime(away_s=1))
+    affected_count = short_count()
+    lost.kill()
+
+    cluster.wait(lambda: short_count() < affected_count)
+    cluster.world.run_for(2.0)
+    assert 0 < short_count() < affected_count / 2
+    cluster.wait(lambda: not short_count())

@@ -213,7 +213,7 @@ def test_progress_shows_in_the_middle_of_a_large_blob(run: Run) -> None:
     def look() -> bool:
         assert leader.member is not None
         if resync := leader.member.replication.resync_scheduler.resync(NodeId(target.node_id)):
-            shown.append((resync["blobs_done"], resync["bytes_done"]))
+            shown.append((resync.blobs_done, resync.bytes_done))
         return cluster.is_whole()
 
     run.until(look)

@@ -7,13 +7,15 @@ from bisect import bisect_right
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from heapq import merge
-from itertools import groupby, islice
+from itertools import groupby, islice, pairwise
 from typing import Final
 
+from sos.base.errors import Unavailable
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.format import BLOB_ID_BYTES
 from sos.catalog.schema.model import BlobId
 
+_PAGE_IDS: Final = 4096  # This makes 64 KiB on the wire.
 _COMPARISONS_MAX: Final = 16  # An evicted token only costs another scan.
 
 
@@ -68,3 +70,30 @@ def _merge(scanned: Sequence[SortedIds], after: BlobId | None, limit: int) -> li
     """
     merged = merge(*(ids.above(after) for ids in scanned))
     return [blob_id for blob_id, _ in islice(groupby(merged), limit)]
+
+
+class InventoryCursor:
+    """One member's blob files, which are looked up in ascending order."""
+
+    def __init__(self, read_page: Callable[[BlobId | None, int], Awaitable[list[BlobId]]]) -> None:
+        self._read_page = read_page
+        self._ids: deque[BlobId] = deque()
+        self._after: BlobId | None = None
+        self._has_more = True
+
+    async def has(self, blob: BlobId) -> bool:
+        while True:
+            while self._ids and self._ids[0] < blob:
+                self._after = self._ids.popleft()
+            if self._ids:
+                return self._ids[0] == blob
+            if not self._has_more:
+                return False
+            page = await self._read_page(self._after, _PAGE_IDS)
+            if any(a >= b for a, b in pairwise((self._after or b"", *page))):
+                raise Unavailable("the inventory is not in ascending order")  # It might never end.
+            self._ids.extend(page)
+            self._has_more = len(self._ids) == _PAGE_IDS
+
+    async def absent(self, blobs: Sequence[BlobId]) -> list[BlobId]:
+        return [blob for blob in blobs if not await self.has(blob)]

@@ -256,12 +256,24 @@ class View(RowReader):
         self, holders: Sequence[NodeId], after: bytes = b"", limit: int = 1000
     ) -> list[BlobRecord]:
         """Return the blobs of one holder set with ids above ``after``, in order."""
-        table = indexed_prefix(holders)
-        page: list[BlobRecord] = []
+        blobs = self.ids_held_by(holders, after, limit)
+        return [self.require_row(keys.blob_key(blob), records.decode_blob) for blob in blobs]
+
+    def ids_held_by(
+        self, holders: Sequence[NodeId], after: bytes = b"", limit: int = 1000
+    ) -> list[BlobId]:
+        """Return the ids of ``blobs_held_by``, without reading the blobs' rows."""
+        return self._ids(indexed_prefix(holders), after, limit)
+
+    def blob_ids(self, after: bytes, limit: int) -> list[BlobId]:
+        """Return the ids of ``blobs``, without decoding their rows."""
+        return self._ids(keys.BLOB, after, limit)
+
+    def _ids(self, table: bytes, after: bytes, limit: int) -> list[BlobId]:
+        page = []
         for row_key, value in islice(self.scan_rows(table, table + _past(after)), limit):
             unseal(row_key, value)
-            blob = BlobId(row_key[-_ID_BYTES:])
-            page.append(self.require_row(keys.blob_key(blob), records.decode_blob))
+            page.append(BlobId(row_key[-_ID_BYTES:]))
         return page
 
     def forgotten(

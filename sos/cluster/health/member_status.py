@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from sos.base.roles import Role
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.placement import PlacementPolicy
 from sos.catalog.schema.results import Counters
@@ -18,7 +17,6 @@ from sos.cluster.health.stalls import leader_warnings
 from sos.cluster.health.status_types import (
     LeaderTable,
     MemberStatus,
-    ResyncProgress,
     SnapshotDownload,
     WaitingNode,
 )
@@ -43,7 +41,6 @@ def member_views(member: LocalMember) -> list[MemberView]:
     commit = member.raft.commit_index
     listed = [NodeId(row.node) for row in member.raft.members.members]
     learners = [node for node in member.membership.reconciler.learners if node not in listed]
-    lost = member.replication.under_replication.latest.lost
     views = []
     with member.store.view() as view:
         # The catalog tracks a member's missing replicas once the entry that adds it is applied.
@@ -53,8 +50,6 @@ def member_views(member: LocalMember) -> list[MemberView]:
             report = member.peers.report(node)
             counts = view.member_replicas(node)
             applied = -1 if report is None else report.applied_index
-            missing = 0 if counts is None else counts.blobs_owed
-            oldest = view.owed(node, limit=1) if missing else []
             views.append(
                 MemberView(
                     node=node,
@@ -63,10 +58,9 @@ def member_views(member: LocalMember) -> list[MemberView]:
                     is_caught_up=applied >= 0 and commit - applied <= _CAUGHT_UP_ENTRIES,
                     is_up_to_date=member.peers.is_up_to_date(node),
                     inventory_generation=-1 if report is None else report.inventory_generation,
-                    blobs_owed=missing,
+                    blobs_owed=0 if counts is None else counts.blobs_owed,
                     bytes_owed=0 if counts is None else counts.bytes_owed,
-                    owed_from_index=first_index_of(oldest[0].blob) if oldest else 0,
-                    misses_only_lost=0 < missing == lost,
+                    backlog=member.replication.balance.backlog(node),
                     is_disk_low=report is not None and report.is_disk_low,
                     since_index=None if counts is None else counts.since_index,
                     is_listed=node in listed and node in tracked,
@@ -145,7 +139,7 @@ def _member_row(
         if snapshot is None
         else snapshot.eta_s,
         catalog_copy=None if snapshot is None else SnapshotDownload(*snapshot),
-        resync=_resync_progress(member, view.node),
+        resync=member.replication.resync_scheduler.resync(view.node),
         disk_low=view.is_disk_low,
         free_bytes=None if report is None else report.free_bytes,
         disk_full=disk is not None and disk.is_full,
@@ -158,16 +152,6 @@ def _member_row(
         zone=member.replication.under_replication.zone_of(policy, view.node),
         out=policy.node(listed.name).is_out,
         storage=member.peers.storage(view.node),
-    )
-
-
-def _resync_progress(member: LocalMember, node: NodeId) -> ResyncProgress | None:
-    values = member.replication.resync_scheduler.resync(node)
-    if values is None:
-        return None
-    # The values come from another node's gateway, whose release may not report all of them.
-    return ResyncProgress(
-        **{name: value for name, value in values.items() if isinstance(value, int)}
     )
 
 

@@ -1,4 +1,4 @@
-"""Marks members as out or back, and runs repair and rebalancing (``workers/balance``).
+"""Marks members as out or back, and keeps the survey of ``workers/repair`` running.
 
 The scheduler keeps no state that the next leader would need. See docs/internals/rebalancing.md.
 """
@@ -6,7 +6,9 @@ The scheduler keeps no state that the next leader would need. See docs/internals
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from typing import Final
+
+from msgspec.structs import asdict, replace
 
 from sos.base.clock import Clock
 from sos.base.node_id import name_of
@@ -16,8 +18,11 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.placement import PlacementPolicy, SetNodeOut
 from sos.catalog.store.views import View
 from sos.cluster.health.capacity_types import MoveProgress
-from sos.cluster.schedulers.resync import CancelJob, MemberView, StartJob
+from sos.cluster.jobs import Jobs, JobSlot
+from sos.cluster.schedulers.resync import MemberView, Plan, ResyncScheduler
 from sos.cluster.schedulers.transfer_rate import RecentRate
+from sos.link.jobs import JobFailed
+from sos.workers.repair.messages import Backlog, Conditions, Survey, Tally, WatchReplicas
 
 _RETRY_S: Final = 1.0
 
@@ -43,110 +48,112 @@ def next_mark(
 class _Meter:
     """Adds rates and the remaining time to the reports of one phase."""
 
-    def __init__(self, first: dict[str, Any], now: float) -> None:
+    def __init__(self, first: Tally, now: float) -> None:
         self._first = self.latest = first  # A resumed pass does not start at zero.
         self._bytes = RecentRate(now)
         self._blobs = RecentRate(now)
         self._advanced_at = now
 
-    def is_continued_by(self, values: dict[str, Any]) -> bool:
-        is_same_phase: bool = values["phase"] == self.latest["phase"]
-        return is_same_phase and values["blobs_done"] >= self.latest["blobs_done"]
+    def is_continued_by(self, tally: Tally) -> bool:
+        is_same_phase = tally.phase == self.latest.phase
+        return is_same_phase and tally.blobs_done >= self.latest.blobs_done
 
-    def note(self, values: dict[str, Any], now: float) -> None:
-        is_moving = values["bytes_done"] > self.latest["bytes_done"]
-        if is_moving or values["blobs_done"] > self.latest["blobs_done"]:
+    def note(self, tally: Tally, now: float) -> None:
+        is_moving = tally.bytes_done > self.latest.bytes_done
+        if is_moving or tally.blobs_done > self.latest.blobs_done:
             self._advanced_at = now
-        self.latest = values
-        self._bytes.note(values["bytes_done"] - self._first["bytes_done"], now)
-        self._blobs.note(values["blobs_done"] - self._first["blobs_done"], now)
+        self.latest = tally
+        self._bytes.note(tally.bytes_done - self._first.bytes_done, now)
+        self._blobs.note(tally.blobs_done - self._first.blobs_done, now)
 
     def progress(self, now: float) -> MoveProgress:
-        values, bytes_s = self.latest, self._bytes.bytes_s(now)
-        left, rate = values["bytes_total"] - values["bytes_done"], bytes_s
+        tally, bytes_s = self.latest, self._bytes.bytes_s(now)
+        left, rate = tally.bytes_total - tally.bytes_done, bytes_s
         if left <= 0:  # Scanning and dropping replicas move no bytes.
-            left, rate = values["blobs_total"] - values["blobs_done"], self._blobs.bytes_s(now)
+            left, rate = tally.blobs_total - tally.blobs_done, self._blobs.bytes_s(now)
         return MoveProgress(
-            **values,
+            **asdict(tally),
             bytes_s=round(bytes_s),
-            eta_s=round(left / rate, 1) if rate and not values["last_error"] else None,
+            eta_s=round(left / rate, 1) if rate and not tally.last_error else None,
             stalled_s=round(now - self._advanced_at, 1),
         )
 
 
 class BalanceScheduler:
-    """Keeps the job running on the leader while the replica count is a number.
-
-    The job plans for one policy and one state of the members, so any change restarts it.
-    """
+    """Keeps the survey running on the leader. It serves one ``plan``, so a change restarts it."""
 
     def __init__(
-        self,
-        *,
-        clock: Clock,
-        open_view: Callable[[], View],
-        start_job: StartJob,
-        cancel_job: CancelJob,
+        self, *, clock: Clock, open_view: Callable[[], View], jobs: Jobs, resync: ResyncScheduler
     ) -> None:
         self._clock = clock
         self._open_view = open_view
-        self._start_job = start_job
-        self._cancel_job = cancel_job
-        self._job: int | None = None
-        self._inputs: object = None  # What the running job plans for. None once it is cancelled.
+        self._resync = resync
+        self._job: JobSlot[Survey, None] = JobSlot(jobs)
+        self._is_cancelled = False
         self._retry_at = 0.0
+        self._backlogs: Mapping[NodeId, Backlog] = {}
         self._meter: _Meter | None = None
+        self.plan = Plan()
 
     def update(
         self, members: Sequence[MemberView], away_s: Mapping[NodeId, float]
     ) -> SetNodeOut | None:
         """Start or restart the job, and return a command to propose. Called twice a second."""
-        with self._open_view() as view:
-            policy = placement_policy(view)
-            if policy.replicas is None:
-                self.reset()
-                return None
-            listed = view.members()
         reachable = [one for one in members if one.is_listed and one.is_connected and one.is_fit]
-        arguments = {
-            "reachable": [one.node for one in reachable],
-            "full": [one.node for one in reachable if one.is_disk_low],
-        }
-        inputs = (policy, listed, arguments)
-        if self._job is None and self._clock.monotonic() >= self._retry_at:
-            self._job, self._inputs = self._start_job("balance", arguments, self._ended), inputs
-        elif inputs != self._inputs:
+        conditions = Conditions(
+            reachable=tuple(one.node for one in reachable),
+            full=tuple(one.node for one in reachable if one.is_disk_low),
+            learners=tuple(one.node for one in members if not one.is_listed),
+        )
+        with self._open_view() as view:
+            before, self.plan = self.plan, Plan(conditions, placement_policy(view), view.members())
+        if self._job.is_running and self.plan != before:
             self._cancel()
-        return next_mark(policy, members, away_s)
+        elif not self._job.is_running and self._clock.monotonic() >= self._retry_at:
+            self._is_cancelled = False
+            self._job.start(WatchReplicas(conditions), self._ended, self._take_survey)
+        return next_mark(self.plan.policy, members, away_s)
 
     def reset(self) -> None:
-        """Cancel the job, because leadership has changed or replication is full again."""
+        """Cancel the job and discard its results, because leadership has changed."""
         self._cancel()
-        self._meter = None
+        self._backlogs, self._meter = {}, None
 
     def _cancel(self) -> None:
-        if self._job is not None and self._inputs is not None:
-            self._inputs = None
-            self._cancel_job(self._job)
+        self._is_cancelled = True
+        self._job.cancel()
 
-    def _ended(self, is_done: bool, values: dict[str, Any]) -> None:
-        self._job = None
-        if self._inputs is not None:
+    def _ended(self, failure: JobFailed | None) -> None:
+        if not self._is_cancelled:
             self._retry_at = self._clock.monotonic() + _RETRY_S
-            log.info("core.balance.stopped", why=values.get("error"))
+            log.info("core.balance.stopped", why=str(failure))
 
-    def take_progress(self, job_id: int, values: dict[str, Any]) -> None:
-        """Record a report of the job. An empty report means that it is idle."""
-        if job_id != self._job or self._inputs is None:
+    def _take_survey(self, survey: Survey) -> None:
+        if self._is_cancelled:
             return
-        now = self._clock.monotonic()
-        if not values:
+        self._backlogs, now = survey.backlogs, self._clock.monotonic()
+        if survey.tally is None:
             self._meter = None
-        elif self._meter is not None and self._meter.is_continued_by(values):
-            self._meter.note(values, now)
+        elif self._meter is not None and self._meter.is_continued_by(survey.tally):
+            self._meter.note(survey.tally, now)
         else:
-            self._meter = _Meter(values, now)
+            self._meter = _Meter(survey.tally, now)
+
+    def backlog(self, node: NodeId) -> Backlog:
+        """Return the work that the last survey found for ``node``."""
+        return self._backlogs.get(node, Backlog())
 
     def progress(self) -> MoveProgress | None:
         """Return the progress of repair or rebalancing, or None if there is nothing to do."""
-        return None if self._meter is None else self._meter.progress(self._clock.monotonic())
+        if self._meter is None:
+            return None
+        now = self._clock.monotonic()
+        progress = self._meter.progress(now)
+        if progress.phase == "rebalance":
+            return progress
+        # The survey sees neither a failed pull nor the progress within a large blob.
+        return replace(
+            progress,
+            last_error=progress.last_error or self._resync.last_error(),
+            stalled_s=round(min(progress.stalled_s, now - self._resync.copied_at), 1),
+        )

@@ -1,8 +1,7 @@
 """Schedules resyncs on the leader, and tracks whether each member's replicas are in sync.
 
-This module only makes decisions. The resync itself is a job on the leader's gateway 0. A full
-inventory comparison is authoritative, and the catalog's list of missing replicas is only a
-shortcut. A member is compared in full:
+A resync is one member's share of the repair, and runs as a job of ``workers/repair``. Repair trusts
+the catalog's holder lists, and an inventory comparison corrects them. A member is compared:
 
 - after each connection or reconnection;
 - when it may have lost replicas without reporting them, which shows as a new inventory generation
@@ -14,17 +13,27 @@ shortcut. A member is compared in full:
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence, Set
+from collections.abc import Sequence, Set
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple
+from functools import partial
+from math import inf
+from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
+from sos.base.backoff import Backoff
 from sos.base.clock import Clock
 from sos.base.limits import COMPARE_PERIOD_S
 from sos.base.node_id import name_of
 from sos.base.telemetry import log
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.placement import FULL_REPLICATION, ListedMember, PlacementPolicy
+from sos.cluster.health.status_types import ResyncProgress
+from sos.cluster.jobs import Jobs, JobSlot
 from sos.cluster.schedulers.transfer_rate import RecentRate
+from sos.link.jobs import JobFailed
+from sos.workers.repair.messages import Backlog, Conditions, Counts, Lost, ResyncMember
 
 _LATE_REPLICA_S: Final = 1.0  # Late replica writes complete within this time, and need no resync.
 # A member is still in sync while no replica has been missing for longer than this.
@@ -46,7 +55,7 @@ _LOST_RETRY_TIMES: Final = 4
 # So few missing replicas are cheap to retry, and one may replace a corrupt replica.
 _FEW_BLOBS: Final = 256
 _SHOWN: Final = ("blobs_done", "blobs_total", "bytes_done", "bytes_total")
-# The limit on concurrent resyncs, which leaves most disk bandwidth to clients.
+# The limit on concurrent comparisons, which leaves most disk bandwidth to clients.
 _JOBS_MAX: Final = 2
 # A job that has run this long no longer counts towards ``_JOBS_MAX``. It may take days, and it is
 # rate-limited.
@@ -54,6 +63,9 @@ _LONG_JOB_S: Final = 30.0
 # A job that reports nothing for this long is stalled. The slowest usable link transfers one block a
 # minute.
 STALLED_S: Final = 300.0
+# Other members stand in for one whose job has failed, or has not moved for this long.
+_STUCK_S: Final = 30.0
+_STUCK_MAX: Final = 2  # If more members are stuck, the fault is probably at the source.
 # Failures are reported only after this many in a row, over ``_FAILING_S``, so that a node restart
 # causes no warning.
 _FAILURES_MIN: Final = 6
@@ -73,64 +85,70 @@ class MemberView:
     is_caught_up: bool  # The node is close enough to the end of the log to start a resync.
     is_up_to_date: bool
     inventory_generation: int  # The inventory generation. A change invalidates the last comparison.
-    blobs_owed: int
+    blobs_owed: int  # The missing replicas. There are none while the replica count is a number.
     bytes_owed: int
-    owed_from_index: int = 0  # No upload of a missing blob began before this log index was applied.
-    # No missing blob has a good replica anywhere, so there is nothing to wait for.
-    misses_only_lost: bool = False
+    backlog: Backlog = field(default_factory=Backlog)
     is_disk_low: bool = False
     # The log index at which the member was added, or None until that entry is applied.
     since_index: int | None = None
     # False for a learner. The catalog tracks no missing replicas for a learner, so it misses the
     # blobs that are written meanwhile.
     is_listed: bool = True
-    # The index of the last change between full and partial replication. The latter keeps no lists
-    # of missing replicas, so a change invalidates the last comparison.
+    # The index of the last change between full and partial replication. The latter counts no
+    # missing replicas, so a change invalidates the last comparison.
     mode_index: int = 0
 
+    @property
+    def misses_only_lost(self) -> bool:
+        """Whether no missing blob has a good replica anywhere, so there is nothing to wait for."""
+        return 0 < self.blobs_owed == self.backlog.lost.blobs
 
-class _Lost(NamedTuple):
-    """A summary of a member's missing blobs that have no good replica anywhere.
 
-    Whenever the summary changes, a rebuild from corrupt replicas is tried at once, and then with
-    back-off.
-    """
+class Plan(NamedTuple):
+    """What decides which member gets which replica."""
 
-    blobs: int = 0
-    size_bytes: int = 0
-    from_index: int = 0
+    conditions: Conditions = Conditions()
+    policy: PlacementPolicy = FULL_REPLICATION
+    members: Sequence[ListedMember] = ()
+
+
+@dataclass(slots=True)
+class _Attempt:
+    """A member's running job, or else its last one."""
+
+    member: MemberView  # The member when the job began.
+    plan: Plan
+    started_at: float
+    reported_at: float
+    rate: RecentRate
+    compares: bool = False
+    counts_as_comparison: bool = False  # Cleared if a newer comparison is requested meanwhile.
+    is_cancelled: bool = False
+    ended_at: float = 0.0
+    counts: Counts = field(default_factory=Counts)
 
 
 @dataclass(slots=True)
 class _ResyncState:
     """The resync state of one member or learner, kept while it is connected to this leader."""
 
-    compared_at: float | None = None
-    compared_as: MemberView | None = None  # The member when the last comparison began.
-    missing_since: float | None = None
-    lost: _Lost = field(default_factory=_Lost)
-    lost_pause_s: float = 0.0  # Grows with each job that starts while ``lost`` is unchanged.
-    # Whether the disk was low when the job began. A later value is useless, because the job's own
-    # writes may make the disk low each time.
-    job_had_low_disk: bool = False
-    job_id: int | None = None
-    job_compares: bool = False
-    job_generation: int = 0  # The member's inventory generation when the job began.
-    # The back-off after the next failure. It doubles with each consecutive failure.
-    pause_s: float = _RETRY_S
-    retry_at: float = 0.0
-    started: float = 0.0
-    ended: float = 0.0
-    progress: dict[str, Any] = field(default_factory=dict)
-    rate: RecentRate = field(default_factory=lambda: RecentRate(0.0))
-    reported_at: float = 0.0  # When the running job last reported.
-    # Consecutive jobs that copied nothing and left replicas missing: their number, the time of the
-    # first, and the last error.
+    job: JobSlot[Counts, Counts]
+    attempt: _Attempt
+    comparison: _Attempt | None = None  # The last comparison that completed, while it is valid.
+    missing_since: float | None = None  # None unless a replica is missing that has a source.
+    # Whenever a blob joins ``lost``, a rebuild from corrupt replicas is tried at once, and then
+    # with back-off.
+    lost: Lost = field(default_factory=Lost)
+    lost_pause_s: float = 0.0
+    lost_tried_at: float = 0.0
+    retry: Backoff = field(default_factory=lambda: Backoff(_RETRY_S, _RETRY_S_MAX))
+    retry_s_max: float = inf  # Finite from a client's request until the next job.
+    # Why the last job left work undone without copying anything. Empty once no work is due.
+    error: str = ""
+    # The number of consecutive such jobs, and the time of the first. They do not count while
+    # another warning explains them: the disk is low, the blobs are lost, or a member is away.
     failures: int = 0
     failing_since: float = 0.0
-    error: str = ""
-    # Another warning explains the missing replicas: the disk is low, no member has them, or a
-    # holder is unreachable.
     is_explained: bool = False
     # Samples of (time, commit index).
     commit_samples: deque[tuple[float, int]] = field(
@@ -145,37 +163,35 @@ class _ResyncState:
         self.commit_samples.append((now, commit_index))
         if member.blobs_owed == 0 or member.misses_only_lost:
             self.missing_since = None
-            self._record_lost(member, now)
         elif self.missing_since is None:
             self.missing_since = now
         else:
-            before_uploads = [
-                at for at, index in self.commit_samples if index < member.owed_from_index
-            ]
-            self.missing_since = max([self.missing_since, *before_uploads])
+            before = (at for at, index in self.commit_samples if index < member.backlog.from_index)
+            self.missing_since = max([self.missing_since, *before])
 
-    def _record_lost(self, member: MemberView, now: float) -> None:
-        lost = _Lost(member.blobs_owed, member.bytes_owed, member.owed_from_index)
-        if lost.blobs > self.lost.blobs:  # A scrub may be waiting for the repair.
-            self.retry_soon(now)
-        if lost != self.lost or (self.job_had_low_disk and not member.is_disk_low):
-            self.lost, self.lost_pause_s = lost, 0.0
+    def record_lost(self, member: MemberView) -> None:
+        before, self.lost = self.lost, member.backlog.lost
+        is_new = self.lost != before and self.lost.blobs >= before.blobs
+        if is_new:  # A scrub may be waiting for the repair.
+            self.retry_soon()
+        # Only the disk's state before the job counts, because the job itself may fill the disk.
+        if is_new or (self.attempt.member.is_disk_low and not member.is_disk_low):
+            self.lost_pause_s = 0.0
 
-    def note(self, progress: dict[str, Any], now: float) -> None:
-        """Record a progress report. ``progress`` is empty while the job only scans the catalog."""
-        self.reported_at = now
-        if progress:
-            self.progress = progress
-            self.rate.note(progress["bytes_done"], now)
+    def is_rebuild_due(self, now: float) -> bool:
+        return self.lost.blobs > 0 and now - self.lost_tried_at >= self.lost_pause_s
 
-    def record_end(self, error: str | None, now: float) -> None:
-        if not self.failures:
-            self.failing_since = now
-        self.failures = 0 if error is None or self._has_copied() else self.failures + 1
-        self.progress, self.error, self.ended = {}, error or "", now
+    def is_repair_due(self, member: MemberView, now: float) -> bool:
+        pause_s = _LATE_REPLICA_S  # The survey needs a moment to see the last job's results.
+        if member.is_disk_low and member.blobs_owed:
+            pause_s = _RETRY_S_MAX if member.blobs_owed <= _FEW_BLOBS else _LOW_RETRY_S
+        is_due = member.backlog.is_due
+        if self.missing_since is not None:  # The counters suffice if the survey is slow.
+            is_due = now - self.missing_since >= (_LATE_REPLICA_S if is_due else _IN_SYNC_MISSING_S)
+        return (is_due or self.is_rebuild_due(now)) and now - self.attempt.ended_at >= pause_s
 
-    def _has_copied(self) -> bool:
-        return bool(self.progress.get("bytes_done"))
+    def silent_s(self, now: float) -> float:
+        return now - self.attempt.reported_at if self.job.is_running else 0.0
 
     def keeps_failing(self, now: float) -> bool:
         """Return whether the resync fails persistently.
@@ -183,79 +199,68 @@ class _ResyncState:
         The result is False while a running job may still succeed, and when jobs are no longer
         started.
         """
+        attempt = self.attempt
         if self.failures < _FAILURES_MIN or now - self.failing_since < _FAILING_S:
             return False
-        if self.job_id is None:
-            return now - self.ended <= 2 * _RETRY_S_MAX
-        may_succeed = self.reported_at - self.started >= _FAILING_S and not self.progress.get(
-            "failed"
-        )
-        return not self._has_copied() and not may_succeed
+        if not self.job.is_running:
+            return now - attempt.ended_at <= 2 * _RETRY_S_MAX
+        is_long = attempt.reported_at - attempt.started_at >= _FAILING_S
+        return not attempt.counts.bytes_done and (attempt.counts.failed > 0 or not is_long)
 
-    def retry_soon(self, now: float) -> None:
-        """Reset the back-off, because conditions have changed since the earlier failures."""
-        self.retry_at, self.pause_s = min(self.retry_at, now + _RETRY_S), _RETRY_S
-
-
-StartJob = Callable[[str, dict[str, Any], Callable[[bool, dict[str, Any]], None]], int | None]
-CancelJob = Callable[[int], None]
+    def retry_soon(self) -> None:
+        """Shorten the back-off, because conditions have changed since the earlier failures."""
+        if self.retry.pause_s:
+            self.retry.reset()
+            self.retry.fail(self.attempt.ended_at)
 
 
 class ResyncScheduler:
     """Starts resync jobs. The leader calls ``update`` twice a second, and ``reset`` at the end."""
 
     def __init__(
-        self,
-        *,
-        clock: Clock,
-        start_job: StartJob,
-        cancel_job: CancelJob,
-        compare_period_s: float = COMPARE_PERIOD_S,
+        self, *, clock: Clock, jobs: Jobs, compare_period_s: float = COMPARE_PERIOD_S
     ) -> None:
         self._compare_period_s = compare_period_s
         self._clock = clock
-        self._start_job = start_job
-        self._cancel_job = cancel_job
+        self._jobs = jobs
         self._states: dict[NodeId, _ResyncState] = {}
+        self._plan = Plan()
+        self._stuck: list[NodeId] = []
+        self.copied_at = -inf  # When a job last reported more bytes.
 
     def reset(self) -> None:
         """Discard all state when leadership ends. The next leader runs its own comparisons."""
         for node in list(self._states):
-            self._forget(node)
+            self._states.pop(node).job.cancel()
 
-    def _forget(self, node: NodeId) -> None:
-        """Discard the state of ``node`` and cancel its job."""
-        job_id = self._states.pop(node).job_id
-        if job_id is not None:
-            self._cancel_job(job_id)
-
-    def update(self, members: Sequence[MemberView], *, commit_index: int) -> None:
+    def update(self, members: Sequence[MemberView], plan: Plan, *, commit_index: int) -> None:
         """Start the jobs that are due."""
         now = self._clock.monotonic()
-        connected = {member.node for member in members if member.is_connected}
+        connected = {member.node: member for member in members if member.is_connected}
         is_one_away = len(connected) < len(members)
-        gone = self._states.keys() - connected
-        if gone or connected - self._states.keys():  # The set of available sources has changed.
+        # Under full replication, a member's share does not depend on the other members.
+        is_shared = plan.policy.replicas is not None
+        stuck = [n for n, one in connected.items() if is_shared and self._is_stuck(one, now)]
+        has_new_shares = is_shared and (plan, stuck) != (self._plan, self._stuck)
+        if has_new_shares or connected.keys() != self._states.keys():
             for state in self._states.values():
-                state.retry_soon(now)
-        for node in gone:
-            self._forget(node)
-        for member in members:
-            if not member.is_connected:
-                continue
-            state = self._states.setdefault(member.node, _ResyncState())
-            if state.compared_at is not None and not _is_comparison_valid(state, member):
-                state.compared_at = None
-                state.retry_soon(now)
-            if state.job_id is not None and member.inventory_generation != state.job_generation:
-                # The job's peer process may have died silently, and the job would wait until its
-                # deadline.
-                state.job_generation = member.inventory_generation
-                self._cancel_job(state.job_id)
+                state.retry_soon()
+        self._plan, self._stuck = plan, stuck
+        for node in sorted(self._states.keys() - connected):
+            self._states.pop(node).job.cancel()
+        for node, member in connected.items():
+            if node not in self._states:
+                self._states[node] = _ResyncState(JobSlot(self._jobs), self._attempt(member, now))
+            state = self._states[node]
+            self._invalidate(member, state)
             state.record_missing(member, now, commit_index)
-            state.is_explained = member.is_disk_low or member.misses_only_lost or is_one_away
-            if not member.blobs_owed and not self._needs_comparison(state, now):
-                state.failures = 0  # No further job will run that could reset the count.
+            state.record_lost(member)
+            state.is_explained = member.is_disk_low or is_one_away
+            needs_comparison = self._needs_comparison(state, now)
+            if state.missing_since is None and not member.backlog.is_due and not needs_comparison:
+                state.failures, state.error = 0, ""  # No further job may run that would reset them.
+                if not state.is_rebuild_due(now):
+                    state.retry_soon()
             if self._is_due(member, state, now):
                 self._start(member, state, now)
 
@@ -263,87 +268,114 @@ class ResyncScheduler:
         """Invalidate the comparisons of ``nodes``, including running ones, which keep copying."""
         for node in self._states.keys() & nodes:
             state = self._states[node]
-            state.compared_at, state.job_compares = None, False
-            state.retry_soon(self._clock.monotonic())
+            state.comparison, state.attempt.counts_as_comparison = None, False
+            state.retry_soon()
 
     def shorten_backoff(self) -> None:
         """Shorten the back-off of failed jobs, because a client is waiting."""
         for state in self._states.values():
-            state.retry_at = min(state.retry_at, state.ended + _CLIENT_WAITING_RETRY_S)
+            state.retry_s_max = _CLIENT_WAITING_RETRY_S
+
+    def _is_stuck(self, member: MemberView, now: float) -> bool:
+        state = self._states.get(member.node)
+        has_stopped = state is not None and (bool(state.error) or state.silent_s(now) >= _STUCK_S)
+        return member.backlog.is_due and (has_stopped or not member.is_caught_up)
+
+    def _invalidate(self, member: MemberView, state: _ResyncState) -> None:
+        """Discard a comparison, and cancel a job, that recent changes have outdated."""
+        if state.comparison is not None and not _is_comparison_valid(state, member):
+            state.comparison = None
+            state.retry_soon()
+        attempt, plan = state.attempt, self._plan
+        # The job's peer process may have died silently, and the job would wait until its deadline.
+        has_restarted = member.inventory_generation != attempt.member.inventory_generation
+        # A second loss must take priority at once.
+        has_new_share = plan.policy.replicas and plan != attempt.plan and not attempt.compares
+        if (has_restarted or has_new_share) and not attempt.is_cancelled:
+            attempt.is_cancelled = True
+            state.job.cancel()
 
     def _needs_comparison(self, state: _ResyncState, now: float) -> bool:
-        return state.compared_at is None or now - state.compared_at >= self._compare_period_s
+        return state.comparison is None or now - state.comparison.ended_at >= self._compare_period_s
 
     def _is_due(self, member: MemberView, state: _ResyncState, now: float) -> bool:
-        if state.job_id is not None or now < state.retry_at:
+        if state.job.is_running or not state.retry.is_due(now, pause_s_max=state.retry_s_max):
             return False
         if not member.is_caught_up or not member.is_fit:
             return False
-        running = sum(
-            other.job_id is not None and now - other.started < _LONG_JOB_S
-            for other in self._states.values()
+        if not self._needs_comparison(state, now):
+            return state.is_repair_due(member, now)
+        running = (other.attempt for other in self._states.values() if other.job.is_running)
+        return (
+            sum(one.compares and now - one.started_at < _LONG_JOB_S for one in running) < _JOBS_MAX
         )
-        needs_copy = (
-            state.missing_since is not None and now - state.missing_since >= _LATE_REPLICA_S
-        )
-        # A good replica may be rebuilt from several corrupt ones.
-        needs_copy |= member.misses_only_lost and now - state.ended >= state.lost_pause_s
-        low_disk_pause_s = _RETRY_S_MAX if member.blobs_owed <= _FEW_BLOBS else _LOW_RETRY_S
-        is_paused = member.is_disk_low and now - state.ended < low_disk_pause_s
-        return running < _JOBS_MAX and (
-            (needs_copy and not is_paused) or self._needs_comparison(state, now)
-        )
+
+    def _attempt(self, member: MemberView, now: float) -> _Attempt:
+        return _Attempt(member, self._plan, started_at=now, reported_at=now, rate=RecentRate(now))
 
     def _start(self, member: MemberView, state: _ResyncState, now: float) -> None:
-        is_full = self._needs_comparison(state, now)
-
-        def ended(is_done: bool, values: dict[str, Any]) -> None:
-            failed = values.get("failed", 0) if is_done else 0
-            why = values.get(
-                "error",
-                f"no holder could supply {failed} blobs, or the member has no space for them",
-            )
-            is_trouble = not is_done or (failed and not state.is_explained)
-            state.job_id = None
-            state.record_end(why if is_trouble else None, self._clock.monotonic())
-            # Blobs that could not be copied are listed as missing, so another comparison would find
-            # nothing new.
-            if state.job_compares and is_done:
-                state.compared_at, state.compared_as = self._clock.monotonic(), member
-            if not is_done:
-                state.lost_pause_s = 0.0
-            if failed:
-                state.missing_since = float("-inf")  # These replicas are not merely late writes.
-                state.commit_samples.clear()
-            if is_done and not failed:
-                log.info("core.resync.done", member=member.node, full=is_full, **values)
-                state.pause_s = _RETRY_S
-                state.retry_at = 0.0 if is_full else self._clock.monotonic() + _LATE_REPLICA_S
-                return
-            state.retry_at = self._clock.monotonic() + state.pause_s
-            state.pause_s = min(2 * state.pause_s, _RETRY_S_MAX)
-            log.warning("core.resync.failed", member=member.node, why=why)
-
-        state.started, state.job_compares = now, is_full
-        state.job_generation = member.inventory_generation
-        state.rate, state.reported_at, state.job_had_low_disk = (
-            RecentRate(now),
-            now,
-            member.is_disk_low,
+        compares, conditions = self._needs_comparison(state, now), self._plan.conditions
+        replaced = (node for node in self._stuck[:_STUCK_MAX] if node != member.node)
+        # Only under full replication does a repair follow the comparison in the same job.
+        retries_lost = self._plan.policy.replicas is None if compares else state.is_rebuild_due(now)
+        job = ResyncMember(
+            node=member.node,
+            conditions=replace(conditions, full=(*conditions.full, *replaced)),
+            compares=compares,
+            retries_lost=retries_lost,
         )
-        state.job_id = self._start_job("resync", {"node": member.node, "full": is_full}, ended)
-        if state.job_id is None:
-            state.retry_at = now + _RETRY_S
-        else:
-            if member.misses_only_lost:
-                state.lost_pause_s = max(_LOST_RETRY_TIMES * state.lost_pause_s, _LOST_RETRY_S)
-            log.info("core.resync.started", member=member.node, full=is_full)
+        if not state.job.start(job, partial(self._ended, state, job), partial(self._note, state)):
+            return
+        state.attempt, state.retry_s_max = self._attempt(member, now), inf
+        state.attempt.compares = state.attempt.counts_as_comparison = compares
+        if retries_lost and state.lost.blobs:
+            state.lost_pause_s = max(_LOST_RETRY_TIMES * state.lost_pause_s, _LOST_RETRY_S)
+        log.info("core.resync.started", member=member.node, full=compares)
 
-    def progress(self, job_id: int, values: dict[str, Any]) -> None:
-        """Record the progress of a running job."""
-        for state in self._states.values():
-            if state.job_id == job_id:
-                state.note(values, self._clock.monotonic())
+    def _note(self, state: _ResyncState, counts: Counts) -> None:
+        attempt, now = state.attempt, self._clock.monotonic()
+        if counts.bytes_done > attempt.counts.bytes_done:
+            self.copied_at, state.error = now, ""
+        attempt.counts, attempt.reported_at = counts, now
+        attempt.rate.note(counts.bytes_done, now)
+
+    def _ended(self, state: _ResyncState, job: ResyncMember, outcome: Counts | JobFailed) -> None:
+        attempt = state.attempt
+        now = attempt.ended_at = self._clock.monotonic()
+        if isinstance(outcome, JobFailed):
+            if job.retries_lost:
+                state.lost_pause_s = 0.0
+            if not attempt.is_cancelled:
+                self._failed(state, str(outcome), is_explained=False)
+            return
+        if job.retries_lost:
+            state.lost_tried_at = now
+        # Blobs that could not be copied are known to be missing, so another comparison would find
+        # nothing new.
+        if attempt.counts_as_comparison:
+            state.comparison = attempt
+        if failed := outcome.failed:
+            state.missing_since = -inf  # These replicas are not merely late writes.
+            state.commit_samples.clear()
+            why = f"no holder could supply {failed} blobs, or the member has no space for them"
+            self._failed(state, why, is_explained=state.is_explained)
+            return
+        figures = {name: getattr(outcome, name) for name in _SHOWN}
+        log.info("core.resync.done", member=job.node, full=job.compares, failed=0, **figures)
+        state.failures, state.error = 0, ""
+        if outcome.blobs_total or job.compares or attempt.plan.policy.replicas is None:
+            state.retry.reset()
+        else:  # The remaining work is the share of other members.
+            state.retry.fail(now)
+
+    def _failed(self, state: _ResyncState, why: str, *, is_explained: bool) -> None:
+        attempt = state.attempt
+        if not state.failures:
+            state.failing_since = attempt.ended_at
+        state.error = "" if attempt.counts.bytes_done else why
+        state.failures = state.failures + 1 if state.error and not is_explained else 0
+        state.retry.fail(attempt.ended_at)
+        log.warning("core.resync.failed", member=attempt.member.node, why=why)
 
     # --- Status -----------------------------------------------------------------------------------
     def warnings(self) -> list[str]:
@@ -351,9 +383,9 @@ class ResyncScheduler:
         now, lines = self._clock.monotonic(), []
         for node, state in self._states.items():
             name = name_of(node)
-            if state.job_id is not None and now - state.reported_at >= STALLED_S:
+            if state.silent_s(now) >= STALLED_S:
                 lines.append(
-                    f"the resync of {name} has not moved for {now - state.reported_at:.0f} s: "
+                    f"the resync of {name} has not moved for {state.silent_s(now):.0f} s: "
                     "unless another line names a cause, "
                     f"restart {name}, and if that does not help the leader; report it with their "
                     "logs"
@@ -372,14 +404,14 @@ class ResyncScheduler:
             node: state.error for node, state in self._states.items() if state.keeps_failing(now)
         }
 
+    def last_error(self) -> str:
+        """Return why some member's last job achieved nothing, or ""."""
+        return next((state.error for state in self._states.values() if state.error), "")
+
     def is_compared(self, member: MemberView) -> bool:
-        """Return whether the member's list of missing replicas is complete. A learner has none."""
+        """Return whether the catalog's account of the member's replicas can be trusted."""
         state = self._states.get(member.node) if member.is_listed else None
-        return (
-            state is not None
-            and state.compared_at is not None
-            and _is_comparison_valid(state, member)
-        )
+        return state is not None and _is_comparison_valid(state, member)
 
     def is_in_sync(self, member: MemberView) -> bool:
         """Return whether the member is in sync.
@@ -389,34 +421,33 @@ class ResyncScheduler:
         """
         if not self.is_compared(member) or not member.is_up_to_date:
             return False
-        missing_since = None if member.misses_only_lost else self._states[member.node].missing_since
+        if not member.blobs_owed or member.misses_only_lost:
+            return True
+        missing_since = self._states[member.node].missing_since
         return (
             missing_since is None or self._clock.monotonic() - missing_since <= _IN_SYNC_MISSING_S
         )
 
-    def resync(self, node: NodeId) -> dict[str, Any] | None:
+    def resync(self, node: NodeId) -> ResyncProgress | None:
         """Return the progress and rate of the running resync of ``node``, or None."""
         state = self._states.get(node)
-        if state is None or state.job_id is None or "bytes_done" not in state.progress:
+        if state is None or not state.job.is_running or not state.attempt.counts.blobs_total:
             return None
-        shown = {name: state.progress.get(name) for name in _SHOWN}
-        return {**shown, "bytes_s": round(state.rate.bytes_s(self._clock.monotonic()))}
+        figures = {name: getattr(state.attempt.counts, name) for name in _SHOWN}
+        bytes_s = state.attempt.rate.bytes_s(self._clock.monotonic())
+        return ResyncProgress(**figures, bytes_s=round(bytes_s))
 
     def eta_s(self, node: NodeId) -> float | None:
         """Estimate the remaining seconds of the running resync, or return None if unknown."""
-        state = self._states.get(node)
-        if state is None or state.job_id is None:
+        progress = self.resync(node)
+        if progress is None or not progress.bytes_s:
             return None
-        done, total = state.progress.get("bytes_done"), state.progress.get("bytes_total")
-        bytes_s = state.rate.bytes_s(self._clock.monotonic())
-        if not isinstance(done, int) or not isinstance(total, int) or not bytes_s:
-            return None
-        return round((total - done) / bytes_s, 1)
+        return round((progress.bytes_total - progress.bytes_done) / progress.bytes_s, 1)
 
 
 def _is_comparison_valid(state: _ResyncState, member: MemberView) -> bool:
     """Return whether the member cannot have lost replicas silently since its last comparison."""
-    before = state.compared_as
+    before = None if state.comparison is None else state.comparison.member
     return (
         before is not None
         and member.is_fit

@@ -43,7 +43,6 @@ from sos.cluster.peer_state import REPORT_S, ApplyBacklog, PeerState, check_lead
 from sos.cluster.proposer import CoreProposals, Proposer, RemoteOrigin
 from sos.cluster.schedulers.gc_watermark import WatermarkSamples
 from sos.cluster.schedulers.replica_reports import ReplicaReportQueue
-from sos.cluster.schedulers.resync import MemberView, ResyncScheduler
 from sos.link.protocol import Answer
 from sos.link.server import GatewayConnection
 from sos.raft.api import Applied, ProposeOutcome, Refused, RefusedReason, Unknown
@@ -494,25 +493,6 @@ def test_report_overflow_triggers_a_full_comparison() -> None:
     _with_loop(test)
 
 
-# Resync scheduling.
-class Jobs:
-    def __init__(self) -> None:
-        self.started: list[dict[str, Any]] = []
-        self.ended: list[Callable[[bool, dict[str, Any]], None]] = []
-        self.cancelled: list[int] = []
-        self.has_gateway = True
-
-    def start(
-        self, kind: str, arguments: dict[str, Any], ended: Callable[[bool, dict[str, Any]], None]
-    ) -> int | None:
-        if not self.has_gateway:
-            return None
-        assert kind == "resync"
-        self.started.append(arguments)
-        self.ended.append(ended)
-        return len(self.started)
-
-
 def test_own_commands_that_the_catalog_forgot_are_unknown() -> None:
     """A request that is too old to deduplicate may have been applied, so it is not a rejection."""
 
@@ -528,131 +508,6 @@ def test_own_commands_that_the_catalog_forgot_are_unknown() -> None:
             await call
 
     _with_loop(test)
-
-
-def _member(
-    node: NodeId = N2, *, owed: int = 0, connected: bool = True, caught_up: bool = True
-) -> MemberView:
-    return MemberView(
-        node=node,
-        is_connected=connected,
-        is_fit=True,
-        is_caught_up=caught_up,
-        is_up_to_date=caught_up,
-        inventory_generation=0,
-        blobs_owed=owed,
-        bytes_owed=owed,
-    )
-
-
-def test_rate_and_time_left_follow_the_last_half_minute() -> None:
-    """Bytes from an interrupted download count as done but not towards the rate, which can also
-    vary.
-    """
-    clock, jobs = ManualClock(), Jobs()
-    scheduler = ResyncScheduler(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
-    scheduler.update([_member()], commit_index=1)
-
-    for second in range(1, 41):
-        clock.advance(1)
-        scheduler.progress(1, {"bytes_done": 40_000 + 100 * second, "bytes_total": 50_000})
-
-    assert (scheduler.resync(N2) or {})["bytes_s"] == 100
-    assert scheduler.eta_s(N2) == 60.0
-
-
-def test_resync_heartbeats_are_not_progress_and_cause_no_warning() -> None:
-    """Comparing a hundred million blobs takes an hour."""
-    clock, jobs = ManualClock(), Jobs()
-    scheduler = ResyncScheduler(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
-    scheduler.update([_member()], commit_index=1)
-
-    for _ in range(60):
-        clock.advance(60)
-        scheduler.progress(1, {})
-
-    assert (scheduler.warnings(), scheduler.resync(N2)) == ([], None)
-    clock.advance(300)
-    assert len(scheduler.warnings()) == 1
-
-
-def test_failed_resyncs_warn_after_30_s_until_one_makes_progress() -> None:
-    """Attempts fail quickly while members come and go, and the successful one may take an hour."""
-    clock, jobs = ManualClock(), Jobs()
-    scheduler = ResyncScheduler(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
-
-    def fail(times: int, pause_s: float) -> None:
-        for _ in range(times):
-            scheduler.update([_member()], commit_index=1)
-            jobs.ended[-1](False, {"error": "no answer"})
-            scheduler.compare_again({N2})
-            clock.advance(pause_s)
-
-    fail(10, 1.0)
-    assert not scheduler.warnings()
-    fail(2, 15.0)
-    (text,) = scheduler.warnings()
-    assert "12 times in a row (no answer)" in text
-
-    scheduler.update([_member()], commit_index=1)
-    clock.advance(40)
-    scheduler.progress(len(jobs.started), {})
-    assert not scheduler.warnings()
-
-    # The warning must stay during a long pass in which every blob fails, or no alert would fire.
-    scheduler.progress(len(jobs.started), {"blobs_done": 0, "bytes_done": 0, "failed": 9})
-    assert scheduler.warnings()
-    scheduler.progress(len(jobs.started), {"blobs_done": 0, "bytes_done": 100, "failed": 9})
-    assert not scheduler.warnings()
-
-
-def test_member_is_compared_in_full_once_per_connection() -> None:
-    """The full comparison is authoritative. The list of missing replicas only saves time."""
-    clock, jobs = ManualClock(), Jobs()
-    scheduler = ResyncScheduler(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
-
-    scheduler.update([_member(caught_up=False)], commit_index=1)
-    assert jobs.started == []
-    scheduler.update([_member()], commit_index=1)
-    scheduler.update([_member()], commit_index=1)
-    assert jobs.started == [{"node": N2, "full": True}]
-    assert not scheduler.is_in_sync(_member())
-    scheduler.progress(1, {"bytes_done": 10, "bytes_total": 30})
-    clock.advance(2)
-    assert scheduler.eta_s(N2) == 4.0
-    jobs.ended[0](True, {})
-    assert scheduler.is_compared(_member())
-    assert scheduler.is_in_sync(_member())
-
-    scheduler.update([_member(owed=5)], commit_index=1)
-    assert len(jobs.started) == 1, "late answers of a write need no resync"
-    clock.advance(1.5)
-    scheduler.update([_member(owed=5)], commit_index=1)
-    assert jobs.started[1] == {"node": N2, "full": False}
-    clock.advance(5)
-    assert not scheduler.is_in_sync(_member(owed=5)), "missing for more than 5 s"
-    jobs.ended[1](False, {"error": "disk"})
-    clock.advance(2)
-    scheduler.update([_member(owed=5)], commit_index=1)
-    assert len(jobs.started) == 3, "a failed job is tried again"
-
-    scheduler.update([_member(connected=False)], commit_index=1)
-    scheduler.update([_member()], commit_index=1)
-    assert jobs.started[3]["full"], "compared in full after every connection"
-
-
-def test_resync_needs_a_gateway_and_a_new_leader_compares_again() -> None:
-    """A resync needs gateway 0, and a new leader does not trust earlier comparisons."""
-    clock, jobs = ManualClock(), Jobs()
-    scheduler = ResyncScheduler(clock=clock, start_job=jobs.start, cancel_job=jobs.cancelled.append)
-    jobs.has_gateway = False
-    scheduler.update([_member()], commit_index=1)
-    jobs.has_gateway = True
-    clock.advance(2)
-    scheduler.update([_member()], commit_index=1)
-    jobs.ended[0](True, {})
-    scheduler.reset()
-    assert not scheduler.is_compared(_member())
 
 
 # The GC watermark, digests and messages.

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass, field, replace
-from typing import Any, cast
+from dataclasses import replace
+from typing import cast
 
 import pytest
 
 from sos.base.clock import ManualClock
 from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.placement import PlacementPolicy
 from sos.catalog.store.catalog_store import CatalogStore
+from sos.cluster.health.status_types import ResyncProgress
 from sos.cluster.schedulers.log_holds import LogHolds
-from sos.cluster.schedulers.resync import MemberView, ResyncScheduler
+from sos.cluster.schedulers.resync import MemberView, Plan, ResyncScheduler
 from sos.raft.node import RaftNode
+from sos.workers.repair.messages import Backlog, Counts, Lost
+from tests.support.job_gateway import JobGateway
 
 N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")
 BACK = MemberView(
@@ -28,34 +31,35 @@ BACK = MemberView(
 )
 
 
-@dataclass
+def missing(count, **fields):
+    return replace(BACK, blobs_owed=count, backlog=Backlog(is_due=True), **fields)
+
+
+def missing_lost(count):
+    return replace(BACK, blobs_owed=count, backlog=Backlog(lost=Lost(count)))
+
+
 class Harness:
     """A resync scheduler and a record of the jobs that it starts."""
 
-    clock: ManualClock = field(default_factory=ManualClock)
-    started: list[dict[str, Any]] = field(default_factory=list)
-    cancelled: list[int] = field(default_factory=list)
-    ends: list[Callable[[bool, dict[str, Any]], None]] = field(default_factory=list)
+    def __init__(self, replicas=None):
+        self.clock, self.gateway = ManualClock(), JobGateway()
+        self.scheduler = ResyncScheduler(clock=self.clock, jobs=self.gateway.jobs)
+        self.plan = Plan(policy=PlacementPolicy(replicas=replicas))
 
-    def __post_init__(self) -> None:
-        self.scheduler = ResyncScheduler(
-            clock=self.clock, start_job=self._start, cancel_job=self.cancelled.append
-        )
+    @property
+    def started(self):
+        return [{"node": job.node, "full": job.compares} for job in self.gateway.started]
 
-    def _start(
-        self,
-        kind: str,
-        arguments: dict[str, Any],
-        ended: Callable[[bool, dict[str, Any]], None],
-    ) -> int:
-        assert kind == "resync"
-        self.started.append(arguments)
-        self.ends.append(ended)
-        return len(self.started)
+    def finish(self, index=-1, **counts):
+        self.gateway.finish(Counts(**counts), index)
 
-    def update(self, *members: MemberView, after_s: float = 0.5) -> None:
+    def update(self, *members, after_s=0.5):
+        """Return whether a job has started."""
+        count = len(self.gateway.started)
         self.clock.advance(after_s)
-        self.scheduler.update(members, commit_index=1)
+        self.scheduler.update(members, self.plan, commit_index=1)
+        return len(self.gateway.started) > count
 
 
 def test_each_connection_is_compared_in_full_once() -> None:
@@ -64,7 +68,7 @@ def test_each_connection_is_compared_in_full_once() -> None:
     harness.update(BACK)
     assert harness.started == [{"node": N2, "full": True}]
     assert not harness.scheduler.is_in_sync(BACK)
-    harness.ends[0](True, {"failed": 0})
+    harness.finish()
     assert harness.scheduler.is_in_sync(BACK)
     harness.update(BACK)
     harness.update(BACK, after_s=100)
@@ -83,7 +87,7 @@ def test_a_learner_is_never_in_sync() -> None:
     """
     harness, learner = Harness(), replace(BACK, is_listed=False)
     harness.update(learner)
-    harness.ends[0](True, {"failed": 0})
+    harness.finish()
     harness.update(learner)
 
     assert not harness.scheduler.is_compared(learner)
@@ -96,14 +100,14 @@ def test_running_comparison_does_not_count_as_a_new_one() -> None:
     harness = Harness()
     harness.update(BACK)
     harness.scheduler.compare_again({N2})
-    harness.ends[0](True, {"failed": 0})
+    harness.finish()
     assert not harness.scheduler.is_compared(BACK)
 
     harness.update(BACK)
-    harness.ends[1](True, {"failed": 0})
+    harness.finish()
 
     assert harness.scheduler.is_compared(BACK)
-    assert not harness.cancelled
+    assert not harness.gateway.cancelled
 
 
 def test_long_resyncs_do_not_block_other_members() -> None:
@@ -131,7 +135,7 @@ def test_a_member_whose_gateway_died_is_compared_again() -> None:
     """A gateway's unsent reports, including those of lost replicas, die with it."""
     harness = Harness()
     harness.update(BACK)
-    harness.ends[0](True, {"failed": 0})
+    harness.finish()
     harness.update(replace(BACK, is_fit=False))
     assert not harness.scheduler.is_in_sync(BACK)
 
@@ -146,13 +150,13 @@ def test_new_inventory_generation_invalidates_a_comparison() -> None:
     doubted = replace(BACK, inventory_generation=1)
     harness.update(BACK)
     harness.update(doubted)  # The first comparison is still running.
-    harness.ends[0](True, {"failed": 0})
+    harness.finish()
     assert not harness.scheduler.is_compared(doubted)
     assert not harness.scheduler.is_in_sync(doubted)
     harness.update(doubted)
     assert harness.started[1:] == [{"node": N2, "full": True}]
 
-    harness.ends[1](True, {"failed": 0})
+    harness.finish()
     harness.update(doubted)
 
     assert harness.scheduler.is_in_sync(doubted)
@@ -168,13 +172,13 @@ def test_a_comparison_with_a_process_that_is_gone_ends_at_once() -> None:
     harness.update(BACK)
     harness.update(restarted)
     harness.update(restarted)
-    assert harness.cancelled == [1]
-    harness.ends[0](False, {"error": "cancelled"})
+    assert len(harness.gateway.cancelled) == 1
+    harness.gateway.fail("cancelled")
 
     harness.update(restarted, after_s=1.5)
 
     assert harness.started[1:] == [{"node": N2, "full": True}]
-    assert harness.cancelled == [1]
+    assert len(harness.gateway.cancelled) == 1
 
 
 def test_in_sync_needs_a_member_that_keeps_up() -> None:
@@ -183,7 +187,7 @@ def test_in_sync_needs_a_member_that_keeps_up() -> None:
     behind = replace(BACK, is_up_to_date=False)
     harness.update(behind)
     assert len(harness.started) == 1
-    harness.ends[0](True, {"failed": 0})
+    harness.finish()
     assert harness.scheduler.is_compared(behind)
     assert not harness.scheduler.is_in_sync(behind)
 
@@ -191,10 +195,10 @@ def test_in_sync_needs_a_member_that_keeps_up() -> None:
 def test_member_missing_only_lost_blobs_is_in_sync() -> None:
     """A blob that is corrupt on every member must not block upgrades or membership changes."""
     harness = Harness()
-    owing = replace(BACK, blobs_owed=1)
-    lost = replace(owing, misses_only_lost=True)
+    owing = missing(1)
+    lost = missing_lost(1)
     harness.update(owing)
-    harness.ends[0](True, {"failed": 1})
+    harness.finish(failed=1)
     harness.update(owing)
     assert not harness.scheduler.is_in_sync(owing)
 
@@ -211,12 +215,12 @@ def test_lost_blob_is_retried_at_once_and_the_member_stays_in_sync() -> None:
     """A rebuild from corrupt replicas must not wait for the hourly comparison."""
     harness = Harness()
     harness.update(BACK)
-    harness.ends[0](True, {"failed": 0})
+    harness.finish()
 
     for count in (1, 2):
-        lost = replace(BACK, blobs_owed=count, misses_only_lost=True)
-        harness.update(lost)
-        harness.ends[count](True, {"failed": count})
+        lost = missing_lost(count)
+        harness.update(lost, after_s=1)
+        harness.finish(failed=count)
         assert harness.scheduler.is_in_sync(lost)
         harness.update(lost, after_s=50)
 
@@ -225,12 +229,11 @@ def test_lost_blob_is_retried_at_once_and_the_member_stays_in_sync() -> None:
 
 def test_lost_blob_is_retried_with_back_off() -> None:
     """An attempt that hit a read error or a full disk is retried before the hourly comparison."""
-    harness, lost = Harness(), replace(BACK, blobs_owed=1, misses_only_lost=True)
+    harness, lost = Harness(), missing_lost(1)
     minutes = []
     for minute in range(150):
-        harness.update(lost, after_s=60)
-        if harness.ends:
-            harness.ends.pop()(True, {"failed": 1})
+        if harness.update(lost, after_s=60):
+            harness.finish(failed=1)
             minutes.append(minute)
         assert harness.scheduler.is_in_sync(lost)
 
@@ -243,11 +246,11 @@ def test_job_that_fills_the_disk_does_not_trigger_another() -> None:
     """
     harness = Harness()
     harness.update(BACK)
-    harness.ends[0](True, {"failed": 0})
-    lost = replace(BACK, blobs_owed=1, misses_only_lost=True)
-    harness.update(lost)
+    harness.finish()
+    lost = missing_lost(1)
+    harness.update(lost, after_s=1)
     harness.update(replace(lost, is_disk_low=True))
-    harness.ends[1](True, {"failed": 1})
+    harness.finish(failed=1)
 
     harness.update(lost, after_s=50)
 
@@ -258,22 +261,22 @@ def test_a_new_loss_does_not_wait_for_the_failures_of_earlier_ones() -> None:
     """`sos scrub --now` waits only seconds for the repair before it reports the blob as damaged."""
     harness = Harness()
     harness.update(BACK)
-    harness.ends[0](True, {"failed": 0})
+    harness.finish()
 
     for count in range(1, 7):
-        lost = replace(BACK, blobs_owed=count, misses_only_lost=True)
+        lost = missing_lost(count)
         harness.update(lost)
         harness.update(lost, after_s=1.5)
 
         assert len(harness.started) == 1 + count
-        harness.ends[count](True, {"failed": count})
+        harness.finish(failed=count)
 
 
 def test_every_hour_a_member_is_compared_again_and_stays_in_sync_meanwhile() -> None:
     """This detects replica files that vanished and were not read since."""
     harness = Harness()
     harness.update(BACK)
-    harness.ends[0](True, {"failed": 0})
+    harness.finish()
     harness.update(BACK, after_s=3500)
     assert len(harness.started) == 1
 
@@ -281,7 +284,7 @@ def test_every_hour_a_member_is_compared_again_and_stays_in_sync_meanwhile() -> 
 
     assert harness.started[1] == {"node": N2, "full": True}
     assert harness.scheduler.is_in_sync(BACK)
-    harness.ends[1](True, {"failed": 0})
+    harness.finish()
     harness.update(BACK, after_s=3500)
     assert len(harness.started) == 2
 
@@ -291,10 +294,10 @@ def test_a_job_ends_with_the_connection_it_was_for() -> None:
     harness = Harness()
     harness.update(BACK)
     harness.update(replace(BACK, is_connected=False))
-    assert harness.cancelled == [1]
+    assert len(harness.gateway.cancelled) == 1
     harness.update(BACK)
     harness.scheduler.reset()  # Another node becomes the leader.
-    assert harness.cancelled == [1, 2]
+    assert len(harness.gateway.cancelled) == 2
 
 
 def test_status_reports_resync_progress_and_rate() -> None:
@@ -304,12 +307,12 @@ def test_status_reports_resync_progress_and_rate() -> None:
     harness.update(BACK)
     assert harness.scheduler.resync(N2) is None
     progress = {"blobs_done": 1, "blobs_total": 4, "bytes_done": 100, "bytes_total": 400}
-    harness.scheduler.progress(1, {**progress, "failed": 0})
+    harness.gateway.report(Counts(**progress))
     harness.clock.advance(2)
 
-    assert harness.scheduler.resync(N2) == {**progress, "bytes_s": 50}
+    assert harness.scheduler.resync(N2) == ResyncProgress(**progress, bytes_s=50)
     assert harness.scheduler.eta_s(N2) == 6.0
-    harness.ends[0](True, {"failed": 0})
+    harness.finish()
     assert harness.scheduler.resync(N2) is None
 
 
@@ -317,13 +320,12 @@ def test_lost_blobs_do_not_cause_repeated_comparisons() -> None:
     """The blobs stay listed as missing and are retried with back-off, which a reconnect resets."""
     harness = Harness()
     harness.update(BACK)
-    harness.ends.pop()(True, {"failed": 2})
-    owing = replace(BACK, blobs_owed=2)
+    harness.finish(failed=2)
+    owing = missing(2)
     assert harness.scheduler.is_compared(BACK)
     for _ in range(200):
-        harness.update(owing)
-        if harness.ends:
-            harness.ends.pop()(True, {"failed": 2})
+        if harness.update(owing):
+            harness.finish(failed=2)
     assert not harness.scheduler.is_in_sync(owing)
     assert all(job == {"node": N2, "full": False} for job in harness.started[1:])
     assert 4 <= len(harness.started) <= 8  # 100 s, with back-offs of 1, 2, 4, ... 30 s.
@@ -341,21 +343,20 @@ def test_member_with_a_low_disk_is_retried_rarely(owed: int, times: range) -> No
     """A member reports a low disk up to 25% above its reserve, but accepts blobs above the
     reserve.
     """
-    harness, low = Harness(), replace(BACK, blobs_owed=owed, is_disk_low=True)
+    harness, low = Harness(), missing(owed, is_disk_low=True)
     for _ in range(300):
-        harness.update(low, after_s=1.0)
-        if harness.ends:
-            harness.ends.pop()(True, {"failed": 1})
+        if harness.update(low, after_s=1.0):
+            harness.finish(failed=1)
 
     assert len(harness.started) in times
 
 
 def test_a_member_may_lack_a_blob_for_days() -> None:
     """The back-off must not overflow and crash the leader while a follower's disk stays full."""
-    harness, owing = Harness(), replace(BACK, blobs_owed=1)
+    harness, owing = Harness(), missing(1)
     for _ in range(3000):
         harness.update(owing, after_s=30.0)
-        harness.ends.pop()(True, {"failed": 1})
+        harness.finish(failed=1)
 
     assert len(harness.started) == 3000
 
@@ -364,7 +365,7 @@ def test_a_failed_comparison_is_repeated_in_full() -> None:
     """A failed comparison says nothing about the blobs that it did not reach."""
     harness = Harness()
     harness.update(BACK)
-    harness.ends[0](False, {"error": "connection lost"})
+    harness.gateway.fail("connection lost")
     assert not harness.scheduler.is_compared(BACK)
     harness.update(BACK, after_s=0.1)
     assert len(harness.started) == 1
@@ -372,6 +373,98 @@ def test_a_failed_comparison_is_repeated_in_full() -> None:
     harness.update(BACK, after_s=1.0)
 
     assert harness.started[1] == {"node": N2, "full": True}
+
+
+def test_rate_and_time_left_follow_the_last_half_minute():
+    """Bytes from an interrupted download count as done, but not towards the rate."""
+    harness = Harness()
+    harness.update(BACK)
+    for second in range(1, 41):
+        harness.clock.advance(1)
+        harness.gateway.report(
+            Counts(blobs_total=1, bytes_done=40_000 + 100 * second, bytes_total=50_000)
+        )
+
+    assert (harness.scheduler.resync(N2).bytes_s, harness.scheduler.eta_s(N2)) == (100, 60.0)
+
+
+def test_resync_heartbeats_are_not_progress_and_cause_no_warning():
+    """Comparing a hundred million blobs takes an hour."""
+    harness = Harness()
+    harness.update(BACK)
+    for _ in range(60):
+        harness.clock.advance(60)
+        harness.gateway.report(Counts())
+
+    assert (harness.scheduler.warnings(), harness.scheduler.resync(N2)) == ([], None)
+    harness.clock.advance(300)
+    assert len(harness.scheduler.warnings()) == 1
+
+
+def test_failed_resyncs_warn_after_30_s_until_one_makes_progress():
+    """Attempts fail quickly while members come and go, and the successful one may take an hour."""
+    harness = Harness()
+    scheduler, gateway = harness.scheduler, harness.gateway
+
+    def fail(times, pause_s):
+        for _ in range(times):
+            harness.update(BACK, after_s=pause_s)
+            gateway.fail("no answer")
+            scheduler.compare_again({N2})
+
+    fail(10, 1.0)
+    assert not scheduler.warnings()
+    fail(2, 15.0)
+    assert "12 times in a row (no answer)" in str(scheduler.warnings())
+
+    harness.update(BACK, after_s=1)
+    harness.clock.advance(40)
+    gateway.report(Counts())
+    assert not scheduler.warnings()
+
+    # The warning must stay during a long pass in which every blob fails, or no alert would fire.
+    gateway.report(Counts(failed=9))
+    assert scheduler.warnings()
+    gateway.report(Counts(failed=9, bytes_done=100))
+    assert not scheduler.warnings()
+
+
+def test_late_replicas_need_no_resync_and_old_ones_end_the_sync():
+    harness = Harness()
+    harness.update(BACK)
+    harness.finish()
+
+    assert not harness.update(missing(5), after_s=2)
+    assert harness.update(missing(5), after_s=1.5)
+    assert harness.scheduler.is_in_sync(missing(5))
+    harness.clock.advance(5)
+    assert not harness.scheduler.is_in_sync(missing(5))
+
+
+def test_resync_needs_a_gateway_and_a_new_leader_compares_again():
+    harness = Harness()
+    harness.gateway.is_connected = False
+    assert not harness.update(BACK)
+    harness.gateway.is_connected = True
+    assert harness.update(BACK)
+    harness.finish()
+    harness.scheduler.reset()
+    assert not harness.scheduler.is_compared(BACK)
+
+
+def test_others_stand_in_for_a_failing_member_and_a_new_plan_restarts_them():
+    harness, members = Harness(replicas=2), (missing(0, node=N1), missing(0))
+    for failed in (0, 1):
+        harness.update(*members, after_s=1)
+        harness.finish(-2, failed=failed)
+        harness.finish(-1)
+
+    harness.update(*members, after_s=1)
+    assert {job.node: job.conditions.full for job in harness.gateway.started} == {N1: (), N2: (N1,)}
+
+    harness.plan = Plan(policy=PlacementPolicy(replicas=3))
+    harness.update(*members)
+    assert len(harness.gateway.cancelled) == 2
 
 
 # --- Log holds for snapshot transfers -------------------------------------------------------------
@@ -457,10 +550,10 @@ def test_comparison_does_not_outlive_the_replication_mode(ends_before_the_change
     harness.update(BACK)
     if not ends_before_the_change:
         harness.update(changed)
-    harness.ends[0](True, {"failed": 0})
+    harness.finish()
 
     assert not harness.scheduler.is_compared(changed)
     harness.update(changed)
-    harness.ends[1](True, {"failed": 0})
+    harness.finish()
     assert harness.started[1] == {"node": N2, "full": True}
     assert harness.scheduler.is_compared(changed)

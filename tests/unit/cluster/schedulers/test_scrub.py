@@ -173,9 +173,7 @@ def test_scrub_state_is_broadcast_on_change_and_periodically() -> None:
 def test_removal_check_reports_repairs_after_the_scrub() -> None:
     """During the repairs, the check reports their number instead of "MiB read 0"."""
     harness = Harness()
-    resync_scheduler = ResyncScheduler(
-        clock=harness.clock, start_job=lambda *_: None, cancel_job=lambda _: None
-    )
+    resync_scheduler = ResyncScheduler(clock=harness.clock, jobs=JobGateway().jobs)
     look, members = RemovalCheck(resync_scheduler, harness.scrubs), MemberList(members=())
     look.state("n2", members)
     look.begin({N1})

@@ -8,7 +8,8 @@ from hypothesis import strategies as st
 from sos.catalog.placement import Placement
 from sos.catalog.schema.placement import NodePlacement, PlacementPolicy
 from sos.raft.member_list import RaftMember
-from sos.workers.balance_plan import Planner
+from sos.workers.repair.messages import Conditions
+from sos.workers.repair.plan import Planner
 
 NODES = [f"n{number}@{number:016x}" for number in range(6)]
 BLOBS = [random.Random(seed).randbytes(16) for seed in range(200)]
@@ -16,7 +17,7 @@ subsets = st.frozensets(st.sampled_from(NODES))
 blobs = st.sampled_from(BLOBS)
 
 
-def placement_of(*, out=(), leaving=(), zones=6):
+def cluster_of(*, out=(), leaving=(), zones=6, replicas=3):
     entries = tuple(
         NodePlacement(name=f"n{number}", zone=f"z{number % zones}", is_out=node in out)
         for number, node in enumerate(NODES)
@@ -25,14 +26,12 @@ def placement_of(*, out=(), leaving=(), zones=6):
         RaftMember(node=node, address="", blob_address="", s3_address="", leaving=node in leaving)
         for node in NODES
     ]
-    return Placement(PlacementPolicy(replicas=3, nodes=entries), members)
+    return PlacementPolicy(replicas=replicas, nodes=entries), members
 
 
 def planner_of(*, down=(), full=(), **placement):
     reachable = set(NODES) - set(down)
-    return Planner(
-        placement_of(**placement), members=set(NODES), reachable=reachable, full=set(full)
-    )
+    return Planner(*cluster_of(**placement), Conditions(tuple(reachable), tuple(full)))
 
 
 @given(blobs, subsets, subsets, subsets, subsets)
@@ -47,14 +46,16 @@ def test_trim_leaves_three_reachable_replicas_that_count(blob, holders, down, ou
 def test_a_move_ends_at_the_targets(blob, holders, zones):
     planner = planner_of(zones=zones)
     holders |= set(planner.move_targets(blob, holders))
-    assert set(planner.trim(blob, holders).kept) == set(placement_of(zones=zones).targets(blob))
+    assert set(planner.trim(blob, holders).kept) == set(
+        Placement(*cluster_of(zones=zones)).targets(blob)
+    )
 
 
 @given(blobs, subsets.filter(bool), subsets)
 def test_full_members_get_nothing_and_moves_come_to_rest(blob, holders, full):
     planner = planner_of(full=full, zones=3)
     added = set(planner.move_targets(blob, holders))
-    assert not full & {*added, *planner.repair_targets(blob, holders, set())}
+    assert not full & {*added, *planner.repair_targets(blob, holders)}
     assert not planner.move_targets(blob, planner.trim(blob, holders | added).kept)
 
 
@@ -62,14 +63,14 @@ def test_repair_starts_only_when_the_holder_is_out_and_uses_all_survivors():
     lost, holders = NODES[:1], NODES[:3]
     assert not planner_of(down=lost).shortfall(holders)
     planner = planner_of(down=lost, out=lost)
-    chosen = {tuple(planner.repair_targets(blob, holders, set())) for blob in BLOBS}
+    chosen = {tuple(planner.repair_targets(blob, holders)) for blob in BLOBS}
     assert chosen == {(node,) for node in NODES[3:]}
 
 
 def test_repair_fills_the_missing_zone():
     planner = planner_of(zones=3)
     for blob in BLOBS:
-        assert planner.repair_targets(blob, NODES[:2], set()) in ([NODES[2]], [NODES[5]])
+        assert planner.repair_targets(blob, NODES[:2]) in ([NODES[2]], [NODES[5]])
 
 
 def test_blobs_that_cannot_be_repaired_have_a_reason():
@@ -77,3 +78,29 @@ def test_blobs_that_cannot_be_repaired_have_a_reason():
     assert "no holder" in planner_of(down=NODES[:2]).obstacle(NODES[:2])
     assert "fewer than 3" in planner_of(down=NODES[2:]).obstacle(NODES[:2])
     assert planner_of().obstacle(()) is None
+
+
+def test_replicas_in_one_zone_spread_when_the_other_returns():
+    holders, other_zone = [NODES[0], NODES[2]], set(NODES[1::2])
+    assert not planner_of(replicas=2, zones=2, down=other_zone).candidates(holders)
+    planner = planner_of(replicas=2, zones=2)
+    for blob in BLOBS:
+        added = planner.repair_targets(blob, holders)
+        kept, dropped = planner.trim(blob, [*holders, *added])
+        assert (len(other_zone.intersection(kept)), len(dropped)) == (1, 1)
+
+
+@given(blobs, subsets, subsets, subsets, st.integers(1, 6))
+def test_repair_comes_to_rest(blob, holders, down, full, zones):
+    planner = planner_of(down=down, full=full, zones=zones)
+    for _ in range(3):
+        changed = {*planner.repair_targets(blob, holders), *planner.trim(blob, holders).dropped}
+        holders ^= changed & planner.candidates(holders)
+    assert not planner.candidates(holders)
+
+
+@given(blobs, subsets, subsets, subsets)
+def test_all_means_every_staying_member_and_no_drop(blob, holders, down, leaving):
+    planner = planner_of(replicas=None, down=down, leaving=leaving)
+    assert planner.repair_targets(blob, holders) == set(NODES) - leaving - holders
+    assert not planner.trim(blob, holders).dropped

@@ -1,0 +1,117 @@
+"""The repair engine's jobs and orders, and their reports. Pure.
+
+``Order`` and ``Counts`` travel between nodes of different releases, so a new field needs a default.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from msgspec import Struct
+
+from sos.catalog.schema.model import NodeId
+from sos.link.jobs import Job
+
+
+class Conditions(Struct, frozen=True):
+    """What a plan depends on besides the catalog, as the leader sees it."""
+
+    reachable: tuple[NodeId, ...] = ()
+    full: tuple[NodeId, ...] = ()  # The next member in a blob's ranking stands in for these.
+    learners: tuple[NodeId, ...] = ()
+
+
+class Task(StrEnum):
+    COMPARE = "compare"  # Correct the holder lists from the member's files.
+    REPAIR = "repair"  # Pull missing replicas, and drop surplus ones.
+    REBALANCE = "rebalance"  # Pull the blobs of which the member is a target.
+
+
+class Order(Struct, frozen=True, kw_only=True):
+    """A task for one member, over the blobs with ids above ``after`` and up to ``through``."""
+
+    task: Task
+    conditions: Conditions
+    after: bytes = b""
+    through: bytes
+    # Either of these narrows the range: to some holder sets, or to the member's missing-replica
+    # rows.
+    sets: tuple[tuple[NodeId, ...], ...] = ()
+    reads_rows: bool = False
+    retries_lost: bool = False  # Also try the blobs without a holder.
+
+
+class Counts(Struct, kw_only=True):
+    """How far a member has come with an order, or with all orders of a job."""
+
+    examined: int = 0
+    blobs_total: int = 0  # The blobs that need work. One that is deleted meanwhile does not count.
+    bytes_total: int = 0
+    blobs_done: int = 0
+    bytes_done: int = 0  # This includes the downloads in progress.
+    failed: int = 0
+    failed_blob: bytes = b""  # One of those that failed.
+
+    def __add__(self, other: Counts) -> Counts:
+        return Counts(
+            examined=self.examined + other.examined,
+            blobs_total=self.blobs_total + other.blobs_total,
+            bytes_total=self.bytes_total + other.bytes_total,
+            blobs_done=self.blobs_done + other.blobs_done,
+            bytes_done=self.bytes_done + other.bytes_done,
+            failed=self.failed + other.failed,
+            failed_blob=self.failed_blob or other.failed_blob,
+        )
+
+
+class ResyncMember(Job[Counts, Counts], frozen=True):
+    """Have one member do its share of the repair, or have its inventory compared."""
+
+    node: NodeId
+    conditions: Conditions
+    compares: bool = False
+    retries_lost: bool = False
+
+
+class Lost(Struct, frozen=True):
+    """Some blobs that have no holder. The other fields tell such groups of equal size apart."""
+
+    blobs: int = 0
+    size_bytes: int = 0
+    first: bytes = b""
+
+
+class Backlog(Struct, frozen=True):
+    """The work that may fall to one member. Only ``lost`` concerns blobs without a holder."""
+
+    is_due: bool = False  # Some of the work is too old to be a write that is still completing.
+    from_index: int = 0  # None of the work is older than this log index.
+    lost: Lost = Lost()
+
+
+class Tally(Struct, frozen=True, kw_only=True):
+    """The cluster's figures for one phase: repair, trim or rebalance."""
+
+    phase: str
+    blobs_done: int = 0
+    blobs_total: int = 0
+    bytes_done: int = 0
+    bytes_total: int = 0
+    last_error: str = ""
+
+
+class Survey(Struct, frozen=True):
+    backlogs: dict[NodeId, Backlog]
+    tally: Tally | None = None  # Under full replication, only the members have figures.
+
+
+class WatchReplicas(Job[Survey, None], frozen=True):
+    """Survey the holder sets and run the rebalancing passes, until the job is cancelled."""
+
+    conditions: Conditions
+
+
+def describe_failure(blob: bytes) -> str:
+    return (
+        f"blob {blob.hex()} could not be copied or verified: the logs of the members have the cause"
+    )

@@ -1,0 +1,162 @@
+"""Sends the leader's orders to the members, and carries out those that this node receives.
+
+``POST /range`` takes an ``Order``. Each piece of the response is a ``_Reply``, and closing the
+connection cancels the work. A member of an older release lacks the route, so the leader walks the
+range for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from copy import copy
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from msgspec import DecodeError, Struct, msgpack
+
+from sos.base.checksum import crc64nvme
+from sos.base.errors import Corruption, DiskFull, OutcomeUnknown, Unavailable
+from sos.base.node_id import name_of
+from sos.base.telemetry import log
+from sos.blob.rpc.errors import Damaged, NotHere, PeerRefused
+from sos.blob.rpc.messages import Status
+from sos.blob.rpc.server import INVENTORY_LIMIT_MAX, receive_ids
+from sos.blob.store.inventory import InventoryCursor
+from sos.catalog.rules.drops import may_have_drops
+from sos.workers.pull_protocol import request_outcomes
+from sos.workers.repair.messages import Counts, Order, Task
+from sos.workers.repair.ranges import MemberFiles, RangeWalk
+
+if TYPE_CHECKING:
+    from sos.base.clock import IdSource
+    from sos.blob.rpc.client import PeerClient
+    from sos.blob.rpc.exchange import PeerExchange
+    from sos.blob.rpc.handshake import PeerAddress
+    from sos.blob.rpc.server import PeerServer
+    from sos.blob.store.files import BlobFiles
+    from sos.catalog.schema.model import NodeId
+    from sos.link.jobs import Report
+    from sos.service.catalog_client import CatalogClient
+    from sos.service.peers import MemberAddresses
+    from sos.workers.replica_drop import ReplicaDropper
+    from sos.workers.resync_pull import Puller
+
+ROUTE: Final = "/range"
+_REPLY_S: Final = 0.5
+_COMPARISON_BYTES: Final = 8
+
+
+class _Reply(Struct):
+    counts: Counts
+    error: str | None = None  # Why the member has given up.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Orders:
+    """Both ends of the route. Every gateway serves it."""
+
+    access: CatalogClient
+    members: MemberAddresses
+    files: BlobFiles
+    peers: PeerClient
+    puller: Puller
+    dropper: ReplicaDropper
+    ids: IdSource
+    self_id: NodeId
+
+    def serve(self, server: PeerServer) -> None:
+        server.add_route("POST", ROUTE, self._receive)
+
+    async def send(self, node: NodeId, order: Order, report: Report[Counts]) -> Counts:
+        """Have ``node`` carry out ``order``, and report each change. Raises: Unavailable."""
+        counts = Counts()
+        try:
+            async with aclosing(self._replies(node, order)) as replies:
+                async for reply in replies:
+                    if reply.counts != counts:
+                        report(counts := reply.counts)
+                    if reply.error is not None:
+                        raise Unavailable(reply.error)
+        except (Unavailable, NotHere, Damaged, DecodeError) as error:
+            if order.task is not Task.COMPARE:
+                log.warning("balance.pull.failed", member=node, why=str(error))
+            raise Unavailable(f"{name_of(node)} could not {order.task}: {error}") from error
+        return counts
+
+    async def _replies(self, node: NodeId, order: Order) -> AsyncGenerator[_Reply, None]:
+        if not (found := self.members.of(frozenset((node,)))):
+            raise Unavailable("it is not a member")
+        member = self._own_files()
+        if node != self.self_id:
+            try:
+                async with (
+                    self.peers.call(found[0], "POST", ROUTE, body=msgpack.encode(order)) as answer,
+                    aclosing(answer.body()) as body,
+                ):
+                    async for piece, _ in body:
+                        yield msgpack.decode(piece, type=_Reply)
+                return
+            except PeerRefused:
+                member = self._older_files(found[0])
+        async with aclosing(self._carry_out(order, member)) as replies:
+            async for reply in replies:
+                yield reply
+
+    async def _receive(self, exchange: PeerExchange) -> None:
+        if (body := await receive_ids(exchange, INVENTORY_LIMIT_MAX)) is None:
+            return
+        try:
+            order = msgpack.decode(body, type=Order)
+        except DecodeError as error:
+            await exchange.answer(Status.BAD_REQUEST, f"invalid order: {error}")
+            return
+        async with aclosing(self._carry_out(order, self._own_files())) as replies:
+            pieces = (msgpack.encode(reply) async for reply in replies)
+            await exchange.answer_body((piece, crc64nvme(piece)) async for piece in pieces)
+
+    async def _carry_out(self, order: Order, member: MemberFiles) -> AsyncGenerator[_Reply, None]:
+        counts = Counts()
+
+        async def walk() -> str | None:
+            try:
+                # A stale view would overlook blobs that the member is listed for but has lost.
+                await self.access.read(lambda _: None)
+                await RangeWalk(order, member, self.access, counts).run()
+            except (Unavailable, OutcomeUnknown, Corruption, DiskFull, OSError) as error:
+                return str(error)
+            return None
+
+        task = asyncio.create_task(walk())
+        try:
+            while not (await asyncio.wait([task], timeout=_REPLY_S))[0]:
+                yield _Reply(copy(counts))
+            yield _Reply(counts, task.result())
+        finally:
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
+
+    def _own_files(self) -> MemberFiles:
+        return MemberFiles(
+            node=self.self_id,
+            absent=self.files.absent,
+            pull=self.puller.pull,
+            verify=partial(self.puller.pull, download=False),
+            drop=self.dropper.drop,
+        )
+
+    def _older_files(self, member: PeerAddress) -> MemberFiles:
+        token = self.ids.random_bytes(_COMPARISON_BYTES).hex()
+        pull = partial(
+            request_outcomes, member, peers=self.peers, puller=self.puller, self_id=self.self_id
+        )
+        return MemberFiles(
+            node=member.node,
+            absent=InventoryCursor(partial(self.peers.inventory, member, comparison=token)).absent,
+            pull=pull,
+            # A release without placement policies cannot verify. A pull corrects the list too.
+            verify=partial(pull, download=not self.access.peek(may_have_drops)),
+            drop=self.dropper.drop,
+        )

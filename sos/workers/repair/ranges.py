@@ -1,0 +1,196 @@
+"""Carries out an order: walks a range of blobs, and changes one member's replicas to fit the plan.
+
+Memory use does not depend on the size of the range.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from sos.base.errors import Unavailable, first_error
+from sos.base.limits import RESYNC_BATCH_BLOBS, RESYNC_BATCH_BYTES
+from sos.catalog.rules.placement import placement_policy
+from sos.catalog.schema.drops import Surplus
+from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
+from sos.catalog.store.views import View
+from sos.workers import unindexed
+from sos.workers.pull_protocol import Outcomes
+from sos.workers.repair.messages import Counts, Order, Task
+from sos.workers.repair.plan import Planner
+from sos.workers.resync_pull import ROWS
+
+if TYPE_CHECKING:
+    from sos.service.catalog_client import CatalogClient
+
+PAGE_PAUSE_S: Final = 0.001  # Leaves half of the gateway's time to clients.
+# Batches in flight. The second keeps the member busy while the first waits for its last blobs.
+_BATCHES_MAX: Final = 2
+
+_Pull = Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes, None]]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MemberFiles:
+    """The operations on one member's replicas. All but ``absent`` update the catalog."""
+
+    node: NodeId
+    absent: Callable[[Sequence[BlobId]], Awaitable[list[BlobId]]]
+    pull: _Pull
+    verify: _Pull
+    drop: Callable[[Sequence[Surplus]], Awaitable[list[Surplus]]]
+
+
+class RangeWalk:
+    """One run of an order, which keeps ``counts`` current. Create it after a read barrier."""
+
+    def __init__(
+        self, order: Order, member: MemberFiles, access: CatalogClient, counts: Counts
+    ) -> None:
+        self._order = order
+        self._member = member
+        self._access = access
+        self._counts = counts
+        self._planner = access.peek(partial(Planner.of, order.conditions))
+        self._replicas = access.peek(placement_policy).replicas
+
+    async def run(self) -> None:
+        """Raises: Unavailable, OutcomeUnknown. The state of the remaining blobs is then unknown."""
+        slots = asyncio.Semaphore(_BATCHES_MAX)
+        try:
+            async with asyncio.TaskGroup() as group, aclosing(self._batches()) as batches:
+                async for batch in batches:
+                    await slots.acquire()
+                    task = group.create_task(self._handle(batch))
+                    task.add_done_callback(lambda _: slots.release())
+        except ExceptionGroup as group_error:
+            raise first_error(group_error) from group_error
+
+    # --- finding the member's share ---------------------------------------------------------------
+    async def _batches(self) -> AsyncGenerator[list[BlobRecord], None]:
+        batch: list[BlobRecord] = []
+        batch_bytes = 0
+        async for page in self._share_of_sets() if self._order.sets else self._share_of_range():
+            if self._access.peek(placement_policy).replicas != self._replicas:
+                raise Unavailable("the number of replicas has changed")
+            for record in page:
+                batch.append(record)
+                batch_bytes += record.size_bytes
+                if len(batch) >= RESYNC_BATCH_BLOBS or batch_bytes >= RESYNC_BATCH_BYTES:
+                    yield batch
+                    batch, batch_bytes = [], 0
+            await asyncio.sleep(PAGE_PAUSE_S)
+        if batch:
+            yield batch
+
+    async def _share_of_sets(self) -> AsyncIterator[list[BlobRecord]]:
+        """The sets take turns, so that every batch reads from many holders."""
+        turns = deque((holders, self._order.after) for holders in self._order.sets)
+
+        def next_page(view: View) -> list[BlobRecord]:
+            holders, after = turns.popleft()
+            blobs = [b for b in view.ids_held_by(holders, after, ROWS) if b <= self._order.through]
+            self._counts.examined += len(blobs)
+            if len(blobs) == ROWS:
+                turns.append((holders, blobs[-1]))
+            records = (view.blob_file(blob) for blob in blobs if self._is_own(blob, holders))
+            return [record for record in records if record is not None]
+
+        while turns:
+            yield self._access.peek(next_page)
+
+    async def _share_of_range(self) -> AsyncIterator[list[BlobRecord]]:
+        order, after = self._order, self._order.after
+        read_page: Callable[..., list[BlobRecord]] = View.blobs
+        if order.reads_rows:
+            read_page = partial(unindexed.missing_page, node=self._member.node)
+        while True:
+            page = self._access.peek(partial(read_page, after=after, limit=ROWS))
+            page = [record for record in page if record.blob <= order.through]
+            self._counts.examined += len(page)
+            if order.task is Task.COMPARE:
+                yield await self._disputed(page)
+            else:
+                yield [record for record in page if self._is_own(record.blob, record.holders)]
+            if len(page) < ROWS:
+                return
+            after = page[-1].blob
+
+    def _is_own(self, blob: BlobId, holders: Sequence[NodeId]) -> bool:
+        node, planner = self._member.node, self._planner
+        if self._order.task is Task.REBALANCE:
+            return node not in holders and node in planner.move_targets(blob, holders)
+        if node in holders:
+            return node in planner.trim(blob, holders).dropped
+        is_wanted = self._order.retries_lost or not planner.is_lost(holders)
+        return is_wanted and node in planner.repair_targets(blob, holders)
+
+    async def _disputed(self, page: list[BlobRecord]) -> list[BlobRecord]:
+        """Return the blobs that the member is listed for but lacks, or has without being listed."""
+        node = self._member.node
+        if self._planner.redundancy.is_full_replication:
+            # Repair looks at each unlisted blob next, and verifies any file that it finds.
+            sizes = [record.size_bytes for record in page if node not in record.holders]
+            self._counts.blobs_total += len(sizes)
+            self._counts.bytes_total += sum(sizes)
+            page = [record for record in page if node in record.holders]
+        absent = set(await self._member.absent([record.blob for record in page]) if page else ())
+        return [record for record in page if (record.blob in absent) == (node in record.holders)]
+
+    # --- changing the replicas --------------------------------------------------------------------
+    async def _handle(self, batch: list[BlobRecord]) -> None:
+        member = self._member
+        self._counts.blobs_total += len(batch)
+        if self._order.task is Task.COMPARE:
+            await self._request(member.verify, batch)
+            return
+        if gains := [record for record in batch if member.node not in record.holders]:
+            await self._request(member.pull, gains)
+        if losses := [record for record in batch if member.node in record.holders]:
+            await self._drop(losses)
+
+    async def _request(self, pull: _Pull, batch: list[BlobRecord]) -> None:
+        counts, begun_bytes = self._counts, 0
+        sizes = {record.blob: record.size_bytes for record in batch}
+        counts.bytes_total += sum(sizes.values())
+        # In catalog order, each replica report changes few pages.
+        async with aclosing(pull(sorted(sizes))) as pages:
+            async for page in pages:
+                counts.bytes_done += page.begun_bytes - begun_bytes
+                begun_bytes = page.begun_bytes
+                self._access.peek(partial(self._count, page, sizes))
+        if sizes:
+            raise Unavailable(f"{self._member.node} returned no result for {len(sizes)} blobs")
+
+    def _count(self, page: Outcomes, sizes: dict[BlobId, int], view: View) -> None:
+        """Count the results in ``page``, and remove them from ``sizes``."""
+        counts = self._counts
+        for blob, is_here in page.pulled:
+            if (size_bytes := sizes.pop(blob, None)) is None:
+                continue
+            if not view.has_blob_file(blob):
+                # If a deleted blob counted as done, a stuck member would appear to make progress.
+                counts.blobs_total -= 1
+                counts.bytes_total -= size_bytes
+            elif is_here or self._order.task is Task.COMPARE:  # A reported loss is a result too.
+                counts.blobs_done += 1
+                counts.bytes_done += size_bytes
+            else:
+                counts.failed += 1
+                counts.failed_blob = blob
+
+    async def _drop(self, batch: list[BlobRecord]) -> None:
+        node, trim = self._member.node, self._planner.trim
+        surplus = [
+            Surplus(blob=one.blob, node=node, keep=trim(one.blob, one.holders).kept)
+            for one in batch
+        ]
+        left = {one.blob for one in batch} - {one.blob for one in await self._member.drop(surplus)}
+        self._counts.blobs_done += len(batch) - len(left)
+        self._counts.failed += len(left)
+        self._counts.failed_blob = min(left, default=self._counts.failed_blob)

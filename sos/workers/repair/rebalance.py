@@ -1,0 +1,213 @@
+"""The leader's pass that moves blobs to their targets. Repair then drops the surplus.
+
+The pass hands out one range of blobs at a time to all members, and commits its position after each.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import asdict
+
+from sos.base.backoff import Backoff
+from sos.base.errors import Unavailable
+from sos.base.limits import GIB
+from sos.base.node_id import name_of
+from sos.base.telemetry import log
+from sos.catalog.schema.rebalancing import RebalancePass, RecordRebalance
+from sos.catalog.store.rebalancing import current_pass
+from sos.catalog.store.views import View
+from sos.workers.repair.messages import Conditions, Counts, Order, Tally, Task, describe_failure
+from sos.workers.repair.plan import Planner
+from sos.workers.repair.ranges import PAGE_PAUSE_S
+from sos.workers.resync_pull import ROWS
+
+if TYPE_CHECKING:
+    from sos.base.clock import Clock
+    from sos.catalog.schema.model import NodeId
+    from sos.service.catalog_client import CatalogClient
+    from sos.workers.repair.orders import Orders
+
+_ROUND_S: Final = 1.0
+_RANGE_BLOBS_MIN: Final = 64
+_RANGE_BLOBS_MAX: Final = 8192
+_RANGE_BYTES: Final = 4 * GIB
+_RANGE_RETRY_S_MAX: Final = 60.0
+_YIELD_ROUNDS: Final = 10  # A repair that keeps failing must not stop the pass.
+_PASS_RETRY_S: Final = 15.0  # Longer than the fence after a drop, which is the usual obstacle.
+_PASS_RETRY_S_MAX: Final = 6 * 3600.0
+_SEARCH_S: Final = 60.0  # How often the new blobs are searched for replicas on substitutes.
+
+
+class Rebalancer:
+    """Runs the passes. ``tally`` is None while there is nothing to move."""
+
+    def __init__(self, access: CatalogClient, orders: Orders, clock: Clock) -> None:
+        self._access = access
+        self._orders = orders
+        self._clock = clock
+        self._error = ""
+        # The log indexes of the last two searches. The next one begins at the older index, because
+        # a blob's id dates from the start of its upload.
+        self._searched = deque([0], maxlen=2)
+        self.tally: Tally | None = None
+
+    async def run(self, conditions: Conditions, repair: Callable[[], Tally | None]) -> None:
+        """Work for the current placement until cancelled. Raises: Unavailable, OutcomeUnknown."""
+        access, clock = self._access, self._clock
+        self.tally, self._error = None, ""
+        while access.peek(partial(Planner.of, conditions)).redundancy.is_full_replication:  # noqa: ASYNC110
+            await asyncio.sleep(_ROUND_S)
+        range_retry = Backoff(_ROUND_S, _RANGE_RETRY_S_MAX)
+        pass_retry = Backoff(_PASS_RETRY_S, _PASS_RETRY_S_MAX)
+        pass_retry.fail(clock.monotonic())
+        search_at_s = 0.0
+        while True:
+            state, planner = access.peek(lambda v: (current_pass(v), Planner.of(conditions, v)))
+            now_s = clock.monotonic()
+            if state.after is not None:
+                if await self._advance(state, planner, conditions, repair):
+                    range_retry.reset()
+                else:
+                    await asyncio.sleep(range_retry.next_pause_s())
+                continue
+            if state.has_skipped and pass_retry.is_due(now_s):
+                pass_retry.fail(now_s)
+                await self._restart(state, after=b"")
+            elif state.has_skipped:
+                why = f"some blobs could not be moved, and are tried again later. {self._error}"
+                self._show(state, why.rstrip(". "))
+            elif not planner.awaited and now_s >= search_at_s:
+                search_at_s = now_s + _SEARCH_S
+                await self._search_substitutes(state, planner)
+            await asyncio.sleep(_ROUND_S)
+
+    async def _search_substitutes(self, state: RebalancePass, planner: Planner) -> None:
+        """Set the pass back to the first recent blob that a substitute holds for a target.
+
+        A new leader does not know when an outage began, and searches from the GC watermark.
+        """
+        index, watermark = self._access.peek(lambda view: (view.applied_index, view.sweep_floor()))
+        after, last = (
+            max(self._searched[0], watermark).to_bytes(8),
+            self._access.peek(View.last_blob),
+        )
+        while after < last and (
+            page := self._access.peek(partial(View.blobs, after=after, limit=ROWS))
+        ):
+            complete = (one for one in page if not planner.redundancy.missing_replicas(one.holders))
+            if any(planner.move_targets(one.blob, one.holders) for one in complete):
+                await self._restart(state, after=after)
+                break
+            after = page[-1].blob
+            await asyncio.sleep(PAGE_PAUSE_S)
+        self._searched.append(index)
+
+    async def _advance(
+        self,
+        state: RebalancePass,
+        planner: Planner,
+        conditions: Conditions,
+        repair: Callable[[], Tally | None],
+    ) -> bool:
+        """Move the blobs of the next range. Return False if that has to be tried again."""
+        after = state.after or b""
+        through, count, is_last = self._access.peek(partial(_next_range, after))
+        if planner.awaited and count:
+            # Without that member's replicas, the pass would move blobs to the wrong members.
+            names = ", ".join(sorted(map(name_of, planner.awaited)))
+            self._show(state, f"waiting for {names}, which cannot be reached")
+            return False
+        await _yield_to(repair, "repair")
+        order = Order(task=Task.REBALANCE, conditions=conditions, after=after, through=through)
+        nodes = sorted(planner.redundancy.accepting) if count else []
+        if (moved := await self._hand_out(order, nodes, state, count)) is None:
+            # Repeat the range, or the whole pass would skip a new member that is still catching up.
+            self._show(state, self._error)
+            return False
+        if moved.failed:
+            self._error = describe_failure(moved.failed_blob)
+        state = replace(
+            state,
+            after=None if is_last else through,
+            blobs_done=state.blobs_done + count,
+            bytes_moved=state.bytes_moved + moved.bytes_done,
+            has_skipped=state.has_skipped or bool(moved.failed),
+        )
+        tally = self._show(state)
+        if is_last and state.bytes_moved:  # `sos member add` returns when the pass has ended.
+            await asyncio.sleep(_ROUND_S)
+            await _yield_to(repair, "trim")
+        await self._record(state)
+        if is_last:
+            log.info("balance.rebalance.ended", has_skipped=state.has_skipped, **asdict(tally))
+            self.tally = None
+        return True
+
+    async def _hand_out(
+        self, order: Order, nodes: list[NodeId], state: RebalancePass, count: int
+    ) -> Counts | None:
+        """Return the members' total for a range of ``count`` blobs, or None if one has failed."""
+        counts: dict[NodeId, Counts] = {}
+
+        def note(node: NodeId, latest: Counts) -> None:
+            counts[node] = latest
+            self._show(state, running=sum(counts.values(), Counts()), count=count)
+
+        async def send(node: NodeId) -> bool:
+            try:
+                await self._orders.send(node, order, partial(note, node))
+            except Unavailable as error:
+                self._error = str(error)
+                return False
+            return True
+
+        self._show(state)
+        are_done = await asyncio.gather(*map(send, nodes))
+        return sum(counts.values(), Counts()) if all(are_done) else None
+
+    def _show(
+        self, state: RebalancePass, error: str = "", running: Counts | None = None, count: int = 0
+    ) -> Tally:
+        """Set ``tally``, extrapolating from the pass so far and a range of ``count`` blobs."""
+        running, seen = running or Counts(), state.blobs_done + count
+        total = max(self._access.peek(View.counters).blob_count, seen)
+        self.tally = Tally(
+            phase="rebalance",
+            blobs_done=state.blobs_done + min(running.blobs_done, count),
+            blobs_total=total,
+            bytes_done=state.bytes_moved + running.bytes_done,
+            bytes_total=(state.bytes_moved + running.bytes_total) * total // max(seen, 1),
+            last_error=error,
+        )
+        return self.tally
+
+    async def _restart(self, state: RebalancePass, *, after: bytes) -> None:
+        fresh = RebalancePass(revision=state.revision, joined_index=state.joined_index, after=after)
+        await self._record(fresh)
+
+    async def _record(self, state: RebalancePass) -> None:
+        await self._access.propose(RecordRebalance(state=state))
+        await self._access.read(lambda _: None)  # The next range must see this position.
+
+
+async def _yield_to(repair: Callable[[], Tally | None], phase: str) -> None:
+    """Wait for a while if the members are busy with ``phase``."""
+    for _ in range(_YIELD_ROUNDS):
+        if (tally := repair()) is None or tally.phase != phase or tally.last_error:
+            return
+        await asyncio.sleep(_ROUND_S)
+
+
+def _next_range(after: bytes, view: View) -> tuple[bytes, int, bool]:
+    """Return the last id and the length of the next range, and whether it ends the pass."""
+    totals = view.counters()
+    limit = _RANGE_BYTES * totals.blob_count // max(totals.blob_bytes, 1)
+    limit = min(max(limit, _RANGE_BLOBS_MIN), _RANGE_BLOBS_MAX)
+    blobs = view.blob_ids(after, limit)
+    return blobs[-1] if blobs else after, len(blobs), len(blobs) < limit

@@ -1,0 +1,140 @@
+"""The leader's job for one member: hands it ranges until it has done its share of the repair.
+
+The leader reads only the counters of the holder sets. Each member has its own job, so a slow or
+stuck member delays no other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from functools import partial
+from itertools import groupby, islice
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from sos.catalog.store.views import View
+from sos.workers import unindexed
+from sos.workers.repair.messages import Counts, Order, ResyncMember, Task
+from sos.workers.repair.plan import Planner
+
+if TYPE_CHECKING:
+    from sos.base.metrics import Metrics
+    from sos.catalog.schema.holder_sets import HolderSet
+    from sos.catalog.schema.model import NodeId
+    from sos.link.jobs import Report
+    from sos.service.catalog_client import CatalogClient
+    from sos.workers.repair.orders import Orders
+
+_ORDER_SETS: Final = 64  # Keeps an order within one frame.
+
+# Some orders, with the expected number and size of the member's blobs in them.
+_Round = tuple[list[Order], int, int]
+
+
+class Resync:
+    """Runs ``ResyncMember`` jobs."""
+
+    def __init__(self, access: CatalogClient, orders: Orders, metrics: Metrics) -> None:
+        self._access = access
+        self._orders = orders
+        self._examined = metrics.counter(
+            "sos_repair_examined_blobs", "Blob records that this node read as the leader to repair"
+        )
+
+    async def run(self, job: ResyncMember, report: Report[Counts]) -> Counts:
+        """On return, the local catalog shows what is still missing. Raises: Unavailable."""
+        planner = await self._access.read(partial(Planner.of, job.conditions))
+        order = Order(
+            task=Task.REPAIR,
+            conditions=job.conditions,
+            through=self._access.peek(View.last_blob),  # Writes must not keep the job running.
+            retries_lost=job.retries_lost,
+        )
+        comparison = replace(order, task=Task.COMPARE)
+        if not job.compares:
+            counts = await self._repair(job, self._rounds(job, order, planner), report)
+        elif planner.redundancy.is_full_replication:
+            # The member is in sync only with every blob, so the figures are those of the repair.
+            lacking = await self._orders.send(job.node, comparison, lambda _: report(Counts()))
+            await self._access.read(lambda _: None)
+            counts = await self._repair(job, self._rounds(job, order, planner, lacking), report)
+        else:
+            counts = await self._orders.send(job.node, comparison, report)
+        # The member's reports are acknowledged before they are visible here, and the core acts on
+        # the visible state.
+        await self._access.read(lambda _: None)
+        return counts
+
+    async def _repair(
+        self, job: ResyncMember, rounds: AsyncIterator[_Round], report: Report[Counts]
+    ) -> Counts:
+        done = expected = Counts()
+
+        def note(running: Counts) -> None:
+            counts = done + running
+            counts.blobs_total = max(counts.blobs_total, expected.blobs_total)
+            counts.bytes_total = max(counts.bytes_total, expected.bytes_total)
+            report(counts)
+
+        async for orders, blobs, size_bytes in rounds:
+            expected = done + Counts(blobs_total=blobs, bytes_total=size_bytes)
+            for each in orders:
+                done += await self._orders.send(job.node, each, note)
+        if job.node == self._orders.self_id:
+            self._examined.add(done.blobs_total)
+        return done
+
+    async def _rounds(
+        self, job: ResyncMember, order: Order, planner: Planner, lacking: Counts | None = None
+    ) -> AsyncIterator[_Round]:
+        """``lacking`` is the result of the comparison that has just run, if any."""
+        if self._access.peek(View.lists_missing_replicas):
+            # The rows are complete only after the member has tried every blob that it lacks.
+            if lacking is not None:
+                yield (
+                    [order] if lacking.blobs_total else [],
+                    lacking.blobs_total,
+                    lacking.bytes_total,
+                )
+            elif rows := self._access.peek(lambda view: view.member_replicas(job.node)):
+                yield [replace(order, reads_rows=True)], rows.blobs_owed, rows.bytes_owed
+            return
+        # The other members' work moves blobs into new sets, so the sets are read repeatedly.
+        visited: set[tuple[NodeId, ...]] = set()
+        while self._access.peek(View.has_holder_index):
+            sets = [
+                one
+                async for one in unindexed.indexed_sets(self._access)
+                if one.holders not in visited
+                and job.node in planner.candidates(one.holders)
+                and (job.retries_lost or not planner.is_lost(one.holders))
+            ]
+            if not sets:
+                return
+            visited.update(one.holders for one in sets)
+            yield _by_urgency(sets, order, planner), *_expected_share(sets, planner)
+
+
+def _by_urgency(sets: list[HolderSet], order: Order, planner: Planner) -> list[Order]:
+    """Put the blobs with the fewest readable replicas first, and those without any last."""
+
+    def urgency(holders: tuple[NodeId, ...]) -> tuple[bool, int]:
+        return not planner.redundancy.is_readable(holders), planner.redundancy.source_count(holders)
+
+    orders = []
+    for _, equals in groupby(sorted((one.holders for one in sets), key=urgency), urgency):
+        while some := tuple(islice(equals, _ORDER_SETS)):
+            orders.append(replace(order, sets=some))
+    return orders
+
+
+def _expected_share(sets: list[HolderSet], planner: Planner) -> tuple[int, int]:
+    """Return the blobs and bytes that one member pulls if the candidates get equal parts."""
+    blobs = size_bytes = 0.0
+    for one in sets:
+        share = min(planner.shortfall(one.holders) / len(planner.candidates(one.holders)), 1)
+        share = 1 if planner.redundancy.is_full_replication else share
+        blobs += share * one.blob_count
+        size_bytes += share * one.size_bytes
+    return round(blobs), round(size_bytes)
