@@ -29,15 +29,7 @@ KEEP_ADVICE: Final = (
     "docs/operating/recovery.md#rolled-back-disks"
 )
 
-# `sos doctor` recognizes the stalled-leader warning by this text, also from older nodes.
-STALLED_LEADER_TEXT: Final = "takes writes, and has completed none"
-# `sos doctor` selects the runbook for the damaged-blobs warning by this text.
-DAMAGED_BLOBS_TEXT: Final = "blobs are damaged or missing on all members"
-
 
 def without_advice(why: str) -> str:
     """Strip ``REJOIN_ADVICE`` from a message, for callers whose next step is a different one."""
     return why.removesuffix(REJOIN_ADVICE).rstrip(" :;")
-
-
-ROOT_REVOKED_WORDS: Final = "the root key is revoked"  # `sos doctor` looks for this in warnings

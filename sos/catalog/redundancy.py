@@ -7,7 +7,7 @@ docs/internals/blob-lifecycle.md, "Enough replicas".
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from itertools import accumulate
 
 from sos.base.node_id import name_of
@@ -42,9 +42,8 @@ class Redundancy:
         reachable: Iterable[NodeId] | None = None,
         full: Iterable[NodeId] = (),
         learners: Iterable[NodeId] = (),
-        zones: Mapping[NodeId, str] | None = None,
     ) -> None:
-        """By default, every member is reachable, has room, and is in the zone in ``policy``."""
+        """By default, every member is reachable and has room."""
         entries = {NodeId(one.node): policy.node(name_of(one.node)) for one in members}
         self.members = frozenset(entries)
         self.reachable = self.members if reachable is None else self.members.intersection(reachable)
@@ -59,9 +58,7 @@ class Redundancy:
         # Full replication marks no member as out, so nothing may wait for all of them.
         self._enough = policy.replicas or self.write_quorum
         # A member without a zone is a zone of its own. No zone's name contains the "@" of an id.
-        self._zones = {
-            node: (zones or {}).get(node, entry.zone) or node for node, entry in entries.items()
-        }
+        self._zones = {node: entry.zone or node for node, entry in entries.items()}
         self._accepting_zones = self._zones_of(self.accepting)
 
     def source_count(self, holders: Holders) -> int:

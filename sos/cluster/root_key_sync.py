@@ -11,7 +11,6 @@ import os
 from contextlib import suppress
 from typing import Final
 
-from sos.base.advice import ROOT_REVOKED_WORDS
 from sos.base.clock import Clock
 from sos.base.errors import Unavailable
 from sos.base.key_wrapping import MasterKeyUnavailable
@@ -29,7 +28,7 @@ from sos.host.io_errors import raising_disk_full
 # Stands for the access key of a member change that the data directory signed. No key has this id.
 DIRECTORY_SIGNER: Final = "!data-directory"
 _REVOKED_WARNING: Final = (
-    f"{ROOT_REVOKED_WORDS}, so keys, accounts and members cannot be changed: "
+    "the root key is revoked, so keys, accounts and members cannot be changed: "
     "`sos key rotate-root --data DIR` makes a new one"
 )
 _POLL_S: Final = 0.2

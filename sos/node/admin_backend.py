@@ -14,6 +14,7 @@ from sos.admin.stores.replication import ReplicationSettings
 from sos.admin.stores.webhooks import Webhooks
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import Corruption
+from sos.base.status_warnings import StatusWarning, WarningCode, coded
 from sos.catalog.schema.model import NodeId
 from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.identity import DataDirectory, Empty
@@ -27,6 +28,8 @@ from sos.link.server import LinkServer
 from sos.net.tls import CertificateWarnings
 from sos.node.core_state import CoreState
 from sos.node.replica import Replica
+from sos.peer.refusals import RefusalCode
+from sos.raft.transport.interface import LinkStatus
 from sos.raft.transport.node_transport import NodeTransport
 
 # A status request waits at most this long for the read barrier that decides readiness.
@@ -117,21 +120,28 @@ class CoreAdminBackend:
     def stop_now(self, error: BaseException) -> NoReturn:
         self._stop(error)
 
-    def node_warnings(self) -> list[str]:
+    def node_warnings(self) -> list[StatusWarning]:
         """Return the warnings about this node that need an operator's attention.
 
         Unreachable peers are not included, because they have metrics of their own.
         """
         replica = self._state.replica
         is_member = replica is not None and replica.member.membership.discovery.is_listed
-        warnings = rebuild.warnings(self._disk, self._config.node.data, is_member=is_member)
+        quarantined = rebuild.warnings(self._disk, self._config.node.data, is_member=is_member)
+        return [
+            *coded(WarningCode.DATA_IN_QUARANTINE, quarantined),
+            *coded(WarningCode.ROOT_KEY_REVOKED, replica.root_key.warnings() if replica else ()),
+            *coded(WarningCode.OTHER, self._other_warnings()),
+        ]
+
+    def _other_warnings(self) -> list[str]:
+        replica = self._state.replica
         # Both ports may use the same certificate.
-        warnings += dict.fromkeys(text for one in self._certificates for text in one.warnings())
+        warnings = [*dict.fromkeys(text for one in self._certificates for text in one.warnings())]
         if replica is None:
             return warnings
         member = replica.member
         warnings += single_node.warnings(self._config.node, member.raft.members)
-        warnings += replica.root_key.warnings()
         if self._state.disks is not None:
             warnings += self._state.disks.monitor.warnings()
         warnings += member.consensus.node_tls.local.warnings()
@@ -146,7 +156,7 @@ class CoreAdminBackend:
             warnings.append(f"after `sos recover` the first election needs all survivors: {names}")
         return warnings
 
-    def connection_warnings(self) -> list[str]:
+    def connection_warnings(self) -> list[StatusWarning]:
         """Return one line for each peer connection that is down, with the reason."""
         member = self._state.member
         if member is None:
@@ -158,17 +168,28 @@ class CoreAdminBackend:
         if member is not None and member.membership.discovery.is_listed:
             # A member ignores an unanswered `--join` address, whose node may have been removed.
             failing = [link for link in failing if link.name or link.refusal is not None]
-        return [f"{link.where}: {link.trouble}" for link in failing]
+        return [
+            StatusWarning(_code_of(link), f"{link.where}: {link.trouble}", link.name)
+            for link in failing
+        ]
 
     def _waiting_status(self) -> dict[str, Any]:
         directory, waiting = self._directory, self._state.waiting_for
         if directory.damage is not None:
-            waiting += tuple(self.connection_warnings())
+            waiting += tuple(one.text for one in self.connection_warnings())
         elif isinstance(directory.identity.formation, Empty) and not waiting:
             waiting = ("waiting for the other nodes of the seed list",)
+        quarantined = rebuild.warnings(self._disk, self._config.node.data, is_member=False)
         return waiting_status(
             node=self._node if directory.old is None else directory.old.node,
             waiting=waiting,
             is_damaged=directory.damage is not None,
-            warnings=rebuild.warnings(self._disk, self._config.node.data, is_member=False),
+            warnings=coded(WarningCode.DATA_IN_QUARANTINE, quarantined),
         )
+
+
+def _code_of(link: LinkStatus) -> WarningCode:
+    # The status of a join address, which has no name, does not say which side refused.
+    if link.refusal is RefusalCode.REMOVED and (link.refused_by_peer or not link.name):
+        return WarningCode.NODE_REMOVED
+    return WarningCode.PEER_DOWN if link.is_peer_down else WarningCode.OTHER

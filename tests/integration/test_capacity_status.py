@@ -82,5 +82,13 @@ def test_status_follows_the_number_of_replicas_and_a_failure(tmp_path):
             "the follower reports the lost replicas",
             deadline_s=60,
         )
+        cluster.wait(
+            lambda: (
+                (now := follower.status())
+                and ("peer_down", victim.name)
+                in {(one["code"], one["peer"]) for one in now["coded_warnings"]}
+            ),
+            "the follower's warning has a code",
+        )
         sample = f'sos_under_replicated_blobs{{process="core"}} {BLOBS}.0'
         cluster.wait(lambda: sample in follower.admin("/metrics")[1], "the metrics agree")

@@ -482,7 +482,7 @@ def test_unreachable_moved_member_is_reported_at_its_new_address(run: Run) -> No
 
     for _ in range(12):
         cluster.world.run_for(0.5)
-        places = [message.partition(": ")[0] for message in leader.core.connection_warnings()]
+        places = [one.text.partition(": ")[0] for one in leader.core.connection_warnings()]
         assert places == [f"{moving.name} at 10.0.9.9:9300"]
 
 

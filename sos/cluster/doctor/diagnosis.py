@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from sos import __version__
-from sos.base.advice import DAMAGED_BLOBS_TEXT, ROOT_REVOKED_WORDS, STALLED_LEADER_TEXT
+from sos.base.status_warnings import WarningCode
 from sos.cluster.doctor.capacity import check_capacity
 from sos.cluster.doctor.disks import check_disks
 from sos.cluster.doctor.findings import Finding, Severity
@@ -20,19 +20,29 @@ from sos.cluster.health.status_types import (
     ClusterStatus,
     UnformedStatus,
     parse_status,
+    warnings_of,
 )
-from sos.cluster.recovery.quarantine import KEPT_WORDS
 
-# The next two constants match warnings of this release and of earlier ones, so they must stay.
-# These prefixes of a connection failure (see ``sos.raft.transport``) only say that a peer is down.
-_PEER_DOWN_WORDS: Final = (
-    "not reachable",
-    "it does not answer",
-    "silent for",
-    "connection lost",
-    "the other side",
-)
-_REMOVED_WORDS: Final = "this node was removed"
+_CORRECT_IT: Final = "correct what the warning names; if it describes work in progress, wait"
+_BY_WARNING_CODE: Final[dict[str, tuple[Severity, Runbook, str]]] = {
+    WarningCode.ROOT_KEY_REVOKED: (
+        Severity.AT_RISK,
+        Runbook.ROOT_KEY_REVOKED,
+        "run `sos key rotate-root --data DIR` on a node, or give it the cluster key",
+    ),
+    WarningCode.DATA_IN_QUARANTINE: (
+        Severity.NOTE,
+        Runbook.QUARANTINE,
+        "delete it when nobody needs it any more",
+    ),
+    WarningCode.WRITES_STALLED: (
+        Severity.BROKEN,
+        Runbook.WRITES_STALL,
+        "unless another finding names a cause, restart that node and report it with its log",
+    ),
+    WarningCode.BLOBS_DAMAGED: (Severity.AT_RISK, Runbook.DAMAGED_BLOBS, _CORRECT_IT),
+}
+_OTHER_WARNING: Final = (Severity.AT_RISK, Runbook.OTHER_WARNINGS, _CORRECT_IT)
 
 _BACKUP_AGE_S_MAX: Final = 2 * 86_400  # The threshold of the alert SosBackupTooOld.
 
@@ -56,7 +66,7 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
     status = parse_status(document)
     if isinstance(status, ClusterStatus) and not status.is_member:
         return [_not_a_member(status)]
-    removed = [warning for warning in status.warnings if _REMOVED_WORDS in warning]
+    removed = [one.text for one in warnings_of(status) if one.code == WarningCode.NODE_REMOVED]
     if removed:  # A removed node is about to exit, and its view of the others is outdated.
         rejoin = "if the node is to come back, run the command in the warning when it has ended"
         do = _SPLIT_CLUSTER_ADVICE if status.ready else rejoin
@@ -186,38 +196,13 @@ def _lost_quorum_advice(missing: list[str], status: ClusterStatus) -> str:
 
 
 def _check_warnings(status: ClusterStatus) -> Iterator[Finding]:
-    for warning in status.warnings:
-        if not _is_covered_by_member_finding(warning, status):
-            yield _finding_for_warning(warning)
-
-
-def _finding_for_warning(warning: str) -> Finding:
-    if ROOT_REVOKED_WORDS in warning:
-        do = "run `sos key rotate-root --data DIR` on a node, or give it the cluster key"
-        return Finding(
-            severity=Severity.AT_RISK, runbook=Runbook.ROOT_KEY_REVOKED, what=warning, do=do
-        )
-    if KEPT_WORDS in warning:
-        do = "delete it when nobody needs it any more"
-        return Finding(severity=Severity.NOTE, runbook=Runbook.QUARANTINE, what=warning, do=do)
-    if STALLED_LEADER_TEXT in warning:
-        do = "unless another finding names a cause, restart that node and report it with its log"
-        return Finding(severity=Severity.BROKEN, runbook=Runbook.WRITES_STALL, what=warning, do=do)
-    do = "correct what the warning names; if it describes work in progress, wait"
-    runbook = Runbook.DAMAGED_BLOBS if DAMAGED_BLOBS_TEXT in warning else Runbook.OTHER_WARNINGS
-    return Finding(severity=Severity.AT_RISK, runbook=runbook, what=warning, do=do)
-
-
-def _is_covered_by_member_finding(warning: str, status: ClusterStatus) -> bool:
-    """Return whether ``check_members`` reports the same problem, with better advice.
-
-    The address is not compared, because a member that is down is also dialed at its seed address.
-    """
-    where, _, why = warning.partition(": ")
-    down = tuple(f"{row.name} at " for row in status.members if not row.reachable)
-    empty = tuple(f"{name} runs, but its directory is" for name in status.without_data)
-    is_down = where.startswith(down) and why.startswith(_PEER_DOWN_WORDS)
-    return is_down or warning.startswith(empty)
+    # ``check_members`` reports these problems, with better advice.
+    covered = {(WarningCode.PEER_DOWN, row.name) for row in status.members if not row.reachable}
+    covered |= {(WarningCode.PEER_WITHOUT_DATA, name) for name in status.without_data}
+    for warning in warnings_of(status):
+        if (warning.code, warning.peer) not in covered:
+            severity, runbook, do = _BY_WARNING_CODE.get(warning.code, _OTHER_WARNING)
+            yield Finding(severity=severity, runbook=runbook, what=warning.text, do=do)
 
 
 def _check_replicas(status: ClusterStatus) -> Iterator[Finding]:

@@ -32,4 +32,5 @@ class Finding:
             "what": self.what,
             "do": self.do,
             "runbook": self.runbook.location,
+            "code": self.runbook.value,
         }

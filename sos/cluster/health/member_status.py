@@ -73,11 +73,13 @@ def member_views(member: LocalMember) -> list[MemberView]:
 def leader_table(member: LocalMember, views: list[MemberView]) -> LeaderTable:
     """Build the table that this node, as the leader, sends to its peers."""
     rows, census = member_rows(member, views), member.replication.under_replication.census
+    warnings = leader_warnings(member)
     return LeaderTable(
         members=rows,
         acknowledged_index=member.raft.acknowledged_index,
         waiting=waiting_nodes(member),
-        warnings=leader_warnings(member),
+        warnings=[one.text for one in warnings],
+        coded_warnings=warnings,
         risk=[census.at_risk, census.unreachable],
         replication=counted_replication(member, rows),
     )

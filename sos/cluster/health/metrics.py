@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from sos import __version__
 from sos.base.metrics import Metrics, render
+from sos.base.status_warnings import StatusWarning
 from sos.cluster.health.capacity_metrics import CapacityMetrics
 from sos.cluster.health.catalog_metrics import (
     BucketMetrics,
@@ -51,7 +52,7 @@ class CoreMetrics:
         self._next_s = 0.0
         self._waiting: dict[tuple[int, GatewayConnection], asyncio.Future[list[Any]]] = {}
 
-    def observe(self, member: LocalMember, warnings: Callable[[], list[str]]) -> None:
+    def observe(self, member: LocalMember, warnings: Callable[[], list[StatusWarning]]) -> None:
         """Register the member's metrics. ``warnings`` returns the warnings of the process."""
         self._metrics.gauge(
             "sos_warnings",

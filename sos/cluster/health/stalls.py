@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from sos.base.advice import STALLED_LEADER_TEXT
 from sos.base.limits import BLOB_DURABLE_S_MAX, COMMIT_S_MAX
 from sos.base.node_id import name_of
+from sos.base.status_warnings import StatusWarning, WarningCode, coded
 from sos.catalog.schema.model import NodeId
 from sos.cluster.local_member import LocalMember
 
@@ -15,23 +15,25 @@ from sos.cluster.local_member import LocalMember
 _WRITE_STALL_S: Final = 2.5 * COMMIT_S_MAX
 
 
-def leader_warnings(leader: LocalMember) -> list[str]:
+def leader_warnings(leader: LocalMember) -> list[StatusWarning]:
     """Return the warnings about learners, partitions and stalls that all nodes show."""
-    return [
+    others = [
         *leader.membership.reconciler.warnings,
         *leader.membership.discovery.second_cluster_warnings(),
         *leader.membership.partitions.warnings,
         *leader.replication.resync_scheduler.warnings(),
-        *_write_stall_warnings(leader),
         *_hung_disk_warnings(leader),
     ]
+    stalls = coded(WarningCode.WRITES_STALLED, _write_stall_warnings(leader))
+    return coded(WarningCode.OTHER, others) + stalls
 
 
 def _write_stall_warnings(leader: LocalMember) -> list[str]:
     stalled_s = leader.consensus.proposer.stalled_s
     if stalled_s < _WRITE_STALL_S:
         return []
-    return [f"the leader {name_of(leader.node)} {STALLED_LEADER_TEXT} for {stalled_s:.0f} s"]
+    name = name_of(leader.node)
+    return [f"the leader {name} takes writes, and has completed none for {stalled_s:.0f} s"]
 
 
 def _hung_disk_warnings(leader: LocalMember) -> list[str]:

@@ -8,9 +8,10 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from sos import __version__
-from sos.base.advice import DAMAGED_BLOBS_TEXT, OTHER_REPLICAS_ADVICE
+from sos.base.advice import OTHER_REPLICAS_ADVICE
 from sos.base.limits import LOST_BLOBS_LISTED_MAX
 from sos.base.node_id import name_of
+from sos.base.status_warnings import StatusWarning, WarningCode, coded
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.backups import CompletedBackup
 from sos.catalog.schema.model import NodeId
@@ -34,6 +35,7 @@ from sos.cluster.health.status_types import (
     UnformedStatus,
     WaitingNode,
     to_document,
+    warnings_of,
 )
 from sos.cluster.health.summary import health_of
 from sos.cluster.health.tolerance import (
@@ -66,7 +68,7 @@ class CapacitySummary(NamedTuple):
 
 
 def formed_status(
-    member: LocalMember, *, is_ready: bool, warnings: list[str], now_ms: int
+    member: LocalMember, *, is_ready: bool, warnings: list[StatusWarning], now_ms: int
 ) -> dict[str, Any]:
     """Return the status JSON of a node that knows its cluster.
 
@@ -92,6 +94,7 @@ def formed_status(
         waiting = waiting_nodes(member)
     risk = under_replication(member)
     capacity = capacity_summary(member, rows)
+    warnings = all_warnings(member, warnings)
     status = ClusterStatus(
         cluster_id=member.record.cluster_id.hex(),
         node=member.node,
@@ -125,7 +128,8 @@ def formed_status(
         sweep_floor=counters.sweep_floor,
         digest=DigestStatus(index=digests.applied_index, chain=digests.chain.hex()),
         damaged_blobs=member.replication.scrubs.damaged_blobs,
-        warnings=all_warnings(member, warnings),
+        warnings=[one.text for one in warnings],
+        coded_warnings=warnings,
         used_bytes=counters.size_bytes,
         usable_bytes=capacity.usable_bytes,
         last_backup=None if backups.last is None else _backup_status(backups.last, now_ms),
@@ -146,7 +150,7 @@ def formed_status(
 
 
 def waiting_status(
-    *, node: str, waiting: Sequence[str], is_damaged: bool, warnings: Sequence[str] = ()
+    *, node: str, waiting: Sequence[str], is_damaged: bool, warnings: Sequence[StatusWarning] = ()
 ) -> dict[str, Any]:
     """Return the status JSON of a node that has no cluster yet, or a damaged data directory."""
     status = UnformedStatus(
@@ -154,7 +158,8 @@ def waiting_status(
         version=__version__,
         waiting=list(waiting),
         is_damaged=is_damaged,
-        warnings=list(warnings),
+        warnings=[one.text for one in warnings],
+        coded_warnings=list(warnings),
     )
     return to_document(status)
 
@@ -208,17 +213,20 @@ def _are_counts_outdated(member: LocalMember) -> bool:
     return (None if counted is None else counted.number) != replicas
 
 
-def all_warnings(member: LocalMember, process_warnings: list[str]) -> list[str]:
+def all_warnings(member: LocalMember, process_warnings: list[StatusWarning]) -> list[StatusWarning]:
     """Return everything that needs an operator's attention."""
-    return [
-        *process_warnings,
-        *_cluster_warnings(member),
+    others = [
         *member.storage.snapshots.warnings(),
         *member.master_keys.warnings(),
         *_divergence_warnings(member.consensus.digests.diverged),
-        *_damaged_blob_warnings(member),
         *_unreadable_replica_warnings(member),
         *_deleted_file_warnings(member),
+    ]
+    return [
+        *process_warnings,
+        *_cluster_warnings(member),
+        *coded(WarningCode.BLOBS_DAMAGED, _damaged_blob_warnings(member)),
+        *coded(WarningCode.OTHER, others),
     ]
 
 
@@ -272,12 +280,13 @@ def _expected_back(
     return sorted(name for name in was_leaving.keys() - shown if not was_leaving[name])
 
 
-def _cluster_warnings(member: LocalMember) -> list[str]:
+def _cluster_warnings(member: LocalMember) -> list[StatusWarning]:
     """Return the leader's warnings or, without a leader, this node's own membership warnings."""
     if member.leader == member.node:
         return leader_warnings(member)
-    warnings = _table(member).warnings
-    return member.membership.discovery.warnings_without_leader() if warnings is None else warnings
+    if (table := _table(member)).warnings is not None:
+        return warnings_of(table)
+    return member.membership.discovery.warnings_without_leader()
 
 
 def _divergence_warnings(diverged: dict[NodeId, int]) -> list[str]:
@@ -301,7 +310,7 @@ def _damaged_blob_warnings(member: LocalMember) -> list[str]:
         unreachable = under_replication(member).unreachable_blobs or 0
         count = f"up to {unreachable}" if unreachable > damaged_blobs else f"at least {count}"
     return [
-        f"{count} {DAMAGED_BLOBS_TEXT}, and their objects cannot "
+        f"{count} blobs are damaged or missing on all members, and their objects cannot "
         f"be read: `sos scrub` lists them; {OTHER_REPLICAS_ADVICE}; otherwise write those objects "
         "again from your copy"
     ]

@@ -13,6 +13,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
+from sos.base.status_warnings import StatusWarning, from_released_text
 from sos.cluster.health.capacity_types import (
     BlobDisk,
     FailureTolerance,
@@ -156,6 +157,7 @@ class LeaderTable(Struct, frozen=True, kw_only=True):
     warnings: list[str] | None = None
     risk: list[int | None] | None = None  # The pair (blobs at risk, unreachable blobs).
     replication: ReplicationStatus | None = None  # Earlier releases omit it without an index.
+    coded_warnings: list[StatusWarning] = []  # The same as ``warnings``, since 0.6.0.
 
 
 class DiskStatus(Struct, frozen=True, kw_only=True):
@@ -317,6 +319,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     tolerance: FailureTolerance | None = None
     storage: StorageReport | None = None  # Of the node that answered.
     survives_disk_loss: bool | None = None  # Whether any one disk can be lost without losing data.
+    coded_warnings: list[StatusWarning] = []  # The same as ``warnings``, since 0.6.0.
 
     @property
     def replica_number(self) -> int | None:
@@ -357,6 +360,12 @@ class UnformedStatus(Struct, frozen=True, kw_only=True):
     health: str = "unavailable"
     used_bytes: None = None
     usable_bytes: None = None
+    coded_warnings: list[StatusWarning] = []  # The same as ``warnings``, since 0.6.0.
+
+
+def warnings_of(value: ClusterStatus | UnformedStatus | LeaderTable) -> list[StatusWarning]:
+    """Return the warnings with their codes, whichever release sent them."""
+    return value.coded_warnings or [from_released_text(text) for text in value.warnings or ()]
 
 
 def to_document(value: ClusterStatus | UnformedStatus | LeaderTable) -> dict[str, Any]:
@@ -368,7 +377,7 @@ def to_document(value: ClusterStatus | UnformedStatus | LeaderTable) -> dict[str
 def to_released_document(table: LeaderTable) -> dict[str, Any]:
     """Convert a table for a peer before 0.5.0, without the fields that the peer would ignore."""
     document = to_document(table)
-    del document["replication"]
+    del document["replication"], document["coded_warnings"]
     for row in document["members"] or ():
         for name in _ROW_FIELDS_SINCE_0_5_0:
             del row[name]

@@ -18,6 +18,7 @@ from sos.base.errors import EXIT_DAMAGE, EXIT_REMOVED, FatalStop, MajorityLostWr
 from sos.base.limits import LEADER_SILENT_S_MAX
 from sos.base.node_id import name_of
 from sos.base.roles import Role
+from sos.base.status_warnings import StatusWarning, WarningCode, coded
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
@@ -493,18 +494,23 @@ class PeerDiscovery:
             if peer not in listed and (name := name_of(peer)) in names
         }
 
-    def warnings_without_leader(self) -> list[str]:
+    def warnings_without_leader(self) -> list[StatusWarning]:
         """Return warnings about nodes that cannot be admitted because there is no leader."""
         if not self.is_listed:
             name = name_of(self._node)
-            return [
+            text = (
                 f"{name} is not a member yet: it waits for a leader to add it; if that does not "
                 f"happen automatically, run `sos member add {name}=HOST:PORT` on a member"
-            ]
+            )
+            return [StatusWarning(WarningCode.OTHER, text)]
         lost = [
-            f"{name} runs, but its directory is {how}, and rebuilding it requires a leader: "
-            "start the members that are down, with their data directories; if that is impossible: "
-            "`sos recover`"
+            StatusWarning(
+                WarningCode.PEER_WITHOUT_DATA,
+                f"{name} runs, but its directory is {how}, and rebuilding it requires a leader: "
+                "start the members that are down, with their data directories; if that is "
+                "impossible: `sos recover`",
+                peer=name,
+            )
             for name, how in self.without_data().items()
         ]
         newer = [
@@ -513,7 +519,7 @@ class PeerDiscovery:
             "there"
             for name in self._unknown()
         ]
-        return lost + newer
+        return lost + coded(WarningCode.OTHER, newer)
 
     def _unknown(self) -> list[str]:
         """Return the connected peers that have an unknown name and are not join candidates."""

@@ -42,8 +42,6 @@ KEPT: Final = 2
 ONLY_COPY: Final = "the only copy"
 _ONLY_COPY_NAME: Final = "only-copy"
 _EARLIER_NAME: Final = "earlier"
-# Identifies the status warning about a quarantine.
-KEPT_WORDS: Final = "has what this node had before"
 _VERSION: Final = 1
 _TIME_FORMAT: Final = "%Y%m%dT%H%M%SZ"
 

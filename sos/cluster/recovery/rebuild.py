@@ -367,7 +367,7 @@ def warnings(disk: Disk, path: str, *, is_member: bool) -> list[str]:
     except OSError:
         return []  # Someone is deleting the quarantine right now.
     return [
-        f"{aside.path} {quarantine.KEPT_WORDS} ({aside.why}): keep it until {until}"
+        f"{aside.path} has what this node had before ({aside.why}): keep it until {until}"
         + (_GC_SUSPENDED_NOTE if aside.is_only_copy else "")
         for aside in asides
     ]

@@ -86,6 +86,7 @@ class Ended:
     is_intended: bool = False  # This node is reconnecting or has a better connection.
     has_untried_key: bool = False  # Another spelling of the cluster key remains to be tried.
     lacks_tls: bool = False  # The dialed peer hung up on TLS.
+    is_peer_down: bool = False  # The peer did not answer or hung up, and gave no reason.
 
     @property
     def is_ordinary(self) -> bool:
@@ -164,11 +165,17 @@ class NodeConnection(asyncio.BufferedProtocol):
         if isinstance(exc, HandshakeFailed):
             self._end(Ended(str(exc), refusal=exc.code))
         elif isinstance(exc, NoTlsAnswer):
-            self._end(Ended(str(exc), lacks_tls=True))
+            self._end(Ended(str(exc), lacks_tls=True, is_peer_down=True))
         elif exc is not None:
-            self._end(Ended(f"connection lost: {exc}", wrong_frame=isinstance(exc, BadRecord)))
+            self._end(
+                Ended(
+                    f"connection lost: {exc}",
+                    wrong_frame=isinstance(exc, BadRecord),
+                    is_peer_down=True,
+                )
+            )
         else:
-            self._end(Ended("the other side closed the connection"))
+            self._end(Ended("the other side closed the connection", is_peer_down=True))
 
     # --- calls from the node transport ------------------------------------------------------------
     async def attach(self, sock: socket.socket) -> None:
@@ -177,7 +184,7 @@ class NodeConnection(asyncio.BufferedProtocol):
             await adopt(sock, self.transport)
         except OSError as error:
             sock.close()
-            self.close(Ended(f"not reachable: {reason_of(error)}"))
+            self.close(Ended(f"not reachable: {reason_of(error)}", is_peer_down=True))
 
     def send(self, channel: int, payload: bytes) -> bool:
         """Queue a frame for the end of this loop iteration. Returns False if it cannot be

@@ -135,7 +135,9 @@ class ConnectionTable:
                 # This process has not yet read what its peers sent during the stall.
                 connection.stalled_at = now
             elif now - max(connection.heard_at, connection.stalled_at) > self._settings.dead_s:
-                connection.close(Ended(f"silent for {self._settings.dead_s:g} s"))
+                connection.close(
+                    Ended(f"silent for {self._settings.dead_s:g} s", is_peer_down=True)
+                )
                 continue
             if now - connection.sent_at > self._settings.ping_s - SWEEP_S:
                 connection.send(CHANNEL_PING, b"")

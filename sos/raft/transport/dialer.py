@@ -107,11 +107,13 @@ class Dialer:
                 self._connect, self._credentials, lambda role: self._new_connection(self.name, role)
             )
         except TimeoutError:
-            return Ended(f"not reachable: no answer within {PEER_CONNECT_S_MAX:g} s")
+            return Ended(
+                f"not reachable: no answer within {PEER_CONNECT_S_MAX:g} s", is_peer_down=True
+            )
         except NoTlsAnswer as error:
-            return Ended(str(error), lacks_tls=True)
+            return Ended(str(error), lacks_tls=True, is_peer_down=True)
         except OSError as error:
-            return Ended(f"not reachable: {reason_of(error)}")
+            return Ended(f"not reachable: {reason_of(error)}", is_peer_down=True)
         return None if connection.was_opened else connection.ended
 
     async def _connect(self) -> socket.socket:
@@ -134,7 +136,7 @@ async def shake_hands(
         finally:
             if not connection.settled.done():
                 late = f"it does not answer the handshake within {PEER_DEAD_S:g} s"
-                connection.close(Ended(late))
+                connection.close(Ended(late, is_peer_down=True))
         ended = connection.ended
         if ended is not None and ended.lacks_tls:
             raise NoTlsAnswer(ended.text)

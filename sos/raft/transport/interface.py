@@ -64,6 +64,7 @@ class LinkStatus:
     refusal: RefusalCode | None
     skew_ms: int | None
     refused_by_peer: bool = False  # Whether ``refusal`` came from the peer.
+    is_peer_down: bool = False  # ``trouble`` says only that the peer does not answer.
 
     @property
     def where(self) -> str:

@@ -333,6 +333,7 @@ class NodeTransport:
             refusal=trouble.refusal if trouble is not None and link is None else None,
             skew_ms=skew,
             refused_by_peer=trouble is not None and link is None and trouble.by_peer,
+            is_peer_down=trouble is not None and link is None and trouble.is_peer_down,
         )
 
     def _clock_base_ms(self) -> float:

@@ -6,7 +6,6 @@ from collections import Counter
 
 from sos.catalog.placement import Placement
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.holder_sets import summarize
 from sos.catalog.store.rebalancing import current_pass
 from tests.support.cluster.objects import catalog_view, referenced_blobs, until
 from tests.support.cluster.operator import post
@@ -26,8 +25,10 @@ def set_repair_after(node, seconds):
 def replicas_by_name(node):
     """Return the number of listed replicas of each member."""
     with catalog_view(node) as view:
-        summary = summarize(view.holder_sets(), {member.node for member in view.members()})
-    return Counter({node.partition("@")[0]: total.count for node, total in summary.by_node.items()})
+        sets, members = list(view.holder_sets()), view.members()
+    return Counter(
+        {one.name: sum(s.blob_count for s in sets if one.node in s.holders) for one in members}
+    )
 
 
 def _policy(node):
@@ -46,7 +47,7 @@ def is_repaired(node):
         if not view.has_holder_index():
             return False
         counted = set(Placement(policy, view.members()).eligible)
-        return summarize(view.holder_sets(), counted).by_replicas.keys() <= {policy.replicas}
+        return all(len(counted & {*one.holders}) == policy.replicas for one in view.holder_sets())
 
 
 def is_balanced(node):

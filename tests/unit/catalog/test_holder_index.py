@@ -15,10 +15,7 @@ from sos.catalog.schema.drop_tables import DROPPED
 from sos.catalog.schema.drops import DropReplicas, Surplus
 from sos.catalog.schema.holder_sets import (
     HOLDER_SETS,
-    BlobTotal,
-    HolderSet,
     indexed_prefix,
-    summarize,
 )
 from sos.catalog.schema.placement import SetReplicas
 from sos.catalog.store import holder_index
@@ -268,19 +265,3 @@ def test_audit_finds_an_index_that_differs_from_the_blobs(catalog, tmp_path, dam
 
     assert len(problems) == 1
     assert problem in problems[0]
-
-
-def test_summary_counts_only_the_given_nodes():
-    sets = [
-        HolderSet(holders=(A, B, C), blob_count=1, size_bytes=10),
-        HolderSet(holders=(A, D), blob_count=2, size_bytes=200),
-        HolderSet(holders=(D,), blob_count=4, size_bytes=4000),
-    ]
-
-    summary = summarize(sets, {A, B, C})
-
-    assert summary.by_node == {A: BlobTotal(3, 210), B: BlobTotal(1, 10), C: BlobTotal(1, 10)}
-    assert summary.fewest_replicas == 0
-    assert (summary.below(2), summary.missing(2)) == (BlobTotal(6, 4200), BlobTotal(10, 8200))
-    assert (summary.above(1), summary.surplus(1)) == (BlobTotal(1, 10), BlobTotal(2, 20))
-    assert summarize([], {A}).fewest_replicas is None

@@ -76,6 +76,7 @@ def test_settled_cluster_and_its_newest_writes_are_healthy(state):
         (status(**SHORT, progress=REPAIR), Runbook.UNDER_REPLICATED, "about 3 min left"),
         (status(**SHORT, replicas="all"), Runbook.UNDER_REPLICATED, "on every member"),
         (status(under_replicated_blobs=None, is_indexing=True), Runbook.CHECKS_PENDING, "indexed"),
+        (status(blobs_short_of_zones=4, needs_repair=True), Runbook.ZONES, "4 blobs have replicas"),
         (status({"storage": FAILED}), Runbook.BLOB_DISK_FAILED, "of n5 has failed: EIO"),
         (status({"disk_low": True}), Runbook.DISK_LOW, "other members take the new replicas"),
     ],

@@ -6,10 +6,8 @@ from typing import Any
 
 import pytest
 
-from sos.base.advice import DAMAGED_BLOBS_TEXT, STALLED_LEADER_TEXT
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Severity
-from sos.cluster.recovery.quarantine import KEPT_WORDS
 from sos.peer.refusals import Refusal, RefusalCode
 
 REMOVED = Refusal(code=RefusalCode.REMOVED).text_for_refused
@@ -89,8 +87,8 @@ def test_full_node_without_a_leader_is_advised_to_free_space() -> None:
 @pytest.mark.parametrize(
     ("warning", "anchor"),
     [
-        (f"2 {DAMAGED_BLOBS_TEXT}", "blobs-are-damaged"),
-        (f"n1 {STALLED_LEADER_TEXT}", "writes-stall"),
+        ("2 blobs are damaged or missing on all members", "blobs-are-damaged"),
+        ("n1 takes writes, and has completed none", "writes-stall"),
         ("a warning of a newer release", "other-warnings"),
     ],
 )
@@ -344,7 +342,9 @@ def test_failure_at_an_outdated_address_is_not_reported() -> None:
 
 def test_quarantine_is_only_a_note() -> None:
     """A rebuilt node keeps its quarantine for inspection, which is no reason to page anyone."""
-    (aside,) = diagnose(_status(warnings=[f"/data/quarantine/x {KEPT_WORDS} (rot): keep it"]))
+    (aside,) = diagnose(
+        _status(warnings=["/data/quarantine/x has what this node had before (rot): keep it"])
+    )
     assert (aside.severity, "delete it" in aside.do) == (Severity.NOTE, True)
 
 
@@ -439,3 +439,13 @@ def test_learner_with_a_low_disk_is_only_at_risk() -> None:
     (finding,) = diagnose(_status(_row("n1"), _row("n2", voter=False, disk_low=True)))
     assert finding.severity is Severity.AT_RISK
     assert "delete objects" not in finding.do
+
+
+@pytest.mark.parametrize(
+    ("code", "finding"),
+    [("writes_stalled", "writes-stall"), ("other", "other-warnings"), ("later", "other-warnings")],
+)
+def test_code_of_a_warning_decides_whatever_its_text_says(code, finding):
+    text = "/mnt/this node was removed is slow"
+    (found,) = diagnose(_status(warnings=[text], coded_warnings=[{"code": code, "text": text}]))
+    assert (found.what, found.as_json()["code"]) == (text, finding)

@@ -11,6 +11,7 @@ from sos.catalog.schema.placement import SetReplicas
 from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.under_replication import UnderReplicationMonitor
 from sos.cluster.schedulers.resync import MemberView
+from sos.workers.unindexed import holder_sets
 from tests.support.job_gateway import JobGateway
 from tests.support.samples.catalog import NODES, blob_body, blob_id, put
 from tests.support.samples.worker_catalog import worker_catalog
@@ -138,3 +139,19 @@ def test_late_replicas_of_steady_writes_need_no_repair_until_one_stays_missing(l
 def test_room_is_estimated_only_while_a_removal_is_requested(leader, blob):
     assert leader.count("n3").room == {C: (100_000, 100_000)}
     assert leader.count().room == {}
+
+
+@with_a_count
+def test_blob_that_changes_its_set_during_the_job_is_counted_once(leader, blob, monkeypatch):
+    """A removal would not wait for a blob that moved into a set that was already read."""
+    catalog = leader.catalog
+    first, last = catalog.peek(lambda view: list(view.holder_sets()))
+    (moving,) = catalog.peek(lambda view: view.blobs_held_by(last.holders))
+
+    async def move(_):
+        catalog.set_holders(moving.blob, holders=first.holders)
+
+    monkeypatch.setattr("sos.workers.unindexed._ROWS", 1)
+    monkeypatch.setattr(asyncio, "sleep", move)
+    assert asyncio.run(holder_sets(catalog)) == [first, last]
+    assert catalog.record(moving.blob).holders == first.holders
