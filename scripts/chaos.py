@@ -3,6 +3,7 @@
     python3 scripts/chaos.py --minutes 5 --nodes 3           every kind of fault, one at a time
     python3 scripts/chaos.py --minutes 60 --nodes 5 --pairs  two faults at a time
     python3 scripts/chaos.py --nodes 5 --replicas 3          also change R, and check every drop
+    python3 scripts/chaos.py --nodes 5 --replicas 3 --zones 3 --disks 2 --light
     python3 scripts/chaos.py --minutes 1 --faults kill-leader cut-leader --seed 7
     python3 scripts/chaos.py --soak --minutes 40             no faults; check for resource leaks
     python3 scripts/chaos.py --births 50                     power loss during cluster formation

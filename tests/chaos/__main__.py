@@ -34,6 +34,15 @@ def _parser() -> argparse.ArgumentParser:
         help="store each blob on 3 or 4 of 5 nodes (default: on all)",
     )  # fmt: skip
     parser.add_argument(
+        "--zones", type=int, choices=(2, 3), default=0, help="spread the nodes over this many zones"
+    )
+    parser.add_argument(
+        "--disks", type=int, choices=(2, 3), default=0, help="give each node this many blob disks"
+    )
+    parser.add_argument(
+        "--light", action="store_true", help="pause between requests, for a machine with little CPU"
+    )
+    parser.add_argument(
         "--faults", nargs="+", metavar="FAULT", help="kinds of faults (default: all)"
     )
     parser.add_argument("--list", action="store_true", help="list the kinds of faults and exit")
@@ -76,6 +85,10 @@ def main() -> int:
         parser.error("--encrypt does not apply to --births")
     if arguments.replicas and (arguments.nodes != 5 or arguments.births or arguments.soak):
         parser.error("--replicas needs --nodes 5, and does not apply to --births or --soak")
+    if (arguments.zones or arguments.disks or arguments.light) and (
+        arguments.births or arguments.soak or arguments.control
+    ):
+        parser.error("--zones, --disks and --light do not apply to --births, --soak or --control")
     if _JAILED not in os.environ and missing("jail") is None:
         os.environ[_JAILED] = "1"
         os.execvp(JAIL[0], [*JAIL, sys.executable, "-m", "tests.chaos", *sys.argv[1:]])
@@ -121,7 +134,8 @@ def _run(directory: Path, arguments: argparse.Namespace, kinds: list[str]) -> Ch
         directory, nodes=arguments.nodes, seconds=seconds, kinds=kinds, seed=arguments.seed,
         clients=arguments.clients, in_pairs=arguments.pairs, syncs_ignored=arguments.control,
         swaps=arguments.swaps, every_s=arguments.every, brief=arguments.brief or arguments.control,
-        encrypts=arguments.encrypt, replicas=arguments.replicas,
+        encrypts=arguments.encrypt, replicas=arguments.replicas, zones=arguments.zones,
+        disks=arguments.disks, is_light=arguments.light,
     )  # fmt: skip
 
 

@@ -23,7 +23,15 @@ _PAUSE_S: Final = 0.02
 class WriteProbe:
     """Sends small writes through every node until ``stop``. Their keys are not checked."""
 
-    def __init__(self, nodes: Sequence[TestNode], credentials: Credentials, *, bucket: str) -> None:
+    def __init__(
+        self,
+        nodes: Sequence[TestNode],
+        credentials: Credentials,
+        *,
+        bucket: str,
+        pause_s: float = 0.0,
+    ) -> None:
+        self._pause_s = max(pause_s, _PAUSE_S)
         self._nodes = nodes
         self._credentials = credentials
         self._bucket = bucket
@@ -50,7 +58,7 @@ class WriteProbe:
                 else:
                     if answer.status == 200:
                         self._acks.append(monotonic())
-                await asyncio.sleep(_PAUSE_S)
+                await asyncio.sleep(self._pause_s)
         finally:
             connection.close()
 

@@ -124,6 +124,8 @@ class ChaosCluster:
         syncs_ignored: bool = False,
         encrypts: bool = False,
         replicas: int | None = None,
+        zones: int = 0,
+        disks: int = 0,
     ) -> None:
         self.replicas = replicas  # None means that every member stores every blob.
         self.directory = directory
@@ -138,7 +140,15 @@ class ChaosCluster:
         self._encrypts = encrypts
         self.nodes: Sequence[TestNode] = self.cluster.nodes
         self.names = [node.name for node in self.nodes]
-        self.volumes: dict[str, Volume] = {}
+        self.has_blob_disks = disks > 0
+        self.zones = dict.fromkeys(self.names, "")
+        for number, node in enumerate(self.nodes):
+            if zones:
+                self.zones[node.name] = f"zone-{number % zones}"
+                node.flags += ["--zone", self.zones[node.name]]
+            for disk in range(disks):
+                node.flags += ["--blob-dir", f"{node.data}-disk{disk}"]
+        self.volumes: dict[str, Volume] = {}  # by the name of the mount point
         self.links: Wires | Proxies
         self._syncs_ignored = syncs_ignored
         self._claimed: set[str] = set()
@@ -168,16 +178,24 @@ class ChaosCluster:
             memory = self.directory / "images"
             memory.mkdir()
             run_command("mount", "-t", "tmpfs", "-o", "mode=0700", "tmpfs", str(memory))
-            for node in self.nodes:
+            for target in (path for node in self.nodes for path in (node.data, *node.blob_disks)):
                 volume = Volume(
-                    image=memory / f"{node.name}.img",
-                    target=node.data,
+                    image=memory / f"{target.name}.img",
+                    target=target,
                     size_bytes=_DISK_BYTES,
                     syncs_ignored=self._syncs_ignored,
                     options=self.streams["disk"].choice(_MOUNT_OPTIONS),
                 )
-                self.volumes[node.name] = volume
+                self.volumes[target.name] = volume
                 volume.make()
+
+    def volumes_of(self, node: TestNode) -> list[Volume]:
+        """Return the volume of the data directory, and then those of the blob disks."""
+        return [self.volumes[path.name] for path in (node.data, *node.blob_disks)]
+
+    async def restore_volumes(self, node: TestNode) -> None:
+        for volume in self.volumes_of(node):
+            await asyncio.to_thread(volume.restore)
 
     def _has(self, ability: str) -> bool:
         why = missing(ability)
@@ -307,11 +325,15 @@ class ChaosCluster:
 
     # --- an operator's commands and requests ------------------------------------------------------
     async def run_command(
-        self, *words: str, avoid: TestNode | None = None, deadline_s: float = 120.0
+        self,
+        *words: str,
+        on: TestNode | None = None,
+        avoid: TestNode | None = None,
+        deadline_s: float = 120.0,
     ) -> str:
         """Repeat a `sos` command until it succeeds, and return its output. Raises: Unreached."""
         end = time.monotonic() + deadline_s
-        for node in cycle(node for node in self.nodes if node is not avoid):
+        for node in cycle([on] if on else [node for node in self.nodes if node is not avoid]):
             admin = f"{node.host}:{node.admin_port}"
             process = await asyncio.create_subprocess_exec(
                 *(sys.executable, "-m", "sos", *words, "--admin", admin),

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from sos.base.errors import EXIT_DISK
-from sos.blob.store.layout import FAN_OUT
 from tests.chaos.cluster import ChaosCluster, FaultRecord, NotFired
+from tests.chaos.final_checks import replica_files
 from tests.support.cluster.nodes import TestNode
 from tests.support.faults import tmpfs
 from tests.support.faults.strace import Injection, injected
@@ -80,13 +80,17 @@ async def interrupted(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[N
 async def unsynced(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
     """Fail one sync, then restart the node.
 
-    The node must exit with ``EXIT_DISK`` and acknowledge nothing after the failure.
+    The node must exit with ``EXIT_DISK`` and acknowledge nothing after the failure. A failure on
+    a blob disk only takes that disk out of service.
     """
     process, rule = record.random.choice(
         (("core", "fdatasync:error=EIO:when=1"), ("gateway-0", "fsync:error=EIO:when=1"))
     )
     async with bed.claimed(record.fault.target) as node:
         async with _syscall_faults(record, node, (process, rule)):
+            if process != "core" and bed.has_blob_disks:
+                yield
+                return
             await _expect_disk_exit(bed, record, node)
         try:
             yield
@@ -117,6 +121,30 @@ async def read_only(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[Non
             await bed.kill(node)
             await asyncio.to_thread(volume.restore)
             await bed.restart(node)
+
+
+@asynccontextmanager
+async def lost(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]:
+    """Destroy a blob disk of a running node, and replace it with `sos disk add --replace`."""
+    async with bed.losing_data, bed.claimed(record.fault.target) as node:
+        await bed.wait_in_sync(_SYNC_S)
+        path = record.random.choice(node.blob_disks)
+        bed.volumes[path.name].cut_power()
+        record.hit(node.name)
+
+        async def is_reported() -> bool:
+            await asyncio.sleep(0.2)
+            status = await bed.status(node, timeout_s=5.0) or {}
+            disks = (status.get("storage") or {}).get("disks", ())
+            return any(disk["path"] == str(path) and disk["state"] != "active" for disk in disks)
+
+        try:
+            await bed.until(is_reported, f"the status shows the loss of {path.name}", _SYNC_S)
+            yield
+        finally:
+            await asyncio.to_thread(bed.volumes[path.name].replace)
+            await bed.run_command("disk", "add", "--replace", str(path), on=node)
+        await bed.wait_in_sync(_SYNC_S)
 
 
 @asynccontextmanager
@@ -166,7 +194,7 @@ async def corrupt(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None]
     """
     async with bed.losing_data, bed.claimed(record.fault.target) as node:
         await bed.wait_in_sync(_SYNC_S)
-        files = [f for name in FAN_OUT for f in (node.data / "blobs" / name).iterdir()]
+        files = replica_files(node)
         if not files:
             raise NotFired("there is no blob")
         draw = record.random

@@ -39,6 +39,7 @@ BUCKET: Final = "chaos"
 # because the load, the checkers and the nodes share one machine.
 _TIMEOUT_FACTOR: Final = 4
 WRITE_GAP_S_MAX: Final = _TIMEOUT_FACTOR * 4.0
+_LIGHT_PAUSE_S: Final = 0.8  # between two requests of a client
 _IN_SYNC_S: Final = 90.0
 _FAULT_FREE_S: Final = 2.0  # fault-free load before and after the faults
 
@@ -169,7 +170,11 @@ class ChaosRun:
         brief: bool = False,
         encrypts: bool = False,
         replicas: int | None = None,
+        zones: int = 0,
+        disks: int = 0,
+        is_light: bool = False,
     ) -> None:
+        self._is_light = is_light
         self._directory = directory
         self._seconds = seconds
         self._clients = clients
@@ -183,7 +188,7 @@ class ChaosRun:
         self._seed = seed
         self._bed = ChaosCluster(
             directory, count=nodes, seed=seed, syncs_ignored=syncs_ignored, encrypts=encrypts,
-            replicas=replicas,
+            replicas=replicas, zones=zones, disks=disks,
         )  # fmt: skip
         self._report = ChaosReport(
             seed=seed, nodes=nodes, seconds=seconds, problems=self._bed.problems
@@ -196,6 +201,8 @@ class ChaosRun:
             reasons.append(f"needs {nemesis.nodes_min} nodes")
         if nemesis.needs_replicas and self._bed.replicas is None:
             reasons.append("needs --replicas")
+        if nemesis.needs_disks and not self._bed.has_blob_disks:
+            reasons.append("needs --disks")
         if reasons:
             self._report.skipped[nemesis.kind.name] = "; ".join(reasons)
         return not reasons
@@ -233,15 +240,19 @@ class ChaosRun:
             await bed.settle()
             self._mark("start")
             endpoints = {node.name: (node.host, node.s3_port) for node in bed.nodes}
+            pause_s = _LIGHT_PAUSE_S if self._is_light else 0.0
             load = MixedLoad(
                 endpoints, CREDENTIALS, bucket=BUCKET, clients=self._clients, seed=self._seed,
-                tidy=self._tidy, swaps=self._swaps,
+                tidy=self._tidy, swaps=self._swaps, pause_s=pause_s,
             )  # fmt: skip
             multi_key = MultiKeyClients(
-                endpoints, CREDENTIALS, bucket=BUCKET, recorder=load.recorder, seed=self._seed
-            )
-            probe = self._probe = WriteProbe(bed.nodes, CREDENTIALS, bucket=BUCKET)
-            proof = BackgroundProve(bed.nodes, CREDENTIALS) if has_proof else None
+                endpoints, CREDENTIALS, bucket=BUCKET, recorder=load.recorder, seed=self._seed,
+                pause_s=pause_s,
+            )  # fmt: skip
+            probe = self._probe = WriteProbe(bed.nodes, CREDENTIALS, bucket=BUCKET, pause_s=pause_s)
+            proof = None
+            if has_proof:
+                proof = BackgroundProve(bed.nodes, CREDENTIALS, is_light=self._is_light)
             load.start()
             multi_key.start()
             probe.start()
@@ -403,6 +414,9 @@ class ChaosRun:
         problems = self._report.problems
         try:
             await self._bed.wait_in_sync(_IN_SYNC_S)
+            if not self._is_control:  # Its lost blobs would fail every scrub.
+                await self._bed.scrub(_IN_SYNC_S)
+                problems += await final_checks.status_is_true(self._bed)
         except AssertionError as error:
             problems.append(f"alive: {error}")
         await self._read_back(recorder)

@@ -5,6 +5,7 @@ Each check yields one line per finding. The line begins with the name of the pro
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import os
 import re
@@ -15,19 +16,24 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from sos.blob.store.verify import Expected, ReplicaState, check_replica
 from sos.cluster.bootstrap.identity import read_identity
+from sos.host.disk import SystemDisk
 from sos.raft.log.journal import open_journal
 from sos.tools.verify.directory import verify_directory
 from sos.tools.verify.readonly import ReadOnlyDisk
+from tests.chaos.cluster import ChaosCluster
+from tests.support.checkers.status_truth import Facts, overstatements, understatements
 from tests.support.cluster.nodes import CLUSTER_KEY, MASTER_KEY, ROOT_SECRET_KEY, TestNode
 from tests.support.cluster.objects import (
-    blobs_on_disk,
     catalog_view,
     referenced_blobs,
     temporary_files,
 )
 
 _CLEAN_S: Final = 40.0  # orphans are deleted only after a minimum age
+_HEALTHY_S: Final = 120.0
+_STALE_S: Final = 20.0  # a status may lag behind the files for this long
 _EQUAL_S: Final = 20.0
 _SECRETS: Final = (ROOT_SECRET_KEY, CLUSTER_KEY, MASTER_KEY)
 _PAGE: Final = 1000
@@ -63,7 +69,8 @@ def inventories_are_clean(nodes: Sequence[TestNode], replicas: int | None = None
 
 
 def _inventory_problems(node: TestNode, replicas: int | None) -> Iterator[str]:
-    left, records = blobs_on_disk(node), referenced_blobs(node)
+    left = {bytes.fromhex(file.name) for file in replica_files(node)}
+    records = referenced_blobs(node)
     named = {record.blob for record in records}
     if replicas is not None:
         with catalog_view(node) as view:
@@ -74,12 +81,51 @@ def _inventory_problems(node: TestNode, replicas: int | None) -> Iterator[str]:
         if set(counts) - {replicas}:
             yield f"clean: {node.name} counts these blobs by number of replicas: {dict(counts)}"
     temporary = temporary_files(node)
+    temporary += [str(path) for disk in node.blob_disks for path in disk.glob("tmp/*/*")]
     if left != named or temporary:
         yield (
             f"clean: {node.name} lacks {len(named - left)} blobs, "
             f"has {len(left - named)} unreferenced blobs "
             f"and {len(temporary)} temporary files {temporary[:3]}"
         )
+
+
+def replica_files(node: TestNode) -> list[Path]:
+    """Return the blob files on all disks of a node."""
+    return [file for directory in node.blob_directories for file in directory.glob("??/*")]
+
+
+async def status_is_true(bed: ChaosCluster) -> list[str]:
+    """P27: after a scrub, no status is better than the files, and every node becomes healthy."""
+    began_s = true_at_s = time.monotonic()
+    while True:
+        facts = await asyncio.to_thread(_read_facts, bed)
+        untrue, pending = [], []
+        for node in bed.nodes:
+            if (status := await bed.status(node, timeout_s=5.0)) is None:
+                pending.append(f"{node.name} gives no status")
+                continue
+            untrue += overstatements(status, facts)
+            pending += understatements(status, facts)
+        now_s = time.monotonic()
+        if not untrue:
+            true_at_s = now_s
+        if not (untrue or pending) or now_s > min(true_at_s + _STALE_S, began_s + _HEALTHY_S):
+            return [f"status: {text}" for text in untrue or pending]
+        await asyncio.sleep(1.0)
+
+
+def _read_facts(bed: ChaosCluster) -> Facts:
+    files = {}
+    for record in referenced_blobs(bed.nodes[0]):
+        expected = Expected(blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64)
+        files[record.blob.hex()] = {
+            node.name
+            for node in bed.nodes
+            for directory in node.blob_directories
+            if check_replica(SystemDisk(), str(directory), expected).state is ReplicaState.SOUND
+        }
+    return Facts(files=files, zones=bed.zones, voters=set(bed.names), replicas=bed.replicas)
 
 
 def directories_are_intact(nodes: Sequence[TestNode]) -> Iterator[str]:

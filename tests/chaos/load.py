@@ -134,6 +134,7 @@ class MixedLoad:
         sizes: tuple[int, ...] = SIZES,
         tidy: bool = False,
         swaps: bool = False,
+        pause_s: float = 0.0,
     ) -> None:
         """With ``tidy``, retired keys are deleted, so that the bucket does not grow.
 
@@ -148,6 +149,7 @@ class MixedLoad:
         self._clients = clients
         self._sizes = sizes
         self._tidy = tidy
+        self._pause_s = pause_s
         self._swaps = swaps
         self._random = random.Random(seed)
         self._serial = 0
@@ -188,6 +190,8 @@ class MixedLoad:
                 continue
             connection = connections[self._random.choice(names)]
             outcome = await self._one(connection, group)
+            if self._pause_s:
+                await asyncio.sleep(self._random.uniform(0.0, 2 * self._pause_s))
             if outcome != "ok":
                 # Back off after a failure, as an SDK does.
                 await asyncio.sleep(0.02 + 0.05 * self._random.random())

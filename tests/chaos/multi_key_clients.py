@@ -53,7 +53,9 @@ class MultiKeyClients:
         bucket: str,
         recorder: Recorder,
         seed: int,
+        pause_s: float = 0.0,
     ) -> None:
+        self._pause_s = pause_s
         self._endpoints = endpoints
         self._credentials = credentials
         self._bucket = bucket
@@ -83,7 +85,7 @@ class MultiKeyClients:
         ]
         while not self._stopping.is_set():
             await step(connections)
-            await asyncio.sleep(0.05 * self._random.random())
+            await asyncio.sleep(self._pause_s + 0.05 * self._random.random())
         for connection in connections:
             connection.close()
 

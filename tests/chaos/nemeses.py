@@ -34,6 +34,7 @@ class Nemesis:
     needs: tuple[str, ...] = ()
     nodes_min: int = 3
     needs_replicas: bool = False
+    needs_disks: bool = False
     recovery_s: float | None = None
 
 
@@ -46,6 +47,7 @@ def _nemesis(
     needs: tuple[str, ...] = (),
     nodes_min: int = 3,
     needs_replicas: bool = False,
+    needs_disks: bool = False,
     recovery_s: float | None = None,
 ) -> Nemesis:
     return Nemesis(
@@ -55,6 +57,7 @@ def _nemesis(
         needs=needs,
         nodes_min=nodes_min,
         needs_replicas=needs_replicas,
+        needs_disks=needs_disks,
         recovery_s=recovery_s,
     )
 
@@ -106,6 +109,7 @@ _ALL: Final = (
     _nemesis("read-only", disks.read_only, 42, needs=("power",)),
     _nemesis("interrupt", disks.interrupted, 43, needs=("strace",)),
     _nemesis("rot", disks.corrupt, 47, 48),
+    _nemesis("lose-disk", disks.lost, needs=("power",), needs_disks=True),
     # moving data
     _nemesis("set-replicas", replication.replicas_changed, nodes_min=5, needs_replicas=True),
     _nemesis("long-outage", replication.long_outage, nodes_min=5, needs_replicas=True),

@@ -370,7 +370,7 @@ async def _lose_power_again(bed: ChaosCluster, record: FaultRecord, node: TestNo
                 f"stop: {node.name} exited with {code} after a power cut\n{node.log_alarms()}"
             )
         await _cut_power(bed, record, [node])
-        await asyncio.to_thread(bed.volumes[node.name].restore)
+        await bed.restore_volumes(node)
         bed.cluster.start_node(node)
     await bed.wait_ready([node])
 
@@ -397,7 +397,8 @@ async def blackout(bed: ChaosCluster, record: FaultRecord) -> AsyncIterator[None
 
 async def _cut_power(bed: ChaosCluster, record: FaultRecord, nodes: list[TestNode]) -> None:
     for node in nodes:
-        bed.volumes[node.name].cut_power()
+        for volume in bed.volumes_of(node):
+            volume.cut_power()
         record.hit(node.name)
     for node in nodes:
         await bed.kill(node)
@@ -405,6 +406,6 @@ async def _cut_power(bed: ChaosCluster, record: FaultRecord, nodes: list[TestNod
 
 async def _restore_power(bed: ChaosCluster, record: FaultRecord, nodes: list[TestNode]) -> None:
     for node in nodes:
-        await asyncio.to_thread(bed.volumes[node.name].restore)
+        await bed.restore_volumes(node)
     record.removed_s = monotonic()
     await bed.restart(*nodes)

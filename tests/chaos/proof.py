@@ -22,6 +22,7 @@ from tests.support.s3.load_client import Credentials
 
 _BUCKET: Final = "proof"
 _REQUESTS_S: Final = 80.0  # low, because the mixed load is the main workload
+_LIGHT_REQUESTS_S: Final = 10.0
 
 
 def make_proof_bucket(node: TestNode) -> None:
@@ -33,7 +34,9 @@ def make_proof_bucket(node: TestNode) -> None:
 class BackgroundProve:
     """Starts `sos prove` immediately and runs it until ``end`` is called."""
 
-    def __init__(self, nodes: Sequence[TestNode], credentials: Credentials) -> None:
+    def __init__(
+        self, nodes: Sequence[TestNode], credentials: Credentials, *, is_light: bool = False
+    ) -> None:
         endpoints = [
             Endpoint(name=node.name, host=node.host, port=node.s3_port, refuses_by_503=True)
             for node in nodes
@@ -41,7 +44,8 @@ class BackgroundProve:
         self._run = Run(
             Plan(
                 endpoints=tuple(endpoints), credentials=credentials, seconds=0.0, bucket=_BUCKET,
-                clients=2 * len(endpoints), requests_s=_REQUESTS_S, is_absent_ok=False,
+                clients=2 * len(endpoints), is_absent_ok=False,
+                requests_s=_LIGHT_REQUESTS_S if is_light else _REQUESTS_S,
             )
         )  # fmt: skip
         self._run.may_end.clear()

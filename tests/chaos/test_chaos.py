@@ -30,7 +30,9 @@ def _kinds() -> list[str]:
     able = [
         name
         for name, nemesis in NEMESES.items()
-        if nemesis.nodes_min <= 3 and not any(missing(need) for need in nemesis.needs)
+        if nemesis.nodes_min <= 3
+        and not nemesis.needs_disks
+        and not any(missing(need) for need in nemesis.needs)
     ]
     others = [name for name in able if name not in ALWAYS]
     first = SEED * SOME

@@ -16,6 +16,7 @@ from asyncio import CancelledError
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from itertools import pairwise
 from pathlib import Path
 from types import TracebackType
 from typing import Final, TypeVar
@@ -95,6 +96,15 @@ class TestNode(Node):
     @property
     def endpoint(self) -> str:
         return f"http://{self.host}:{self.s3_port}"
+
+    @property
+    def blob_disks(self) -> list[Path]:
+        """The values of the node's ``--blob-dir`` flags."""
+        return [Path(path) for flag, path in pairwise(self.flags) if flag == "--blob-dir"]
+
+    @property
+    def blob_directories(self) -> list[Path]:
+        return [self.data / "blobs", *self.blob_disks]
 
     def log_alarms(self, count: int = 5) -> str:
         """Return the last log lines whose level is not "info"."""

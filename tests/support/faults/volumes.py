@@ -103,6 +103,12 @@ class Volume:
             raise OSError(f"e2fsck: {done.stdout.strip()}")
         self.mount()
 
+    def replace(self) -> None:
+        """Mount an empty file system in place of this one, which may still have open files."""
+        run("umount", "--lazy", str(self.target))
+        self.image.unlink()
+        self.make()
+
     def unmount(self) -> None:
         """Unmount the file system if it is mounted."""
         for target in dict.fromkeys((self.target, self._disk)):

@@ -1,0 +1,91 @@
+"""P27: compares a node's status with the replicas that really exist.
+
+The tolerance is found by trying every combination of failures. This module imports nothing from
+``sos``, so that it cannot share a mistake with the product.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass
+from itertools import combinations
+
+
+@dataclass(frozen=True, kw_only=True)
+class Facts:
+    """The state of a cluster whose nodes all run. Nodes are given by name."""
+
+    files: Mapping[str, set[str]]  # For each live blob, the nodes that have an intact file.
+    zones: Mapping[str, str]  # The zone of every node, or "" if it has none.
+    voters: set[str]
+    replicas: int | None  # None means one on every node.
+
+    def zone_of(self, node: str) -> str:
+        return self.zones[node] or f"node {node}"
+
+    def shortfalls(self) -> Iterator[str]:
+        """Describe each blob that has too few replicas, or has them in too few zones."""
+        wanted = min(self.replicas or len(self.zones), len(self.zones))
+        wanted_zones = min(wanted, len(set(map(self.zone_of, self.zones))))
+        for blob, nodes in self.files.items():
+            zones = set(map(self.zone_of, nodes))
+            if len(nodes) < wanted:
+                yield f"blob {blob} is only on {sorted(nodes)}, and needs {wanted} replicas"
+            elif len(zones) < wanted_zones:
+                yield f"blob {blob} is only in {sorted(zones)}, and needs {wanted_zones} zones"
+
+    def tolerance(self) -> dict[str, int]:
+        """Return the true values for the keys of ``tolerance`` in the status."""
+        found = {
+            "blobs": _failures_survived(self.zones, self._keeps_blobs),
+            "catalog": _failures_survived(self.voters, self._keeps_majority),
+        }
+        if any(self.zones.values()):
+            zones = set(map(self.zone_of, self.zones))
+            found["zones"] = _failures_survived(zones, self._survives_zones)
+        return found
+
+    def _keeps_blobs(self, failed: set[str]) -> bool:
+        return all(nodes - failed for nodes in self.files.values())
+
+    def _keeps_majority(self, failed: set[str]) -> bool:
+        return 2 * len(self.voters - failed) > len(self.voters)
+
+    def _survives_zones(self, zones: set[str]) -> bool:
+        failed = {node for node in self.zones if self.zone_of(node) in zones}
+        return self._keeps_blobs(failed) and self._keeps_majority(failed)
+
+
+def _failures_survived(parts: Collection[str], survives: Callable[[set[str]], bool]) -> int:
+    for count in range(1, len(parts) + 1):
+        if not all(survives(set(failed)) for failed in combinations(parts, count)):
+            return count - 1
+    return len(parts)
+
+
+def overstatements(status: Mapping, facts: Facts) -> Iterator[str]:
+    """Describe each claim of ``status`` that is better than the facts."""
+    node, true = status["node"], facts.tolerance()
+    if status["health"] == "healthy" and (shortfall := next(facts.shortfalls(), None)):
+        yield f"{node} says healthy, but {shortfall}"
+    for scope, survived in true.items():
+        if (stated := status["tolerance"][scope] or 0) > survived:
+            yield f"{node} states a tolerance of {stated} for {scope}, but it is {survived}"
+    if status["survives_disk_loss"] and not true["blobs"]:
+        yield f"{node} says that any disk may be lost, but a blob has no second replica"
+
+
+def understatements(status: Mapping, facts: Facts) -> Iterator[str]:
+    """Describe what ``status`` must still come to say, once repair has ended."""
+    node, true = status["node"], facts.tolerance()
+    if status["health"] != "healthy":
+        behind = [row["name"] for row in status["members"] if not row["in_sync"]]
+        details = f"{status['warnings']}, behind: {behind}, {status['replication']}"
+        yield f"{node} is {status['health']}: {next(facts.shortfalls(), 'no shortfall')}, {details}"
+    if not facts.files:
+        return  # The status then gives the tolerance of future blobs.
+    for scope, survived in true.items():
+        if (stated := status["tolerance"][scope]) is None or stated < survived:
+            yield f"{node} states a tolerance of {stated} for {scope}, but it is {survived}"
+    if true["blobs"] and not status["survives_disk_loss"]:
+        yield f"{node} does not say that any disk may be lost"
