@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Simulate whole nodes in virtual time. A failing seed prints the command that replays it.
 
-scripts/simulate.py --seeds 0:1000 --minutes 3
+scripts/simulate.py --seeds 0:1000 --minutes 90
+scripts/simulate.py --replicas 2 --zones 2      pin two choices; each seed draws the others
 scripts/simulate.py --seeds 17:18 --shrink      minimize the faults and save them as a test
 scripts/simulate.py --seeds 0:1000 --engines --members
 """
@@ -13,7 +14,7 @@ import json
 import os
 import sys
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from typing import TYPE_CHECKING
 
 from _environment import ROOT, run_inside
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
 
 
 def main() -> int:
-    arguments = _parser().parse_args()
     run_inside("dev")
     if os.environ.get("PYTHONHASHSEED") != "0":  # set iteration order must be reproducible
         environment = {**os.environ, "PYTHONHASHSEED": "0"}
@@ -33,6 +33,9 @@ def main() -> int:
     from tests.support.node_sim.sometimes import missing
     from tests.support.progress import Progress
 
+    arguments = _parse()
+    is_of_nodes = not _is_of_engines(arguments)
+    covered: defaultdict[str, Counter[str]] = defaultdict(Counter)
     first, _, stop = arguments.seeds.partition(":")
     end = time.monotonic() + arguments.minutes * 60
     counts: Counter[str] = Counter()
@@ -41,7 +44,13 @@ def main() -> int:
     for seed in range(int(first), int(stop or int(first) + 1)):
         if time.monotonic() > end:
             break
+        began_s = time.process_time()
         report = _run(seed, arguments)
+        if is_of_nodes:
+            for name, value in report.choices.items():
+                covered[name][value] += 1
+            if not arguments.json:
+                _print_result(report, time.process_time() - began_s)
         runs += 1
         virtual_s += report.virtual_s
         counts += report.counts
@@ -56,12 +65,12 @@ def main() -> int:
             print(f"seed {seed}: trace {report.digest}", flush=True)
         progress.report(lambda: f"{runs} runs, {virtual_s:.0f} virtual seconds, {len(bad)} bad")  # noqa: B023
     wall_s, cpu_s = time.monotonic() - started, time.process_time()
-    is_of_nodes = not _is_of_engines(arguments)
-    never = missing(counts, runs, is_partial=bool(arguments.replicas)) if is_of_nodes else []
+    never = missing(counts, runs) if is_of_nodes and not arguments.pinned else []
     summary = {
         "seeds": f"{first}:{int(first) + runs}",
         "runs": runs,
         "bad": bad,
+        "choices": covered,
         "never_happened": never,
         "virtual_s": round(virtual_s),
         "cpu_s": round(cpu_s),
@@ -69,14 +78,35 @@ def main() -> int:
     if arguments.json:
         print(json.dumps({**summary, "wall_s": wall_s, "counts": counts}, sort_keys=True))
     else:
+        _print_coverage(covered, counts)
         print(
             f"{runs} runs, {len(bad)} bad, {virtual_s:.0f} virtual seconds "
             f"in {wall_s:.0f} s ({cpu_s:.0f} s of CPU)"
         )
-        print("  ".join(f"{name}={count}" for name, count in sorted(counts.items())))
+        if bad:
+            print("bad seeds:", *(one["seed"] for one in bad))
         if never:
             print(f"not covered by any run: {', '.join(never)}")
     return 1 if bad or never else 0
+
+
+def _print_result(report: nodes.Report, cpu_s: float) -> None:
+    choices = [
+        name if text == "on" else f"{name}={text}"
+        for name, text in report.choices.items()
+        if text not in ("off", "0")
+    ]
+    cost = f"{len(report.faults)} faults, {report.virtual_s:.0f} virtual s, {cpu_s:.1f} s of CPU"
+    verdict = "BAD" if report.violations else "ok"
+    print(f"seed {report.seed} {verdict} ({cost}):", *choices, flush=True)
+
+
+def _print_coverage(covered: dict[str, Counter[str]], counts: Counter[str]) -> None:
+    """Print the runs for each choice, the faults that were tried, and the events that followed."""
+    faults = {name: count for name, count in counts.items() if name.startswith("fault_")}
+    events = {name: count for name, count in counts.items() if name not in faults}
+    for title, row in {**covered, "faults tried": faults, "events": events}.items():
+        print(f"{title}:", "  ".join(f"{name}={count}" for name, count in sorted(row.items())))
 
 
 def _is_of_engines(arguments: argparse.Namespace) -> bool:
@@ -89,21 +119,15 @@ def _run(seed: int, arguments: argparse.Namespace) -> engines.Report | nodes.Rep
 
         return run_seed(
             seed,
-            nodes=arguments.nodes,
-            seconds=arguments.virtual_seconds,
+            nodes=arguments.pinned.get("nodes"),
+            seconds=arguments.pinned.get("seconds", 15.0),
             catalog=arguments.catalog,
             members=arguments.members,
             roles=arguments.roles,
         )
     from tests.support.node_sim.schedule import run_seed as run_nodes
 
-    return run_nodes(
-        seed,
-        nodes=arguments.nodes,
-        seconds=arguments.virtual_seconds,
-        has_transactions=arguments.transactions,
-        replicas=arguments.replicas,
-    )
+    return run_nodes(seed, **arguments.pinned)
 
 
 def _shrink(report: engines.Report | nodes.Report, seconds: float) -> None:
@@ -119,26 +143,33 @@ def _shrink(report: engines.Report | nodes.Report, seconds: float) -> None:
     print(f"  {len(faults)} of {len(report.faults)} faults are needed: {path.relative_to(ROOT)}")
 
 
+def _parse() -> argparse.Namespace:
+    """Parse the command line. ``pinned`` in the result holds the choices that flags have set."""
+    from tests.support.node_sim.configuration import CHOICES, draw_configuration, flag_of, text_of
+
+    parser = _parser()
+    group = parser.add_argument_group("choices", "Each seed draws those that no flag pins.")
+    values = {name: {text_of(one): one for one in CHOICES[name]["weights"]} for name in CHOICES}
+    for name, choice in CHOICES.items():
+        accepted = {"type": float} if name == "seconds" else {"choices": values[name]}
+        group.add_argument(flag_of(name), help=choice["help"], **accepted)
+    arguments = parser.parse_args()
+    given = {name: text for name in CHOICES if (text := getattr(arguments, name)) is not None}
+    arguments.pinned = {name: values[name].get(text, text) for name, text in given.items()}
+    if _is_of_engines(arguments) and given.keys() - {"nodes", "seconds"}:
+        parser.error("of the choices, only --nodes and --seconds apply to Raft alone")
+    try:
+        draw_configuration(0, **arguments.pinned)
+    except ValueError as error:
+        parser.error(str(error))
+    return arguments
+
+
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--seeds", default="0:1000000", help="FIRST:STOP, or one seed")
     parser.add_argument("--minutes", type=float, default=1.0, help="time limit for starting seeds")
-    parser.add_argument("--nodes", type=int, choices=(3, 5), help="default: drawn from the seed")
-    parser.add_argument(
-        "--virtual-seconds", type=float, default=15.0, help="fault duration per seed"
-    )
     parser.add_argument("--shrink", action="store_true", help="write a failing seed as a test")
-    parser.add_argument(
-        "--transactions",
-        action="store_true",
-        help="add bank transfers and consumers of the change feed",
-    )
-    parser.add_argument(
-        "--replicas",
-        type=int,
-        choices=(2, 3),
-        help="keep this many replicas, and change the number and the members during the run",
-    )
     parser.add_argument("--engines", action="store_true", help="Raft alone, over a small map")
     machine = parser.add_mutually_exclusive_group()  # A new catalog has only voters.
     machine.add_argument("--roles", action="store_true", help="Raft alone, with storage nodes")

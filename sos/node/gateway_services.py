@@ -294,7 +294,13 @@ async def _open_files(
     if inheritance.gateway != 0:
         platform.disk.fsync_directory(directory)  # Gateway 0 may not have synced the directory yet.
     config = inheritance.config
-    attached = AttachedDisks(config.node.data, clock=platform.clock, hung_s=config.test.disk_hung_s)
+    attached = AttachedDisks(
+        config.node.data,
+        disk=platform.disk,
+        clock=platform.clock,
+        ids=platform.ids,
+        hung_s=config.test.disk_hung_s,
+    )
     files = BlobFiles(
         directory,
         on_fatal=platform.die,

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import time
-from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
@@ -18,10 +17,10 @@ from sos.catalog.schema.results import DeletedMany, Done, KeyPage, Rejection, Re
 from sos.service.buckets import BucketService
 from sos.service.multipart import UploadService
 from sos.service.objects import ObjectService
+from tests.support.node_sim.configuration import CHOICES, draw_configuration
 from tests.support.node_sim.faults import Fault
-from tests.support.node_sim.schedule import Report, draw_faults, run_seed
+from tests.support.node_sim.schedule import Report, draw_faults, run_plain, run_seed
 from tests.support.node_sim.shrink import shrink, write_test
-from tests.support.node_sim.sometimes import missing
 from tests.support.raft_sim.checks import Violation
 from tests.support.raft_sim.traces import assert_one_trace
 
@@ -35,15 +34,41 @@ SEEDS_MAX = 100
 def test_no_promise_is_broken_by_whole_nodes() -> None:
     """P1-P15 P17 P19 P22: cores, gateways, S3 use cases, resync and GC under every fault kind."""
     stop = time.process_time() + SECONDS
-    counts: Counter[str] = Counter()
     seed = FIRST
     while time.process_time() < stop and seed < FIRST + SEEDS_MAX:
-        report = run_seed(seed)
+        # Races between clients need more load than most seeds draw.
+        report = run_seed(seed) if seed % 4 else run_seed(seed, load="medium", seconds=8.0)
         assert not report.violations, f"{report.violations[0]}\nreplay: {report.replay}"
-        counts += report.counts
         seed += 1
-    never = missing(counts, seed - FIRST)
-    assert not never, f"never happened in {seed - FIRST} seeds: {never}"
+
+
+@pytest.mark.timeout(240)
+@pytest.mark.parametrize(
+    ("kind", "choices", "event"),
+    [
+        ("lose_blob_disk", {"disks": 2, "replicas": 2}, "blob_disk_lost"),
+        ("lose_data_directory", {"disks": 2, "level": "kept"}, "data_directory_lost"),
+        ("recover", {"feed": True}, "recovered"),
+        ("change_role", {"nodes": 4, "storage_nodes": 1}, "done_promote"),
+        ("compact", {"level": "raised", "tls": True}, "core.catalog.compacted"),
+    ],
+)
+def test_single_fault_takes_effect_and_health_returns(kind, choices, event):
+    """P1 P27: a random seed may skip these faults, so each gets a run that cannot."""
+    quick = {"seconds": 2.0, "load": "light", "timers": "short", "destroys": "disks"}
+
+    report = run_plain(1, faults=[Fault(1.0, kind, "leader", "", 1.0)], **quick, **choices)
+
+    assert not report.violations, str(report.violations[0])
+    assert report.counts[event]
+
+
+def test_seeds_draw_every_value_of_the_choices_that_are_not_pinned():
+    drawn = [draw_configuration(seed, zones=2) for seed in range(1000)]
+
+    for name, choice in CHOICES.items():
+        expected = {2} if name == "zones" else set(choice["weights"])
+        assert {getattr(one, name) for one in drawn} == expected
 
 
 # Each script has a seed, a list of faults, and the rare events that those faults must cause.
@@ -62,7 +87,7 @@ SCRIPTS: tuple[tuple[int, tuple[Fault, ...], tuple[str, ...]], ...] = (
         ),
         (
             *("core.snapshot.installed install", "log_truncated", "refused_NoMajority"),
-            *("blob_owed", "read_elsewhere", "upkeep.orphan.swept"),
+            *("blob_short", "read_elsewhere", "upkeep.orphan.swept"),
         ),
     ),
     (
@@ -71,7 +96,7 @@ SCRIPTS: tuple[tuple[int, tuple[Fault, ...], tuple[str, ...]], ...] = (
             *(Fault(2.0 + 0.2 * number, "rot", f"n{number % 3 + 1}") for number in range(12)),
             *(Fault(15.0 + 0.1 * number, "rot", f"n{number % 3 + 1}") for number in range(8)),
         ),
-        ("blob.quarantined", "scrub.pass.done", "core.resync.done"),
+        ("blob.quarantined", "scrub.pass.done", "replica_added"),
     ),
     (
         8,
@@ -102,14 +127,13 @@ def test_scripted_faults_cause_the_rare_events(script: int) -> None:
     first, faults, expected = SCRIPTS[script]
     missing = set(expected)
     for seed in range(first, first + _SCRIPT_SEEDS_MAX):
-        report = run_seed(
+        report = run_plain(
             seed,
-            nodes=3,
             seconds=16.0,
             faults=faults,
-            loses_disks=script in _SCRIPTS_THAT_LOSE_DISKS,
+            destroys="disks" if script in _SCRIPTS_THAT_LOSE_DISKS else "replicas",
             # Only the first script needs writes in flight during its faults.
-            clients=6 if script == 0 else 2,
+            load="heavy" if script == 0 else "light",
         )
         assert not report.violations, str(report.violations[0])
         missing = {name for name in missing if not report.counts[name]}
@@ -123,7 +147,7 @@ def test_sweep_keeps_blobs_that_may_still_be_committed() -> None:
     """P13: gateways die during uploads, and a sweep runs while those blobs are still recent."""
     faults = [Fault(15.0 + 0.3 * n, "kill_gateway", f"n{n % 3 + 1}") for n in range(27)]
 
-    report = run_seed(9, nodes=3, seconds=24.0, faults=faults, loses_disks=False, clients=3)
+    report = run_plain(9, seconds=24.0, faults=faults, load="heavy")
 
     assert not report.violations, str(report.violations[0])
     assert report.counts["upkeep.orphan.swept"]
@@ -164,7 +188,7 @@ def test_checker_detects_wrong_multi_key_results(
     """P5, P6: a page omits a key, a batch delete skips a key, or an abort has no effect."""
     monkeypatch.setattr(service, name, faulty)
 
-    report = run_seed(1, nodes=3, seconds=6.0, faults=())
+    report = run_plain(1, seconds=6.0, faults=())
 
     assert report.violations
     assert {violation.promise for violation in report.violations} <= {"P2", "P6"}
@@ -175,7 +199,7 @@ def test_node_simulation_is_deterministic() -> None:
     """Processes with different hash seeds produce the same trace for the same simulation seed."""
     program = (
         "from tests.support.node_sim.schedule import run_seed\n"
-        "print([run_seed(seed, seconds=4.0).digest for seed in (3, 9, 70)])"
+        "print([run_seed(seed, disks=seed % 2 * 2).digest for seed in (3, 9, 70)])"
     )
     assert_one_trace(program)
 
@@ -185,12 +209,12 @@ def test_missing_replicas_are_recorded_in_a_deterministic_order() -> None:
     """P11: the order is independent of the hash seed, while two of five nodes take no blobs."""
     program = (
         "from tests.support.node_sim.faults import Fault\n"
-        "from tests.support.node_sim.schedule import run_seed\n"
+        "from tests.support.node_sim.schedule import run_plain\n"
         "pairs = ('n1', 'n2'), ('n3', 'n4'), ('n5', 'n1'), ('n2', 'n3'), ('n4', 'n5')\n"
         "faults = [Fault(0.1 + at, 'pause_gateway', name, '', 0.9) "
         "for at, pair in enumerate(pairs) for name in pair]\n"
-        "report = run_seed(3, nodes=5, seconds=5.0, faults=faults, clients=6)\n"
-        "assert report.counts['blob_owed'], report.counts\n"
+        "report = run_plain(3, nodes=5, seconds=5.0, faults=faults, load='heavy', level='kept')\n"
+        "assert report.counts['blob_short'], report.counts\n"
         "print([report.digest])"
     )
     assert_one_trace(program)
@@ -213,8 +237,7 @@ def test_a_found_schedule_is_written_as_a_test(tmp_path: Path) -> None:
     faults = tuple(draw_faults(1, 3, 20.0))
     report = Report(
         seed=1,
-        nodes=3,
-        seconds=20.0,
+        pinned={"nodes": 3, "seconds": 20.0},
         virtual_s=1.0,
         digest="",
         ops=0,

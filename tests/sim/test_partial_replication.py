@@ -9,12 +9,13 @@ import pytest
 
 from sos.catalog.rules import drops
 from tests.support.node_sim.faults import Fault
-from tests.support.node_sim.schedule import run_seed
+from tests.support.node_sim.schedule import run_plain
 
+FIVE = {"nodes": 5, "replicas": 3, "changes": True, "load": "light", "timers": "short"}
 CHANGES = (
+    Fault(0.2, "lose_disk", "n2"),
     Fault(0.5, "join_storage", "n1"),
     Fault(3.0, "set_replicas", "n1", "", 4),
-    Fault(5.0, "lose_disk", "n2"),
     Fault(6.0, "set_replicas", "n1", "", 2),
     Fault(11.0, "remove_member", "n3"),
 )
@@ -23,7 +24,7 @@ CHANGES = (
 @pytest.mark.timeout(600)
 def test_replicas_follow_a_join_a_wipe_a_removal_and_changes_of_their_number():
     """P1 P12 P13 P14: the cluster ends with three replicas of each blob and no other files."""
-    report = run_seed(2, replicas=3, seconds=12.0, faults=CHANGES, loses_disks=True, clients=1)
+    report = run_plain(2, seconds=12.0, faults=CHANGES, destroys="disks", **FIVE)
 
     assert not report.violations, str(report.violations[0])
     for event in ("done_add", "disk_lost", "replica_added", "replica_dropped", "surplus_unlinked"):
@@ -32,7 +33,7 @@ def test_replicas_follow_a_join_a_wipe_a_removal_and_changes_of_their_number():
 
 @pytest.mark.timeout(600)
 def test_no_promise_is_broken_with_three_replicas():
-    report = run_seed(2, replicas=3, seconds=10.0)
+    report = run_plain(2, seconds=10.0, zones=3, disks=2, destroys="disks", **FIVE)
 
     assert not report.violations, f"{report.violations[0]}\nreplay: {report.replay}"
 
@@ -45,7 +46,7 @@ def test_checker_detects_a_drop_below_the_write_quorum(monkeypatch):
     monkeypatch.setattr(drops, "replace", keep_one_holder)
     lowering = [Fault(0.5, "set_replicas", "n1", "", 2)]
 
-    report = run_seed(2, replicas=3, seconds=4.0, faults=lowering, clients=1)
+    report = run_plain(2, faults=lowering, **FIVE)
 
     assert report.violations
     assert report.violations[0].promise == "P12"

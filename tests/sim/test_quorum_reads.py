@@ -19,7 +19,7 @@ from tests.support.crash.calls import PATHS, Run, _read
 from tests.support.crash.calls import Path as Workload
 from tests.support.node_sim.barriers import checking_barriers, pass_barrier
 from tests.support.node_sim.machine import Machine
-from tests.support.node_sim.schedule import capturing_logs, run_seed
+from tests.support.node_sim.schedule import capturing_logs, run_plain
 
 _INLINE_BYTES: Final = 300
 _SLOW_RATE: Final = 0.001
@@ -157,8 +157,8 @@ def test_single_node_that_has_grown_needs_the_new_majority(alone):
 def test_frequent_reads_are_never_stale_under_random_faults():
     """P8: every barrier is checked, and many of them pass as quorum reads during a fault."""
     counts = Counter()
-    for seed in range(2):
-        report = run_seed(seed, nodes=3, seconds=8.0, loses_disks=seed == 0, reads_every_s=0.02)
+    for seed, destroys in enumerate(("disks", "replicas")):
+        report = run_plain(seed, seconds=8.0, destroys=destroys, reads_every_s=0.02)
         assert not report.violations, f"seed {seed}: {report.violations[0]}"
         counts += report.counts
     expected = ("quorum_read", "quorum_read_during_fault", "fallback_writes", "fallback_core")

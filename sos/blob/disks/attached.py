@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from sos.base.clock import Clock
+from sos.base.clock import Clock, IdSource
 from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.limits import BLOB_DURABLE_S_MAX, SCRUB_PARALLEL
 from sos.base.telemetry import log
@@ -25,6 +25,7 @@ from sos.blob.disks.record import (
 from sos.blob.store.directory import BlobDirectory
 from sos.blob.store.disk_threads import DiskLost
 from sos.blob.store.verify import ReplicaChecker
+from sos.host.disk_interface import Disk
 from sos.host.disk_usage import DiskState
 
 FOLLOW_S: Final = 0.5
@@ -51,7 +52,7 @@ class _Attachment:
         self.directory: BlobDirectory | None = None
         self.is_reported = False
         scrub_threads = self.guard.new_threads(SCRUB_PARALLEL + 1, "scrub")
-        self.checker = ReplicaChecker(known.path, scrub_threads)
+        self.checker = ReplicaChecker(known.path, scrub_threads, disk=owner.disk)
 
     async def follow(self, known: KnownDisk) -> None:
         """Adopt a new entry of the record."""
@@ -76,13 +77,21 @@ class AttachedDisks:
     """Opens and closes disks as the record changes, and reports their failures to the core."""
 
     def __init__(
-        self, data: str | None, *, clock: Clock | None = None, hung_s: float = BLOB_DURABLE_S_MAX
+        self,
+        data: str | None,
+        *,
+        disk: Disk | None = None,
+        clock: Clock | None = None,
+        ids: IdSource | None = None,
+        hung_s: float = BLOB_DURABLE_S_MAX,
     ) -> None:
         """``data`` is the data directory. With None, there are never any disks."""
         self.others: list[OpenDisk] = []  # The disks in service, without the data directory.
         self.home_state = DiskState.ACTIVE
         self.is_single = True  # Whether the data directory is the only disk in service.
+        self.disk: Final = disk
         self._data = data
+        self._ids = ids
         self._clock = clock
         self._hung_s = hung_s
         self._record: DiskRecord | None = None
@@ -149,7 +158,9 @@ class AttachedDisks:
         directory = BlobDirectory(
             known.path,
             new_threads=attachment.guard.new_threads,
+            disk=self.disk,
             clock=self._clock,
+            ids=self._ids,
             reserve_bytes=known.reserve_bytes,
         )
         directory.free_bytes()

@@ -471,6 +471,20 @@ class SimDisk:
         del self.names[path]
         self.durable_names.pop(path, None)
 
+    def lose_tree(self, path: str) -> None:
+        """Remove everything in a directory permanently, as the loss of its device would."""
+        self._listings, prefix = None, f"{path}/"
+        self.pending = [change for change in self.pending if not change.path.startswith(prefix)]
+        for names in (self.names, self.durable_names):
+            for name in [name for name in names if name.startswith(prefix)]:
+                del names[name]
+
+    def add_directories(self, paths: Sequence[str]) -> None:
+        """Create durable directories, without any fault or crash point."""
+        self._listings = None
+        for names in (self.names, self.durable_names):
+            names.update(dict.fromkeys(paths, DIRECTORY))
+
     def copy_tree(self, source: str, target: str) -> None:
         """Copy a tree like ``cp -a``: the same bytes in new inodes."""
         self._listings = None

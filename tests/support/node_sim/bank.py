@@ -61,7 +61,7 @@ def repeat(clients: Clients, world: World, draw: Random, turn: Turn, mean_s: flo
     """Run ``turn`` again and again, each time on a random gateway, until the clients stop."""
 
     def later(*_: object) -> None:
-        world.at(draw.expovariate(1 / mean_s), start)
+        world.at(draw.expovariate(1 / mean_s) * clients.slowdown, start)
 
     def start() -> None:
         if not clients.is_on:

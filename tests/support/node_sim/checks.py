@@ -267,11 +267,6 @@ def _has_entry(machine: Machine, entry: Entry) -> bool:
     return entry.index < journal.first_index or journal.term_at(entry.index) == entry.term
 
 
-def has_file(machine: Machine, path: str) -> bool:
-    """Return whether ``path`` is a file and not a directory."""
-    return isinstance(machine.disk.names[path], Inode)
-
-
 def has_blob(machine: Machine, body: BlobBody) -> bool:
     """Return whether the whole blob would survive a power cut on ``machine``."""
     found = machine.disk.durable_names.get(blob_path(machine.blobs, body.blob))

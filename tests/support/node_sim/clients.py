@@ -115,14 +115,17 @@ class Group:
 class Clients:
     """``count`` clients, each of which runs one operation at a time on some gateway."""
 
-    def __init__(self, cluster: Cluster, *, count: int, pause_s: float) -> None:
+    def __init__(
+        self, cluster: Cluster, *, count: int, pause_s: float, slowdown: float = 1.0
+    ) -> None:
+        self.slowdown = slowdown  # multiplies the pauses of the other kinds of clients
         self.recorder = Recorder(cluster.world)
         self.contents: dict[str, Content] = {}  # by ETag
         self._versions: list[tuple[ObjectRef, str]] = []  # with their ETags; versioned buckets only
         self.is_on = True
         self._cluster = cluster
         self._world = cluster.world
-        self._pause_s = pause_s
+        self.pause_s = pause_s
         self._groups = [self._fresh(at) for at in range(max(2, count // 2))]
         self._names: frozenset[str] = frozenset(cluster.machines)
         self.add(count)
@@ -152,7 +155,7 @@ class Clients:
 
     # --- one client -------------------------------------------------------------------------------
     def _pause(self) -> None:
-        self._world.at(self._world.load.expovariate(1 / self._pause_s), self._next)
+        self._world.at(self._world.load.expovariate(1 / self.pause_s), self._next)
 
     def _next(self) -> None:
         if not self.is_on:

@@ -101,12 +101,14 @@ class Cluster:
             name: self.machine_type(
                 world=self.world,
                 streams=self.streams,
-                config=node_config(
-                    str(self.home / name),
-                    name,
-                    nodes=nodes,
-                    gateways=gateways,
-                    has_master_key=has_master_key,
+                config=self.configured(
+                    node_config(
+                        str(self.home / name),
+                        name,
+                        nodes=nodes,
+                        gateways=gateways,
+                        has_master_key=has_master_key,
+                    )
                 ),
                 watcher=self.watch,
             )
@@ -115,17 +117,22 @@ class Cluster:
         self.watch.machines = self.machines
         self._founders = nodes
 
+    def configured(self, config: Config) -> Config:
+        """Return a node's configuration with the settings that a subclass adds."""
+        return config
+
     def config_at(self, name: str, host: str) -> Config:
         """Return the configuration of a node at ``host`` that uses `--join` and manual
         admission.
         """
-        return node_config(
+        config = node_config(
             str(self.home / name),
             name,
             nodes=self._founders,
             joins_at=host,
             has_master_key=self.has_master_key,
         )
+        return self.configured(config)
 
     def add(self, name: str, host: str) -> Machine:
         """Add a machine without starting it."""

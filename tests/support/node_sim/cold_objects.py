@@ -13,7 +13,8 @@ from tests.support.node_sim.clients import HEADERS, Body, body_of
 from tests.support.node_sim.cluster import ACCESS_KEY
 
 COLD: Final = "cold"
-SIZES: Final = (*(17_000 + 100 * number for number in range(22)), 200_000, 2_200_000)
+_SIZES: Final = (*(17_000 + 100 * number for number in range(22)), 200_000, 2_200_000)
+COLD_MAX: Final = len(_SIZES)
 _READ_EVERY_S: Final = 0.4
 _FIRST_BODY: Final = 1 << 40  # Above the numbers of all other bodies.
 
@@ -23,7 +24,7 @@ def _target(number):
 
 
 def _data(number):
-    return body_of(_FIRST_BODY + number, SIZES[number])
+    return body_of(_FIRST_BODY + number, _SIZES[number])
 
 
 def put_cold(number, cases):
@@ -40,7 +41,8 @@ class ColdReader:
     ``is_calm``, no fault is injected, and a read may not even be refused as unavailable.
     """
 
-    def __init__(self, cluster, clients, *, is_calm):
+    def __init__(self, cluster, clients, *, count, is_calm):
+        self._count = count
         self._cluster = cluster
         self._clients = clients
         self._is_calm = is_calm
@@ -53,13 +55,13 @@ class ColdReader:
         world.at(world.load.expovariate(1 / _READ_EVERY_S), self._next)
         if gateways := self._cluster.serving():
             gateway = world.load.choice(gateways)
-            number = world.load.choice([len(SIZES) - 1, *range(len(SIZES))])
+            number = world.load.choice([self._count - 1, *range(self._count)])
             pause_s = world.load.choice([0.0, 2.0, 5.0, 9.0])
             self._cluster.call(lambda _: self._read(gateway, number, pause_s), gateway)
 
     async def check(self, cases):
         """Read every object at rest."""
-        for number in range(len(SIZES)):
+        for number in range(self._count):
             found = await cases.reader.find(
                 cases.sessions.internal(), _target(number), with_body=True
             )
@@ -82,12 +84,12 @@ class ColdReader:
 
     async def _read_body(self, cases, found, number, pause_s):
         found, read = cases.reader.unlock(found, None), b""
-        chunks = cases.reader.read(cases.sessions.internal(), found, 0, SIZES[number])
+        chunks = cases.reader.read(cases.sessions.internal(), found, 0, _SIZES[number])
         try:
             async with aclosing(chunks):
                 async for chunk in chunks:
                     read += chunk
-                    if len(read) < SIZES[number]:
+                    if len(read) < _SIZES[number]:
                         await asyncio.sleep(pause_s)
         except Corruption as error:
             self._cluster.watch.fail("P1", f"cold object {number} cannot be read: {error}")

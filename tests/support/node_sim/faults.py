@@ -38,7 +38,6 @@ class Injector:
         self._cluster = cluster
         self._world = cluster.world
         self._streams = cluster.streams
-        self.damaged: set[str] = set()  # blobs with a bad replica; each gets at most one
         # Machines whose log was damaged. After a second damage they would stay down.
         self._returned: set[str] = set()
 
@@ -138,9 +137,10 @@ class Injector:
         self._world.at(fault.amount, fast)
 
     def _sync_fails(self, machine: Machine, fault: Fault) -> None:
-        """Fail one of the next file or directory syncs with EIO."""
+        """Fail one of the next file or directory syncs in the data directory with EIO."""
         operation = ("fsync", "fdatasync", "fsync_directory")[int(fault.amount) % 3]
         planned = machine.disk.fail(operation, 1 + int(fault.amount) // 3, "eio")
+        planned.part = f"{machine.config.node.data}/" if machine.config.node.blob_dirs else ""
         machine.io_errors.append(planned)
 
     def _disk_full(self, machine: Machine, fault: Fault) -> None:
@@ -151,28 +151,6 @@ class Injector:
             machine.disk.is_full = False
 
         self._world.at(fault.amount, free)
-
-    def _rot(self, machine: Machine, fault: Fault) -> None:
-        """Flip a bit in one replica of a blob, or delete the replica."""
-        store, disk = machine.store, machine.disk
-        if store is None or not self._cluster.watch.is_static:
-            return  # a run that loses disks needs all replicas
-        with store.view() as view:
-            names = [record.blob.hex() for record in view.blobs()]
-        whole = [
-            f"{machine.blobs}/{name[-2:]}/{name}"
-            for name in names
-            if name not in self.damaged and self._is_everywhere(name)
-        ]
-        if not whole:
-            return
-        path = self._world.disk.choice(whole)
-        self.damaged.add(path.rpartition("/")[2])
-        self._world.count("blob_damaged")
-        if self._world.disk.random() < 0.3:
-            disk.lose_file(path)
-        else:
-            disk.flip_bit(path, self._world.disk.randrange(8 * disk.size(path)))
 
     def _lose_disk(self, machine: Machine, fault: Fault) -> None:
         """Wipe a node, which returns under its name. SOS promises to survive one at a time."""
@@ -203,16 +181,21 @@ class Injector:
     def _may_lose(self, machine: Machine) -> bool:
         return not self._cluster.watch.is_static and self._cluster.is_complete()
 
+    def _compact(self, machine: Machine, fault: Fault) -> None:
+        """Compact the catalog, which is too small for `sos compact` to consider that worthwhile."""
+        member = machine.member
+
+        def start() -> None:
+            if not member.storage.compaction.is_running:
+                member.storage.compaction.start()
+
+        if member is not None:
+            machine.core.loop.call_soon(start)
+
     def _scrub(self, machine: Machine, fault: Fault) -> None:
         """Start a scrub, in which every node reads all of its replicas."""
         if machine.member is not None:
             machine.member.replication.scrubs.start_now()
-
-    def _is_everywhere(self, name: str) -> bool:
-        """Return whether every machine has the blob, so that two good replicas would remain."""
-        machines = self._cluster.machines.values()
-        paths = [(one.disk, f"{one.blobs}/{name[-2:]}/{name}") for one in machines]
-        return all(path in disk.names and path in disk.durable_names for disk, path in paths)
 
     def _clock_rate(self, machine: Machine, fault: Fault) -> None:
         machine.clock.set_rate(fault.amount)

@@ -35,6 +35,7 @@ class FeedConsumer:
         self._last: FeedEntry | None = None
         self._objects: Objects = {}
         self._versions: set[tuple[str, int | None]] = set()
+        self._recoveries = 0
         repeat(clients, world, self._draw, self._read_page, 0.1)
 
     async def check(self, cases: Services) -> None:
@@ -56,6 +57,12 @@ class FeedConsumer:
         try:
             page, objects, version_count = await cases.sessions.internal().read(query)
         except CursorExpired as error:
+            if after != self._cursor:
+                return True
+            if self._recoveries < self._world.counts["recovered"]:  # That expires every cursor.
+                self._recoveries += 1
+                self._cursor, self._last, self._objects, self._versions = None, None, {}, set()
+                return True
             self._fail(f"a cursor within the retention has expired: {error}")
             return False
         if after != self._cursor:

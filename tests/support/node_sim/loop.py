@@ -108,7 +108,7 @@ class SimLoop(asyncio.AbstractEventLoop):
 
     # --- iterations -------------------------------------------------------------------------------
     def _schedule(self) -> None:
-        if self._ready and not self._is_turn_due and self.runs:
+        if self._ready and not self._is_turn_due and not (self.is_dead or self._is_paused):
             self._is_turn_due = True
             self.world.at(max(self._busy_until - self.world.now, 0.0) + _TURN_S, self._turn)
 
@@ -125,7 +125,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         try:
             for _ in range(len(self._ready)):
                 handle = self._ready.popleft()
-                if not handle.cancelled():
+                if not handle._cancelled:
                     handle._run()
                 if self.is_dead:
                     return

@@ -8,8 +8,8 @@ import socket
 from pathlib import Path
 from typing import Final, NoReturn, Protocol, cast
 
-from sos.blob.store.layout import FAN_OUT
-from sos.catalog.schema.model import FormationRecord
+from sos.blob.store.layout import BEGUN, FAN_OUT, PINS, QUARANTINE, TEMPORARY, blob_path
+from sos.catalog.schema.model import BlobId, FormationRecord
 from sos.catalog.store.apply import Entry
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.bootstrap.identity import DataDirectory
@@ -20,7 +20,7 @@ from sos.node import startup
 from sos.node.inheritance import Inheritance
 from sos.raft.api import NodeId
 from sos.raft.log.journal import FileJournal
-from tests.support.faults.simdisk import PlannedFault, SimDisk
+from tests.support.faults.simdisk import Inode, PlannedFault, SimDisk
 from tests.support.node_sim.catalog import NodeCatalog, ObservedStore
 from tests.support.node_sim.disk import ProcessDisk
 from tests.support.node_sim.loop import Death, SimLoop
@@ -248,15 +248,30 @@ class Machine:
         if not self.is_up:
             self.start()
 
-    def wipe(self) -> None:
-        """Erase all of the machine's disks."""
+    def wipe(self, *, keeps_blob_disks: bool = False) -> None:
+        """Erase the data directory and, unless they are kept, the blob disks."""
         if self.is_up or self.gateways:
             self.kill(power=True)
         self.catalog.close()
         self.node_id = NodeId("")  # The next start chooses the new incarnation.
         self.journal, self._durable_index = None, 0
+        former = self.disk
         self._make_disk()
         self.catalog = NodeCatalog(Path(self.config.node.data) / "catalog")
+        if keeps_blob_disks:
+            self.disk = former
+            former.lose_tree(self.config.node.data)
+        else:
+            for path in self.config.node.blob_dirs:
+                self.erase_blob_disk(path)
+
+    def erase_blob_disk(self, path: str) -> None:
+        self.disk.lose_tree(path)
+        shutil.rmtree(path, ignore_errors=True)
+
+    def prepare_blob_disk(self, path: str) -> None:
+        names = (TEMPORARY, QUARANTINE, PINS, BEGUN, *FAN_OUT)
+        self.disk.add_directories([path, *(f"{path}/{name}" for name in names)])
 
     # How a process exits by itself.
     def exits(self, loop: SimLoop, code: int, why: str) -> NoReturn:
@@ -281,7 +296,7 @@ class Machine:
             self.catalog.close()
             shutil.rmtree(old)
             Path(old).mkdir()
-        elif new.startswith(f"{data}/blobs/tmp/") and old.split("/")[-2] in FAN_OUT:
+        elif new.split("/")[-3] == TEMPORARY and old.split("/")[-2] in FAN_OUT:
             self._watcher.dropped(self, old.rpartition("/")[2])
 
     def changed(self, loop: SimLoop) -> None:
@@ -354,6 +369,16 @@ class Machine:
     @property
     def blobs(self) -> str:
         return f"{self.config.node.data}/blobs"
+
+    @property
+    def blob_directories(self) -> tuple[str, ...]:
+        return (self.blobs, *self.config.node.blob_dirs)
+
+    def durable_files(self, blob: BlobId) -> dict[str, Inode]:
+        """Return the files of ``blob`` whose names would survive a power cut, by path."""
+        paths = (blob_path(directory, blob) for directory in self.blob_directories)
+        names = self.disk.durable_names
+        return {path: names[path] for path in paths if path in names}
 
     @property
     def durable_index(self) -> int:

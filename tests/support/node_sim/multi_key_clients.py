@@ -68,7 +68,7 @@ class MultiKeyClients:
             else:
                 turn(gateway)
 
-        self._world.at(self._draw.expovariate(1 / mean_s), look)
+        self._world.at(self._draw.expovariate(1 / mean_s) * self._clients.slowdown, look)
 
     def _new(self, gateway: SimGateway, kind: Kind, key: str) -> tuple[Op, Services, ObjectRef]:
         op, cases, target = self._clients.read_op(key, gateway)

@@ -1,4 +1,4 @@
-"""Checks replica placement under partial replication, at each committed entry and each unlink.
+"""Checks replica placement at each committed entry and each unlink.
 
 The checks compare the committed catalog with the simulated disks. They do not depend on which
 command changed a blob's holders.
@@ -17,7 +17,6 @@ from sos.catalog.schema.commands import ReportHolders
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.placement import FULL_REPLICATION, SetReplicas
 from sos.raft.api import EntryKind, LogEntry
-from tests.support.faults.simdisk import Inode
 from tests.support.node_sim.checks import Watch
 
 # A fault this recent may have hit a replica after the leader had it verified. Pauses and elections
@@ -36,12 +35,15 @@ class PlacementWatch(Watch):
         self.policy = FULL_REPLICATION
         self._rows = {}
         self._index = 0
+        self.deleted = set()  # The blobs that were live once.
         self._damaged_at = {}  # By blob and node.
+        self._damaged_files = {}  # By id. A repair creates another file.
         self._wiped_at = {}  # By node.
 
     def note_damage(self, machine, blob):
-        """Record that a fault corrupted or deleted one replica."""
+        """Record that a fault is about to corrupt or delete one replica."""
         self._damaged_at[blob, machine.node_id] = self._world.now
+        self._damaged_files |= {id(file): file for file in machine.durable_files(blob).values()}
 
     def note_wipe(self, machine):
         """Record that a fault is about to end this incarnation."""
@@ -54,9 +56,7 @@ class PlacementWatch(Watch):
         """Return the listed members that have a durable replica which no fault has touched."""
         listed = {member.node for member in self.members}.intersection(record.holders)
         return {
-            node
-            for node in listed
-            if self._has_file(node, record) and self._fault_time(node, record.blob) is None
+            node for node in listed if self._has_file(node, record) and node not in self._wiped_at
         }
 
     def applied(self, machine, entry, results, chain):
@@ -68,7 +68,7 @@ class PlacementWatch(Watch):
         former, self.members, self.policy = self.members, view.members(), placement_policy(view)
         rows = dict(view.scan_rows(keys.BLOB, keys.BLOB))
         for row_key in self._rows.keys() - rows.keys():
-            del self.blobs[row_key[keys.PREFIX_BYTES :]]
+            self.deleted.add(self.blobs.pop(row_key[keys.PREFIX_BYTES :]).blob)
         for row_key, stored in rows.items():
             if self._rows.get(row_key) != stored:
                 record = records.decode_blob(row_key, stored)
@@ -87,9 +87,17 @@ class PlacementWatch(Watch):
         record = self.blobs.get(BlobId(bytes.fromhex(name)))
         if record is None:
             return
+        paths = (blob_path(directory, record.blob) for directory in machine.blob_directories)
+        if sum(map(machine.disk.exists, paths)) > 1:
+            return  # Another disk of the node has the replica too.
         self._world.count("surplus_unlinked")
         if machine.node_id in record.holders:
             self.fail("P13", f"{machine.name} unlinks {name}, and is one of its holders")
+
+    def _check_blob(self, body, majority, index):
+        """Only count the blob, because ``_check_change`` checks its write quorum."""
+        wanted = self.policy.replicas or len(self.members)
+        self._world.count("blob_short", len(body.holders) < wanted)
 
     def _check_change(self, before, record, entry):
         former = set() if before is None else set(before.holders)
@@ -138,9 +146,9 @@ class PlacementWatch(Watch):
     def _has_file(self, node, record):
         for machine in self.machines.values():
             if machine.node_id == node:
-                found = machine.disk.durable_names.get(blob_path(machine.blobs, record.blob))
-                size_bytes = file_bytes(record.size_bytes)
-                return isinstance(found, Inode) and len(found.durable) == size_bytes
+                files = machine.durable_files(record.blob).values()
+                sizes = [len(one.durable) for one in files if id(one) not in self._damaged_files]
+                return file_bytes(record.size_bytes) in sizes
         return False
 
 

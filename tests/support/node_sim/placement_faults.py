@@ -1,16 +1,24 @@
-"""The operator's changes and the disk faults of a run with partial replication."""
+"""The operator's changes, and the faults that destroy data."""
 
 from __future__ import annotations
 
 import random
+from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
-from sos.blob.store.layout import blob_path
+from sos.base.errors import SosError
+from sos.blob.store.layout import blob_id_of_name
 from sos.catalog.schema.placement import SetReplicas
+from sos.catalog.store.rebalancing import current_pass
+from sos.config.model import Config
 from tests.support.node_sim.cluster import Cluster
+from tests.support.node_sim.configuration import VOTERS_MIN, Configuration
 from tests.support.node_sim.faults import Fault, Injector
+from tests.support.node_sim.forced_recovery import recover_without
 from tests.support.node_sim.placement_checks import PlacementWatch
+from tests.support.node_sim.status import status
 
 ALL: Final = 0  # The amount of a ``set_replicas`` fault that selects full replication.
 # The kinds that are an operator's requests, and no faults.
@@ -18,35 +26,44 @@ OPERATOR_KINDS: Final = frozenset(
     {"set_replicas", "join_voter", "join_storage", "remove_member", "change_role"}
 )
 _ASK_S: Final = 0.5
-_MEMBERS_MIN: Final = 4
-_MEMBERS_MAX: Final = 7
-_VOTERS_MIN: Final = 3
-_WEIGHTS: Final = {
-    "set_replicas": 4,
-    "join_voter": 1,
-    "join_storage": 1.5,
-    "remove_member": 2,
-    "change_role": 0.7,
-    "stay_away": 2,
-    "lose_disk": 2,
-    "rot": 4,
+_JOINS_MAX: Final = 2
+_CHANGES: Final = {
+    "set_replicas": 3,
+    "join_voter": 0.7,
+    "join_storage": 1,
+    "remove_member": 3,
+    "change_role": 3,
 }
+# The weights of the kinds, for each value of ``Configuration.destroys``.
+_LOSSES: Final = {
+    "disks": {"lose_disk": 2, "damage_log": 0.7, "recover": 1.5, "replace_member": 0.5},
+    "replicas": {"rot": 6},
+    "nothing": {},
+}
+_BLOB_DISK_LOSSES: Final = {"lose_blob_disk": 6, "lose_data_directory": 3}
 
 
-def draw_changes(seed: int, nodes: int, seconds: float) -> list[Fault]:
-    """Draw the operator's changes, long absences and disk faults of a seed."""
+def draw_changes(seed: int, configuration: Configuration) -> list[Fault]:
+    """Draw the operator's changes, long absences and losses of a seed."""
     draw = random.Random(f"{seed}/changes")
-    changes, mean_s = [], draw.choice([0.7, 1.5, 3.0])
-    at = draw.expovariate(1 / mean_s)
-    while at < seconds:
-        kind = draw.choices(list(_WEIGHTS), list(_WEIGHTS.values()))[0]
+    weights = {"compact": 0.7} | _LOSSES[configuration.destroys]
+    if configuration.changes:
+        weights |= _CHANGES
+    if configuration.crashes:
+        weights["stay_away"] = 1
+    if configuration.disks and configuration.destroys == "disks":
+        weights |= _BLOB_DISK_LOSSES
+    changes, mean_s = [], draw.choice([0.7, 1.5])
+    at = draw.uniform(0.0, 0.5)  # Most losses need a cluster that no other fault has hit yet.
+    while at < configuration.seconds:
+        kind = draw.choices(list(weights), list(weights.values()))[0]
         amount = 0.0
         if kind == "set_replicas":
-            amount = draw.choice([ALL, 1, 2, 2, 3, 3, 3, 4, 5])
-        elif kind == "stay_away":
-            amount = round(draw.uniform(3.0, 12.0), 3)
-        target = draw.choice(["leader", *(f"n{number}" for number in range(1, nodes + 3))])
-        changes.append(Fault(round(at, 3), kind, target, "", amount))
+            amount = draw.choice([ALL, ALL, 1, 2, 2, 3, 3, 4, 5])
+        elif kind in ("stay_away", "lose_blob_disk"):
+            amount = round(draw.uniform(1.0, max(configuration.seconds - at, 2.0)), 3)
+        names = [f"n{number + 1}" for number in range(configuration.nodes)]
+        changes.append(Fault(round(at, 3), kind, draw.choice(["leader", *names]), "", amount))
         at += draw.expovariate(1 / mean_s)
     return changes
 
@@ -56,11 +73,74 @@ class PlacedCluster(Cluster):
 
     watch_type = PlacementWatch
 
-    def __init__(self, *arguments, **options):
-        super().__init__(*arguments, **options)
+    def __init__(self, seed, **choices):
+        """``choices`` are the fields of ``Configuration``. Only the voters exist at first."""
+        chosen = self.configuration = Configuration(**choices)
+        voters = chosen.nodes - chosen.storage_nodes
+        super().__init__(
+            seed, nodes=voters, gateways=chosen.gateways, has_master_key=chosen.encryption
+        )
+        self.machines_made = voters
+        self.lost_disk = None  # The blob disk that awaits its replacement.
         self.replicas = None  # What the operator wants.
         self.changing = None  # The machine that is being added, removed, promoted or demoted.
         self._is_setting = False
+
+    def configured(self, config: Config) -> Config:
+        chosen, node, test = self.configuration, config.node, replace(config.test, alone_s=0.1)
+        node = replace(
+            node,
+            tls="on" if chosen.tls else "off",
+            zone=f"zone-{int(node.name[1:]) % chosen.zones}" if chosen.zones else "",
+            blob_dirs=tuple(f"{node.data}-disk{number}" for number in range(chosen.disks)),
+        )
+        if chosen.timers == "short":
+            test = replace(
+                test, orphan_age_s=4.0, sweep_period_s=1.0, unlink_delay_s=1.0, wiped_away_s=1.0
+            )
+        return replace(config, node=node, test=test)
+
+    def joining_config(self, name, role):
+        """Return the configuration of a node that joins through any other machine."""
+        config = self.config_at(name, f"10.0.0.{name[1:]}")
+        others = tuple(
+            one.config.node.address for one in self.machines.values() if one.name != name
+        )
+        return replace(config, node=replace(config.node, role=role, join=others))
+
+    def start_new(self, role):
+        """Start a new machine, which waits for ``admit``."""
+        self.machines_made += 1
+        machine = self.add(f"n{self.machines_made}", f"10.0.0.{self.machines_made}")
+        machine.place(self.joining_config(machine.name, role))
+        machine.start()
+        return machine
+
+    def admit(self, machines):
+        """Add the machines to the members, one after the other."""
+        if machines:
+            first, *rest = machines
+            document = {"action": "add", "address": str(first.config.node.address)}
+            self.request(first, document, partial(self.is_member, first), partial(self.admit, rest))
+
+    def is_member(self, machine):
+        return any(member.node == machine.node_id for member in self.watch.members)
+
+    def replace_disk(self, machine):
+        """Repeat `sos disk add --replace` until ``lost_disk`` is in service again."""
+        path, core = self.lost_disk, machine.core
+
+        async def add():
+            with suppress(SosError):
+                row = await core.disks.add(path, replaces=True, takes_back=False)
+                if row.state == "active":
+                    self.lost_disk = None
+
+        if path is None:
+            return
+        if machine.member is not None and core.loop.runs:
+            core.loop.call_soon(lambda: core.loop.create_task(add()))
+        self.world.at(_ASK_S, lambda: self.lost_disk == path and self.replace_disk(machine))
 
     def set_replicas(self, replicas):
         """Propose ``replicas`` until it is committed, or until another number is wanted."""
@@ -95,9 +175,31 @@ class PlacedCluster(Cluster):
 
         ask()
 
+    def is_steady(self):
+        """Return whether the operator has finished, and every machine serves as a member."""
+        machines = self.machines.values()
+        return (
+            self.changing is None
+            and self.lost_disk is None
+            and self.watch.policy.replicas == self.replicas
+            and self.is_serving()
+            and self.watch.staying() == {machine.node_id for machine in machines}
+            and all(machine.member is not None and not machine.is_leaving for machine in machines)
+        )
+
     def is_whole(self):
         """Return whether every change has ended, and every blob has exactly its replicas."""
-        return not self._unsettled() and super().is_whole()
+        if self._unsettled() or not self.is_steady():
+            return False
+        return all(row["in_sync"] for row in status(self.leader())["members"])
+
+    def is_idle(self):
+        """Return whether the cluster is whole, and rebalancing has ended too."""
+        if not self.is_whole():
+            return False
+        with self.leader().store.view() as view:
+            latest = current_pass(view)
+        return self.replicas is None or latest is None or latest.after is None
 
     def describe_state(self):
         return f"{self._unsettled()}; {self.watch.policy}; {super().describe_state()}"
@@ -118,15 +220,12 @@ class PlacedCluster(Cluster):
 
 
 class PlacementInjector(Injector):
-    """Adds the kinds of ``draw_changes``, and destroys only what the guarantee covers.
+    """Adds the kinds of ``draw_changes``, and destroys only what the guarantee covers."""
 
-    ``destroys`` is "disks", "replicas" or "nothing". Only the last allows a single replica.
-    """
-
-    def __init__(self, cluster, destroys):
+    def __init__(self, cluster):
         super().__init__(cluster)
-        self._destroys = destroys
-        self._joined = len(cluster.machines)
+        self._destroys = cluster.configuration.destroys
+        self._damaged = set()  # The blobs with a bad replica. Each gets at most one.
 
     def inject(self, fault):
         if fault.target == "leader" or fault.target in self._cluster.machines:
@@ -148,19 +247,15 @@ class PlacementInjector(Injector):
 
     def _join(self, role):
         cluster = self._cluster
-        if cluster.changing is not None or len(cluster.machines) >= _MEMBERS_MAX:
-            return
-        self._joined += 1
-        machine = cluster.add(f"n{self._joined}", f"10.0.0.{self._joined}")
-        machine.place(replace(machine.config, node=replace(machine.config.node, role=role)))
-        machine.start()
-        document = {"action": "add", "address": str(machine.config.node.address)}
-        cluster.request(machine, document, lambda: cluster.listed_member(machine) is not None)
-        self._world.count(f"joins_{role}")
+        has_room = cluster.machines_made < cluster.configuration.nodes + _JOINS_MAX
+        if cluster.changing is None and has_room:
+            cluster.admit([cluster.start_new(role)])
+            self._world.count(f"joins_{role}")
 
     def _remove_member(self, machine, fault):
         cluster = self._cluster
-        if self._may_change(machine) and len(cluster.machines) > _MEMBERS_MIN:
+        members_min = cluster.configuration.replica_count or 0
+        if self._may_change(machine) and len(cluster.machines) > members_min:
             machine.is_leaving = True
             cluster.request(
                 machine,
@@ -170,10 +265,18 @@ class PlacementInjector(Injector):
             )
 
     def _replace_member(self, machine, fault):
-        self._remove_member(machine, fault)
+        """Replace a voter of a fully replicated cluster, or else only remove the member."""
+        chosen = self._cluster.configuration
+        if chosen.changes or chosen.storage_nodes or chosen.replica_count:
+            self._remove_member(machine, fault)
+        elif self._cluster.is_steady():
+            super()._replace_member(machine, fault)
 
     def _change_role(self, machine, fault):
         cluster = self._cluster
+        storage = [one.name for one in cluster.watch.members if not one.is_voter]
+        if storage and not self._may_change(machine):
+            machine = cluster.machines[storage[0]]
         if self._may_change(machine):
             was_voter = cluster.listed_member(machine).is_voter
             cluster.request(
@@ -189,26 +292,74 @@ class PlacementInjector(Injector):
         if cluster.changing is not None or member is None or not self._are_all_members():
             return False
         voters = sum(one.is_voter for one in cluster.watch.members)
-        return not member.is_voter or voters > _VOTERS_MIN
+        return not member.is_voter or voters > VOTERS_MIN
 
     def _are_all_members(self):
         cluster = self._cluster
+        if cluster.lost_disk is not None:
+            return False
         machines = [one for one in cluster.machines.values() if one is not cluster.changing]
         listed = {member.node for member in cluster.watch.members}
         return all(one.node_id in listed and not one.may_be_damaged for one in machines)
 
     def _may_lose(self, machine):
-        """Allow one lost disk at a time, also during moves, if no blob depends on it alone."""
-        cluster, watch = self._cluster, self._cluster.watch
+        """Return whether the incarnation may end now. If so, the caller must end it."""
+        if not self._is_expendable(machine):
+            return False
+        self._cluster.watch.note_wipe(machine)
+        return True
+
+    def _is_expendable(self, machine):
+        """Allow one loss at a time, also during moves, if no blob depends on the machine alone."""
+        cluster = self._cluster
         if self._destroys != "disks" or machine is cluster.changing or not cluster.is_serving():
             return False
-        others = watch.staying() - {machine.node_id}
-        if not self._are_all_members() or not all(
-            watch.good_holders(record) & others for record in watch.blobs.values()
-        ):
-            return False
-        watch.note_wipe(machine)
-        return True
+        others = cluster.watch.staying() - {machine.node_id}
+        voters = [one for one in cluster.watch.members if one.is_voter and one.node in others]
+        if any(one.is_leaving and one is not machine for one in cluster.machines.values()):
+            voters = voters[1:]
+        return len(voters) > 1 and self._are_all_members() and self._hold_every_blob(others)
+
+    def _hold_every_blob(self, nodes):
+        watch = self._cluster.watch
+        return all(watch.good_holders(record) & nodes for record in watch.blobs.values())
+
+    def _lose_data_directory(self, machine, fault):
+        if self._may_lose(machine):
+            self._world.count("data_directory_lost")
+            machine.wipe(keeps_blob_disks=True)
+
+    def _lose_blob_disk(self, machine, fault):
+        """Erase a blob disk of a running node, and replace it after ``amount`` seconds."""
+        cluster = self._cluster
+        if machine.is_leaving or not self._is_expendable(machine):
+            return
+        path = cluster.lost_disk = self._world.disk.choice(machine.config.node.blob_dirs)
+        for blob in _blobs_on(machine, path):
+            cluster.watch.note_damage(machine, blob)
+        machine.erase_blob_disk(path)
+        self._world.count("blob_disk_lost")
+        self._world.at(fault.amount, partial(cluster.replace_disk, machine))
+
+    def _recover(self, machine, fault):
+        """Force a recovery on ``machine`` alone if it has every write, or else without it."""
+        cluster = self._cluster
+        if not cluster.is_steady() or not self._is_expendable(machine):
+            return
+        lists = [one.member.raft.members for one in cluster.machines.values()]
+        if any(one != lists[0] for one in lists):
+            return
+        others = [one for one in cluster.machines.values() if one is not machine]
+        # The log may hold writes that commit only after the recovery.
+        needed = set().union(*map(_blobs_on, others)) - cluster.watch.deleted
+        is_alone = (
+            machine is cluster.leader()
+            and machine.journal.synced_index >= cluster.watch.changed_index
+            and self._hold_every_blob({machine.node_id})
+            and needed <= cluster.watch.blobs.keys()
+        )
+        self._world.count("majority_lost", is_alone)
+        recover_without(cluster, others if is_alone else [machine])
 
     def _damage_log(self, machine, fault):
         if machine.name not in self._returned:  # Otherwise the node keeps its incarnation.
@@ -222,18 +373,23 @@ class PlacementInjector(Injector):
         blobs = [
             blob
             for blob, record in watch.blobs.items()
-            if blob.hex() not in self.damaged
+            if blob.hex() not in self._damaged
             and machine.node_id in (good := watch.good_holders(record) & watch.staying())
             and len(good) > 1
         ]
         if not blobs:
             return
         blob = dice.choice(blobs)
-        path = blob_path(machine.blobs, blob)
-        self.damaged.add(blob.hex())
+        path = next(iter(machine.durable_files(blob)))
+        self._damaged.add(blob.hex())
         watch.note_damage(machine, blob)
         self._world.count("blob_damaged")
         if dice.random() < 0.3:
             machine.disk.lose_file(path)
         else:
             machine.disk.flip_bit(path, dice.randrange(8 * machine.disk.size(path)))
+
+
+def _blobs_on(machine, directory=""):
+    names = (path.rpartition("/")[2] for path in machine.disk.names if path.startswith(directory))
+    return set(filter(None, map(blob_id_of_name, names)))

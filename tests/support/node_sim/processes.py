@@ -126,6 +126,10 @@ class SimCore(CoreProcess):
     def member(self) -> LocalMember | None:
         return self._state.member
 
+    @property
+    def disks(self):
+        return self._state.disks
+
     async def status(self):
         """Return the JSON that the admin port would serve."""
         return await self._admin_backend.status()

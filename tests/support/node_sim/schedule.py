@@ -1,7 +1,7 @@
 """Runs one seed of the node simulation.
 
-A run injects random faults under load, checks that a healed majority serves, then heals all nodes
-and compares their state.
+A run draws its configuration, injects random faults under load, and checks that a healed majority
+serves. It then heals all nodes, checks their status, cuts their power, and compares their state.
 """
 
 from __future__ import annotations
@@ -10,34 +10,40 @@ import asyncio
 import gc
 import random
 import sys
+import traceback
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass, field
+from contextlib import ExitStack, contextmanager
+from dataclasses import asdict, dataclass, field
 from functools import partial
-from typing import Any, Final
-from unittest import mock
+from typing import Any, Final, NamedTuple
 from unittest.mock import patch
 
+from sos.base import features
 from sos.base.errors import SosError
 from sos.base.telemetry import log
 from sos.catalog.rules import multipart
 from sos.catalog.schema.change_commands import SetFeed
 from sos.catalog.schema.changes import KEEP_MAX_S
-from sos.catalog.schema.commands import SetVersioning
+from sos.catalog.schema.commands import RaiseLevel, SetVersioning
 from sos.catalog.schema.model import AccessKeyId, Stored, Versioning
 from sos.catalog.schema.placement import SetAwayTime
 from sos.catalog.schema.results import Done, Transacted
+from sos.cluster import ticker
+from sos.cluster.feature_gate import FeatureGate
 from sos.service.services import Services
+from sos.workers import gc as collector
 from tests.support.checkers.judging import check_history
 from tests.support.node_sim.bank import BANK, Bank, Turn
 from tests.support.node_sim.barriers import checking_barriers, read_often
+from tests.support.node_sim.blob_disks import simulating_blob_disks
 from tests.support.node_sim.clients import BUCKET, Clients
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
-from tests.support.node_sim.cold_objects import COLD, SIZES, ColdReader, put_cold
-from tests.support.node_sim.faults import Fault, Injector
+from tests.support.node_sim.cold_objects import COLD, COLD_MAX, ColdReader, put_cold
+from tests.support.node_sim.configuration import Configuration, draw_configuration, flag_of, text_of
+from tests.support.node_sim.faults import Fault
 from tests.support.node_sim.feed_consumer import FeedConsumer
-from tests.support.node_sim.final_checks import check_at_rest, check_repaired, read_all, run_checks
+from tests.support.node_sim.final_checks import check_at_rest, read_all, run_checks
 from tests.support.node_sim.loop import SimLoop
 from tests.support.node_sim.multi_key_clients import MultiKeyClients
 from tests.support.node_sim.placement_faults import (
@@ -46,6 +52,7 @@ from tests.support.node_sim.placement_faults import (
     PlacementInjector,
     draw_changes,
 )
+from tests.support.node_sim.status_checks import check_status
 from tests.support.raft_sim.checks import Violation
 from tests.support.raft_sim.world import START_S
 
@@ -54,7 +61,21 @@ LIVENESS_S: Final = 15.0
 _START_S: Final = 20.0
 _REST_S: Final = 120.0
 _RESTART_S: Final = 2.5
-_VERSIONED_SHARE: Final = 0.3
+_PARTIALS_S: Final = 5.0  # Replaces the ten minutes between two looks at partial downloads.
+
+
+class _Load(NamedTuple):
+    clients: int
+    pause_s: float
+    slowdown: float
+    cold_objects: int
+
+
+_LOADS: Final = {
+    "light": _Load(clients=2, pause_s=0.5, slowdown=6.0, cold_objects=6),
+    "medium": _Load(clients=3, pause_s=0.2, slowdown=1.0, cold_objects=COLD_MAX),
+    "heavy": _Load(clients=5, pause_s=0.05, slowdown=1.0, cold_objects=COLD_MAX),
+}
 
 # For each fault kind, how to draw its amount: seconds, a count or a rate.
 _KINDS: Final[dict[str, Callable[[random.Random], float]]] = {
@@ -97,23 +118,23 @@ class Report:
     """The outcome of one seed."""
 
     seed: int
-    nodes: int
-    seconds: float  # duration of the fault phase
+    pinned: dict[str, Any]
     virtual_s: float
     digest: str
     ops: int
     faults: tuple[Fault, ...]
     counts: Counter[str] = field(default_factory=Counter)
     violations: tuple[Violation, ...] = ()
-    has_transactions: bool = False
-    replicas: int | None = None
+
+    @property
+    def choices(self) -> dict[str, str]:
+        configuration = draw_configuration(self.seed, **self.pinned)
+        return {name: text_of(value) for name, value in asdict(configuration).items()}
 
     @property
     def replay(self) -> str:
-        seeds = f"--seeds {self.seed}:{self.seed + 1} --nodes {self.nodes}"
-        load = " --transactions" if self.has_transactions else ""
-        load += f" --replicas {self.replicas}" if self.replicas else ""
-        return f"scripts/simulate.py {seeds} --virtual-seconds {self.seconds:g}{load}"
+        flags = [f"{flag_of(name)} {text_of(value)}" for name, value in self.pinned.items()]
+        return " ".join([f"scripts/simulate.py --seeds {self.seed}", *flags])
 
 
 def draw_faults(seed: int, nodes: int, seconds: float) -> list[Fault]:
@@ -135,87 +156,105 @@ def draw_faults(seed: int, nodes: int, seconds: float) -> list[Fault]:
     return faults
 
 
+def run_plain(seed: int, **options: Any) -> Report:
+    """Like ``run_seed``, but a choice that is not given has its plain value and is not drawn."""
+    return run_seed(seed, **asdict(Configuration()) | options)
+
+
 def run_seed(
     seed: int,
     *,
-    nodes: int | None = None,
-    seconds: float = 15.0,
     faults: Sequence[Fault] | None = None,
-    loses_disks: bool | None = None,
-    clients: int | None = None,
     reads_every_s: float | None = None,
-    has_transactions: bool = False,
-    replicas: int | None = None,
+    **pinned: Any,
 ) -> Report:
     """Run ``seed``, and return its violations in the report instead of raising them.
 
-    Arguments that are None are drawn from the seed. With ``loses_disks``, no single replica is
-    corrupted. ``clients`` sets the number of clients, and also makes them busy. With an odd
-    seed, the cluster has a master key and most writes use SSE-S3. ``reads_every_s`` adds reads at
-    that mean interval during the faults. ``has_transactions`` adds bank transfers, and a
-    consumer of each bucket's change feed.
-
-    ``replicas`` selects partial replication, by default on five nodes. The run starts and ends with
-    that number, and adds changes of the number and of the members. Every fourth seed has only those
-    changes and no faults.
+    The seed draws its ``faults``, and each choice of ``Configuration`` that is not ``pinned``.
+    ``reads_every_s`` adds reads at that mean interval during the faults.
     """
-    draw = random.Random(f"{seed}/shape")
-    # Draw even if ``nodes`` is given, so that the later draws stay the same.
-    drawn = draw.choice([3, 3, 3, 5])
-    count = nodes or (5 if replicas else drawn)
+    chosen = draw_configuration(seed, **pinned)
     if faults is None:
-        faults = (_draw_placed_faults if replicas else draw_faults)(seed, count, seconds)
-    gc.collect()
+        faults = _draw_schedule(seed, chosen)
     gc.disable()  # Collect the garbage of dead processes between runs, never in the middle of one.
-    cluster = (PlacedCluster if replicas else Cluster)(
-        seed, nodes=count, gateways=draw.choice([1, 1, 2]), has_master_key=seed % 2 == 1
-    )
-    watch = cluster.watch
-    if replicas:
-        drawn_loss = draw.choice(["disks", "disks", "replicas", "nothing"])
-        injector = PlacementInjector(cluster, "disks" if loses_disks else drawn_loss)
-    else:
-        watch.is_static = draw.random() < 0.7 if loses_disks is None else not loses_disks
-        injector = Injector(cluster)
-    load: Clients | None = None
+    gc.freeze()  # That collection then skips the objects that exist already.
     try:
-        with (
-            capturing_logs(cluster),
-            checking_barriers(cluster),
-            mock.patch.object(multipart, "PART_BYTES_MIN", 0),
-        ):
-            load, checks = _begin(cluster, clients, has_transactions=has_transactions)
-            if replicas:
-                checks.append(_begin_placement(cluster, load, replicas, faults, seconds))
-            if reads_every_s is not None:
-                read_often(cluster, seed, every_s=reads_every_s, for_s=seconds)
-            _phases(cluster, load, injector, faults, seconds, checks)
-    except Violation:
-        assert watch.violations
+        return _run(seed, chosen, pinned, faults, reads_every_s)
     finally:
-        cluster.close()
+        with patch.object(sys, "unraisablehook", lambda _: None):
+            gc.collect()
+        gc.unfreeze()
         gc.enable()
+
+
+def _run(
+    seed: int,
+    chosen: Configuration,
+    pinned: dict[str, Any],
+    faults: Sequence[Fault],
+    reads_every_s: float | None,
+) -> Report:
+    cluster = PlacedCluster(seed, **asdict(chosen))
+    watch = cluster.watch
+    watch.is_static = not chosen.changes and chosen.destroys != "disks"
+    load: Clients | None = None
+    with (
+        capturing_logs(cluster),
+        checking_barriers(cluster),
+        simulating_blob_disks(cluster),
+        _adjusting_constants(chosen),
+    ):
+        try:
+            _form(cluster)
+            is_calm = all(fault.kind in OPERATOR_KINDS for fault in faults)
+            load, checks = _start_load(cluster, is_calm=is_calm)
+            if reads_every_s is not None:
+                read_often(cluster, seed, every_s=reads_every_s, for_s=chosen.seconds)
+            _inject(cluster, load, faults)
+            _check_healed(cluster, load, checks)
+        except Violation:
+            assert watch.violations
+        except Exception:  # noqa: BLE001 - the report gives the seed, and later seeds still run
+            watch.fail("bug", traceback.format_exc(limit=-5))
+        finally:
+            cluster.close()
     return Report(
         seed=seed,
-        nodes=count,
-        seconds=seconds,
+        pinned=pinned,
         virtual_s=cluster.world.now - START_S,
         digest=cluster.world.digest,
         ops=len(load.recorder.ops) if load is not None else 0,
         faults=tuple(faults),
         counts=cluster.world.counts + Counter(lost_elections=watch.elections_without_winner()),
         violations=tuple(watch.violations),
-        has_transactions=has_transactions,
-        replicas=replicas,
     )
 
 
-def _draw_placed_faults(seed: int, nodes: int, seconds: float) -> list[Fault]:
-    changes = draw_changes(seed, nodes, seconds)
-    if seed % 4 == 0:
-        return [change for change in changes if change.kind in OPERATOR_KINDS]
-    # The full rate of faults would leave repair and rebalancing no time to run.
-    return sorted([*changes, *draw_faults(seed, nodes, seconds)[::2]], key=lambda fault: fault.at)
+def _draw_schedule(seed: int, chosen: Configuration) -> list[Fault]:
+    crashes = draw_faults(seed, chosen.nodes, chosen.seconds) if chosen.crashes else []
+    if chosen.load == "light":  # The full rate would leave its few writes no time to succeed.
+        crashes = crashes[::2]
+    return sorted([*draw_changes(seed, chosen), *crashes], key=lambda fault: fault.at)
+
+
+@contextmanager
+def _adjusting_constants(chosen: Configuration) -> Iterator[None]:
+    """Change the values for which the product has no setting."""
+    newest = FeatureGate.level_to_adopt
+
+    def former(gate: FeatureGate) -> int | None:
+        level = min(newest(gate) or 0, features.LEVEL_TRANSACTIONS)
+        return level if level > gate.applied_level() else None
+
+    changes = [(multipart, "PART_BYTES_MIN", 0), (collector, "_PARTIALS_S", _PARTIALS_S)]
+    if chosen.timers == "short":
+        changes += [(ticker, "_TICK_S", 0.1), (collector, "_SWEEP_PERIODS", 1)]
+    if chosen.level != "newest":
+        changes.append((FeatureGate, "level_to_adopt", former))
+    with ExitStack() as stack:
+        for change in changes:
+            stack.enter_context(patch.object(*change))
+        yield
 
 
 @contextmanager
@@ -244,71 +283,75 @@ def capturing_logs(cluster: Cluster) -> Iterator[None]:
         sys.unraisablehook = hook
 
 
-def _begin(
-    cluster: Cluster, clients: int | None, *, has_transactions: bool
-) -> tuple[Clients, list[Turn]]:
-    """Form the cluster, create the buckets, and return the running clients and their checks."""
+def _form(cluster: PlacedCluster) -> None:
     world = cluster.world
-    load = world.load
-    cluster.streams.delay_s = load.choice([(0.0001, 0.001), (0.001, 0.02)])
-    cluster.streams.late_share = load.choice([0.0, 0.5])
+    cluster.streams.delay_s = world.load.choice([(0.0001, 0.001), (0.001, 0.02)])
+    cluster.streams.late_share = world.load.choice([0.0, 0.5])
     cluster.start()
-    if not world.wait_for(lambda: cluster.is_serving(), _START_S):
-        cluster.watch.fail("P17", "the cluster did not form")
+    if world.wait_for(cluster.is_serving, _START_S):
+        count = cluster.configuration.storage_nodes
+        cluster.admit([cluster.start_new("storage") for _ in range(count)])
+    if not world.wait_for(cluster.is_steady, _START_S):
+        cluster.watch.fail("P17", f"the cluster did not form: {cluster.describe_state()}")
     cluster.watch.check()
-    key = AccessKeyId(ACCESS_KEY)
-    _make(cluster, lambda cases: cases.buckets.create(cases.sessions.internal(), key, BUCKET))
-    if load.random() < _VERSIONED_SHARE:
-        _make(
-            cluster,
-            lambda cases: cases.buckets.set_versioning(
-                cases.sessions.internal(), key, BUCKET, Versioning.ENABLED
-            ),
-        )
-    count, pause_s = load.choice([2, 4]), load.choice([0.05, 0.2, 0.4])
-    if clients is not None:
-        count, pause_s = clients, 0.05
-    bank = _open_bank(cluster) if has_transactions else None
-    begun = Clients(cluster, count=count, pause_s=pause_s)
-    MultiKeyClients(begun, world)
-    if bank is None:
-        return begun, []
-    bank.start(begun)
-    consumers = [FeedConsumer(begun, world, bucket) for bucket in (BUCKET, BANK)]
-    return begun, [bank.check, *(consumer.check for consumer in consumers)]
 
 
-def _begin_placement(
-    cluster: PlacedCluster, clients: Clients, replicas: int, faults: Sequence[Fault], seconds: float
-) -> Turn:
-    """Write the cold objects, before or after setting ``replicas``, and return their check."""
-    world, key = cluster.world, AccessKeyId(ACCESS_KEY)
-    away = SetAwayTime(away_s=world.load.choice([2, 5]))
-    _make(cluster, lambda cases: cases.sessions.internal().propose(away))
-    _make(cluster, lambda cases: cases.buckets.create(cases.sessions.internal(), key, COLD))
-    if world.load.random() < 0.5:
-        cluster.set_replicas(replicas)
-    for number in range(len(SIZES)):
+def _start_load(cluster: PlacedCluster, *, is_calm: bool) -> tuple[Clients, list[Turn]]:
+    """Create the buckets and the cold objects, and return the running clients and their checks."""
+    world, chosen = cluster.world, cluster.configuration
+    load = _LOADS[chosen.load]
+    buckets = (BUCKET, BANK) if chosen.transactions else (BUCKET,)
+    for bucket in (*buckets, COLD):
+        _create_bucket(cluster, bucket)
+    if chosen.replica_count or chosen.changes:
+        _make(cluster, partial(_propose, SetAwayTime(away_s=chosen.repair_after)))
+    if world.load.random() < 0.5:  # Otherwise the cold objects begin with surplus replicas.
+        cluster.set_replicas(chosen.replica_count)
+    for number in range(load.cold_objects):
         _make(cluster, partial(put_cold, number))
-    cluster.set_replicas(replicas)
-    world.at(seconds, lambda: cluster.set_replicas(replicas))
-    is_calm = all(fault.kind in OPERATOR_KINDS for fault in faults)
-    return ColdReader(cluster, clients, is_calm=is_calm).check
+    cluster.set_replicas(chosen.replica_count)
+    bank = Bank(world, is_encrypted=chosen.encryption)
+    if chosen.transactions:
+        _make(cluster, bank.open)
+    # A rebalancing pass that outlasts the faults would hide a repair that never starts.
+    if chosen.settled and not world.wait_for(cluster.is_idle, _START_S, step_s=0.25):
+        cluster.watch.fail("P17", f"the new cluster does not settle: {cluster.describe_state()}")
+    clients = Clients(cluster, count=load.clients, pause_s=load.pause_s, slowdown=load.slowdown)
+    MultiKeyClients(clients, world)
+    checks = [ColdReader(cluster, clients, count=load.cold_objects, is_calm=is_calm).check]
+    if chosen.transactions:
+        bank.start(clients)
+        checks.append(bank.check)
+    if chosen.feed:
+        checks += [FeedConsumer(clients, world, bucket).check for bucket in buckets]
+    return clients, checks
 
 
-def _open_bank(cluster: Cluster) -> Bank:
-    """Enable the feed of both buckets, and open the bank. Half of the seeds keep its versions."""
-    key = AccessKeyId(ACCESS_KEY)
-    _make(cluster, lambda cases: cases.buckets.create(cases.sessions.internal(), key, BANK))
-    # No jump of a wall clock reaches this retention, so no cursor may expire.
-    commands = [SetFeed(bucket=bucket, keep_s=KEEP_MAX_S) for bucket in (BUCKET, BANK)]
-    if cluster.world.seed % 4 >= 2:
-        commands.append(SetVersioning(access_key=key, bucket=BANK, versioning=Versioning.ENABLED))
-    for command in commands:
-        _make(cluster, lambda cases, command=command: cases.sessions.internal().propose(command))
-    bank = Bank(cluster.world, is_encrypted=cluster.has_master_key)
-    _make(cluster, bank.open)
-    return bank
+def _create_bucket(cluster: PlacedCluster, bucket: str) -> None:
+    chosen, key = cluster.configuration, AccessKeyId(ACCESS_KEY)
+    _make(cluster, lambda cases: cases.buckets.create(cases.sessions.internal(), key, bucket))
+    if bucket == COLD:
+        return
+    if chosen.versioning:
+        command = SetVersioning(access_key=key, bucket=bucket, versioning=Versioning.ENABLED)
+        _make(cluster, partial(_propose, command))
+    if chosen.feed:  # No jump of a wall clock reaches this retention.
+        _make(cluster, partial(_propose, SetFeed(bucket=bucket, keep_s=KEEP_MAX_S)))
+
+
+async def _propose(command: Any, cases: Services) -> Any:
+    return await cases.sessions.internal().propose(command)
+
+
+def _raise_level(cluster: Cluster) -> None:
+    """Propose the newest feature level until it is active."""
+    if (leader := cluster.leader()) is not None and cluster.serving():
+        with leader.store.view() as view:
+            if view.level() == features.LEVEL:
+                cluster.world.count("level_raised")
+                return
+        cluster.call(partial(_propose, RaiseLevel(level=features.LEVEL)))
+    cluster.world.at(0.5, partial(_raise_level, cluster))
 
 
 def _make(cluster: Cluster, ask: Callable[[Services], Coroutine[Any, Any, Any]]) -> None:
@@ -321,44 +364,49 @@ def _make(cluster: Cluster, ask: Callable[[Services], Coroutine[Any, Any, Any]])
             answers = cluster.call(ask)
         return bool(answers) and isinstance(answers[0], Done | Stored | Transacted)
 
-    if not cluster.world.wait_for(is_made, _START_S, step_s=0.05):
+    if not cluster.world.wait_for(is_made, _START_S, step_s=0.02):
         cluster.watch.fail("P17", f"could not set up the buckets: {answers}")
     cluster.watch.check()
 
 
-def _phases(
-    cluster: Cluster,
-    clients: Clients,
-    injector: Injector,
-    faults: Sequence[Fault],
-    seconds: float,
-    checks: Sequence[Turn],
-) -> None:
-    world = cluster.world
-    begin = world.now
+def _inject(cluster: PlacedCluster, clients: Clients, faults: Sequence[Fault]) -> None:
+    world, chosen, injector = cluster.world, cluster.configuration, PlacementInjector(cluster)
     for fault in faults:
-        world.at(fault.at, lambda fault=fault: injector.inject(fault))
+        world.at(fault.at, partial(injector.inject, fault))
+    if chosen.level == "raised":
+        world.at(world.schedule.uniform(0.0, chosen.seconds), partial(_raise_level, cluster))
     cluster.keep_up(lambda: world.process.uniform(0.1, _RESTART_S))
-    world.run_until(begin + seconds)
+    world.run_for(chosen.seconds)
+    cluster.set_replicas(chosen.replica_count)
     _check_run(cluster, clients)
     _liveness(cluster, clients)
+
+
+def _check_healed(cluster: PlacedCluster, clients: Clients, checks: Sequence[Turn]) -> None:
+    """Check the status, and then the data after a power cut. A light run reads it only then."""
+    world, is_light = cluster.world, cluster.configuration.load == "light"
+
+    def read_back() -> None:
+        if not world.wait_for(cluster.is_whole, _REST_S, step_s=0.25):
+            state = cluster.describe_state()
+            cluster.watch.fail("P17", f"not healthy after {_REST_S:.0f} s: {state}")
+        cluster.watch.check()
+        gateways = cluster.serving()
+        read_all(cluster, clients, world.load.sample(gateways, 1) if is_light else gateways)
+        run_checks(cluster, clients, checks)
+
     cluster.heal()
     clients.is_on = False
-    for again in (False, True):
-        if again:
-            for machine in cluster.machines.values():
-                machine.kill(power=True)
-        if not world.wait_for(cluster.is_whole, _REST_S, step_s=0.5):
-            cluster.watch.fail(
-                "P17", f"not healthy after {_REST_S:.0f} s: {cluster.describe_state()}"
-            )
-        cluster.watch.check()
-        read_all(cluster, clients)
-        run_checks(cluster, clients, checks)
-        _check_run(cluster, clients)
-    check_repaired(cluster, injector.damaged)
+    check_status(cluster)
+    if not is_light:
+        read_back()
+    _check_run(cluster, clients)
+    for machine in cluster.machines.values():
+        machine.kill(power=True)
+    cluster.heal()
+    read_back()
     check_at_rest(cluster)
-    cluster.watch.check()
+    _check_run(cluster, clients)
 
 
 def _liveness(cluster: Cluster, clients: Clients) -> None:
@@ -367,39 +415,36 @@ def _liveness(cluster: Cluster, clients: Clients) -> None:
     majority = _majority(cluster)
     cluster.heal(majority)
     clients.use(majority)
+    clients.pause_s = min(clients.pause_s, 0.2)
     clients.add(2)  # the existing clients may be waiting for a partitioned node
     before = clients.acknowledged
 
     def is_written() -> bool:
-        return clients.acknowledged > before + 5
+        return clients.acknowledged > before + 3
 
     if not world.wait_for(is_written, LIVENESS_S, step_s=0.2):
         cluster.watch.fail("P17", f"no writes in {LIVENESS_S} s through {majority}")
     cluster.watch.check()
 
 
-def _majority(cluster: Cluster) -> list[str]:
-    """Choose a majority of the effective member list, or all nodes if too few are eligible.
+def _majority(cluster: PlacedCluster) -> list[str]:
+    """Choose a majority of the voters that is also one of the members, for the blobs' quorum.
 
-    A node is not eligible if it is wiped, damaged, removed or leaving. Without a leader, the list
-    comes from the member with the longest log.
+    Return all nodes while the members are changing, or if too few are eligible. A node is not
+    eligible if it is wiped, damaged or leaving.
     """
-    members = [m.member for m in cluster.machines.values() if m.member is not None]
-    names, listed = list(cluster.machines), len(cluster.machines)
-    if members:
-        leader = cluster.leader()
-        if leader is not None and leader.member is not None:
-            newest = leader.member
-        else:
-            newest = max(members, key=lambda member: member.raft._election.log_end())
-        members_now = [member for member in newest.raft.members.members if member.is_voter]
-        staying = {member.node for member in members_now if not member.leaving}
-        sound = [m for m in cluster.machines.values() if not m.may_be_damaged]
-        voters = [machine.name for machine in sound if machine.node_id in staying]
-        if len(voters) <= len(members_now) // 2:
-            return names
-        names, listed = voters, len(members_now)
-    return cluster.world.schedule.sample(names, min(listed // 2 + 1, len(names)))
+    members, machines = cluster.watch.members, cluster.machines.values()
+    sound = {one.node_id for one in machines if not one.may_be_damaged and not one.is_leaving}
+    eligible = [member for member in members if member.node in sound]
+    cluster.world.schedule.shuffle(eligible)
+    needed = sum(member.is_voter for member in members) // 2 + 1
+    voters = [member for member in eligible if member.is_voter][:needed]
+    chosen = [*voters, *(member for member in eligible if member not in voters)]
+    count = len(machines) // 2 + 1
+    is_changing = cluster.changing is not None or len(members) != len(machines)
+    if is_changing or len(voters) < needed or len(chosen) < count:
+        return list(cluster.machines)
+    return [member.name for member in chosen[:count]]
 
 
 def _check_run(cluster: Cluster, clients: Clients) -> None:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import asdict
 from pathlib import Path
 
+from tests.support.node_sim.configuration import draw_configuration
 from tests.support.node_sim.faults import Fault
 from tests.support.node_sim.schedule import Report, run_seed
 
@@ -16,6 +18,7 @@ from __future__ import annotations
 from tests.support.node_sim.faults import Fault
 from tests.support.node_sim.schedule import run_seed
 
+CHOICES = {choices}
 FAULTS = (
 {faults}
 )
@@ -23,7 +26,7 @@ FAULTS = (
 
 def test_seed_{seed}() -> None:
     """{promise}: {what}"""
-    report = run_seed({seed}, nodes={nodes}, seconds={seconds}, faults=FAULTS{load})
+    report = run_seed({seed}, faults=FAULTS, **CHOICES)
 
     assert not report.violations, str(report.violations[0])
 '''
@@ -58,14 +61,7 @@ def shrink_report(report: Report, *, seconds: float) -> list[Fault]:
     promise = report.violations[0].promise
 
     def fails(faults: Sequence[Fault]) -> bool:
-        again = run_seed(
-            report.seed,
-            nodes=report.nodes,
-            seconds=report.seconds,
-            faults=faults,
-            has_transactions=report.has_transactions,
-            replicas=report.replicas,
-        )
+        again = run_seed(report.seed, faults=faults, **report.pinned)
         return any(violation.promise == promise for violation in again.violations)
 
     return shrink(report.faults, fails, seconds=seconds)
@@ -79,10 +75,7 @@ def write_test(report: Report, faults: Sequence[Fault], directory: Path) -> Path
     path.write_text(
         _TEMPLATE.format(
             seed=report.seed,
-            nodes=report.nodes,
-            seconds=report.seconds,
-            load=(", has_transactions=True" if report.has_transactions else "")
-            + (f", replicas={report.replicas}" if report.replicas else ""),
+            choices=asdict(draw_configuration(report.seed, **report.pinned)),
             promise=violation.promise,
             what=what.replace("\\", "/"),
             faults="\n".join(f"    {fault!r}," for fault in faults),

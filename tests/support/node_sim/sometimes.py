@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-_SOME_SEEDS: Final = 10
-_SOMETIMES: Final[tuple[str, ...]] = (
+# With this many seeds, chance does not explain the absence of even the rarest event.
+_SEEDS_MIN: Final = 500
+EXPECTED: Final[tuple[str, ...]] = (
     "leader_change",
     "crash",
     "crash_inside",
@@ -25,11 +26,8 @@ _SOMETIMES: Final[tuple[str, ...]] = (
     "fallback_writes",
     "encrypted_write",
     "refused_NoMajority",
-    "core.resync.done",
-)
-_RARE_SEEDS: Final = 60
-_RARELY: Final[tuple[str, ...]] = ("lost_elections", "blob_damaged")  # in about one seed of eight
-_PARTIAL: Final[tuple[str, ...]] = (
+    "lost_elections",
+    "blob_damaged",
     "replica_added",
     "replica_dropped",
     "surplus_unlinked",
@@ -37,11 +35,21 @@ _PARTIAL: Final[tuple[str, ...]] = (
     "member_drained",
     "joins_storage",
     "done_add",
+    "done_promote",
+    "done_demote",
+    "disk_lost",
+    "blob_disk_lost",
+    "data_directory_lost",
+    "log_damaged",
+    "recovered",
+    "core.catalog.compacted",
+    "level_raised",
+    "transferred",
+    "feed_compared",
+    "status_checked",
 )
 
 
-def missing(counts: Mapping[str, int], seeds: int, *, is_partial: bool = False) -> list[str]:
-    """Return the events that should have occurred in this many seeds, but did not."""
-    expected = (_PARTIAL if is_partial else _SOMETIMES) if seeds >= _SOME_SEEDS else ()
-    expected += _RARELY if seeds >= _RARE_SEEDS else ()
-    return [name for name in expected if not counts.get(name)]
+def missing(counts: Mapping[str, int], seeds: int) -> list[str]:
+    """Return the events that should have occurred in this many seeds without pinned choices."""
+    return [name for name in EXPECTED if seeds >= _SEEDS_MIN and not counts.get(name)]

@@ -1,0 +1,96 @@
+"""The choices that each seed draws for its run.
+
+A new feature adds one field to ``Configuration``. Its flag in ``scripts/simulate.py``, its part of
+the replay command and its line in the summary follow from that field.
+"""
+
+from __future__ import annotations
+
+import random
+from dataclasses import dataclass, field, fields
+from typing import Any, Final
+
+VOTERS_MIN: Final = 3
+_DRAWS_MAX: Final = 1000
+_HALF: Final = {False: 1, True: 1}
+
+
+def _choice(help_text: str, weights: dict[Any, float]) -> Any:
+    """Declare a choice with the weight of each value. The first value is that of a plain run."""
+    return field(default=next(iter(weights)), metadata={"help": help_text, "weights": weights})
+
+
+@dataclass(frozen=True, kw_only=True)
+class Configuration:
+    """The cluster, load and faults of one run. Values that cost much CPU have low weights."""
+
+    nodes: int = _choice("members at the start", {3: 20, 4: 4, 5: 1.5})
+    storage_nodes: int = _choice("members that do not vote", {0: 3, 1: 2, 2: 2})
+    gateways: int = _choice("gateways of each node", {1: 7, 2: 1})
+    replicas: int | str = _choice("replicas of each blob", {"all": 4, 1: 1, 2: 5, 3: 3, 4: 1})
+    repair_after: int = _choice("seconds until an absent node is repaired", {600: 2, 2: 2, 5: 1})
+    zones: int = _choice("zones over which the nodes are spread", {0: 3, 2: 2, 3: 1})
+    disks: int = _choice("blob disks of each node", {0: 8, 2: 3, 3: 0.5})
+    tls: bool = _choice("TLS between the nodes", {False: 60, True: 1})
+    encryption: bool = _choice("a master key, and SSE-S3 for most writes", _HALF)
+    versioning: bool = _choice("versioned buckets", {False: 2, True: 1})
+    transactions: bool = _choice("bank transfers", {False: 3, True: 1})
+    feed: bool = _choice("consumers of the change feeds", {False: 2, True: 1})
+    level: str = _choice(
+        "the newest feature level, or the level without a holder index, raised mid-run or kept",
+        {"newest": 3, "raised": 2, "kept": 1},
+    )
+    load: str = _choice("the rate of requests", {"medium": 3, "light": 120, "heavy": 1})
+    timers: str = _choice("`short` collects garbage early and ticks less", {"long": 1, "short": 50})
+    seconds: float = _choice("the duration of the faults", {4.0: 36, 8.0: 6, 15.0: 1})
+    settled: bool = _choice("the first rebalancing ends before the faults", {True: 2, False: 1})
+    crashes: bool = _choice("faults of processes, networks and clocks", {True: 6, False: 1})
+    changes: bool = _choice("an operator changes members, roles and replicas", _HALF)
+    destroys: str = _choice("what faults may destroy", {"replicas": 2, "disks": 4, "nothing": 1})
+
+    @property
+    def replica_count(self) -> int | None:
+        return None if self.replicas == "all" else int(self.replicas)
+
+    def conflict(self) -> str:
+        """Say why these choices do not fit together, or return an empty string."""
+        if self.nodes - self.storage_nodes < VOTERS_MIN:
+            return f"a run needs {VOTERS_MIN} voters"
+        if (self.replica_count or 0) > self.nodes:
+            return "there are more replicas than nodes"
+        if self.replicas == 1 and self.destroys != "nothing":
+            return "a single replica must not be destroyed"
+        return ""
+
+
+CHOICES: Final = {choice.name: choice.metadata for choice in fields(Configuration)}
+
+
+def draw_configuration(seed: int, **pinned: Any) -> Configuration:
+    """Draw the choices that are not ``pinned``. Raises: ValueError if the pinned ones conflict.
+
+    Each choice has its own random stream, so a new choice does not change the others.
+    """
+    streams = {name: random.Random(f"{seed}/choice/{name}") for name in CHOICES}
+    conflicts = []
+    for _ in range(_DRAWS_MAX):
+        drawn = {}
+        for name, stream in streams.items():
+            weights = CHOICES[name]["weights"]
+            (drawn[name],) = stream.choices(list(weights), list(weights.values()))
+        configuration = Configuration(**drawn | pinned)
+        if not configuration.conflict():
+            return configuration
+        conflicts.append(configuration.conflict())
+    raise ValueError(max(conflicts, key=conflicts.count))
+
+
+def flag_of(name: str) -> str:
+    return f"--{name.replace('_', '-')}"
+
+
+def text_of(value: object) -> str:
+    """Return a value as the command line spells it."""
+    if isinstance(value, bool):
+        return "on" if value else "off"
+    return f"{value:g}" if isinstance(value, float) else str(value)
