@@ -8,62 +8,47 @@ from typing import Any, Generic
 
 from msgspec import msgpack
 
-from sos.link import protocol
 from sos.link.jobs import Job, JobFailed, Progress, Report, Result
+from sos.link.protocol import CancelJob, JobDone, JobReport, StartJob
 from sos.link.server import GatewayConnection, LinkServer
 
-Ended = Callable[[bool, dict[str, Any]], None]
+_Listener = Callable[[JobReport | JobDone], None]
 
 
 class Jobs:
-    """Calls each job's callback exactly once, with the gateway's result or ``gateway lost``."""
+    """Routes the gateway's messages to the slots. Each job ends with exactly one ``JobDone``."""
 
     def __init__(self, link: LinkServer) -> None:
         self._link = link
         self._count = 0
-        self._running: dict[int, tuple[GatewayConnection, Ended]] = {}
-        self.listeners: dict[int, Report[bytes]] = {}
+        self._running: dict[int, tuple[GatewayConnection, _Listener]] = {}
 
-    def start(self, kind: str, arguments: dict[str, Any], ended: Ended) -> int | None:
-        """Start a job and return its id. Without gateway 0, return None and never call
-        ``ended``.
-        """
+    def start(self, job: Job[Any, Any], listener: _Listener) -> int | None:
+        """Start a job and return its id, or None without gateway 0."""
         gateway = self._link.first_gateway()
         if gateway is None:
             return None
         self._count += 1
-        self._running[self._count] = (gateway, ended)
-        gateway.send_job(protocol.Job(job_id=self._count, kind=kind, arguments=arguments))
+        self._running[self._count] = (gateway, listener)
+        gateway.send(StartJob(self._count, type(job).__name__, msgpack.encode(job)))
         return self._count
 
     def cancel(self, job_id: int) -> None:
-        """Ask the gateway to stop a job. The job still ends through its own result."""
-        running = self._running.get(job_id)
-        if running is not None:
-            self._count += 1
-            cancel = protocol.Job(job_id=self._count, kind="cancel", arguments={"job_id": job_id})
-            running[0].send_job(cancel)
+        gateway, _ = self._running[job_id]
+        gateway.send(CancelJob(job_id))
 
-    def progress(self, job_id: int, values: dict[str, Any]) -> None:
-        """Accept a job's progress from the gateway."""
-        if job_id in self.listeners:
-            self.listeners[job_id](values["data"])
-
-    def done(
-        self, connection: GatewayConnection, job_id: int, is_done: bool, values: dict[str, Any]
-    ) -> None:
-        """Accept a job's result from the gateway."""
-        running = self._running.get(job_id)
+    def receive(self, connection: GatewayConnection, message: JobReport | JobDone) -> None:
+        """Pass a message to its slot, if the job is running on this gateway."""
+        running = self._running.get(message.job_id)
         if running is not None and running[0] is connection:
-            del self._running[job_id]
-            running[1](is_done, values)
+            if isinstance(message, JobDone):
+                del self._running[message.job_id]
+            running[1](message)
 
     def gateway_lost(self, connection: GatewayConnection) -> None:
         """Fail all jobs that were running on this gateway."""
-        for job_id, (gateway, ended) in list(self._running.items()):
-            if gateway is connection:
-                del self._running[job_id]
-                ended(False, {"error": "gateway lost"})
+        for job_id in list(self._running):
+            self.receive(connection, JobDone(job_id, error="gateway lost"))
 
 
 class JobSlot(Generic[Progress, Result]):
@@ -89,22 +74,19 @@ class JobSlot(Generic[Progress, Result]):
         After a start, ``ended`` is called exactly once, when the slot is free again.
         """
 
-        def take_progress(data: bytes) -> None:
-            self.progress = progress = job.decode_progress(data)
-            if progressed is not None:
-                progressed(progress)
-
-        def take_end(is_done: bool, values: dict[str, Any]) -> None:
-            assert self._job_id is not None
-            del self._jobs.listeners[self._job_id]
-            self._job_id = self.progress = None
-            ended(job.decode_result(values["data"]) if is_done else JobFailed(values["error"]))
+        def receive(message: JobReport | JobDone) -> None:
+            if isinstance(message, JobReport):
+                self.progress = progress = job.decode_progress(message.progress)
+                if progressed is not None:
+                    progressed(progress)
+            else:
+                self._job_id = self.progress = None
+                error = message.error
+                ended(job.decode_result(message.result) if error is None else JobFailed(error))
 
         if self.is_running:
             return False
-        self._job_id = self._jobs.start(type(job).__name__, {"data": msgpack.encode(job)}, take_end)
-        if self._job_id is not None:
-            self._jobs.listeners[self._job_id] = take_progress
+        self._job_id = self._jobs.start(job, receive)
         return self.is_running
 
     def cancel(self) -> None:

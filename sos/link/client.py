@@ -21,7 +21,6 @@ from sos.link.protocol import (
     VERSION,
     Barrier,
     FrameBuffer,
-    Job,
     NodeState,
     ProtocolError,
     Watch,
@@ -41,21 +40,7 @@ _RETRY_S: Final = 0.025
 # sent, and passed to the gateways, twice a second.
 _DOMAINS_S_MAX: Final = READ_BARRIER_S_MAX + 1.0
 
-JobHandler = Callable[[Job, "JobProgress"], Awaitable[dict[str, Any]]]
-
-
-class JobProgress:
-    """Lets a job's handler report its progress to the core."""
-
-    __slots__ = ("_job_id", "_link")
-
-    def __init__(self, link: CoreLink, job_id: int) -> None:
-        self._link = link
-        self._job_id = job_id
-
-    def report(self, values: dict[str, Any]) -> None:
-        """Send the job's progress as plain values. The report is dropped if the link is down."""
-        self._link.send(m.JobReport(self._job_id, values))
+JobHandler = Callable[[str, bytes, Callable[[bytes], None]], Awaitable[bytes]]  # JobHandlers.run
 
 
 class CoreLink:
@@ -345,7 +330,10 @@ class CoreLink:
                 for bucket_id in self._watches.keys() & message.bucket_ids:
                     _, on_change = self._watches[bucket_id]
                     self._loop.call_soon(on_change)
-            case m.Job():
+            case m.CancelJob():
+                if (running := self._jobs.get(message.job_id)) is not None:
+                    running.cancel()
+            case m.StartJob():
                 self._start_job(message)
             case m.MetricsRequest():
                 samples = [] if self._metrics is None else self._metrics()
@@ -378,13 +366,8 @@ class CoreLink:
             callback(state)
 
     # --- jobs -------------------------------------------------------------------------------------
-    def _start_job(self, job: Job) -> None:
+    def _start_job(self, job: m.StartJob) -> None:
         if self._are_jobs_over:
-            return
-        if job.kind == "cancel":
-            running = self._jobs.get(job.arguments["job_id"])
-            if running is not None:
-                running.cancel()
             return
         task = self._loop.create_task(self._run_job(job))
         self._jobs[job.job_id] = task
@@ -394,17 +377,19 @@ class CoreLink:
         """Report a cancellation from here, because a cancelled task may never have started."""
         self._jobs.pop(job_id, None)
         if task.cancelled() and not self._are_jobs_over:
-            self.send(m.JobDone(job_id, False, {"error": "cancelled"}))
+            self.send(m.JobDone(job_id, error="cancelled"))
 
-    async def _run_job(self, job: Job) -> None:
-        assert self._job_handler is not None, "the core waits for TAKES_JOBS"
+    async def _run_job(self, job: m.StartJob) -> None:
+        assert self._job_handler is not None, "the core waits for TakesJobs"
         try:
-            values = await self._job_handler(job, JobProgress(self, job.job_id))
+            result = await self._job_handler(
+                job.kind, job.arguments, lambda data: self.send(m.JobReport(job.job_id, data))
+            )
         except Exception as error:  # noqa: BLE001 - a worker loop: the core decides about a retry
             text = f"{type(error).__name__}: {error}"
-            self.send(m.JobDone(job.job_id, False, {"error": text}))
+            self.send(m.JobDone(job.job_id, error=text))
             return
-        self.send(m.JobDone(job.job_id, True, values))
+        self.send(m.JobDone(job.job_id, result))
 
 
 class _ClientProtocol(asyncio.Protocol):

@@ -155,13 +155,13 @@ class Holders(Message, frozen=True, tag=4):
 
 class JobReport(Message, frozen=True, tag=5):
     job_id: int
-    values: dict[str, Any]
+    progress: bytes
 
 
 class JobDone(Message, frozen=True, tag=6):
     job_id: int
-    is_done: bool
-    values: dict[str, Any]
+    result: bytes = b""
+    error: str | None = None
 
 
 class Damage(Message, frozen=True, tag=7):
@@ -215,12 +215,16 @@ class BarrierFailed(Message, frozen=True, tag=35):
     round_number: int
 
 
-class Job(Message, frozen=True, tag=36):
-    """Work that the core delegates to gateway 0, because the core does no blob I/O."""
+class StartJob(Message, frozen=True, tag=36):
+    """An encoded job of ``sos.link.jobs``."""
 
     job_id: int
-    kind: str  # For example "resync", "fetch_snapshot" or "cancel".
-    arguments: dict[str, Any]  # Plain values only.
+    kind: str
+    arguments: bytes
+
+
+class CancelJob(Message, frozen=True, tag=40):
+    job_id: int
 
 
 class MetricsRequest(Message, frozen=True, tag=37):

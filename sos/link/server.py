@@ -13,7 +13,6 @@ from sos.link.protocol import (
     VERSION,
     Answer,
     FrameBuffer,
-    Job,
     NodeState,
     ProtocolError,
     answers_by_frame,
@@ -67,9 +66,6 @@ class GatewayConnection(asyncio.Protocol):
 
     def notify_feeds(self, bucket_ids: list[int]) -> None:
         self.send(m.FeedsChanged(bucket_ids))
-
-    def send_job(self, job: Job) -> None:
-        self.send(job)
 
     def send(self, message: m.Message) -> None:
         """Send one message, or drop it if the gateway has disconnected."""

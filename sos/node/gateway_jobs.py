@@ -7,7 +7,7 @@ import traceback
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from sos.base.limits import SCRUB_PARALLEL
 from sos.base.metrics import Metrics
@@ -20,9 +20,7 @@ from sos.cluster.health.blob_probes import ProbeBlobPort
 from sos.cluster.recovery.quarantine import has_only_copy
 from sos.cluster.schedulers.leader_jobs import LEADER_JOBS
 from sos.config.disk_sizes import disk_sizes
-from sos.link.client import JobProgress
 from sos.link.jobs import JobHandlers
-from sos.link.protocol import Job
 from sos.node.disk_errors import SCRUB_NAME
 from sos.node.gateway_services import Gateway
 from sos.s3.documents.event_records import event_record
@@ -95,13 +93,7 @@ def open_jobs(gateway: Gateway, stack: AsyncExitStack, metrics: Metrics) -> None
     for declared in LEADER_JOBS:
         handlers.register(declared.job, declared.open_handler(services))
 
-    async def run_job(job: Job, progress: JobProgress) -> dict[str, Any]:
-        result = await handlers.run(
-            job.kind, job.arguments["data"], lambda data: progress.report({"data": data})
-        )
-        return {"data": result}
-
-    gateway.link.on_job(run_job)
+    gateway.link.on_job(handlers.run)
     stack.push_async_callback(gateway.link.end_jobs)
     run_in_background(collector.run, stack)
     dropped = _open_dropped_collector(gateway)

@@ -39,8 +39,8 @@ class CoreLinkHandler:
             m.BarrierRequest: self._on_barrier,
             m.WatchFeed: self._on_watch,
             m.Holders: self._on_holders,
-            m.JobReport: self._on_job_progress,
-            m.JobDone: self._on_job_done,
+            m.JobReport: self._on_job,
+            m.JobDone: self._on_job,
             m.Damage: self._on_damage,
             m.Restore: self._on_restore,
             m.Metrics: self._on_metrics,
@@ -105,13 +105,9 @@ class CoreLinkHandler:
                 sent.checked_index,
             )
 
-    def _on_job_progress(self, connection: GatewayConnection, sent: m.JobReport) -> None:
+    def _on_job(self, connection: GatewayConnection, sent: m.JobReport | m.JobDone) -> None:
         if (member := self._state.member) is not None:
-            member.jobs.progress(sent.job_id, sent.values)
-
-    def _on_job_done(self, connection: GatewayConnection, sent: m.JobDone) -> None:
-        if (member := self._state.member) is not None:
-            member.jobs.done(connection, sent.job_id, sent.is_done, sent.values)
+            member.jobs.receive(connection, sent)
 
     def _on_damage(self, connection: GatewayConnection, sent: m.Damage) -> None:
         """Stop the node, because a gateway read a record that fails its checksum."""

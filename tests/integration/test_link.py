@@ -274,24 +274,24 @@ def test_jobs_report_progress_and_end(tmp_path: Path) -> None:
     """A job reports progress and sends one final reply, and it can be cancelled."""
 
     async def test(script: Script, link: CoreLink) -> None:
-        async def handler(job: Any, progress: Any) -> dict[str, Any]:
-            progress.report({"done": 1})
-            if job.kind == "wait":
+        async def handler(kind, arguments, report):
+            report(b"half")
+            if kind == "wait":
                 await asyncio.Event().wait()
-            if job.kind == "fail":
+            if kind == "fail":
                 raise OSError("disk")
-            return {"kind": job.kind}
+            return arguments
 
         link.on_job(handler)
-        script.connection.send(m.Job(1, "resync", {"node": "n2"}))
-        assert await script.next(m.JobReport) == m.JobReport(1, {"done": 1})
-        assert await script.next(m.JobDone) == m.JobDone(1, True, {"kind": "resync"})
-        script.connection.send(m.Job(2, "fail", {}))
-        assert await script.next(m.JobDone) == m.JobDone(2, False, {"error": "OSError: disk"})
-        script.connection.send(m.Job(3, "wait", {}))
+        script.connection.send(m.StartJob(1, "resync", b"n2"))
+        assert await script.next(m.JobReport) == m.JobReport(1, b"half")
+        assert await script.next(m.JobDone) == m.JobDone(1, b"n2")
+        script.connection.send(m.StartJob(2, "fail", b"n2"))
+        assert await script.next(m.JobDone) == m.JobDone(2, error="OSError: disk")
+        script.connection.send(m.StartJob(3, "wait", b"n2"))
         await script.next(m.JobReport)
-        script.connection.send(m.Job(4, "cancel", {"job_id": 3}))
-        assert await script.next(m.JobDone) == m.JobDone(3, False, {"error": "cancelled"})
+        script.connection.send(m.CancelJob(3))
+        assert await script.next(m.JobDone) == m.JobDone(3, error="cancelled")
 
     _run(tmp_path, test)
 
@@ -300,24 +300,24 @@ def test_a_gateway_that_closes_runs_no_job(tmp_path: Path) -> None:
     """A job that arrives during shutdown would otherwise run on the closed catalog."""
 
     async def test(script: Script, link: CoreLink) -> None:
-        running: list[int] = []
+        running = []
 
-        async def handler(job: Any, progress: Any) -> dict[str, Any]:
-            running.append(job.job_id)
-            progress.report({})
+        async def handler(kind, arguments, report):
+            running.append(kind)
+            report(b"half")
             try:
-                return await asyncio.Future[dict[str, Any]]()
+                return await asyncio.Future()
             finally:
-                running.remove(job.job_id)
+                running.remove(kind)
 
         link.on_job(handler)
-        script.connection.send(m.Job(1, "wait", {}))
+        script.connection.send(m.StartJob(1, "wait", b"n2"))
         await script.next(m.JobReport)
 
         await link.end_jobs()
 
         assert running == []
-        link.received(m.Job(2, "wait", {}))
+        link.received(m.StartJob(2, "wait", b"n2"))
         await asyncio.sleep(0)  # The job would start in this loop iteration.
         link.set_serving()
         frames = [await script.frames.get()]
@@ -334,13 +334,13 @@ def test_a_job_that_never_began_is_answered(tmp_path: Path) -> None:
     """
 
     async def test(script: Script, link: CoreLink) -> None:
-        async def handler(job: Any, progress: Any) -> dict[str, Any]:
+        async def handler(kind, arguments, report):
             raise AssertionError("it was cancelled before")
 
         link.on_job(handler)
-        script.connection.send(m.Job(1, "resync", {"node": "n2"}))
-        script.connection.send(m.Job(2, "cancel", {"job_id": 1}))
-        assert await script.next(m.JobDone) == m.JobDone(1, False, {"error": "cancelled"})
+        script.connection.send(m.StartJob(1, "resync", b"n2"))
+        script.connection.send(m.CancelJob(1))
+        assert await script.next(m.JobDone) == m.JobDone(1, error="cancelled")
 
     _run(tmp_path, test)
 

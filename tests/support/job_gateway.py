@@ -4,6 +4,7 @@ from msgspec import msgpack
 
 from sos.cluster.jobs import Jobs
 from sos.link.jobs import Job
+from sos.link.protocol import CancelJob, JobDone, JobReport
 
 
 class JobGateway:
@@ -17,21 +18,21 @@ class JobGateway:
         self._ids = []
 
     def report(self, progress, index=-1):
-        self.jobs.progress(self._ids[index], {"data": msgpack.encode(progress)})
+        self.jobs.receive(self, JobReport(self._ids[index], msgpack.encode(progress)))
 
     def finish(self, result=None, index=-1):
-        self.jobs.done(self, self._ids[index], True, {"data": msgpack.encode(result)})
+        self.jobs.receive(self, JobDone(self._ids[index], msgpack.encode(result)))
 
     def fail(self, error="gateway lost", index=-1):
-        self.jobs.done(self, self._ids[index], False, {"error": error})
+        self.jobs.receive(self, JobDone(self._ids[index], error=error))
 
     def first_gateway(self):
         return self if self.is_connected else None
 
-    def send_job(self, job):
-        if job.kind == "cancel":
-            self.cancelled.append(self.started[self._ids.index(job.arguments["job_id"])])
+    def send(self, job):
+        if isinstance(job, CancelJob):
+            self.cancelled.append(self.started[self._ids.index(job.job_id)])
             return
         job_type = next(one for one in Job.__subclasses__() if one.__name__ == job.kind)
-        self.started.append(msgpack.decode(job.arguments["data"], type=job_type))
+        self.started.append(msgpack.decode(job.arguments, type=job_type))
         self._ids.append(job.job_id)
