@@ -20,20 +20,20 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.clocks import ClusterClock
 from sos.cluster.feature_gate import FeatureGate
 from sos.cluster.feed_notifier import FeedNotifier
-from sos.cluster.health.blob_probes import BlobProbes
-from sos.cluster.health.digests import DigestMonitor
-from sos.cluster.health.disk_admission import DiskAdmission
 from sos.cluster.health.disk_latency import SyncTimes
 from sos.cluster.health.disk_space import DiskSpaceMonitor
-from sos.cluster.health.partitions import PartitionDetector
-from sos.cluster.health.under_replication import UnderReplicationMonitor
-from sos.cluster.health.webhooks import WebhookMonitor
 from sos.cluster.jobs import Jobs
-from sos.cluster.master_keys.local import LocalMasterKeys
+from sos.cluster.local_master_keys import LocalMasterKeys
 from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.reconciler import MembershipReconciler
 from sos.cluster.membership.requests import ChangeRequests
+from sos.cluster.monitors.blob_probes import BlobProbes
+from sos.cluster.monitors.digests import DigestMonitor
+from sos.cluster.monitors.disk_admission import DiskAdmission
+from sos.cluster.monitors.partitions import PartitionDetector
+from sos.cluster.monitors.under_replication import UnderReplicationMonitor
+from sos.cluster.monitors.webhooks import WebhookMonitor
 from sos.cluster.node_tls.coordinator import TlsCoordinator
 from sos.cluster.peer_state import PeerState
 from sos.cluster.proposer import CoreProposals, Proposer

@@ -22,8 +22,8 @@ from sos.base.roles import Role
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.status_types import LeaderTable, to_released_document
+from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.leader_transfer import DiskReport
-from sos.cluster.membership.join_candidates import JoinCandidate
 from sos.link.snapshot_progress import SnapshotProgress
 from sos.raft.messages import MEMBERS_MAX
 

@@ -19,9 +19,9 @@ from sos.catalog.schema.model import NodeId
 from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.identity import DataDirectory, Empty
 from sos.cluster.disks.requests import NodeDisks
-from sos.cluster.health.metrics import CoreMetrics
-from sos.cluster.health.status import formed_status, waiting_status
 from sos.cluster.recovery import rebuild
+from sos.cluster.reporting.metrics import CoreMetrics
+from sos.cluster.reporting.status import formed_status, waiting_status
 from sos.config.model import Config
 from sos.host.disk_interface import Disk
 from sos.link.server import LinkServer

@@ -40,12 +40,11 @@ from sos.cluster.disks.monitor import DiskMonitor
 from sos.cluster.disks.requests import NodeDisks
 from sos.cluster.disks.survey import check_flagged_disks
 from sos.cluster.health.disk_latency import MeasuredDisk
-from sos.cluster.health.metrics import CoreMetrics
 from sos.cluster.node_tls.local import LocalTls
 from sos.cluster.recovery import rebuild
 from sos.cluster.recovery.directory_checks import OpenDirectory
-from sos.cluster.recovery.epoch_fencing import stop_left_behind
 from sos.cluster.recovery.rebuild_quorum import RebuildQuorum
+from sos.cluster.reporting.metrics import CoreMetrics
 from sos.config.master_key import MasterKeys
 from sos.host.io_errors import (
     is_caused_by_full_disk,
@@ -59,6 +58,7 @@ from sos.net.address import reachable_address
 from sos.node import startup
 from sos.node.admin_backend import CoreAdminBackend
 from sos.node.core_state import CoreState
+from sos.node.epoch_fencing import stop_left_behind
 from sos.node.inheritance import Inheritance
 from sos.node.link_handler import CoreLinkHandler
 from sos.node.wiring import CoreResources, build_replica

@@ -16,8 +16,8 @@ from sos.blob.disks.checker import AllDisksChecker
 from sos.blob.rate_limit import TokenBucket, resync_throttle
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.verify import ReplicaChecker
-from sos.cluster.health.blob_probes import ProbeBlobPort
-from sos.cluster.recovery.quarantine import has_only_copy
+from sos.cluster.bootstrap.quarantine import has_only_copy
+from sos.cluster.monitors.blob_probes import ProbeBlobPort
 from sos.cluster.schedulers.leader_jobs import LEADER_JOBS
 from sos.config.disk_sizes import disk_sizes
 from sos.link.jobs import JobHandlers

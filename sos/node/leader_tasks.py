@@ -14,9 +14,9 @@ from sos.catalog.schema.commands import EndHold, RaiseLevel, RaiseSweepFloor
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.placement import RecordCapacities, SetNodeOut
 from sos.cluster import messages
-from sos.cluster.health.member_status import leader_table, member_views, reporting_members
 from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
 from sos.cluster.local_member import LocalMember
+from sos.cluster.reporting.member_status import leader_table, member_views, reporting_members
 from sos.cluster.schedulers.capacities import changed_capacities
 from sos.cluster.schedulers.feed_expiry import FeedExpiry
 from sos.cluster.schedulers.gc_watermark import HoldLeases, WatermarkSamples

@@ -12,7 +12,7 @@ from sos.base.telemetry import log
 from sos.catalog.integrity import check_markers
 from sos.catalog.integrity.scan import scan_running
 from sos.catalog.schema.keys import describe
-from sos.cluster.health.metrics import CoreMetrics
+from sos.cluster.reporting.metrics import CoreMetrics
 from sos.link import protocol as m
 from sos.link.protocol import Answer
 from sos.link.server import GatewayConnection

@@ -14,12 +14,12 @@ from sos.base.errors import FatalStop
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
-from sos.cluster.health.member_status import reporting_members
-from sos.cluster.health.storage_report import own_storage
 from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.local_member import LocalMember
 from sos.cluster.messages import ConnectivityReport, NodeReport
 from sos.cluster.peer_state import REPORT_S
+from sos.cluster.reporting.member_status import reporting_members
+from sos.cluster.reporting.storage_report import own_storage
 from sos.config.model import Config
 from sos.node.gateway_state import GatewayState
 from sos.node.leader_tasks import LeaderTasks

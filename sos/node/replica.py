@@ -15,8 +15,8 @@ from sos.cluster.local_member import LocalMember
 from sos.cluster.master_keys.rotation import MasterKeyRotation
 from sos.cluster.messages import LogEnd
 from sos.cluster.peer_state import ApplyBacklog
-from sos.cluster.recovery.epoch_fencing import EpochFence
 from sos.cluster.root_key_sync import RootKeySync
+from sos.node.epoch_fencing import EpochFence
 from sos.node.first_readiness import FirstReadiness
 from sos.node.gateway_state import GatewayState
 from sos.node.leader_tasks import LeaderTasks

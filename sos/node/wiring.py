@@ -20,17 +20,11 @@ from sos.cluster.bootstrap.identity import DataDirectory, Formed
 from sos.cluster.clocks import ClusterClock
 from sos.cluster.feature_gate import FeatureGate
 from sos.cluster.feed_notifier import FeedNotifier
-from sos.cluster.health.blob_probes import BlobProbes
-from sos.cluster.health.digests import DigestMonitor
-from sos.cluster.health.disk_admission import DiskAdmission
 from sos.cluster.health.disk_latency import MeasuredDisk
 from sos.cluster.health.disk_space import DiskSpaceMonitor
-from sos.cluster.health.member_status import member_views
-from sos.cluster.health.partitions import PartitionDetector
-from sos.cluster.health.under_replication import UnderReplicationMonitor
-from sos.cluster.health.webhooks import WebhookMonitor
 from sos.cluster.inbox import Inbox
 from sos.cluster.jobs import Jobs
+from sos.cluster.local_master_keys import LocalMasterKeys
 from sos.cluster.local_member import (
     Consensus,
     CorruptBodiesMarker,
@@ -40,7 +34,6 @@ from sos.cluster.local_member import (
     Membership,
     Replication,
 )
-from sos.cluster.master_keys.local import LocalMasterKeys
 from sos.cluster.master_keys.rotation import MasterKeyRotation
 from sos.cluster.member_list import to_raft_list
 from sos.cluster.membership.discovery import PeerDiscovery
@@ -48,12 +41,18 @@ from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.reconciler import MembershipReconciler
 from sos.cluster.membership.removal_check import RemovalCheck
 from sos.cluster.membership.requests import ChangeRequests
+from sos.cluster.monitors.blob_probes import BlobProbes
+from sos.cluster.monitors.digests import DigestMonitor
+from sos.cluster.monitors.disk_admission import DiskAdmission
+from sos.cluster.monitors.partitions import PartitionDetector
+from sos.cluster.monitors.under_replication import UnderReplicationMonitor
+from sos.cluster.monitors.webhooks import WebhookMonitor
 from sos.cluster.node_tls.coordinator import TlsCoordinator
 from sos.cluster.node_tls.local import LocalTls
 from sos.cluster.peer_state import PeerState
 from sos.cluster.proposer import CoreProposals, Proposer
 from sos.cluster.read_barrier import Barriers
-from sos.cluster.recovery.epoch_fencing import EpochFence
+from sos.cluster.reporting.member_status import member_views
 from sos.cluster.root_key_sync import RootKeySync
 from sos.cluster.schedulers.balance import BalanceScheduler
 from sos.cluster.schedulers.compaction import Compaction
@@ -70,6 +69,7 @@ from sos.config.model import Config, compared_settings
 from sos.host.disk_usage import DiskUsage
 from sos.link.position import Page
 from sos.link.server import LinkServer
+from sos.node.epoch_fencing import EpochFence
 from sos.node.first_readiness import FirstReadiness
 from sos.node.gateway_state import GatewayState
 from sos.node.leader_tasks import LeaderTasks

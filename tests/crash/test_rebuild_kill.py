@@ -16,9 +16,9 @@ from sos.base.clock import ManualIds, SystemClock, SystemIds
 from sos.base.errors import FatalStop
 from sos.base.failpoints import NAMES
 from sos.catalog.schema.codec import encode_formation
+from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import DataDirectory
-from sos.cluster.recovery import quarantine
-from sos.cluster.recovery.quarantine import DamageNote
+from sos.cluster.bootstrap.quarantine import DamageNote
 from sos.cluster.recovery.rebuild import rejoin_empty
 from sos.host.disk import SystemDisk
 from tests.support.faults.points import armed

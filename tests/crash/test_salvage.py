@@ -29,6 +29,7 @@ from sos.catalog.schema.model import Encryption, EncryptionMode, FormationRecord
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cli.recover import describe_plan, next_steps
 from sos.cli.rejoin import rejoin
+from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import (
     MARK_NAME,
     PARTS,
@@ -36,9 +37,8 @@ from sos.cluster.bootstrap.identity import (
     lock_directory,
     read_identity,
 )
-from sos.cluster.recovery import quarantine
+from sos.cluster.bootstrap.quarantine import DamageNote
 from sos.cluster.recovery.force_recover import Survey, listed_members, recover
-from sos.cluster.recovery.quarantine import DamageNote
 from sos.cluster.recovery.salvage import SalvageMode, journal_of
 from sos.cluster.schedulers.snapshot_install import encode_point
 from sos.host.disk import SystemDisk

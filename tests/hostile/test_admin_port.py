@@ -16,7 +16,7 @@ import uvloop
 
 from sos.admin.http_server import HttpServer
 from sos.admin.messages import Request, Response
-from sos.cluster.health.metrics import CoreMetrics
+from sos.cluster.reporting.metrics import CoreMetrics
 from sos.link.server import GatewayConnection
 from tests.support.cluster.nodes import free_ports
 

@@ -15,7 +15,7 @@ from sos.base.clock import SystemClock, SystemIds
 from sos.base.errors import EXIT_DAMAGE, EXIT_SHORT, StartRefused
 from sos.catalog.schema.codec import encode_formation
 from sos.cluster.bootstrap.identity import DataDirectory, read_identity
-from sos.cluster.recovery.quarantine import DamageNote, leave_note
+from sos.cluster.bootstrap.quarantine import DamageNote, leave_note
 from sos.cluster.recovery.rebuild import rejoin_empty
 from sos.host.disk import SystemDisk
 from sos.raft.log.format import parse_progress

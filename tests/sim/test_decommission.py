@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from sos.catalog.schema.model import AccessKeyId, NodeId, Stored, StoredHeaders
-from sos.cluster.health.member_status import member_views
+from sos.cluster.reporting.member_status import member_views
 from sos.raft.log.format import HEADER_BYTES
 from sos.raft.messages import encode_members
 from sos.service.requests import ObjectRef, PutRequest

@@ -22,7 +22,7 @@ from sos.catalog.schema.model import AccessKeyId, Stored, StoredHeaders
 from sos.catalog.schema.results import Digests
 from sos.catalog.store.views import View
 from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.health.status import formed_status
+from sos.cluster.reporting.status import formed_status
 from sos.raft.api import Applied, ProposeOutcome
 from sos.service.requests import CopyRequest, FoundObject, ObjectRef, PutRequest
 from sos.service.services import Services

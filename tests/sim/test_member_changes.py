@@ -16,8 +16,8 @@ from sos.blob.store.layout import blob_path
 from sos.catalog.schema.model import Stored, StoredHeaders
 from sos.catalog.schema.results import Result
 from sos.cli.status import show
+from sos.cluster.bootstrap.quarantine import DamageNote, leave_note
 from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.recovery.quarantine import DamageNote, leave_note
 from sos.raft.node import RaftNode
 from sos.service.bodies import StagedBlob
 from sos.service.requests import PutRequest

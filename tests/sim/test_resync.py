@@ -15,8 +15,8 @@ from sos.blob.rpc.client import PeerClient
 from sos.blob.store.format import file_bytes
 from sos.blob.store.layout import FAN_OUT, blob_path
 from sos.catalog.schema.model import AccessKeyId, NodeId, WriteCondition
-from sos.cluster.health.metrics import CoreMetrics
-from sos.cluster.health.status import formed_status
+from sos.cluster.reporting.metrics import CoreMetrics
+from sos.cluster.reporting.status import formed_status
 from sos.service.requests import ObjectRef
 from sos.service.services import Services
 from tests.support.crash.calls import Run

@@ -19,7 +19,7 @@ from sos.catalog.store import catalog_store, upload_writer
 from sos.catalog.store.environment import read_pointer
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Severity
-from sos.cluster.health.member_status import member_views
+from sos.cluster.reporting.member_status import member_views
 from sos.service.requests import CreateUploadRequest
 from sos.service.services import Services
 from tests.support.crash.calls import Run, _read, _target

@@ -17,8 +17,8 @@ from sos.catalog.schema.placement import PlacementPolicy, SetAwayTime, SetReplic
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.views import View
 from sos.cluster.health.capacity_types import StorageReport
-from sos.cluster.health.status import leader_rows
 from sos.cluster.local_member import LocalMember
+from sos.cluster.reporting.status import leader_rows
 from sos.cluster.schedulers.capacities import changed_capacities
 
 

@@ -19,6 +19,7 @@ from sos.base.advice import KEEP_ADVICE, REJOIN_ADVICE
 from sos.base.clock import IdSource
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, DiskFull, FatalStop, StartRefused
 from sos.base.values import value
+from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity_file import (
     Empty,
     Formation,
@@ -29,7 +30,6 @@ from sos.cluster.bootstrap.identity_file import (
     encode_identity,
     parse_identity,
 )
-from sos.cluster.recovery import quarantine
 from sos.host.atomic_file import read_file, remove_content, write_file
 from sos.host.disk_interface import Disk, Lock
 from sos.host.io_errors import misplaced_path_refusal, start_refusal

@@ -1,1 +1,1 @@
-"""Master keys in the core: this node's keys, adoption and rotation, and their status."""
+"""The adoption and rotation of master keys, and their status."""

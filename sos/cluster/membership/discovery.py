@@ -24,7 +24,7 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster import messages
 from sos.cluster.health.status_types import LeaderTable
-from sos.cluster.membership.join_candidates import JoinCandidate, JoinCandidates
+from sos.cluster.join_candidates import JoinCandidate, JoinCandidates
 from sos.cluster.membership.own_address import OwnAddress
 from sos.cluster.membership.promotion import Absent
 from sos.cluster.peer_state import PeerState

@@ -25,8 +25,8 @@ from sos.catalog.census import Census
 from sos.catalog.schema.model import NodeId, Removal
 from sos.catalog.schema.placement import write_quorum
 from sos.cluster.health.capacity_types import MoveProgress
+from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
-from sos.cluster.membership.join_candidates import JoinCandidate
 from sos.link.snapshot_progress import SnapshotProgress
 from sos.net.address import ANY_HOSTS, is_loopback, parse_address
 from sos.raft.member_list import MemberList, RaftMember

@@ -9,8 +9,8 @@ from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
+from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership.change_types import ChangeResponse, ChangeState
-from sos.cluster.membership.join_candidates import JoinCandidate
 from sos.cluster.membership.promotion import LeaderView, Step, Wait
 from sos.raft.member_list import MemberList, RaftMember
 

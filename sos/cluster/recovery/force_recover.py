@@ -30,6 +30,7 @@ from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import LmdbError
+from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import (
     DataDirectory,
     Formed,
@@ -37,8 +38,8 @@ from sos.cluster.bootstrap.identity import (
     lock_stopped,
     read_identity,
 )
+from sos.cluster.bootstrap.quarantine import DamageNote
 from sos.cluster.member_list import to_raft_list
-from sos.cluster.recovery import quarantine
 from sos.cluster.recovery.directory_checks import (
     OpenDirectory,
     check_parts,
@@ -47,7 +48,6 @@ from sos.cluster.recovery.directory_checks import (
 )
 from sos.cluster.recovery.excluded_blobs import count_excluded_blobs
 from sos.cluster.recovery.only_member import OnlyMember
-from sos.cluster.recovery.quarantine import DamageNote
 from sos.cluster.recovery.salvage import (
     Salvage,
     SalvageMode,

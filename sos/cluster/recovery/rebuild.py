@@ -25,6 +25,7 @@ from sos.base.node_id import incarnation_of, name_of
 from sos.base.telemetry import log
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.model import NodeId
+from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import (
     DataDirectory,
     Empty,
@@ -37,9 +38,8 @@ from sos.cluster.bootstrap.identity import (
     lock_stopped,
     read_identity,
 )
-from sos.cluster.recovery import quarantine
+from sos.cluster.bootstrap.quarantine import DamageNote
 from sos.cluster.recovery.only_member import OnlyMember
-from sos.cluster.recovery.quarantine import DamageNote
 from sos.config.model import Config
 from sos.host.disk_interface import Disk
 from sos.raft.transport.boot_numbers import PeerBoots

@@ -37,6 +37,7 @@ from sos.catalog.store.environment import (
     remove_generations,
     write_pointer,
 )
+from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import (
     MARK_NAME,
     DataDirectory,
@@ -45,7 +46,6 @@ from sos.cluster.bootstrap.identity import (
     Identity,
     any_mark,
 )
-from sos.cluster.recovery import quarantine
 from sos.cluster.recovery.directory_checks import has_catalog, probe_catalog
 from sos.host.disk_interface import Disk
 from sos.host.process.child import child_command

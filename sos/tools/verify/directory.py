@@ -24,6 +24,7 @@ from sos.base.errors import (
 )
 from sos.catalog.integrity.check_markers import CRASH_CODES
 from sos.catalog.store.environment import has_pointer
+from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import (
     IDENTITY_NAME,
     LOCK_NAME,
@@ -36,7 +37,6 @@ from sos.cluster.bootstrap.identity import (
     read_identity,
     unfinished_restore_message,
 )
-from sos.cluster.recovery import quarantine
 from sos.host.process.child import child_command
 from sos.node.disk_errors import inaccessible_path
 from sos.raft.log.journal import FileJournal, open_journal

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple, Protocol, TypeVar
 from sos.base.features import LEVEL
 from sos.base.roles import Role
 from sos.catalog.schema.model import NodeId
-from sos.cluster.membership.join_candidates import JoinCandidate
+from sos.cluster.join_candidates import JoinCandidate
 from sos.raft.member_list import MemberList, RaftMember
 
 PLACES: Final = (0, 1, 2)

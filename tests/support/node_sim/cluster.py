@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from sos.base.errors import SosError
-from sos.cluster.health.member_status import member_views
+from sos.cluster.reporting.member_status import member_views
 from sos.config.loader import load
 from sos.config.model import Config, TestConfig
 from sos.service.services import Services

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from sos.cluster.health.status import formed_status
+from sos.cluster.reporting.status import formed_status
 from tests.support.node_sim.machine import Machine
 
 

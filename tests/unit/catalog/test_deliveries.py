@@ -14,7 +14,7 @@ from sos.catalog.schema.notifications import NotificationRule, pack_notification
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import DELIVERIES
 from sos.catalog.store.changes import newest_position
-from sos.cluster.health.webhooks import DELIVERIES_EXAMINED_MAX, WebhookMonitor
+from sos.cluster.monitors.webhooks import DELIVERIES_EXAMINED_MAX, WebhookMonitor
 from tests.unit.catalog.test_lifecycle import ROOT, Harness, create_bucket
 
 IGNORED = Done(existed=False)

@@ -27,7 +27,7 @@ from sos.cli.options import CommandFailed
 from sos.cli.progress import READY, LiveLine, StartupProgress, node_state
 from sos.cli.scrub import follow_scrub, scrub_problems
 from sos.cli.status import render, show
-from sos.cluster.health.status import waiting_status
+from sos.cluster.reporting.status import waiting_status
 from sos.net.address import Address
 from sos.peer.refusals import Refusal, RefusalCode
 from sos.raft.log.load import damaged

@@ -14,7 +14,7 @@ from sos.admin.client import AdminResponse, AdminUnreachable, WaitingForDiskSpac
 from sos.cli import member as module
 from sos.cli.member import member
 from sos.cli.status import fetch, show
-from sos.cluster.health.status import waiting_status
+from sos.cluster.reporting.status import waiting_status
 
 Step = AdminResponse | BaseException
 

@@ -34,11 +34,11 @@ from sos.catalog.schema.model import AccessKeyId, BlobId, NodeId
 from sos.catalog.schema.results import Done, Rejection, Result
 from sos.cluster import messages
 from sos.cluster.clocks import is_clock_off
-from sos.cluster.health.digests import check_digests, diverged_members
 from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.messages import (
     NodeReport,
 )
+from sos.cluster.monitors.digests import check_digests, diverged_members
 from sos.cluster.peer_state import REPORT_S, ApplyBacklog, PeerState, check_leader
 from sos.cluster.proposer import CoreProposals, Proposer, RemoteOrigin
 from sos.cluster.schedulers.gc_watermark import WatermarkSamples

@@ -3,7 +3,7 @@
 from sos.base.metrics import Metrics
 from sos.catalog.schema.commands import DeleteBucket, SetBucketQuota
 from sos.catalog.schema.model import Quota
-from sos.cluster.health.catalog_metrics import (
+from sos.cluster.reporting.catalog_metrics import (
     BUCKETS_EXAMINED_MAX,
     BUCKETS_EXPORTED_MAX,
     BucketMetrics,

@@ -18,9 +18,9 @@ from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
 from sos.cluster.health.disk_latency import SyncTimes, TimedDisk
 from sos.cluster.health.disk_space import DiskSpaceMonitor
-from sos.cluster.health.metrics import directory_bytes
 from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor
 from sos.cluster.messages import Disk, InvalidMessage
+from sos.cluster.reporting.metrics import directory_bytes
 from sos.config.disk_sizes import sizes_for
 from sos.config.model import TestConfig
 

@@ -8,8 +8,8 @@ from sos.base.clock import ManualClock
 from sos.base.packing import pack
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
-from sos.cluster.health.partitions import PartitionDetector
 from sos.cluster.messages import ConnectivityReport
+from sos.cluster.monitors.partitions import PartitionDetector
 from sos.raft.member_list import RaftMember
 
 _MEMBERS = [

@@ -9,7 +9,7 @@ from sos.base.clock import ManualClock
 from sos.catalog.census import Census
 from sos.catalog.schema.placement import SetReplicas
 from sos.cluster.health.capacity_types import StorageReport
-from sos.cluster.health.under_replication import UnderReplicationMonitor
+from sos.cluster.monitors.under_replication import UnderReplicationMonitor
 from sos.cluster.schedulers.resync import MemberView
 from sos.workers.unindexed import holder_sets
 from tests.support.job_gateway import JobGateway

@@ -13,9 +13,9 @@ from sos.catalog.census import Census, Departure
 from sos.catalog.schema import model
 from sos.catalog.schema.model import NodeId, Removal
 from sos.catalog.schema.placement import write_quorum
+from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership.addresses import misplaced, moved
 from sos.cluster.membership.change_types import Action, BadChange, Change, ChangeState, parse_change
-from sos.cluster.membership.join_candidates import JoinCandidate
 from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.promotion import (
     Absent,

@@ -10,7 +10,7 @@ from sos.base.clock import ManualClock
 from sos.base.packing import pack, unpack
 from sos.catalog.schema.model import NodeId, Removal
 from sos.cluster import messages
-from sos.cluster.membership.join_candidates import JoinCandidate, JoinCandidates
+from sos.cluster.join_candidates import JoinCandidate, JoinCandidates
 from sos.cluster.membership.promotion import (
     LeaderView,
     ProposeList,

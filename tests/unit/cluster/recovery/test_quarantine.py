@@ -12,9 +12,9 @@ import pytest
 
 from sos.base.clock import ManualIds
 from sos.base.errors import EXIT_DAMAGE, EXIT_REMOVED, StartRefused
+from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import DataDirectory, Empty, Formed, read_identity
-from sos.cluster.recovery import quarantine
-from sos.cluster.recovery.quarantine import DamageNote
+from sos.cluster.bootstrap.quarantine import DamageNote
 from sos.host.atomic_file import write_file
 from sos.host.disk import SystemDisk
 from tests.support.faults.calls import failing

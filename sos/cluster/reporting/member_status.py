@@ -12,16 +12,16 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.placement import PlacementPolicy
 from sos.catalog.schema.results import Counters
 from sos.cluster.health.capacity import balance_ratios
-from sos.cluster.health.replication import counted_replication
-from sos.cluster.health.stalls import leader_warnings
 from sos.cluster.health.status_types import (
     LeaderTable,
     MemberStatus,
     SnapshotDownload,
     WaitingNode,
 )
+from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.local_member import LocalMember
-from sos.cluster.membership.join_candidates import JoinCandidate
+from sos.cluster.reporting.replication import counted_replication
+from sos.cluster.reporting.stalls import leader_warnings
 from sos.cluster.schedulers.resync import MemberView
 from sos.raft.member_list import RaftMember
 

@@ -8,8 +8,8 @@ from typing import Final, Generic, NamedTuple, TypeVar
 
 from sos.base.metrics import Metrics
 from sos.cluster.health.capacity_types import BlobDisk, MoveProgress, StorageReport
-from sos.cluster.health.status import CapacitySummary, capacity_summary, leader_rows
 from sos.cluster.local_member import LocalMember
+from sos.cluster.reporting.status import CapacitySummary, capacity_summary, leader_rows
 
 _Samples = list[tuple[tuple[str, ...], float]]
 _Source = TypeVar("_Source")

@@ -18,13 +18,6 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
 from sos.cluster.health.capacity import raw_space, usable_bytes
 from sos.cluster.health.capacity_types import FailureTolerance, ReplicationStatus
-from sos.cluster.health.member_status import member_rows, member_views, waiting_nodes
-from sos.cluster.health.replication import (
-    configured_replication,
-    counted_replication,
-    replication_from_rows,
-)
-from sos.cluster.health.stalls import leader_warnings
 from sos.cluster.health.status_types import (
     BackupStatus,
     ClusterStatus,
@@ -44,6 +37,13 @@ from sos.cluster.health.tolerance import (
 )
 from sos.cluster.local_member import LocalMember
 from sos.cluster.master_keys.status import master_key_status
+from sos.cluster.reporting.member_status import member_rows, member_views, waiting_nodes
+from sos.cluster.reporting.replication import (
+    configured_replication,
+    counted_replication,
+    replication_from_rows,
+)
+from sos.cluster.reporting.stalls import leader_warnings
 from sos.host.disk import name_exists
 
 _PAUSES_COUNTED_MAX: Final = 500  # The status is built on Raft's event loop.

@@ -9,9 +9,9 @@ from typing import Final
 from sos.base.errors import EXIT_DAMAGE, FatalStop
 from sos.base.telemetry import log
 from sos.catalog.schema.model import NodeId
+from sos.cluster.bootstrap.quarantine import ONLY_COPY
 from sos.cluster.messages import NodeReport
 from sos.cluster.peer_state import PeerState
-from sos.cluster.recovery.quarantine import ONLY_COPY
 from sos.raft.member_list import MemberList
 
 _REPORTED_DIGESTS: Final = 4

@@ -15,7 +15,7 @@ from sos.base.clock import Clock
 from sos.blob.rpc.client import PeerClient
 from sos.catalog.schema.model import NodeId
 from sos.cluster.jobs import Jobs, JobSlot
-from sos.cluster.membership.join_candidates import JoinCandidate
+from sos.cluster.join_candidates import JoinCandidate
 from sos.link.jobs import Job, JobFailed
 from sos.raft.member_list import RaftMember
 from sos.service.peers import MemberAddresses

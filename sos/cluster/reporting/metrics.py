@@ -13,17 +13,17 @@ from typing import Any, Final
 from sos import __version__
 from sos.base.metrics import Metrics, render
 from sos.base.status_warnings import StatusWarning
-from sos.cluster.health.capacity_metrics import CapacityMetrics
-from sos.cluster.health.catalog_metrics import (
+from sos.cluster.health.status_types import MemberStatus
+from sos.cluster.local_member import LocalMember
+from sos.cluster.monitors.webhooks import WebhookMonitor
+from sos.cluster.reporting.capacity_metrics import CapacityMetrics
+from sos.cluster.reporting.catalog_metrics import (
     BucketMetrics,
     FeedMetrics,
     observe_backups,
     observe_master_keys,
 )
-from sos.cluster.health.status import all_warnings, leader_rows, under_replication
-from sos.cluster.health.status_types import MemberStatus
-from sos.cluster.health.webhooks import WebhookMonitor
-from sos.cluster.local_member import LocalMember
+from sos.cluster.reporting.status import all_warnings, leader_rows, under_replication
 from sos.link.protocol import MetricsRequest
 from sos.link.server import GatewayConnection
 from sos.net.tls import CertificateWarnings
