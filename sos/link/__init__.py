@@ -11,16 +11,14 @@ core's end) and ``protocol`` (the frames).
 
 from __future__ import annotations
 
-from sos.link.client import CoreLink, JobProgress
-from sos.link.protocol import Barrier, Job, MemberState, NodeState, ProtocolError
+from sos.link.client import CoreLink
+from sos.link.protocol import Barrier, MemberState, NodeState, ProtocolError
 from sos.link.server import GatewayConnection, LinkHandler, LinkServer
 
 __all__ = [
     "Barrier",
     "CoreLink",
     "GatewayConnection",
-    "Job",
-    "JobProgress",
     "LinkHandler",
     "LinkServer",
     "MemberState",
