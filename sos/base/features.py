@@ -30,7 +30,9 @@ LEVEL_IDEMPOTENT_WRITES: Final = 7
 LEVEL_QUOTAS: Final = 8
 # Transactions, renames, the change feed and event notifications.
 LEVEL_TRANSACTIONS: Final = 9
-LEVEL: Final = LEVEL_TRANSACTIONS  # The highest level that this build can apply.
+# The holder index exists under every replica count, and replaces the missing-replica rows.
+LEVEL_HOLDER_INDEX: Final = 10
+LEVEL: Final = LEVEL_HOLDER_INDEX  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import secrets
+import sys
 import time
 from typing import Final
 
@@ -16,7 +17,7 @@ from sos.admin.messages import JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.cli.cluster_settings import set_setting, show
 from sos.cli.credentials import data_option, request_as_root, root_secret
-from sos.cli.options import UserPath, admin_option, fail
+from sos.cli.options import UserPath, admin_option, confirm, fail
 from sos.config.assembly import read_cluster_key
 from sos.config.cluster_key import check_new_key
 
@@ -39,6 +40,29 @@ def cluster() -> None:
 
 cluster.add_command(set_setting)
 cluster.add_command(show)
+
+
+@cluster.command("raise-level", short_help="Finish an upgrade, which rules out a downgrade.")
+@admin_option
+@data_option
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
+def raise_level(admin: AdminEndpoint, data: str | None, yes: bool, as_json: bool) -> None:
+    """Raise the cluster to the feature level of its release, once every member is upgraded.
+
+    Older releases can then no longer open the data.
+    """
+    if not yes:
+        if as_json or sys.stdin is None or not sys.stdin.isatty():
+            fail("raising the level rules out a downgrade, so nothing was changed: add --yes", 2)
+        confirm("Raise the feature level, and rule out a downgrade?")
+    levels = request_as_root(admin, data, "POST", "/cluster/raise-level", {})
+    if as_json:
+        click.echo(json.dumps(levels, indent=2))
+    elif levels["level"] == levels["previous"]:
+        click.echo(f"the cluster already had feature level {levels['level']}")
+    else:
+        click.echo(f"raised the feature level from {levels['previous']} to {levels['level']}")
 
 
 @cluster.command("rotate-key", short_help="Change the cluster key without downtime.")

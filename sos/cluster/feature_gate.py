@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from sos.base.features import (
+    LEVEL_HOLDER_INDEX,
     LEVEL_IDEMPOTENT_WRITES,
     LEVEL_PAGED_INLINE,
     LEVEL_QUOTAS,
@@ -19,6 +20,7 @@ from sos.raft.node import RaftNode
 
 # The levels that a new cluster can adopt, highest first.
 _ADOPTED_LEVELS: Final = (
+    LEVEL_HOLDER_INDEX,
     LEVEL_TRANSACTIONS,
     LEVEL_QUOTAS,
     LEVEL_IDEMPOTENT_WRITES,

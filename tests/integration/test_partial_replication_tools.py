@@ -105,6 +105,6 @@ def _check_restore(backup, directory):
 
         assert run_json(node, "cluster", "show")["replicas"] == "all"
         with catalog_view(node) as view:
-            assert view.holder_index() is None
+            assert not view.holder_index().is_partial
         assert check_disk(node) == len(OBJECTS)
         check_all(cluster, OBJECTS)

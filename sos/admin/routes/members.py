@@ -96,3 +96,10 @@ async def set_replicas(call: Call, new: NewReplicas) -> Response:
 async def set_repair_delay(call: Call, new: NewRepairDelay) -> Response:
     """Set how long a node may be away before its replicas are restored elsewhere."""
     return json_response(asdict(await call.stores.replication.set_repair_delay(new.repair_after_s)))
+
+
+@ROUTES.route("POST", "/cluster/raise-level", body=NoArguments, audit=Audit("cluster.raise_level"))
+async def raise_level(call: Call, _: NoArguments) -> Response:
+    """Activate this release's feature level for good, and return `level` and `previous`."""
+    previous, level = await call.stores.replication.raise_level()
+    return json_response({"level": level, "previous": previous})

@@ -10,8 +10,10 @@ from typing import Literal
 
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.errors import Conflict, Unavailable
+from sos.base.features import LEVEL
 from sos.base.values import value
 from sos.catalog.rules.placement import placement_policy
+from sos.catalog.schema.commands import RaiseLevel
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.placement import PlacementPolicy, SetAwayTime, SetReplicas, write_quorum
 from sos.catalog.schema.results import Rejection
@@ -90,6 +92,15 @@ class ReplicationSettings:
         if delay_s != current.repair_after_s:
             await self._catalog.propose("the repair delay", SetAwayTime(away_s=delay_s))
         return replace(current, repair_after_s=delay_s)
+
+    async def raise_level(self) -> tuple[int, int]:
+        """Activate this release's feature level, and return the levels before and after."""
+        with await self._catalog.view() as view:
+            before = view.level()
+        if before < LEVEL:
+            await self._catalog.propose("the feature level", RaiseLevel(level=LEVEL))
+        with await self._catalog.view() as view:
+            return before, view.level()
 
     def _check_room(self, view: View, staying: Sequence[Member], replicas: int) -> None:
         """Raise Conflict unless ``replicas`` of all blobs fit, with at most one on each member."""

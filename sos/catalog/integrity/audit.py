@@ -320,6 +320,9 @@ def _compare(totals: _Totals, state: CatalogState) -> list[str]:
             problems.append(
                 f"{keys.describe(row_key)}: the parts give {found}, but the counter gives {kept}"
             )
+    for node, (blobs, size_bytes) in totals.holders.missing_replicas().items():
+        totals.owed[node] += blobs
+        totals.owed_bytes[node] += size_bytes
     for node in totals.copies.keys() | totals.owed.keys():
         found_owed = totals.owed[node], totals.owed_bytes[node]
         if found_owed != totals.copies.get(node, (0, 0)):

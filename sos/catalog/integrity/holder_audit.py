@@ -16,6 +16,7 @@ from sos.catalog.schema.holder_sets import (
 )
 from sos.catalog.schema.model import BlobRecord, NodeId
 from sos.catalog.store.environment import Transaction
+from sos.catalog.store.row_reader import RowReader
 
 HOLDER_TABLES: Final = frozenset({HOLDER_INDEX.prefix, HOLDER_SETS.prefix, BLOBS_BY_HOLDERS})
 
@@ -57,6 +58,18 @@ class HolderAudit:
         else:
             HOLDER_INDEX.decode(row_key, value)
         return ""
+
+    def missing_replicas(self) -> dict[NodeId, tuple[int, int]]:
+        """Return the blobs and bytes that each member lacks, if the index counts them."""
+        rows = RowReader(self._transaction)
+        if self._state is None or not self._state.counts_missing(rows.level()):
+            return {}
+
+        def lacking(node: NodeId, totals: Counter[tuple[NodeId, ...]]) -> int:
+            return sum(total for holders, total in totals.items() if node not in holders)
+
+        nodes = [member.node for member in rows.members()]
+        return {node: (lacking(node, self._blobs), lacking(node, self._bytes)) for node in nodes}
 
     def compare(self) -> list[str]:
         """Return the differences between the blob rows and the index."""

@@ -25,6 +25,7 @@ from sos.base.features import (
     LEVEL_ACCESS_CONTROL,
     LEVEL_BASE,
     LEVEL_DEFERRED_CLEANUP,
+    LEVEL_HOLDER_INDEX,
     LEVEL_IDEMPOTENT_WRITES,
     LEVEL_MULTIPART,
     LEVEL_PAGED_INLINE,
@@ -774,6 +775,7 @@ class RaiseSweepFloor:
     Version(3, LEVEL_IDEMPOTENT_WRITES, implies=("level", LEVEL_IDEMPOTENT_WRITES)),
     Version(4, LEVEL_QUOTAS, implies=("level", LEVEL_QUOTAS)),
     Version(5, LEVEL_TRANSACTIONS, implies=("level", LEVEL_TRANSACTIONS)),
+    Version(6, LEVEL_HOLDER_INDEX, implies=("level", LEVEL_HOLDER_INDEX)),
     layout="",
 )
 @value()

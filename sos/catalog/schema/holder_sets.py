@@ -1,16 +1,19 @@
 """The index of blobs by holder set. Pure.
 
-The index exists from the first time that the number of replicas is set to a number. It has one row
-for each blob and one counter for each distinct set of holders, so questions about replication need
-no scan of the blobs. ``sos.catalog.store.holder_index`` maintains it.
+The index exists from feature level 10 on, or from the first time that the number of replicas is set
+to a number. It has one row for each blob and one counter for each distinct set of holders, so
+questions about replication need no scan of the blobs. ``sos.catalog.store.holder_index`` maintains
+it.
 """
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import Final
 
+from sos.base.features import LEVEL_HOLDER_INDEX
 from sos.base.values import value
 from sos.catalog.schema import keys
 from sos.catalog.schema.model import BlobId, NodeId
@@ -28,6 +31,10 @@ class HolderIndexState:
     since_index: int  # The log index at which ``is_partial`` last changed.
     # While the backfill runs, the id of the last indexed blob. None once every blob is indexed.
     position: bytes | None
+
+    def counts_missing(self, level: int) -> bool:
+        """Return whether the index, in place of rows, keeps each member's missing replicas."""
+        return level >= LEVEL_HOLDER_INDEX and self.position is None and not self.is_partial
 
     def covers(self, blob: BlobId) -> bool:
         """Return whether the index includes ``blob``. The backfill will find the other blobs."""
@@ -48,6 +55,11 @@ class HolderSet:
 
 def holders_digest(holders: Sequence[NodeId]) -> bytes:
     """Return the key of a sorted set of holders. It is unambiguous: node ids contain no NUL."""
+    return _digest(tuple(holders))
+
+
+@lru_cache(maxsize=1024)  # Apply needs a digest several times for each blob.
+def _digest(holders: tuple[NodeId, ...]) -> bytes:
     return hashlib.blake2b("\0".join(holders).encode(), digest_size=_DIGEST_BYTES).digest()
 
 

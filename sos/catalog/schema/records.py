@@ -9,8 +9,7 @@ a bug, and is rejected.
 from __future__ import annotations
 
 import struct
-from bisect import insort
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -370,17 +369,18 @@ def decode_blob(row_key: bytes, value: bytes) -> BlobRecord:
     )
 
 
-def with_holder(row_key: bytes, value: bytes, node: NodeId) -> tuple[bytes, int] | None:
-    """Add ``node`` to the holders in a blob's row, and return the new body and the blob's size.
+def with_holders(
+    row_key: bytes, value: bytes, change: Callable[[tuple[NodeId, ...]], tuple[NodeId, ...]]
+) -> tuple[bytes, int, tuple[NodeId, ...]]:
+    """Return a blob's row body with changed holders, its size and its former holders.
 
-    Returns None if ``node`` is already a holder. Raises: Corruption.
+    This is faster than decoding and encoding a record. Raises: Corruption.
     """
     fields = unseal_fields(row_key, value, 35, 4)
-    _, _, size_bytes, _, _, holders = fields
-    if node in holders:
-        return None
-    insort(holders, node)
-    return pack(fields), size_bytes
+    _, _, size_bytes, _, _, listed = fields
+    holders = tuple(listed)
+    listed[:] = change(holders)
+    return pack(fields), size_bytes, holders
 
 
 _PAGE_BYTES: Final = 4096  # Fixed, so that all nodes write the same rows whatever their page size.

@@ -13,6 +13,7 @@ from typing import Final, Protocol
 
 from sos.base.failpoints import hit
 from sos.base.features import (
+    LEVEL_HOLDER_INDEX,
     LEVEL_QUOTAS,
     LEVEL_RECOVERY_EPOCH,
     LEVEL_TRANSACTIONS,
@@ -196,6 +197,8 @@ class Batch:
         self._rows.replace(keys.LEVEL_KEY, records.encode_level(level))
         if before < LEVEL_QUOTAS <= level:
             self._part_counter.start_backfill()
+        if before < LEVEL_HOLDER_INDEX <= level:
+            self._blobs.advance_index()
 
     def _forget_requests(self, index: int) -> None:
         """Delete the results of an old entry. Expiry goes by index, so all nodes delete the
@@ -251,7 +254,7 @@ class Batch:
         """Install a member list, and start or delete the missing-replica list of each changed
         member.
 
-        Only a full inventory comparison finds the older blobs that a new member lacks
+        Without the index, only a comparison finds the older blobs that a new member lacks
         (``MemberReplicas.since_index``).
         """
         has_roles = any(member.role is not Role.VOTER for member in members)
@@ -274,6 +277,8 @@ class Batch:
         self._rows.replace(keys.MEMBERS_KEY, row)
         self._rows.set_members(members)
         self._epoch = epoch
+        if now - before:
+            self._blobs.follow_members()
 
     def _note_removed(self, members: Sequence[Member]) -> None:
         """Record incarnations that must never rejoin. They are random, so the oldest can be

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import struct
 from dataclasses import replace
+from functools import cache
 from typing import Final
 
-from sos.base.features import LEVEL_PAGED_INLINE
+from sos.base.features import LEVEL_HOLDER_INDEX, LEVEL_PAGED_INLINE
 from sos.catalog.rules import view as writes
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.drop_tables import DROP_PROGRESS, dropped_prefix
 from sos.catalog.schema.model import (
     BlobId,
-    BlobRecord,
     NodeId,
 )
-from sos.catalog.store.holder_index import HolderIndex
+from sos.catalog.store.holder_index import HolderIndex, Indexed
 from sos.catalog.store.seek import check_absent
 from sos.catalog.store.writer import Handlers, RowWriter
 
@@ -105,43 +105,39 @@ class BlobRowWriter:
     def _add_holder(self, write: writes.AddHolder) -> None:
         """Add a holder to many blobs.
 
-        This updates the counters once, and builds no records unless there is a holder index,
-        because client writes on all members wait while a report is applied.
+        This updates the counters once and builds no records, because client writes on all members
+        wait while a report is applied. With an index, removed members are deleted from these rows.
+        Otherwise each removal would multiply the number of holder sets.
         """
-        node, owed = write.node, keys.owed_prefix(write.node)
-        settled = settled_bytes = 0
-        changed: list[BlobRecord] = []
+        rows, node = self._rows, write.node
+        removed = set() if self._index.state is None else {one.node for one in rows.removals()}
+        added = cache(lambda holders: tuple(sorted({*holders, node})))
+        pruned = cache(lambda holders: tuple(sorted({*holders, node} - removed)))
+        # The digests of older levels depend on a separate write that deletes the removed members.
+        is_older = rows.feature_level < LEVEL_HOLDER_INDEX
+        change, has_rows = added if is_older else pruned, is_older or self._keeps_rows
+        missing = keys.owed_prefix(node)
+        settled: list[int] = []
+        before: list[Indexed] = []
         for blob in write.blobs:
             row_key = keys.blob_key(blob)
-            before = self._rows.read_value(row_key)
-            if before is None or (held := records.with_holder(row_key, before, node)) is None:
+            if (stored := rows.read_value(row_key)) is None:
                 continue
-            body, size_bytes = held
-            self._rows.overwrite(row_key, before, body)
-            if self._index.state is not None:
-                changed.append(records.decode_blob(row_key, before))
-            if (value := self._rows.take(owed + blob)) is not None:
-                records.unseal(owed + blob, value)
-                settled += 1
-                settled_bytes += size_bytes
+            body, size_bytes, holders = records.with_holders(row_key, stored, change)
+            if node in holders:
+                continue
+            rows.overwrite(row_key, stored, body)
+            before.append(Indexed(blob, size_bytes, holders))
+            if has_rows and (value := rows.take(missing + blob)) is not None:
+                records.unseal(missing + blob, value)
+                settled.append(size_bytes)
         if settled and node not in self._dropping:
-            self._count_owed(node, -settled, -settled_bytes)
-        if changed:
-            self._index_gains(node, changed)
-
-    def _index_gains(self, node: NodeId, before: list[BlobRecord]) -> None:
-        """Move blobs that ``node`` has gained to their new holder sets.
-
-        Removed members are deleted from these rows. Otherwise each removal would multiply the
-        number of holder sets for as long as the blobs exist.
-        """
-        removed = {removal.node for removal in self._rows.removals()}
-        after = []
-        for record in before:
-            holders = tuple(sorted({*record.holders, node} - removed))
-            after.append(replace(record, holders=holders))
-            if len(holders) <= len(record.holders):
-                self._rows.replace(keys.blob_key(record.blob), records.encode_blob(after[-1]))
+            rows.count_missing(node, -len(settled), -sum(settled))
+        for blob, _, holders in before if is_older and removed else ():
+            if pruned(holders) != added(holders) and (record := rows.blob_file(blob)):
+                record = replace(record, holders=pruned(holders))
+                rows.replace(keys.blob_key(blob), records.encode_blob(record))
+        after = (Indexed(blob, size_bytes, pruned(holders)) for blob, size_bytes, holders in before)
         self._index.update(removed=before, added=after)
 
     def _forget_blob(self, write: writes.ForgetBlob) -> None:
@@ -200,40 +196,50 @@ class BlobRowWriter:
             if not write.is_partial:
                 self.finish_dropping(member.node)
             elif copies is not None and copies.blobs_owed:
-                self._count_owed(member.node, -copies.blobs_owed, -copies.bytes_owed)
+                self._rows.count_missing(member.node, -copies.blobs_owed, -copies.bytes_owed)
+                self._discard_list(member.node)
+        self._retire_rows()
+
+    @property
+    def _keeps_rows(self) -> bool:
+        """Whether each missing replica has a row."""
+        return not self._index.is_partial and not self._index.counts_missing
+
+    def advance_index(self) -> None:
+        """Start or continue the backfill of the holder index."""
+        self._index.continue_backfill()
+        self._retire_rows()
+
+    def _retire_rows(self) -> None:
+        """Discard the missing-replica rows as soon as the index can replace them."""
+        if not self._index.counts_missing and self._index.should_count_missing():
+            self._index.recount()
+            for member in self._rows.members():
                 self._discard_list(member.node)
 
     def _add_owed(self, write: writes.AddMissingReplica) -> None:
-        if self._index.is_partial:
+        if not self._keeps_rows:
             return
         row_key = keys.owed_key(write.node, write.blob)
         if self._rows.stored(row_key) is not None:
             return
         self._rows.add(row_key, records.encode_owed(write.size_bytes))
-        self._count_owed(write.node, 1, write.size_bytes)
+        self._rows.count_missing(write.node, 1, write.size_bytes)
 
     def _remove_owed(self, write: writes.RemoveMissingReplica) -> None:
-        if self._index.is_partial:
+        if not self._keeps_rows:
             return
         row_key = keys.owed_key(write.node, write.blob)
         value = self._rows.take(row_key)
         if value is not None:
             size_bytes = records.decode_owed(row_key, value)
             if write.node not in self._dropping:
-                self._count_owed(write.node, -1, -size_bytes)
+                self._rows.count_missing(write.node, -1, -size_bytes)
 
-    def _count_owed(self, node: NodeId, blobs: int, size_bytes: int) -> None:
-        copies = self._rows.member_replicas(node)
-        assert copies is not None, "only members have missing replicas"
-        self._rows.set_copies(
-            node,
-            (
-                copies.since_index,
-                copies.report_sequence,
-                copies.blobs_owed + blobs,
-                copies.bytes_owed + size_bytes,
-            ),
-        )
+    def follow_members(self) -> None:
+        """Count the missing replicas of new members, if the index can tell them."""
+        if self._index.counts_missing:
+            self._index.recount()
 
     def remove_member(self, node: NodeId) -> None:
         """Delete a removed member's counters and missing replicas, incrementally if there are many.
@@ -268,7 +274,7 @@ class BlobRowWriter:
 
     def continue_deferred_work(self) -> None:
         """Delete and index a bounded number of rows. A million at once would stall every node."""
-        self._index.continue_backfill()
+        self.advance_index()
         if self._dropping and self._drop_owed(self._dropping[0], _DROPPED_PER_ENTRY):
             self._set_dropping(self._dropping[1:])
 

@@ -1,20 +1,20 @@
 """Maintains the index of blobs by holder set (``sos.catalog.schema.holder_sets``).
 
-Nothing is written until the number of replicas is first set to a number. A backfill then visits the
-existing blobs in order of id, a bounded number in each log entry. The index always covers exactly
-the blobs up to the backfill's position, which is a catalog row and so survives restarts, snapshots
-and leader changes.
+Nothing is written until feature level 10, or until the number of replicas is first set to a number.
+A backfill then visits the existing blobs in order of id, a bounded number in each log entry. The
+index always covers exactly the blobs up to the backfill's position, which is a catalog row and so
+survives restarts, snapshots and leader changes.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import replace
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
-from sos.base.features import LEVEL_TRANSACTIONS
+from sos.base.features import LEVEL_HOLDER_INDEX, LEVEL_TRANSACTIONS
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.holder_sets import (
     HOLDER_INDEX,
@@ -23,11 +23,19 @@ from sos.catalog.schema.holder_sets import (
     HolderSet,
     indexed_prefix,
 )
-from sos.catalog.schema.model import BlobRecord, NodeId
+from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.store.writer import RowWriter
 
 # The backfill's budget for one log entry. All replicas must use the same value.
 BLOBS_INDEXED_MAX: Final = 256
+
+
+class Indexed(NamedTuple):
+    """The fields of a ``BlobRecord`` that the index needs."""
+
+    blob: BlobId
+    size_bytes: int
+    holders: tuple[NodeId, ...]
 
 
 class HolderIndex:
@@ -36,15 +44,34 @@ class HolderIndex:
     def __init__(self, rows: RowWriter) -> None:
         self._rows = rows
         self.state = rows.holder_index() if rows.feature_level >= LEVEL_TRANSACTIONS else None
+        # Whether ``update`` keeps the members' counters of missing replicas. See ``recount``.
+        self.counts_missing = self.should_count_missing()
 
     @property
     def is_partial(self) -> bool:
         """Whether the number of replicas is a number."""
         return self.state is not None and self.state.is_partial
 
+    def should_count_missing(self) -> bool:
+        return self.state is not None and self.state.counts_missing(self._rows.feature_level)
+
+    def recount(self) -> None:
+        """Compute each member's missing replicas from the sets, and keep them current from now on.
+
+        Only full replication has such counters, and it has few sets.
+        """
+        self.counts_missing = True
+        rows = self._rows.scan_rows(HOLDER_SETS.prefix, HOLDER_SETS.prefix)
+        sets = [HOLDER_SETS.decode(*row) for row in rows]
+        for member in self._rows.members():
+            lacking = [one for one in sets if member.node not in one.holders]
+            blob_count = sum(one.blob_count for one in lacking)
+            size_bytes = sum(one.size_bytes for one in lacking)
+            self._rows.count_missing(member.node, blob_count, size_bytes, is_total=True)
+
     def set_mode(self, *, is_partial: bool) -> None:
         """Record a change between full and partial replication. The first starts the backfill."""
-        is_new = self.state is None
+        is_new, self.counts_missing = self.state is None, False
         position = b"" if self.state is None else self.state.position
         index = self._rows.state.index
         self._save(HolderIndexState(is_partial=is_partial, since_index=index, position=position))
@@ -53,6 +80,8 @@ class HolderIndex:
 
     def continue_backfill(self) -> None:
         """Index the next blobs, if the backfill is running. This runs once per entry."""
+        if self.state is None and self._rows.feature_level >= LEVEL_HOLDER_INDEX:
+            self.state = HolderIndexState(is_partial=False, since_index=0, position=b"")
         if self.state is None or self.state.position is None:
             return
         start = keys.BLOB + self.state.position + b"\x00"
@@ -63,13 +92,16 @@ class HolderIndex:
         self.update(added=page)
 
     def update(
-        self, *, removed: Iterable[BlobRecord] = (), added: Iterable[BlobRecord] = ()
+        self,
+        *,
+        removed: Iterable[BlobRecord | Indexed] = (),
+        added: Iterable[BlobRecord | Indexed] = (),
     ) -> None:
         """Remove and add blobs under their holders. Each changed counter is written once."""
         if self.state is None:
             return
-        blobs: Counter[tuple[NodeId, ...]] = Counter()
-        size_bytes: Counter[tuple[NodeId, ...]] = Counter()
+        blobs: dict[tuple[NodeId, ...], int] = defaultdict(int)
+        size_bytes: dict[tuple[NodeId, ...], int] = defaultdict(int)
         for sign, changed in ((-1, removed), (1, added)):
             for record in changed:
                 if not self.state.covers(record.blob):
@@ -86,6 +118,9 @@ class HolderIndex:
             self._count(holders, change, size_bytes[holders])
 
     def _count(self, holders: tuple[NodeId, ...], blob_count: int, size_bytes: int) -> None:
+        for member in self._rows.members() if self.counts_missing else ():
+            if member.node not in holders:
+                self._rows.count_missing(member.node, blob_count, size_bytes)
         row_key = HOLDER_SETS.row_key(holders)
         before = self._rows.read_value(row_key)
         if before is not None:

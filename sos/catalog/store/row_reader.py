@@ -283,9 +283,9 @@ class RowReader:
         return self.get(HOLDER_INDEX, None)
 
     def lists_missing_replicas(self) -> bool:
-        """Return whether members have lists of missing replicas, as under full replication."""
+        """Return whether members have a row for each missing replica, as before level 10."""
         state = self.holder_index()
-        return state is None or not state.is_partial
+        return state is None or not (state.is_partial or state.counts_missing(self.level()))
 
     def discarded_lists(self) -> tuple[NodeId, ...]:
         """Return the nodes whose missing-replica rows are void and are still being deleted."""

@@ -234,7 +234,7 @@ class View(RowReader):
                 break
             size_bytes = records.decode_owed(row_key, value)
             page.append(MissingReplica(blob=BlobId(row_key[-_ID_BYTES:]), size_bytes=size_bytes))
-        # After a change to partial replication, later entries delete the remaining rows.
+        # Once the rows are no longer kept, later entries delete the remaining rows.
         return page if page and self.lists_missing_replicas() else []
 
     def has_holder_index(self) -> bool:

@@ -298,6 +298,16 @@ class RowWriter(RowReader):
         )
         self._changed_copies[node] = None
 
+    def count_missing(
+        self, node: NodeId, blobs: int, size_bytes: int, *, is_total: bool = False
+    ) -> None:
+        """Add to a member's counters of missing replicas, or with ``is_total`` replace them."""
+        before = self.member_replicas(node)
+        assert before is not None, "only members have missing replicas"
+        if not is_total:
+            blobs, size_bytes = before.blobs_owed + blobs, before.bytes_owed + size_bytes
+        self.set_copies(node, (before.since_index, before.report_sequence, blobs, size_bytes))
+
     def drop_copies(self, node: NodeId) -> None:
         """Delete the replica counters of a removed member."""
         self._copies[node] = None

@@ -786,3 +786,6 @@ def with_calls(work: Callable[[], T]) -> tuple[T, int]:
     with cProfile.Profile() as profile:
         result = work()
     return result, sum(entry.callcount for entry in profile.getstats())
+
+
+TENTH_COMMANDS: dict[str, Command] = {"raise_level_10": RaiseLevel(level=10)}

@@ -37,6 +37,7 @@ from tests.support.samples.catalog import (
     RESULTS,
     SECOND_COMMANDS,
     SEVENTH_COMMANDS,
+    TENTH_COMMANDS,
     THIRD_COMMANDS,
     blob_id,
     formation,
@@ -51,7 +52,7 @@ OPERATION = Operation(request_id=RequestId(b"r" * 16), first_index=4, command=b"
 
 
 ALL_COMMANDS = COMMANDS | SECOND_COMMANDS | THIRD_COMMANDS | SEVENTH_COMMANDS | EIGHTH_COMMANDS
-ALL_COMMANDS |= NINTH_COMMANDS
+ALL_COMMANDS |= NINTH_COMMANDS | TENTH_COMMANDS
 
 
 @pytest.mark.parametrize("name", sorted(ALL_COMMANDS))

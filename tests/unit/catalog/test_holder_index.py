@@ -10,7 +10,7 @@ import pytest
 from sos.catalog.integrity.audit import audit
 from sos.catalog.schema import keys
 from sos.catalog.schema.codec import encode_members
-from sos.catalog.schema.commands import RaiseSweepFloor, ReportHolders
+from sos.catalog.schema.commands import RaiseLevel, RaiseSweepFloor, ReportHolders
 from sos.catalog.schema.drop_tables import DROPPED
 from sos.catalog.schema.drops import DropReplicas, Surplus
 from sos.catalog.schema.holder_sets import (
@@ -86,7 +86,22 @@ def check_against_blobs(catalog):
         return view.has_holder_index()
 
 
-def test_full_replication_has_no_index(catalog):
+def test_level_10_replaces_the_missing_replica_rows_with_the_index(catalog):
+    store(catalog, range(600), (A, B))
+
+    catalog.do(RaiseLevel(level=10))
+    for number in range(6):  # The backfill and the deletion of the rows take three entries each.
+        report(catalog, C, gained=[number, 599 - number])
+        catalog.check()
+    set_members(catalog, NODES)
+
+    assert check_against_blobs(catalog)
+    with catalog.store.view() as view:
+        assert list(view.scan_rows(keys.OWED, keys.OWED)) == []
+        assert [view.member_replicas(node).blobs_owed for node in NODES] == [0, 0, 588, 600]
+
+
+def test_full_replication_has_no_index_below_level_10(catalog):
     store(catalog, range(3), (A, B))
     catalog.do(SetReplicas(replicas=None))
 
@@ -212,8 +227,10 @@ def test_index_equals_a_recomputation_after_a_random_history(
         lambda: catalog.do(SetReplicas(replicas=dice.choice([None, 1, 2, 3]))),
         lambda: set_members(catalog, sorted(dice.sample(NODES, dice.choice([3, 4])))),
     ]
-    catalog.do(SetReplicas(replicas=2))
-    for _ in range(80):
+    catalog.do(RaiseLevel(level=10) if seed % 2 else SetReplicas(replicas=2))
+    for step in range(80):
+        if step == 10 * seed:
+            catalog.do(RaiseLevel(level=10))
         dice.choices(actions, [3, 2, 2, 2, 3, 3, 1, 0.3])[0]()
         catalog.check()
         steps_in_backfill += not check_against_blobs(catalog)

@@ -90,4 +90,4 @@ def test_blob_record_with_fragments_is_never_taken_for_whole_replicas():
     with pytest.raises(NewerFormat):
         records.decode_blob(row_key, stored)
     with pytest.raises(NewerFormat):
-        records.with_holder(row_key, stored, NODES[3])
+        records.with_holders(row_key, stored, tuple)
