@@ -34,6 +34,7 @@ SCENARIOS = {
     "encryption": "the cost of node TLS and of SSE-S3",
     "failover": "the pause in writes after the leader is killed",
     "resync": "how fast a restarted node pulls the blobs that it missed",
+    "repair": "the CPU time and memory of repair and comparison, beside the last release",
     "transactions": "transactions, and the latency and cost of the change feed",
     "placement": "a simulation of placement and repair for 100 nodes",
     "space": "disk bytes per small object, and the size of an emptied node",

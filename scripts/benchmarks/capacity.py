@@ -97,7 +97,7 @@ def _measure_loss(figures: Figures, cluster: Cluster) -> None:
     figures.add("lost node: repair time", time.perf_counter() - began_s, "s")
     figures.add("lost node: blobs affected", affected, "")
     rows = sum(_read(survivors, examined)) - examined_before
-    figures.add("lost node: rows examined / blobs affected", rows / affected, "x")
+    figures.add("lost node: rows that the leader read / blobs affected", rows / affected, "x")
     sent_bytes = [now - then for now, then in zip(_read(survivors, sent), sent_before, strict=True)]
     for rank, size_bytes in enumerate(sorted(sent_bytes, reverse=True), 1):
         figures.add(f"lost node: sent by survivor {rank}", size_bytes / MIB, "MiB")

@@ -14,6 +14,7 @@ import pytest
 
 from sos.catalog.placement import Placement
 from sos.catalog.rules.placement import placement_policy
+from tests.support.cluster.balancing import is_balanced
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import (
     BUCKET,
@@ -182,6 +183,9 @@ def test_down_node_is_substituted_and_a_full_node_accepts_uploads(five):
         del victim.environment["SOS_TEST_DISK_RESERVE_BYTES"]
         five.start_node(victim)
         five.wait_ready()
+    five.wait(
+        lambda: is_balanced(node), "the replicas move to the zone that has returned", deadline_s=60
+    )
 
 
 @pytest.mark.parametrize(("before", "after", "quorum"), [(1, 3, 2), (3, "all", 3)])

@@ -1,5 +1,7 @@
 """Repair during a rolling upgrade from 0.5.0, the way back, and the raise to feature level 10."""
 
+import pytest
+
 from tests.integration.test_upgrade_from_0_3_0 import have_equal_digests
 from tests.support.cluster.balancing import is_balanced, set_replicas
 from tests.support.cluster.nodes import REPOSITORY, Cluster
@@ -58,6 +60,7 @@ class Upgrade:
         cluster.wait(lambda: have_equal_digests(cluster), "all members agree")
 
 
+@pytest.mark.timeout(360)
 def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
     (tmp_path / "old").mkdir()
     old = checkout(RELEASE_0_5_0, tmp_path / "old")

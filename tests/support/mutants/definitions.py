@@ -1075,4 +1075,11 @@ MUTANTS: Final = (
         edits=[Edit("_on_broken_disk", "node in situation.disk_broken", "False")],
         tests={"unit": ["test_blobs_that_may_be_on_a_missing_disk_need_consent"]},
     ),
+    Mutant(
+        name="M74",
+        bug="Replicas that were written during a zone's outage stay in one zone after its return.",
+        promises=("P1",),
+        edits=[Edit("Planner.shortfall", "redundancy.missing_zones(...)", "0")],
+        tests={"unit": ["test_replicas_in_one_zone_spread_when_the_other_returns"]},
+    ),
 )
