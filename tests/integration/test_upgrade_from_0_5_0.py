@@ -1,5 +1,7 @@
 """Repair during a rolling upgrade from 0.5.0, the way back, and the raise to feature level 10."""
 
+import compileall
+
 import pytest
 
 from tests.integration.test_upgrade_from_0_3_0 import have_equal_digests
@@ -39,7 +41,7 @@ class Upgrade:
         self.write(next(other for other in self.cluster.nodes if other is not node))
         node.program = program
         self.cluster.start_node(node)
-        self.cluster.wait_ready()
+        self.cluster.wait_ready(deadline_s=WAIT_S)
         self.wait_repaired()
 
     def wait_repaired(self):
@@ -64,10 +66,11 @@ class Upgrade:
 def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
     (tmp_path / "old").mkdir()
     old = checkout(RELEASE_0_5_0, tmp_path / "old")
+    compileall.compile_dir(old, quiet=1)
     with Cluster(tmp_path) as cluster:
         for node in cluster.nodes:
             node.program = old
-        cluster.start()
+        cluster.start(ready_s=WAIT_S)
         upgrade, last = Upgrade(cluster), cluster.leader()
         first, second = (node for node in cluster.nodes if node is not last)
         make_bucket(last)

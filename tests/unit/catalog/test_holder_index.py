@@ -192,6 +192,23 @@ def test_repair_deletes_a_removed_member_from_the_holders(catalog):
     assert counters(catalog) == {(A, B): (1, 10), (A, C): (1, 10)}
 
 
+def test_replica_reports_below_level_10_keep_their_released_digest(catalog):
+    """The digest is that of 0.5.0 for the same log."""
+    store(catalog, range(600), (A, B))
+    report(catalog, C, gained=[0, 1], lost=[2])
+    catalog.do(SetReplicas(replicas=2))
+    report(catalog, C, gained=[1, 3, 599])
+    set_members(catalog, (A, C, D))
+    report(catalog, D, gained=range(6))
+    report(catalog, B, gained=[0, 7])
+    catalog.do(SetReplicas(replicas=None))
+    report(catalog, A, lost=[0, 9])
+    report(catalog, A, gained=[9, 0, 1000])
+
+    with catalog.store.view() as view:
+        assert view.digests().chain.hex() == "a8f0fed77ff9ab114d3c99c2881863bc"
+
+
 def test_recovery_counts_the_blobs_that_a_founder_never_held(catalog):
     catalog.do(SetReplicas(replicas=2))
     store(catalog, range(3), (A, B))
