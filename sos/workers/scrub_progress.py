@@ -6,6 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Final, TypedDict
 
 from sos.base.telemetry import log
+from sos.catalog.rules.placement import placement_policy
 from sos.workers.lost_blobs import LostBlobs
 from sos.workers.scrub_state import Position
 
@@ -128,7 +129,7 @@ class ScrubProgress:
         """Return the size of all replicas that the catalog lists on this node."""
 
         def query(view: View) -> int:
-            if not view.lists_missing_replicas():
+            if placement_policy(view).replicas is not None:
                 return self._indexed_bytes(view)
             copies = view.member_replicas(self._self_id)
             owed = 0 if copies is None else copies.bytes_owed
