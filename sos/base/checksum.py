@@ -10,6 +10,14 @@ from awscrt import checksums as _awscrt
 Buffer = bytes | bytearray | memoryview
 
 
+class Hasher(Protocol):
+    """The part of the ``hashlib`` interface that all checksum algorithms implement."""
+
+    def update(self, data: Buffer, /) -> None: ...
+
+    def digest(self) -> bytes: ...
+
+
 class RunningChecksum(Protocol):
     """Computes the checksum of ``data``. Pass ``previous`` to continue a running checksum."""
 

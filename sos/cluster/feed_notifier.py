@@ -9,35 +9,15 @@ notified whenever its own catalog changes.
 from __future__ import annotations
 
 from collections.abc import Callable, Set
-from typing import Final, Protocol
+from typing import Final
 
 from sos.cluster.messages import ApplyNow, WatchedFeeds
 from sos.link.protocol import Watch
+from sos.link.server import GatewayConnection
+from sos.raft.node import RaftNode
 
 # A node names at most this many buckets to its peers. Further ones get the normal latency.
 _ANNOUNCED_MAX: Final = 10_000
-
-
-class FeedGateway(Protocol):
-    """The part of ``GatewayConnection`` that the notifier uses."""
-
-    def notify_feeds(self, bucket_ids: list[int]) -> None: ...
-
-
-class FeedRaft(Protocol):
-    """The part of ``RaftNode`` that the notifier uses."""
-
-    @property
-    def is_leader(self) -> bool: ...
-
-    @property
-    def applied_index(self) -> int: ...
-
-    def apply_promptly(self, index: int) -> None: ...
-
-    def send_commit_index(self, peer: str) -> None: ...
-
-    def send_app(self, peer: str, payload: bytes) -> bool: ...
 
 
 class FeedNotifier:
@@ -45,7 +25,7 @@ class FeedNotifier:
 
     def __init__(
         self,
-        raft: FeedRaft,
+        raft: RaftNode,
         *,
         take_changed: Callable[[], Set[int]],
         broadcast: Callable[[bytes], None],
@@ -57,8 +37,8 @@ class FeedNotifier:
         self._raft = raft
         self._broadcast = broadcast
         self._take_changed = take_changed
-        self._gateways: dict[FeedGateway, set[int]] = {}
-        self._urgent_by_gateway: dict[FeedGateway, set[int]] = {}
+        self._gateways: dict[GatewayConnection, set[int]] = {}
+        self._urgent_by_gateway: dict[GatewayConnection, set[int]] = {}
         self._urgent: frozenset[int] = frozenset()
         self._peers: dict[str, frozenset[int]] = {}  # The urgent watches of the other members.
         # The feeds that the open transaction has changed, and the last index that changed one.
@@ -66,7 +46,7 @@ class FeedNotifier:
         self._uncommitted_index = 0
 
     # --- watches ----------------------------------------------------------------------------------
-    def set_watch(self, gateway: FeedGateway, bucket_id: int, watch: Watch) -> None:
+    def set_watch(self, gateway: GatewayConnection, bucket_id: int, watch: Watch) -> None:
         """Start, change or end the watch of a gateway."""
         watched = self._gateways.setdefault(gateway, set())
         urgent = self._urgent_by_gateway.setdefault(gateway, set())
@@ -82,7 +62,7 @@ class FeedNotifier:
                 self._raft.apply_promptly(self._uncommitted_index)
         self._update_urgent()
 
-    def forget_gateway(self, gateway: FeedGateway) -> None:
+    def forget_gateway(self, gateway: GatewayConnection) -> None:
         """End the watches of a gateway that has disconnected."""
         self._gateways.pop(gateway, None)
         self._urgent_by_gateway.pop(gateway, None)

@@ -33,6 +33,7 @@ from sos.cluster.messages import Answers, Proposals
 from sos.link.pending import Operations
 from sos.link.protocol import DISKS_FULL, Answer, answer_of, answers_by_frame
 from sos.raft.api import Applied, ProposeOutcome, Refused, RefusedReason
+from sos.raft.node import RaftNode
 
 # An entry costs every member a message, a tick and a sync, whatever its size. A few entries are
 # proposed at once, so that the leader and its followers work in parallel. A further entry first
@@ -52,29 +53,12 @@ class Origin(Protocol):
     def answer(self, request_id: bytes, answer: Answer, payload: bytes = b"") -> None: ...
 
 
-class Consensus(Protocol):
-    """The part of Raft that the proposer uses."""
-
-    @property
-    def is_leader(self) -> bool: ...
-
-    @property
-    def leader(self) -> str | None: ...
-
-    @property
-    def is_recovering(self) -> bool: ...
-
-    def propose(self, payload: bytes, done: Callable[[ProposeOutcome], None]) -> None: ...
-
-    def send_app(self, peer: str, payload: bytes) -> bool: ...
-
-
 class Proposer:
     """Queues, batches and forwards the operations that pass through this core."""
 
     def __init__(
         self,
-        raft: Consensus,
+        raft: RaftNode,
         *,
         clock: Clock,
         lowest_level: Callable[[], int] = lambda: LEVEL_BASE,
@@ -312,7 +296,7 @@ def _answer_of(outcome: ProposeOutcome) -> Answer:
 class RemoteOrigin:
     """A peer that forwarded operations. The answers of one loop iteration share a message."""
 
-    def __init__(self, raft: Consensus, peer: NodeId) -> None:
+    def __init__(self, raft: RaftNode, peer: NodeId) -> None:
         self._raft = raft
         self._peer = peer
         self._answers: list[tuple[bytes, int, bytes]] = []

@@ -5,22 +5,14 @@ from __future__ import annotations
 import heapq
 import time
 from collections.abc import Callable
-from typing import Protocol
 
-
-class ReadIndex(Protocol):
-    """The part of Raft that read barriers use."""
-
-    @property
-    def applied_index(self) -> int: ...
-
-    def barrier(self, done: Callable[[int | None], None]) -> None: ...
+from sos.raft.node import RaftNode
 
 
 class Barriers:
     """Obtains a read index, then waits until it is applied (Raft dissertation, section 6.4)."""
 
-    def __init__(self, raft: ReadIndex) -> None:
+    def __init__(self, raft: RaftNode) -> None:
         # Receives each barrier's duration in seconds.
         self.on_passed: Callable[[float], None] = _ignore
         self._raft = raft

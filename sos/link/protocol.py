@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
-from dataclasses import field
+from dataclasses import field, fields
 from enum import IntEnum
 from functools import reduce
 from operator import or_
@@ -20,7 +20,7 @@ from sos.base import wire
 from sos.base.features import LEVEL
 from sos.base.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
 from sos.base.values import value
-from sos.catalog.schema.model import BlobId, NodeId
+from sos.catalog.schema.model import BlobId, Member, NodeId
 from sos.catalog.schema.placement import FULL_REPLICATION, PlacementPolicy
 from sos.net.tls_state import TlsState
 
@@ -77,17 +77,15 @@ class Barrier:
 
 
 @value()
-class MemberState:
-    """The core's view of one member of the effective list."""
+class MemberState(Member):
+    """A member with the core's view of it. A node outside the list has the storage role."""
 
-    node: NodeId
-    name: str
-    address: str
-    blob_address: str
-    s3_address: str
     is_reachable: bool
-    is_voter: bool  # False for a storage node, and for a node outside the list.
-    is_leaving: bool = False
+
+    @classmethod
+    def of(cls, member: Member, is_reachable: bool) -> MemberState:
+        values = {one.name: getattr(member, one.name) for one in fields(Member)}
+        return cls(**values, is_reachable=is_reachable)
 
 
 @value()

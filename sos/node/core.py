@@ -29,7 +29,6 @@ from sos.base.errors import (
 )
 from sos.base.telemetry import log
 from sos.catalog.integrity.check_markers import suspect
-from sos.catalog.schema import codec
 from sos.catalog.schema.model import FormationRecord, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.bootstrap import single_node
@@ -296,7 +295,6 @@ class CoreProcess:
                 master_keys=MasterKeys(config.secrets.master_key),
                 marked_disks=tuple(marked_disks.items()),
             ),
-            codec=codec,
             clock=self._clock,
             ids=self._ids,
             dial={over.name: str(over.address) for over in config.test.dial},

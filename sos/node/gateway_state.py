@@ -12,9 +12,8 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.placement import PlacementPolicy, write_quorum
 from sos.cluster.local_member import LocalMember
-from sos.cluster.member_list import member_states
 from sos.config.model import DOMAIN_FLAG
-from sos.link.protocol import NodeState
+from sos.link.protocol import MemberState, NodeState
 
 # An old catalog generation is kept this long. Gateways switch when they open their next view.
 _OLD_GENERATION_S: Final = 30.0
@@ -37,6 +36,7 @@ class GatewayState:
         member = self._member
         members, leader = member.raft.members, member.raft.leader
         policy, admission = self._policy(), member.storage.disk_admission
+        reachable = {member.node, *member.connected()}
         state = NodeState(
             node=member.node,
             cluster_id=member.record.cluster_id,
@@ -46,7 +46,7 @@ class GatewayState:
             leader=None if leader is None else NodeId(leader),
             is_leader=member.raft.is_leader,
             members=member.membership.discovery.with_current_addresses(
-                member_states(members, own=member.node, connected=member.connected())
+                tuple(MemberState.of(row, row.node in reachable) for row in members.members)
             ),
             write_quorum=write_quorum(members.members, policy.replicas),
             is_disk_low=not admission.accepts_blobs(members, policy.replicas),

@@ -35,7 +35,6 @@ from sos.cluster.local_member import (
     Replication,
 )
 from sos.cluster.master_keys.rotation import MasterKeyRotation
-from sos.cluster.member_list import to_raft_list
 from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.reconciler import MembershipReconciler
@@ -153,7 +152,7 @@ def _build_consensus(
     listed = store.members()
     raft = RaftNode(
         self_id=node,
-        members=to_raft_list(listed.members, epoch=listed.epoch),
+        members=MemberList.of(listed.members, epoch=listed.epoch),
         recovered=decode_members(identity.recovered) if identity.recovered else None,
         journal=given.journal,
         machine=store,

@@ -46,7 +46,7 @@ from sos.raft.member_list import MemberList
 from sos.raft.membership import Membership
 from sos.raft.proposals import Proposals
 from sos.raft.read_index import ReadIndex
-from sos.raft.replication import Replicator
+from sos.raft.replication import Replicator, StorageFeed
 from sos.raft.snapshot import (
     InstallDecision,
     SnapshotPoint,
@@ -54,7 +54,6 @@ from sos.raft.snapshot import (
     decide_install,
     must_finish_install,
 )
-from sos.raft.storage_feed import StorageFeed
 
 SWEEP_S: Final = 0.1  # The interval between checks for expired proposals and barriers.
 

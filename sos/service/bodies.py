@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.commands import Command
     from sos.catalog.schema.placement import PlacementPolicy
     from sos.catalog.schema.results import Result
-    from sos.service.catalog_client import CatalogLink
+    from sos.link.client import CoreLink
     from sos.service.invocations import Attempt
     from sos.service.peers import MemberAddresses
     from sos.service.requests import UploadBody, UploadDigests
@@ -129,7 +129,7 @@ class BodyStore:
 
     def __init__(
         self,
-        link: CatalogLink,
+        link: CoreLink,
         *,
         members: MemberAddresses,
         writer: BlobWriter,

@@ -10,15 +10,16 @@ import asyncio
 from contextlib import contextmanager, suppress
 from functools import partial
 from traceback import clear_frames
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from sos.base.errors import Corruption, CorruptRow, NodeUnavailable, Unavailable
 from sos.base.failpoints import hit
-from sos.base.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
+from sos.base.limits import READ_BARRIER_S_MAX
 from sos.catalog.integrity.row_repair import inline_body_error
 from sos.catalog.store.environment import LmdbError
-from sos.catalog.store.reader import ViewBehind
+from sos.catalog.store.reader import CatalogReader, ViewBehind
 from sos.catalog.store.views import View
+from sos.link.client import CoreLink
 from sos.link.protocol import Watch
 from sos.service.lookups import Lookups
 
@@ -40,32 +41,6 @@ _DAMAGED: Final = "the catalog of this node is damaged"
 _SCAN_BATCH_ROWS: Final = 100  # inline bodies checked between two yields to the event loop
 # A watch outlives its last user by this long, because a consumer is absent between two requests.
 _LINGER_S: Final = 1.0
-
-
-class CatalogLink(Protocol):
-    """The part of ``sos.link.CoreLink`` that the services use."""
-
-    @property
-    def state(self) -> NodeState: ...
-
-    @property
-    def applied_index(self) -> int: ...
-
-    async def propose(self, command: Command, *, deadline_s: float = COMMIT_S_MAX) -> Result: ...
-
-    async def barrier(self) -> Barrier: ...
-
-    def report_damage(self, text: str) -> None: ...
-
-    def restore_row(self, row_key: bytes, original: bytes) -> None: ...
-
-    def watch_feed(self, bucket_id: int, watch: Watch, on_change: Callable[[], None]) -> None: ...
-
-
-class Views(Protocol):
-    """The part of ``sos.catalog.store.reader.CatalogReader`` that the services use."""
-
-    def view(self, index: int = 0, generation: int = 0) -> View: ...
 
 
 class _SharedView:
@@ -111,8 +86,8 @@ class CatalogClient:
 
     def __init__(
         self,
-        link: CatalogLink,
-        reader: Views,
+        link: CoreLink,
+        reader: CatalogReader,
         *,
         barrier: Callable[[], Awaitable[Barrier]] | None = None,
         find_original: Callable[[CorruptRow], Awaitable[bytes]] | None = None,
@@ -292,7 +267,7 @@ class FeedWatcher:
     All users of a bucket's feed share one watch at the core.
     """
 
-    def __init__(self, link: CatalogLink) -> None:
+    def __init__(self, link: CoreLink) -> None:
         self._link = link
         self._feeds: dict[int, _Feed] = {}
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from sos.base.node_id import name_of
 from sos.blob.rpc.handshake import PeerAddress
@@ -15,15 +15,10 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import NodeId
     from sos.catalog.schema.placement import PlacementPolicy
     from sos.link import NodeState
+    from sos.link.client import CoreLink
     from sos.link.protocol import MemberState
-    from sos.service.catalog_client import CatalogLink
 
 _GOLDEN_RATIO: Final = 0.6180339887
-
-
-class _Listed(NamedTuple):
-    node: str
-    leaving: bool
 
 
 class MemberAddresses:
@@ -32,7 +27,7 @@ class MemberAddresses:
     ``overrides`` replaces addresses by node name. Tests use it to partition the network.
     """
 
-    def __init__(self, link: CatalogLink, overrides: Mapping[str, str] | None = None) -> None:
+    def __init__(self, link: CoreLink, overrides: Mapping[str, str] | None = None) -> None:
         self._link = link
         self._overrides = dict(overrides or {})
         self._state: NodeState | None = None
@@ -49,7 +44,7 @@ class MemberAddresses:
         if state is not self._state:
             self._state, self._placement, self._redundancy = state, None, None
             self._addresses = self._of_states(state.members)
-            self._staying = self._of_states(one for one in state.members if not one.is_leaving)
+            self._staying = self._of_states(one for one in state.members if not one.leaving)
             self._others = self._of_states(state.others)
         return self._addresses
 
@@ -65,8 +60,7 @@ class MemberAddresses:
         """Return the placement of ``policy`` on the current members."""
         self.all()
         if self._placement is None or self._placement.policy is not policy:
-            members = [_Listed(one.node, one.is_leaving) for one in self._link.state.members]
-            self._placement = Placement(policy, members)
+            self._placement = Placement(policy, self._link.state.members)
         return self._placement
 
     def redundancy(self, policy: PlacementPolicy) -> Redundancy:
@@ -76,7 +70,7 @@ class MemberAddresses:
             state = self._link.state
             redundancy = Redundancy(
                 policy,
-                [_Listed(one.node, one.is_leaving) for one in state.members],
+                state.members,
                 reachable=[one.node for one in state.members if one.is_reachable],
                 full=state.without_room,
                 learners=[one.node for one in state.others],

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
+from sos.base.checksum import Hasher
 from sos.base.errors import QueueFull
 from sos.base.limits import BLOCK_BYTES, BODY_IDLE_S_MAX, GIB, INLINE_BYTES_MAX, KIB
 from sos.catalog.schema.model import Checksum
@@ -24,20 +25,12 @@ _COPY_BYTES: Final = 4 * BLOCK_BYTES
 _SMALL_BYTES: Final = 128 * KIB
 
 
-class RunningHash(Protocol):
-    """The interface of ``hashlib`` objects."""
-
-    def update(self, data: bytes, /) -> None: ...
-
-    def digest(self) -> bytes: ...
-
-
 class Copier:
     """Creates the upload bodies of server-side copies, and limits how many run at once."""
 
     def __init__(
         self,
-        new_hash: Callable[[ChecksumAlgorithm], RunningHash],
+        new_hash: Callable[[ChecksumAlgorithm], Hasher],
         executor: Executor,
         budget_bytes: int = GIB,
     ) -> None:
@@ -77,7 +70,7 @@ class CopiedBody:
         chunks: AsyncIterator[memoryview],
         size_bytes: int,
         algorithm: ChecksumAlgorithm,
-        running: RunningHash,
+        running: Hasher,
         executor: Executor,
     ) -> None:
         self.expected_bytes = size_bytes

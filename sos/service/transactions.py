@@ -29,8 +29,8 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import AccessKeyId, BlobRecord
     from sos.catalog.schema.results import Result
     from sos.catalog.schema.transaction import KeyOperation
+    from sos.link.client import CoreLink
     from sos.service.bodies import BodyStore
-    from sos.service.catalog_client import CatalogLink
     from sos.service.encryption.key_requests import EncryptionRequest
     from sos.service.encryption.keys import DataKeys
     from sos.service.encryption.streams import BodyEncryption
@@ -71,7 +71,7 @@ class TransactionService:
 
     def __init__(
         self,
-        link: CatalogLink,
+        link: CoreLink,
         *,
         bodies: BodyStore,
         reader: ObjectReader,

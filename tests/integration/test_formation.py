@@ -12,7 +12,6 @@ import pytest
 
 from sos.base.clock import Clock, ManualClock, SystemClock, SystemIds
 from sos.base.errors import FatalStop, StartRefused
-from sos.catalog.schema import codec
 from sos.catalog.schema.model import FormationRecord
 from sos.cluster.bootstrap import formation
 from sos.cluster.bootstrap.formation import form
@@ -104,7 +103,6 @@ class Member:
                     join=self.join,
                     alone_s=self.alone_s,
                 ),
-                codec=codec,
                 clock=self.clock,
                 ids=ids,
                 on_waiting=self._on_waiting,

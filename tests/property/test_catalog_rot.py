@@ -22,8 +22,7 @@ import pytest
 from sos.base.errors import EXIT_DAMAGE, Corruption, FatalStop
 from sos.catalog.integrity.check_markers import suspect
 from sos.catalog.integrity.free_pages import check_pages
-from sos.catalog.integrity.parallel_scan import scan_in_parallel
-from sos.catalog.integrity.probe import probe
+from sos.catalog.integrity.probe import probe, scan_in_parallel
 from sos.catalog.schema import keys
 from sos.catalog.schema.codec import encode_members
 from sos.catalog.schema.commands import Command, PutBucketSetting

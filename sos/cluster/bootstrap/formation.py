@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import Final, Protocol
+from typing import Final
 
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import FatalStop, StartRefused
@@ -19,6 +19,7 @@ from sos.base.node_id import name_of
 from sos.base.packing import PackingError
 from sos.base.telemetry import log
 from sos.base.wire import encode
+from sos.catalog.schema.codec import decode_formation, encode_formation
 from sos.catalog.schema.model import FormationRecord
 from sos.cluster.bootstrap.formation_messages import (
     FormationReport,
@@ -69,22 +70,11 @@ _WRONG_JOIN_ADDRESS: Final = frozenset(
 )
 
 
-class RecordCodec(Protocol):
-    """The part of the catalog's codec that formation needs."""
-
-    def encode_formation(self, record: FormationRecord) -> bytes: ...
-
-    def decode_formation(self, data: bytes) -> FormationRecord:
-        """Raises: PackingError."""
-        ...
-
-
 async def form(
     *,
     transport: NodeTransport,
     directory: DataDirectory,
     founder: FormationConfig,
-    codec: RecordCodec,
     clock: Clock,
     ids: IdSource,
     dial: Mapping[str, str] | None = None,
@@ -109,7 +99,6 @@ async def form(
         transport=transport,
         directory=directory,
         founder=founder,
-        codec=codec,
         clock=clock,
         ids=ids,
     )
@@ -129,14 +118,12 @@ class FormationDriver:
         transport: NodeTransport,
         directory: DataDirectory,
         founder: FormationConfig,
-        codec: RecordCodec,
         clock: Clock,
         ids: IdSource,
     ) -> None:
         self._transport = transport
         self._directory = directory
         self._founder = founder
-        self._codec = codec
         self._clock = clock
         self._ids = ids
         self._reports: dict[
@@ -247,7 +234,7 @@ class FormationDriver:
         self._directory.write_prepared(
             round_number=round_number,
             cluster_id=record.cluster_id,
-            record=self._codec.encode_formation(record),
+            record=encode_formation(record),
         )
         log.info("formation.prepared", round=round_number, cluster=record.cluster_id.hex())
         self._broadcast_report()
@@ -318,7 +305,7 @@ class FormationDriver:
     def _become_formed(self, record: FormationRecord, *, epoch: int = 0) -> None:
         hit("join.before_formed")
         self._directory.write_formed(
-            cluster_id=record.cluster_id, record=self._codec.encode_formation(record), epoch=epoch
+            cluster_id=record.cluster_id, record=encode_formation(record), epoch=epoch
         )
         hit("join.after_formed")
         log.info(
@@ -362,11 +349,11 @@ class FormationDriver:
     def _record(self) -> FormationRecord:
         formation = self._directory.identity.formation
         assert not isinstance(formation, Empty)
-        return self._codec.decode_formation(formation.record)
+        return decode_formation(formation.record)
 
     def _decoded(self, record: bytes) -> FormationRecord:
         try:
-            return self._codec.decode_formation(record)
+            return decode_formation(record)
         except PackingError as error:
             raise MessageRefused(f"not a formation record: {error}") from error
 

@@ -555,12 +555,11 @@ class PeerDiscovery:
         return tuple(
             MemberState(
                 node=node,
-                name=name_of(node),
                 address=address,
                 blob_address=blob_address,
                 s3_address=s3_address,
                 is_reachable=node in connected,
-                is_voter=False,
+                role=Role.STORAGE,
             )
             for node, address, blob_address, s3_address in rows
             if node not in listed

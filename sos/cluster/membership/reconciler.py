@@ -8,7 +8,7 @@ need.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final, Protocol
+from typing import Final
 
 from sos.base.clock import Clock
 from sos.base.failpoints import hit
@@ -26,7 +26,8 @@ from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership import promotion
 from sos.cluster.membership.addresses import follow, misplaced
 from sos.cluster.membership.discovery import PeerDiscovery
-from sos.cluster.membership.promotion import LeaderView, ProposeList, Step, TransferLeadership, Wait
+from sos.cluster.membership.pending_change import PendingChange
+from sos.cluster.membership.promotion import LeaderView, ProposeList, TransferLeadership, Wait
 from sos.cluster.membership.removal_check import RemovalCheck
 from sos.cluster.monitors.blob_probes import BlobProbes
 from sos.cluster.monitors.under_replication import UnderReplicationMonitor
@@ -38,28 +39,6 @@ from sos.raft.node import RaftNode
 
 # The pause between transfer attempts. Each one blocks writes for up to one election.
 _TRANSFER_INTERVAL_S: Final = 3.0
-
-
-class RequestedChange(Protocol):
-    """The change that an operator has requested. ``pending_change`` implements this."""
-
-    def next_step(self, situation: LeaderView) -> Step | None: ...
-
-    def learners(self, situation: LeaderView) -> frozenset[NodeId]:
-        """Return the candidates that must receive the log for this change."""
-        ...
-
-    def expected(self, situation: LeaderView) -> dict[str, str]:
-        """Return the node that is still to be added, as a mapping from name to address."""
-        ...
-
-    @property
-    def member_to_remove(self) -> str | None: ...
-
-    @property
-    def is_waited_for(self) -> bool: ...
-
-    def reset(self) -> None: ...
 
 
 class MembershipReconciler:
@@ -75,7 +54,7 @@ class MembershipReconciler:
         discovery: PeerDiscovery,
         peers: PeerState,
         resync_scheduler: ResyncScheduler,
-        changes: RequestedChange,
+        changes: PendingChange,
         views: Callable[[], list[MemberView]],
         under_replication: UnderReplicationMonitor,
         reach: BlobProbes,

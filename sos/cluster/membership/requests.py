@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from msgspec.structs import asdict
 
@@ -26,6 +26,7 @@ from sos.cluster.messages import InvalidMessage, MemberAnswer, MemberRequest
 from sos.net.address import parse_address
 from sos.net.resolver import Resolved, Resolver
 from sos.raft.member_list import MemberList
+from sos.raft.node import RaftNode
 from sos.raft.transport.identity_probe import UNKNOWN_NODE
 
 _RESPONSE_S_MAX: Final = 5.0  # The read barrier may have to wait for an election.
@@ -44,18 +45,6 @@ _REVOKED: Final = ChangeResponse(
 )
 
 
-class Raft(Protocol):
-    """The part of ``sos.raft.node.RaftNode`` that this module uses."""
-
-    @property
-    def is_leader(self) -> bool: ...
-
-    @property
-    def leader(self) -> str | None: ...
-
-    def send_app(self, peer: str, payload: bytes, /) -> bool: ...
-
-
 Barrier = Callable[[Callable[[int | None], None]], None]
 Answered = Callable[[ChangeResponse], None]
 
@@ -65,7 +54,7 @@ class ChangeRequests:
 
     def __init__(
         self,
-        raft: Raft,
+        raft: RaftNode,
         changes: PendingChange,
         *,
         barrier: Barrier,

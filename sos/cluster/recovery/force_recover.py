@@ -39,7 +39,6 @@ from sos.cluster.bootstrap.identity import (
     read_identity,
 )
 from sos.cluster.bootstrap.quarantine import DamageNote
-from sos.cluster.member_list import to_raft_list
 from sos.cluster.recovery.directory_checks import (
     OpenDirectory,
     check_parts,
@@ -425,7 +424,7 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
     use = SalvageMode.ALL if salvage is None else salvage.use
     if use is SalvageMode.LOG:
         assert isinstance(identity.formation, Formed)
-        applied, listed = 1, to_raft_list(decode_formation(identity.formation.record).members)
+        applied, listed = 1, MemberList.of(decode_formation(identity.formation.record).members)
         removed = frozenset[str]()
     else:
         applied, listed, removed = _catalog_state(directory, is_read=use is SalvageMode.REPAIRED)
@@ -478,7 +477,7 @@ def _catalog_state(
         listed = store.members()
         with store.view() as view:
             removed = frozenset(removal.node for removal in view.removals())
-        return store.applied()[0], to_raft_list(listed.members, epoch=listed.epoch), removed
+        return store.applied()[0], MemberList.of(listed.members, epoch=listed.epoch), removed
 
 
 def _blobs_left_out(disk: Disk, directory: DataDirectory, use: SalvageMode, kept: Set[str]) -> int:

@@ -24,12 +24,12 @@ from sos.catalog.store.catalog_store import (
     snapshot_members,
 )
 from sos.cluster.jobs import Jobs, JobSlot
-from sos.cluster.member_list import to_raft_list
 from sos.cluster.messages import HoldLog, PointQuestion
 from sos.cluster.schedulers.log_holds import RENEW_S
 from sos.cluster.schedulers.transfer_rate import RecentRate
 from sos.link.jobs import JobFailed
 from sos.link.snapshot_progress import OWN_DISK_WORDS, SnapshotProgress
+from sos.raft.member_list import MemberList
 from sos.raft.node import RaftNode
 from sos.raft.snapshot import InstallDecision, SnapshotPoint
 from sos.workers.snapshot_transfer import Downloaded, FetchSnapshot
@@ -247,7 +247,7 @@ class SnapshotFetch:
         self._failure = None
         decision = self._raft.install(
             point,
-            to_raft_list(copied.members, epoch=copied.epoch),
+            MemberList.of(copied.members, epoch=copied.epoch),
             lambda: _swap(self._store, path, point),
         )
         log.info("core.snapshot.installed", index=point.index, decision=decision.value)

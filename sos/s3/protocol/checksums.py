@@ -10,10 +10,11 @@ import binascii
 import hashlib
 from base64 import b64encode
 from collections.abc import Callable, Mapping
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 from sos.base.checksum import (
     Buffer,
+    Hasher,
     RunningChecksum,
     RunningXxHash,
     crc32,
@@ -43,14 +44,6 @@ COMPOSITE: Final = "COMPOSITE"  # a checksum of the parts' checksums
 _NOT_DIGESTS: Final = frozenset(
     {"x-amz-checksum-algorithm", "x-amz-checksum-type", "x-amz-checksum-mode"}
 )
-
-
-class Hasher(Protocol):
-    """The part of the ``hashlib`` interface that all checksum algorithms implement."""
-
-    def update(self, data: Buffer, /) -> None: ...
-
-    def digest(self) -> bytes: ...
 
 
 class _Crc:

@@ -14,13 +14,13 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from sos.base.checksum import Hasher
 from sos.base.limits import OBJECT_BYTES_MAX, PART_BYTES_MIN
 from sos.catalog.schema.model import Checksum, ChecksumAlgorithm
 from sos.s3.protocol.checksums import (
     COMPOSITE,
     HEADER_PREFIX,
     TYPE_HEADER,
-    Hasher,
     new_hasher,
     parse_object_checksum,
 )

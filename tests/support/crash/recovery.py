@@ -25,7 +25,6 @@ from sos.catalog.schema.model import BlobId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.bootstrap.identity import Formed
 from sos.cluster.bootstrap.identity_file import parse_identity
-from sos.cluster.member_list import to_raft_list
 from sos.cluster.recovery.directory_checks import check_parts, has_catalog
 from sos.cluster.schedulers.snapshot_install import decode_point
 from sos.config.model import Config
@@ -34,6 +33,7 @@ from sos.host.disk_interface import FileIdentity
 from sos.node import startup
 from sos.raft.apply import decode_entry
 from sos.raft.log.journal import FileJournal
+from sos.raft.member_list import MemberList
 from sos.raft.node import RaftNode
 from tests.support.node_sim.cluster import node_config
 
@@ -136,7 +136,7 @@ def _check_log(
     boundary, listed = store.boundary(), store.members()
     RaftNode(
         self_id=promises.node,
-        members=to_raft_list(listed.members, epoch=listed.epoch),
+        members=MemberList.of(listed.members, epoch=listed.epoch),
         journal=journal,
         machine=store,
         links=_NoLinks(),

@@ -21,7 +21,6 @@ from sos.catalog.schema.model import FormationRecord, NodeId, RequestId, WriteCo
 from sos.catalog.schema.model import Member as CatalogMember
 from sos.catalog.store.catalog_store import CatalogStore, verify_snapshot
 from sos.catalog.store.environment import DATA_FILE
-from sos.cluster.member_list import to_raft_list
 from sos.cluster.schedulers.snapshot_install import decode_point, encode_point
 from sos.raft.api import LogEntry
 from sos.raft.member_list import MemberList
@@ -120,7 +119,7 @@ class CatalogMachine:
     def members(self) -> MemberList:
         if self._store is None:
             return self._shown[4]
-        return to_raft_list(self._store.members().members)
+        return MemberList.of(self._store.members().members)
 
     @property
     def installed_at(self) -> SnapshotPoint | None:

@@ -119,12 +119,10 @@ class DirectLink:
             members=(
                 MemberState(
                     node=NODE,
-                    name="n1",
                     address="127.0.0.1:1",
                     blob_address="127.0.0.1:2",
                     s3_address="127.0.0.1:3",
                     is_reachable=True,
-                    is_voter=True,
                 ),
             ),
             write_quorum=1,

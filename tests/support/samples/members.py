@@ -6,8 +6,8 @@ from types import SimpleNamespace
 from typing import cast
 
 from sos.catalog.schema.model import NodeId
+from sos.link.client import CoreLink
 from sos.link.protocol import MemberState, NodeState
-from sos.service.catalog_client import CatalogLink
 from sos.service.peers import MemberAddresses
 
 
@@ -16,16 +16,14 @@ def member(node: NodeId) -> MemberState:
     name = node.partition("@")[0]
     return MemberState(
         node=node,
-        name=name,
         address=f"{name}:1",
         blob_address=f"{name}:2",
         s3_address=f"{name}:3",
         is_reachable=True,
-        is_voter=True,
     )
 
 
 def addresses_of(*nodes: NodeId) -> MemberAddresses:
     """Return an address lookup for a fixed member list."""
     link = SimpleNamespace(state=NodeState(members=tuple(map(member, nodes))))
-    return MemberAddresses(cast(CatalogLink, link))
+    return MemberAddresses(cast(CoreLink, link))

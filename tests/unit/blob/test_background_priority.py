@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from sos.blob.store import background_priority
+from sos.blob.store import batch
 
 pytestmark = pytest.mark.skipif(
     os.sched_getscheduler(0) != os.SCHED_OTHER, reason="the tests have a scheduling policy"
@@ -22,10 +22,10 @@ def test_job_yields_the_cpu_for_a_bounded_time(
 ) -> None:
     """Resync restores redundancy, so it must get its share of a saturated core."""
     given: list[float] = []
-    monkeypatch.setattr(background_priority, "sched_yield", lambda: given.append(others_s))
-    monkeypatch.setattr(background_priority, "perf_counter", lambda: sum(given))
+    monkeypatch.setattr(batch, "sched_yield", lambda: given.append(others_s))
+    monkeypatch.setattr(batch, "perf_counter", lambda: sum(given))
 
-    with background_priority.BackgroundJob() as job:
+    with batch.BackgroundJob() as job:
         for _ in range(128):
             job.yield_cpu()
         assert (len(given), os.sched_getscheduler(0)) == (turns, policy)
@@ -38,7 +38,7 @@ def test_operator_scheduling_policy_is_kept() -> None:
 
     def policies() -> tuple[int, int]:
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
-        with background_priority.BackgroundJob() as job:
+        with batch.BackgroundJob() as job:
             job.yield_cpu()
             meanwhile = os.sched_getscheduler(0)
         return meanwhile, os.sched_getscheduler(0)

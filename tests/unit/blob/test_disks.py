@@ -9,8 +9,7 @@ from dataclasses import replace
 import pytest
 
 from sos.base.clock import SystemIds
-from sos.blob.disks.attached import AttachedDisks
-from sos.blob.disks.isolation import DiskGuard
+from sos.blob.disks.attached import AttachedDisks, DiskGuard
 from sos.blob.disks.record import DiskRecord, write_record
 from sos.blob.store.disk_threads import DiskLost
 from sos.blob.store.files import BlobFiles, prepare_directories

@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sos.base.limits import LINK_FRAME_BYTES_MAX
+from sos.base.roles import Role
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.placement import NodePlacement, PlacementPolicy
 from sos.link import protocol as m
@@ -72,12 +73,11 @@ def test_state_round_trip() -> None:
     """A gateway decodes exactly the state that the core sent."""
     member = MemberState(
         node=NodeId("n1@0123456789abcdef"),
-        name="n1",
         address="a:1",
         blob_address="a:2",
         s3_address="a:3",
         is_reachable=True,
-        is_voter=False,
+        role=Role.STORAGE,
     )
     state = NodeState(
         node=member.node,

@@ -303,5 +303,5 @@ def test_addresses_follow_the_list_and_its_overrides() -> None:
     assert before == ["n1:2", "proxy:9"]
     assert after == [SELF, GONE]
     assert members.of(frozenset({OTHER})) == ()
-    link.state = NodeState(members=(member(SELF), replace(member(GONE), is_leaving=True)))
+    link.state = NodeState(members=(member(SELF), replace(member(GONE), leaving=True)))
     assert [address.node for address in members.staying()] == [SELF]

@@ -9,7 +9,6 @@ from sos.base.roles import Role
 from sos.catalog.schema import codec
 from sos.catalog.schema.model import Removal
 from sos.cluster import messages
-from sos.cluster.member_list import to_raft_list
 from sos.cluster.membership.change_types import Action, BadChange, Change, ChangeState, parse_change
 from sos.cluster.membership.promotion import ProposeList, TransferLeadership, Wait, next_step
 from sos.cluster.membership.role_change import demote_temporary_voter
@@ -62,7 +61,7 @@ def test_raft_and_the_catalog_agree_on_the_bytes_of_a_list(roles, version):
 
     assert payload[3] == version
     assert codec.encode_members(listed) == payload
-    assert decode_members(payload) == to_raft_list(listed) == members(roles)
+    assert decode_members(payload) == MemberList.of(listed) == members(roles)
 
 
 @pytest.mark.parametrize("role", ["witness", 1, [], None])
