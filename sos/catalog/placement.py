@@ -15,8 +15,8 @@ from hashlib import blake2b
 from typing import Final, NamedTuple
 
 from sos.base.node_id import name_of
-from sos.catalog.schema.model import BlobId, NodeId
-from sos.catalog.schema.placement import ListedMember, PlacementPolicy, write_quorum
+from sos.catalog.schema.model import BlobId, Member, NodeId
+from sos.catalog.schema.placement import PlacementPolicy, write_quorum
 
 _MASK: Final = (1 << 64) - 1
 
@@ -34,7 +34,7 @@ class Placement:
     targets of each blob, which is below the policy's number if too few members are eligible.
     """
 
-    def __init__(self, policy: PlacementPolicy, members: Sequence[ListedMember]) -> None:
+    def __init__(self, policy: PlacementPolicy, members: Sequence[Member]) -> None:
         self.policy = policy
         self.write_quorum = write_quorum(members, policy.replicas)
         staying = [NodeId(member.node) for member in members if not member.leaving]

@@ -13,7 +13,7 @@ import click
 
 from sos.base.clock import SystemClock, SystemIds
 from sos.base.limits import READ_BARRIER_S_MAX
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import Member, NodeId
 from sos.cli.options import DIRECTORY, TRIMMED, confirm
 from sos.cluster.bootstrap.identity import lock_stopped
 from sos.cluster.disks.ownership import disown_if_copied
@@ -21,7 +21,7 @@ from sos.cluster.recovery.force_recover import member_list
 from sos.cluster.recovery.rebuild import declare_moved, rejoin_empty
 from sos.host.disk import OwnerPreservingDisk
 from sos.net.address import parse_address, reachable_address
-from sos.raft.member_list import MemberList, RaftMember
+from sos.raft.member_list import MemberList
 
 
 @click.command()
@@ -103,7 +103,7 @@ def is_served_by(members: MemberList, name: str) -> bool:
     others = [one for one in members.members if one.s3_address and one.name != name]
     answers: SimpleQueue[bool] = SimpleQueue()
 
-    def ask(member: RaftMember) -> None:
+    def ask(member: Member) -> None:
         serves = False
         try:
             serves = _serves(member)
@@ -116,7 +116,7 @@ def is_served_by(members: MemberList, name: str) -> bool:
     return any(answers.get() for _ in others)
 
 
-def _serves(member: RaftMember) -> bool:
+def _serves(member: Member) -> bool:
     """Probe a member with HeadBucket. A 404 or 403 needs a quorum; without one the reply is 503."""
     node, s3 = parse_address(member.address), parse_address(member.s3_address)
     host, timeout_s = reachable_address(s3, node.host).host, READ_BARRIER_S_MAX + 2.0

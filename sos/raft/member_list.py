@@ -16,8 +16,6 @@ from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import Member
 
-RaftMember = Member
-
 
 @value()
 class MemberList:

@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sos.catalog.placement import Placement
+from sos.catalog.schema.model import Member
 from sos.catalog.schema.placement import NodePlacement, PlacementPolicy, write_quorum
-from sos.raft.member_list import RaftMember
 
 # Real ids share their first bytes, and differ in few others.
 BLOBS = [bytes(8) + random.Random(number).randbytes(8) for number in range(6000)]
@@ -17,7 +17,7 @@ BLOBS = [bytes(8) + random.Random(number).randbytes(8) for number in range(6000)
 
 def members_of(nodes, *, leaving=(), incarnation=0):
     return [
-        RaftMember(node=f"{node.name}@{incarnation:016x}", address="", leaving=node.name in leaving)
+        Member(node=f"{node.name}@{incarnation:016x}", address="", leaving=node.name in leaving)
         for node in nodes
     ]
 

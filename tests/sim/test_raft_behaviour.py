@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop
+from sos.catalog.schema.model import Member
 from sos.raft.api import (
     Applied,
     LogDetached,
@@ -19,7 +20,6 @@ from sos.raft.api import (
     Unknown,
 )
 from sos.raft.log.journal import open_journal
-from sos.raft.member_list import RaftMember
 from sos.raft.messages import (
     ConfirmTerm,
     MessageRefused,
@@ -494,7 +494,7 @@ def test_a_wiped_member_is_admitted_by_two_entries() -> None:
     bed.world.run_for(1.0)
 
     # The learner becomes a voter in two steps.
-    swap = bed.members.without(old.name).with_member(RaftMember(node=new.name, address="x"))
+    swap = bed.members.without(old.name).with_member(Member(node=new.name, address="x"))
     refused = Refused(reason=RefusedReason.MEMBERS_RULE)
     assert _propose(bed, leader, encode_members(swap)) == [refused]
     for members in (bed.members.without(old.name), swap):

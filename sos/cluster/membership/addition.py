@@ -7,7 +7,7 @@ from typing import Final
 
 from sos.base.limits import MIB
 from sos.base.roles import Role
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.membership.addresses import move_advice
 from sos.cluster.membership.change_types import ChangeState
 from sos.cluster.membership.promotion import (
@@ -32,7 +32,7 @@ from sos.cluster.membership.verdicts import (
     stuck,
     working,
 )
-from sos.raft.member_list import MemberList, RaftMember
+from sos.raft.member_list import MemberList
 
 # `sos member add` stops waiting for a rebalancing that has been blocked for this long.
 _BLOCKED_S: Final = 15.0
@@ -98,7 +98,7 @@ def _judge_absent(name: str, address: str, situation: LeaderView) -> Verdict:
     return stuck(f"waiting for {where} to connect: {absent.why}")
 
 
-def _judge_listed(member: RaftMember, address: str, situation: LeaderView) -> Verdict:
+def _judge_listed(member: Member, address: str, situation: LeaderView) -> Verdict:
     """Evaluate the addition of a node that is already in the member list."""
     name, node = member.name, NodeId(member.node)
     if member.address != address:
@@ -135,7 +135,7 @@ def _judge_listed(member: RaftMember, address: str, situation: LeaderView) -> Ve
     return working(text, progress=progress, eta_s=situation.eta_s.get(node))
 
 
-def _stopped_writes(new: RaftMember, situation: LeaderView) -> str:
+def _stopped_writes(new: Member, situation: LeaderView) -> str:
     """Return a message suffix if adding ``new`` raised the write quorum beyond reach."""
     members = situation.members
     if situation.has_write_quorum(members) or not situation.has_write_quorum(
@@ -148,7 +148,7 @@ def _stopped_writes(new: RaftMember, situation: LeaderView) -> str:
     )
 
 
-def _why_unreachable(member: RaftMember, situation: LeaderView) -> str:
+def _why_unreachable(member: Member, situation: LeaderView) -> str:
     """Explain why ``member`` is not connected. An empty node may be running under its name."""
     candidate = candidate_of(situation, member.name)
     if candidate is None:

@@ -7,13 +7,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.membership.promotion import LeaderView, ProposeList, Step
 from sos.net.address import is_loopback, parse_address
-from sos.raft.member_list import RaftMember
 
 
-def moved(member: RaftMember, address: str) -> RaftMember:
+def moved(member: Member, address: str) -> Member:
     """Return ``member`` with a new node address.
 
     The blob and S3 addresses are derived from the new address. They are a guess, which holds until
@@ -40,7 +39,7 @@ def moved(member: RaftMember, address: str) -> RaftMember:
     return replace(member, address=address, blob_address=blob, s3_address=follow(member.s3_address))
 
 
-def is_out_of_reach(member: RaftMember, address: str, situation: LeaderView) -> bool:
+def is_out_of_reach(member: Member, address: str, situation: LeaderView) -> bool:
     """Return whether a move to ``address`` would hide ``member`` on a loopback address.
 
     The move is taken as intended if the member announces that it already runs at ``address``.
@@ -79,7 +78,7 @@ def follow(situation: LeaderView) -> Step | None:
     return None
 
 
-def move_advice(member: RaftMember, address: str) -> str:
+def move_advice(member: Member, address: str) -> str:
     """Return advice on how to move ``member`` to ``address``. A leaving member cannot be moved."""
     move = f"`sos member move {member.name} {address}`"
     if not member.leaving:
@@ -104,7 +103,7 @@ def misplaced(situation: LeaderView) -> list[str]:
     ]
 
 
-def _mismatch_advice(member: RaftMember, address: str) -> str:
+def _mismatch_advice(member: Member, address: str) -> str:
     """Return advice on how to resolve an address mismatch.
 
     A node that was started without its --seeds listens on loopback, so a move there is never

@@ -20,7 +20,7 @@ from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.status_warnings import StatusWarning, WarningCode, coded
 from sos.base.telemetry import log
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster import messages
 from sos.cluster.health.status_types import LeaderTable
@@ -32,7 +32,6 @@ from sos.cluster.recovery.rollback_detection import ClusterObservation, Rollback
 from sos.config.model import Config
 from sos.link.protocol import MemberState
 from sos.peer.refusals import RefusalCode
-from sos.raft.member_list import RaftMember
 from sos.raft.node import RaftNode
 from sos.raft.transport.interface import LinkStatus
 from sos.raft.transport.node_transport import NodeTransport
@@ -101,7 +100,7 @@ class PeerDiscovery:
         self._transport = transport
         self._clock = clock
         # The list that a member sent while this node is not a member.
-        self._received_members: tuple[RaftMember, ...] = ()
+        self._received_members: tuple[Member, ...] = ()
         self._unreachable_since: dict[NodeId, float] = {}
         # Since when this node has refused a majority as rolled back.
         self._refuses_since = clock.monotonic()
@@ -396,7 +395,7 @@ class PeerDiscovery:
         # The formation record of a restored cluster has no addresses.
         return {name: address for name, address in addresses.items() if address}
 
-    def _known_members(self) -> tuple[RaftMember, ...]:
+    def _known_members(self) -> tuple[Member, ...]:
         """Return the effective list's members, or those of a newer list that a member sent."""
         return (
             self._raft.members.members
@@ -449,7 +448,7 @@ class PeerDiscovery:
             payload = messages.Members.of(self._raft.members.members).encode()
             self._raft.send_app(candidate.node, payload)
 
-    def take_members(self, members: tuple[RaftMember, ...]) -> None:
+    def take_members(self, members: tuple[Member, ...]) -> None:
         """Record the member list that a member sent."""
         if not self.is_listed and members != self._received_members:
             log.info("core.members.told", members=[member.node for member in members])
@@ -566,5 +565,5 @@ class PeerDiscovery:
         )
 
 
-def _addresses_of(node: JoinCandidate | RaftMember) -> tuple[str, str, str]:
+def _addresses_of(node: JoinCandidate | Member) -> tuple[str, str, str]:
     return node.address, node.blob_address, node.s3_address

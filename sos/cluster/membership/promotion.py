@@ -22,14 +22,14 @@ from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.census import Census
-from sos.catalog.schema.model import NodeId, Removal
+from sos.catalog.schema.model import Member, NodeId, Removal
 from sos.catalog.schema.placement import write_quorum
 from sos.cluster.health.capacity_types import MoveProgress
 from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
 from sos.link.snapshot_progress import SnapshotProgress
 from sos.net.address import ANY_HOSTS, is_loopback, parse_address
-from sos.raft.member_list import MemberList, RaftMember
+from sos.raft.member_list import MemberList
 from sos.raft.messages import MEMBERS_MAX
 
 _NEAR_ENTRIES: Final = 1000
@@ -272,9 +272,7 @@ def returning_role(name: str, situation: LeaderView) -> Role | None:
     return None if last is None or last.leaving else last.role
 
 
-def remove_old_incarnation(
-    old: RaftMember, candidate: JoinCandidate, situation: LeaderView
-) -> Step:
+def remove_old_incarnation(old: Member, candidate: JoinCandidate, situation: LeaderView) -> Step:
     """Decide the first entry for a wiped member, which removes its old incarnation.
 
     The old incarnation must go because its votes and acknowledgements are lost. The candidate must
@@ -380,7 +378,7 @@ def promote(candidate: JoinCandidate, situation: LeaderView, role: Role | None =
             is_near=node in situation.learners and behind <= _NEAR_ENTRIES,
         )
     proposed = members.with_member(
-        RaftMember(
+        Member(
             node=node,
             address=candidate.address,
             blob_address=candidate.blob_address,
@@ -463,5 +461,5 @@ def _wait_for_previous_change(name: str) -> Wait:
     return Wait(reason=f"{name} is admitted after the change that is under way", is_near=True)
 
 
-def _named(members: MemberList, name: str) -> RaftMember | None:
+def _named(members: MemberList, name: str) -> Member | None:
     return next((member for member in members.members if member.name == name), None)

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from sos.base.limits import MIB
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.placement import write_quorum
 from sos.cluster.clocks import unchecked_clocks
 from sos.cluster.membership.change_types import Change
@@ -33,7 +33,7 @@ from sos.cluster.membership.verdicts import (
     was_removed,
     working,
 )
-from sos.raft.member_list import MemberList, RaftMember
+from sos.raft.member_list import MemberList
 
 _NEAR_ENTRIES: Final = 1000
 
@@ -89,9 +89,7 @@ def evaluate_removal(change: Change, situation: LeaderView) -> Verdict:
     return _finish_removal(member, rest, change.lost, situation)
 
 
-def _capacity_verdict(
-    member: RaftMember, rest: MemberList, situation: LeaderView
-) -> Verdict | None:
+def _capacity_verdict(member: Member, rest: MemberList, situation: LeaderView) -> Verdict | None:
     """Return a verdict unless ``rest`` can hold the configured number of replicas."""
     replicas, name = situation.replicas, member.name
     if replicas is None:
@@ -114,7 +112,7 @@ def _capacity_verdict(
     )
 
 
-def _mark(member: RaftMember, rest: MemberList, lost: int, situation: LeaderView) -> Verdict:
+def _mark(member: Member, rest: MemberList, lost: int, situation: LeaderView) -> Verdict:
     """Decide whether ``member`` can be marked as leaving.
 
     A leaving member receives no new blobs, but still counts towards the size of the write quorum.
@@ -142,7 +140,7 @@ def _mark(member: RaftMember, rest: MemberList, lost: int, situation: LeaderView
     return working(f"{name} is to be marked as leaving", step)
 
 
-def _check_verdict(member: RaftMember, rest: MemberList, situation: LeaderView) -> Verdict | None:
+def _check_verdict(member: Member, rest: MemberList, situation: LeaderView) -> Verdict | None:
     """Return a verdict while the removal check blocks the removal, or None once it has passed.
 
     ``member`` may hold replicas that the others have lost without noticing.
@@ -180,7 +178,7 @@ def _may_miss_blobs(node: NodeId, situation: LeaderView) -> bool:
     return node not in situation.in_sync and not has_all
 
 
-def _loss_verdict(member: RaftMember, lost: int, situation: LeaderView) -> Verdict | None:
+def _loss_verdict(member: Member, lost: int, situation: LeaderView) -> Verdict | None:
     """Return a verdict if the removal would give up more than ``lost`` blobs."""
     node, name, census = NodeId(member.node), member.name, situation.census
     if node in situation.disk_broken and census.lost is None:
@@ -205,7 +203,7 @@ def _on_broken_disk(node: NodeId, situation: LeaderView) -> int:
     return (situation.census.lost or 0) if node in situation.disk_broken else 0
 
 
-def _sole_holder_verdict(member: RaftMember, lost: int, situation: LeaderView) -> Verdict | None:
+def _sole_holder_verdict(member: Member, lost: int, situation: LeaderView) -> Verdict | None:
     """Return a verdict if an unreachable ``member`` must stay because it alone holds some blobs.
 
     Return None if it may be removed. Before those blobs are counted, only a member that became
@@ -240,7 +238,7 @@ def _sole_holder_verdict(member: RaftMember, lost: int, situation: LeaderView) -
     return replace(refused(text), step=Wait(reason=text))
 
 
-def _may_hold_more(member: RaftMember, rest: MemberList, situation: LeaderView) -> bool:
+def _may_hold_more(member: Member, rest: MemberList, situation: LeaderView) -> bool:
     """Return whether ``member`` needs an inventory comparison before it is marked as leaving.
 
     A leaving member is no longer compared, so a replica that the catalog does not record would be
@@ -255,7 +253,7 @@ def _may_hold_more(member: RaftMember, rest: MemberList, situation: LeaderView) 
     return is_here and not is_compared and (any(owed) or is_unknown or may_have_lost_blobs)
 
 
-def _transfer_leadership(leader: RaftMember, rest: MemberList, situation: LeaderView) -> Verdict:
+def _transfer_leadership(leader: Member, rest: MemberList, situation: LeaderView) -> Verdict:
     """Transfer leadership once another member has nearly caught up with the log.
 
     Writes are blocked during the transfer, so it must be short.
@@ -273,9 +271,7 @@ def _transfer_leadership(leader: RaftMember, rest: MemberList, situation: Leader
     return working(text, Wait(reason=text))
 
 
-def _finish_removal(
-    member: RaftMember, rest: MemberList, lost: int, situation: LeaderView
-) -> Verdict:
+def _finish_removal(member: Member, rest: MemberList, lost: int, situation: LeaderView) -> Verdict:
     """Remove a leaving member once the census finds that no blob depends on it.
 
     Blobs written after the census never counted on the leaving member. A member that merely

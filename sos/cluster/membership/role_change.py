@@ -12,7 +12,7 @@ from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.values import value
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.clocks import unchecked_clocks
 from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
 from sos.cluster.membership.promotion import (
@@ -23,7 +23,7 @@ from sos.cluster.membership.promotion import (
     Wait,
     returning_role,
 )
-from sos.raft.member_list import MemberList, RaftMember
+from sos.raft.member_list import MemberList
 
 # A node that is further behind would stall the commits that need it.
 _NEAR_ENTRIES: Final = 1000
@@ -36,7 +36,7 @@ class Refusal:
     reason: str
 
 
-def change_role(member: RaftMember, role: Role, situation: LeaderView) -> Step | Refusal:
+def change_role(member: Member, role: Role, situation: LeaderView) -> Step | Refusal:
     """Return the next step that gives ``member`` a ``role`` that it does not have yet."""
     if member.leaving:
         return Refusal(
@@ -61,7 +61,7 @@ def demote_temporary_voter(situation: LeaderView) -> Step | None:
     return next(actions, None) if situation.may_change else None
 
 
-def _promote(member: RaftMember, proposed: MemberList, situation: LeaderView) -> Step | Refusal:
+def _promote(member: Member, proposed: MemberList, situation: LeaderView) -> Step | Refusal:
     name, node = member.name, NodeId(member.node)
     if node not in situation.connected:
         return Wait(reason=f"{name} cannot be reached, so it could not vote", needs_person=True)
@@ -76,7 +76,7 @@ def _promote(member: RaftMember, proposed: MemberList, situation: LeaderView) ->
     return ProposeList(members=proposed, why=f"{name} is to become a voter")
 
 
-def _demote(member: RaftMember, proposed: MemberList, situation: LeaderView) -> Step | Refusal:
+def _demote(member: Member, proposed: MemberList, situation: LeaderView) -> Step | Refusal:
     name = member.name
     if not proposed.voters:
         return Refusal(reason=f"{name} is the last voter: `sos member promote` another node first")

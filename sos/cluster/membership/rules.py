@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Final
 
 from sos.base.roles import Role
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.membership.addition import after_rebalancing, evaluate_addition
 from sos.cluster.membership.addresses import is_out_of_reach, moved
 from sos.cluster.membership.change_types import Action, Change, ChangeState
@@ -41,7 +41,6 @@ from sos.cluster.membership.verdicts import (
     unknown_text,
     working,
 )
-from sos.raft.member_list import RaftMember
 
 _REJOINS: Final = "lost its disk, and started again it comes back by itself"
 
@@ -222,7 +221,7 @@ def _judge_replace(change: Change, situation: LeaderView) -> Verdict:
     return removal
 
 
-def _joined_to_replace(old: RaftMember, new: RaftMember, situation: LeaderView) -> bool:
+def _joined_to_replace(old: Member, new: Member, situation: LeaderView) -> bool:
     """Return whether ``new`` may have joined to replace ``old``, that is, whether it joined later.
 
     A rebuilt ``old`` has a recent join index only because of the rebuild. In that case the newest
@@ -239,7 +238,7 @@ def _joined_to_replace(old: RaftMember, new: RaftMember, situation: LeaderView) 
     return old.leaving or new_since is None or new_since > old_since
 
 
-def _is_gone(member: RaftMember, lost: int, situation: LeaderView) -> bool:
+def _is_gone(member: Member, lost: int, situation: LeaderView) -> bool:
     """Return whether ``member`` is long unreachable, or an operator has declared its disk lost."""
     away_s = situation.unreachable_s.get(NodeId(member.node), 0.0)
     return away_s >= MEMBER_GONE_S or (lost > 0 and member.node not in situation.connected)

@@ -8,11 +8,11 @@ from typing import Final
 from sos.base.node_id import name_of
 from sos.base.roles import Role
 from sos.base.values import value
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership.change_types import ChangeResponse, ChangeState
 from sos.cluster.membership.promotion import LeaderView, Step, Wait
-from sos.raft.member_list import MemberList, RaftMember
+from sos.raft.member_list import MemberList
 
 MEMBER_GONE_S: Final = 60.0  # A member that is unreachable for this long is not merely restarting.
 IF_STUCK: Final = "; if `sos doctor` shows that it cannot be admitted, fix that, or stop it"
@@ -28,7 +28,7 @@ class Verdict:
     step: Step | None = None
 
 
-def member_of(situation: LeaderView, name: str) -> RaftMember | None:
+def member_of(situation: LeaderView, name: str) -> Member | None:
     return next((member for member in situation.members.members if member.name == name), None)
 
 
@@ -113,5 +113,5 @@ def refused(reason: str) -> Verdict:
     return Verdict(answer=ChangeResponse(state=ChangeState.REFUSED, reason=reason))
 
 
-def leaving_of(situation: LeaderView) -> RaftMember | None:
+def leaving_of(situation: LeaderView) -> Member | None:
     return next((member for member in situation.members.members if member.leaving), None)

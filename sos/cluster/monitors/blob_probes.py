@@ -13,11 +13,10 @@ from typing import Final
 
 from sos.base.clock import Clock
 from sos.blob.rpc.client import PeerClient
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.jobs import Jobs, JobSlot
 from sos.cluster.join_candidates import JoinCandidate
 from sos.link.jobs import Job, JobFailed
-from sos.raft.member_list import RaftMember
 from sos.service.peers import MemberAddresses
 
 _PROBE_PERIOD_S: Final = 10.0  # The delay after a successful probe of a member.
@@ -53,7 +52,7 @@ class BlobProbes:
         self._jobs = jobs
         self._clock = clock
         self._learner_probes: dict[JoinCandidate, _Probe] = {}
-        self._member_probes: dict[RaftMember, _Probe] = {}
+        self._member_probes: dict[Member, _Probe] = {}
 
     def update(self, learners: Mapping[NodeId, JoinCandidate]) -> None:
         """Probe each learner until it has answered once, and forget nodes that are no longer
@@ -68,7 +67,7 @@ class BlobProbes:
                 job = ProbeBlobPort(learner.node, learner.blob_address, is_learner=True)
                 self._send_probe(job, probe)
 
-    def probe_members(self, members: Iterable[RaftMember]) -> None:
+    def probe_members(self, members: Iterable[Member]) -> None:
         """Probe these running members at once and then periodically, and forget all others."""
         now = self._clock.monotonic()
         self._member_probes = {

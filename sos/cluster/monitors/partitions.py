@@ -10,9 +10,8 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from sos.base.clock import Clock
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.messages import ConnectivityReport
-from sos.raft.member_list import RaftMember
 
 # A shorter partition is not reported, because a restarted member connects to the leader slightly
 # before the others, and reports can be seconds old.
@@ -37,7 +36,7 @@ class PartitionDetector:
         self._partitioned_since, self.warnings, self.untried = {}, [], {}
 
     def update(
-        self, running: Sequence[RaftMember], reports: Mapping[NodeId, ConnectivityReport]
+        self, running: Sequence[Member], reports: Mapping[NodeId, ConnectivityReport]
     ) -> None:
         """Recompute the warnings.
 
@@ -79,7 +78,7 @@ class PartitionDetector:
                 self.warnings.append(_closed_port(target, errors))
 
 
-def _closed_port(target: RaftMember, errors: Mapping[str, str]) -> str:
+def _closed_port(target: Member, errors: Mapping[str, str]) -> str:
     """Describe a failing blob port. ``errors`` is keyed by the name of the member that probed
     it.
     """

@@ -27,7 +27,7 @@ from sos.base.node_id import NODE_ID, incarnation_of, name_of
 from sos.base.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.codec import decode_formation
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import LmdbError
 from sos.cluster.bootstrap import quarantine
@@ -62,7 +62,7 @@ from sos.net.address import parse_address
 from sos.raft.engine import COMMAND
 from sos.raft.epochs import count_of, epoch_of, is_of, next_epoch
 from sos.raft.log.journal import FileJournal
-from sos.raft.member_list import ListHistory, MemberList, RaftMember
+from sos.raft.member_list import ListHistory, MemberList
 from sos.raft.messages import MEMBERS_BYTE, decode_members, encode_members
 from sos.raft.snapshot import detached_message, will_attach
 from sos.raft.transport.boot_numbers import PeerBoots, reset_boot_numbers
@@ -111,7 +111,7 @@ class RecoveryPlan:
 
     survivors: MemberList
     lost: tuple[NodeId, ...]
-    idle: tuple[RaftMember, ...]
+    idle: tuple[Member, ...]
     is_done: bool
     may_lose: bool
     follows: bool = False
@@ -275,7 +275,7 @@ def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> RecoveryPl
     )
 
 
-def _all_voting(survivors: Collection[RaftMember]) -> MemberList:
+def _all_voting(survivors: Collection[Member]) -> MemberList:
     """Return the list of ``survivors``, in which each storage node is a temporary voter.
 
     All nodes thus agree on the voters, even if their logs give different roles. If no voter has
@@ -290,7 +290,7 @@ def _all_voting(survivors: Collection[RaftMember]) -> MemberList:
     return MemberList(members=tuple(rows))
 
 
-def _resolve_survivor(text: str, members: MemberList, *, may_be_new: bool) -> RaftMember:
+def _resolve_survivor(text: str, members: MemberList, *, may_be_new: bool) -> Member:
     """Resolve one entry of ``--only`` to a member. Raises: StartRefused.
 
     ``may_be_new`` also accepts a member that only another survivor knows.
@@ -302,12 +302,12 @@ def _resolve_survivor(text: str, members: MemberList, *, may_be_new: bool) -> Ra
         return replace(listed, leaving=False)
     if may_be_new and address and NODE_ID.fullmatch(node):
         # The other addresses arrive with the log of a survivor that knows this member.
-        return RaftMember(node=NodeId(node), address=address)
+        return Member(node=NodeId(node), address=address)
     names = ", ".join(member.node for member in members.members)
     raise StartRefused(f"--only: {text!r} is not a member: {names}")
 
 
-def _learner_alone(node: NodeId, only: Collection[str]) -> RaftMember:
+def _learner_alone(node: NodeId, only: Collection[str]) -> Member:
     """Return a learner as the sole survivor. Raises: StartRefused.
 
     ``only`` must give its address, because its directory does not record one. If a member survives
@@ -317,7 +317,7 @@ def _learner_alone(node: NodeId, only: Collection[str]) -> RaftMember:
     who, _, address = next(iter(only), "").partition("=")
     if len(set(only)) == 1 and who in (name, node):
         with suppress(ValueError):
-            return RaftMember(node=node, address=str(parse_address(address)))
+            return Member(node=node, address=str(parse_address(address)))
     raise StartRefused(
         f"{node} was not admitted yet: if the directory of any member is left, recover there "
         f"without {name}, which joins "

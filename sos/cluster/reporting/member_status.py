@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from sos.base.roles import Role
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.placement import PlacementPolicy
 from sos.catalog.schema.results import Counters
 from sos.cluster.health.capacity import balance_ratios
@@ -23,14 +23,13 @@ from sos.cluster.local_member import LocalMember
 from sos.cluster.reporting.replication import counted_replication
 from sos.cluster.reporting.stalls import leader_warnings
 from sos.cluster.schedulers.resync import MemberView
-from sos.raft.member_list import RaftMember
 
 # A member within this many entries of the commit index only trails the current writes. That is
 # close enough to start a resync, but not to count as in sync.
 _CAUGHT_UP_ENTRIES: Final = 2000
 
 
-def reporting_members(member: LocalMember) -> list[RaftMember]:
+def reporting_members(member: LocalMember) -> list[Member]:
     """Return the members that have a fresh report, including this node."""
     return [row for row in member.raft.members.members if member.peers.report(NodeId(row.node))]
 
@@ -87,7 +86,7 @@ def leader_table(member: LocalMember, views: list[MemberView]) -> LeaderTable:
 
 def member_rows(member: LocalMember, views: list[MemberView]) -> list[MemberStatus]:
     """Return one status row for each of ``views``."""
-    by_node: dict[NodeId, JoinCandidate | RaftMember] = {**member.membership.reconciler.learners}
+    by_node: dict[NodeId, JoinCandidate | Member] = {**member.membership.reconciler.learners}
     by_node |= {NodeId(listed.node): listed for listed in member.raft.members.members}
     with member.store.view() as catalog:
         policy = placement_policy(catalog)
@@ -116,14 +115,14 @@ def _with_replicas(row: MemberStatus, member: LocalMember, totals: Counters | No
 def _member_row(
     member: LocalMember,
     view: MemberView,
-    listed: JoinCandidate | RaftMember,
+    listed: JoinCandidate | Member,
     policy: PlacementPolicy,
 ) -> MemberStatus:
     report = member.peers.report(view.node)
     disk = member.peers.disk(view.node)
     snapshot = member.peers.catalog_copy(view.node)
     is_compared = member.replication.resync_scheduler.is_compared(view)
-    role = listed.role if view.is_listed and isinstance(listed, RaftMember) else None
+    role = listed.role if view.is_listed and isinstance(listed, Member) else None
     return MemberStatus(
         name=listed.name,
         node=view.node,
@@ -132,7 +131,7 @@ def _member_row(
         reachable=view.is_connected,
         untried=member.membership.partitions.untried.get(view.node),
         voter=role not in (None, Role.STORAGE),
-        leaving=isinstance(listed, RaftMember) and listed.leaving,
+        leaving=isinstance(listed, Member) and listed.leaving,
         applied_index=None if report is None else report.applied_index,
         in_sync=member.replication.resync_scheduler.is_in_sync(view),
         blobs_owed=view.blobs_owed if is_compared else None,

@@ -27,8 +27,8 @@ from sos.base.limits import COMPARE_PERIOD_S
 from sos.base.node_id import name_of
 from sos.base.telemetry import log
 from sos.base.values import value
-from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.placement import FULL_REPLICATION, ListedMember, PlacementPolicy
+from sos.catalog.schema.model import Member, NodeId
+from sos.catalog.schema.placement import FULL_REPLICATION, PlacementPolicy
 from sos.cluster.health.status_types import ResyncProgress
 from sos.cluster.jobs import Jobs, JobSlot
 from sos.cluster.schedulers.transfer_rate import RecentRate
@@ -109,7 +109,7 @@ class Plan(NamedTuple):
 
     conditions: Conditions = Conditions()
     policy: PlacementPolicy = FULL_REPLICATION
-    members: Sequence[ListedMember] = ()
+    members: Sequence[Member] = ()
 
 
 @dataclass(slots=True)

@@ -13,8 +13,8 @@ from sos.catalog.placement import Placement
 from sos.catalog.redundancy import Holders, Redundancy
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.view import CatalogView
-from sos.catalog.schema.model import BlobId, NodeId
-from sos.catalog.schema.placement import ListedMember, PlacementPolicy
+from sos.catalog.schema.model import BlobId, Member, NodeId
+from sos.catalog.schema.placement import PlacementPolicy
 from sos.workers.repair.messages import Conditions
 
 
@@ -29,7 +29,7 @@ class Planner:
     """The decisions for one policy and one state of the members."""
 
     def __init__(
-        self, policy: PlacementPolicy, members: Sequence[ListedMember], conditions: Conditions
+        self, policy: PlacementPolicy, members: Sequence[Member], conditions: Conditions
     ) -> None:
         self.redundancy = redundancy = Redundancy(
             policy, members, reachable=conditions.reachable, full=conditions.full

@@ -16,9 +16,9 @@ from typing import Final, NamedTuple, Protocol, TypeVar
 
 from sos.base.features import LEVEL
 from sos.base.roles import Role
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.join_candidates import JoinCandidate
-from sos.raft.member_list import MemberList, RaftMember
+from sos.raft.member_list import MemberList
 
 PLACES: Final = (0, 1, 2)
 SEARCH_S_MAX: Final = 60.0  # Ends a hung search. The bounds of each instance end it much earlier.
@@ -249,7 +249,7 @@ def member_list(
     storage: Listed = frozenset(),
 ) -> MemberList:
     rows = [
-        RaftMember(
+        Member(
             node=node_id(who),
             address=address_of(who[0], is_moved=who in moved),
             leaving=who in leaving,

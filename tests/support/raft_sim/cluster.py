@@ -9,6 +9,7 @@ from typing import Final
 
 from sos.base.errors import FatalStop, StartRefused
 from sos.base.roles import Role
+from sos.catalog.schema.model import Member
 from sos.raft import messages as m
 from sos.raft.api import (
     Applied,
@@ -19,7 +20,7 @@ from sos.raft.api import (
     Refused,
 )
 from sos.raft.log.journal import FileJournal, open_journal
-from sos.raft.member_list import MemberList, RaftMember
+from sos.raft.member_list import MemberList
 from sos.raft.node import RaftNode
 from sos.raft.snapshot import InstallDecision
 from tests.support.faults.simdisk import SimDisk
@@ -421,7 +422,7 @@ class Bed:
         self.voter_count = count - storage_nodes
         self.members: MemberList = MemberList(
             members=tuple(
-                RaftMember(node=name, address=f"{i}:1", role=roles[i - 1])
+                Member(node=name, address=f"{i}:1", role=roles[i - 1])
                 for i, name in sorted(enumerate(self.names, 1), key=lambda pair: pair[1])
             )
         )

@@ -31,7 +31,7 @@ from sos.catalog.integrity.probe import probe
 from sos.catalog.schema import keys
 from sos.catalog.schema.codec import command_level, decode_command, encode_command, encode_entry
 from sos.catalog.schema.commands import COMMAND_REGISTRY, CreateBucket, Operation, RaiseLevel
-from sos.catalog.schema.model import Checksum, ChecksumAlgorithm, NodeId
+from sos.catalog.schema.model import Checksum, ChecksumAlgorithm, Member, NodeId
 from sos.catalog.schema.records import encode_number_and_bytes, seal
 from sos.catalog.store.catalog_store import CatalogStore, verify_snapshot
 from sos.catalog.store.environment import DATA_FILE, begin, open_writer
@@ -61,7 +61,7 @@ from sos.raft.log.format import (
     parse_progress,
     parse_vote,
 )
-from sos.raft.member_list import MemberList, RaftMember
+from sos.raft.member_list import MemberList
 from sos.raft.messages import decode_members
 from sos.raft.transport.boot_numbers import decode_boots, encode_boots
 from tests.support.faults.simdisk import SimDisk
@@ -453,7 +453,7 @@ def test_messages_of_another_release_are_understood() -> None:
     assert messages.decode(pack([8, *fields, "more"])).candidate(node) == _join_candidate(2)
     assert messages.decode(pack([8, *fields[:-1]])).candidate(node) == _join_candidate(LEVEL_BASE)
 
-    members = [RaftMember(node=N1, address="a:1"), RaftMember(node=N2, address="b:1")]
+    members = [Member(node=N1, address="a:1"), Member(node=N2, address="b:1")]
     tag, rows = unpack(messages.Members.of(members).encode())
     longer = [[*row, "more"] for row in rows]
     assert messages.decode(pack([tag, longer, "more"])).members() == tuple(members)
@@ -468,7 +468,7 @@ def test_messages_of_another_release_are_understood() -> None:
 def test_outdated_node_cannot_join() -> None:
     """The node could not start on the catalog. The reason names its version, and it gets no log."""
     old, new = _join_candidate(1), _join_candidate(2)
-    listed = tuple(RaftMember(node=f"{name}@{1:016x}", address=f"{name}:9300") for name in "ab")
+    listed = tuple(Member(node=f"{name}@{1:016x}", address=f"{name}:9300") for name in "ab")
     situation = LeaderView(
         leader=NodeId(listed[0].node),
         members=MemberList(members=listed),
@@ -486,7 +486,7 @@ def test_outdated_node_cannot_join() -> None:
     assert learners(situation) == frozenset()
     wiped = replace(
         situation,
-        members=MemberList(members=(*listed, RaftMember(node=f"c@{1:016x}", address="c:9300"))),
+        members=MemberList(members=(*listed, Member(node=f"c@{1:016x}", address="c:9300"))),
     )
     step = next_step(wiped)
     assert isinstance(step, Wait)

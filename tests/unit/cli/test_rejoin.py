@@ -5,13 +5,14 @@ from __future__ import annotations
 import socket
 import threading
 
+from sos.catalog.schema.model import Member
 from sos.cli.rejoin import is_served_by
-from sos.raft.member_list import MemberList, RaftMember
+from sos.raft.member_list import MemberList
 
 
-def _member(name: str, listener: socket.socket) -> RaftMember:
+def _member(name: str, listener: socket.socket) -> Member:
     s3_address = f"127.0.0.1:{listener.getsockname()[1]}"
-    return RaftMember(node=f"{name}@{1:016x}", address="127.0.0.1:1", s3_address=s3_address)
+    return Member(node=f"{name}@{1:016x}", address="127.0.0.1:1", s3_address=s3_address)
 
 
 def test_hung_member_is_not_waited_for() -> None:

@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 from sos.base.limits import FRAME_BYTES_MAX
 from sos.base.packing import pack
 from sos.catalog.schema import codec as catalog_codec
-from sos.raft.member_list import MemberList, RaftMember
+from sos.catalog.schema.model import Member
+from sos.raft.member_list import MemberList
 from sos.raft.messages import (
     App,
     Append,
@@ -57,10 +58,8 @@ ALL: tuple[Message, ...] = (
 A_NODE, A2_NODE, B_NODE = "a@00000000000000aa", "a@00000000000000ab", "b@00000000000000bb"
 MEMBERS = MemberList(
     members=(
-        RaftMember(
-            node="a@00000000000000aa", address="10.0.0.1:9100", blob_address="10.0.0.1:9101"
-        ),
-        RaftMember(node="b-1@00000000000000bb", address="[::1]:9100", leaving=True),
+        Member(node="a@00000000000000aa", address="10.0.0.1:9100", blob_address="10.0.0.1:9101"),
+        Member(node="b-1@00000000000000bb", address="[::1]:9100", leaving=True),
     ),
 )
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 import pytest
 
+from sos.catalog.schema.model import Member
 from sos.raft.api import LogDetached
 from sos.raft.election import PreVoteRound, grants_pre_vote
 from sos.raft.follower import (
@@ -16,7 +17,7 @@ from sos.raft.follower import (
     WouldTruncateCommitted,
     check_append,
 )
-from sos.raft.member_list import ChangeRefusal, ListHistory, MemberList, RaftMember, check_change
+from sos.raft.member_list import ChangeRefusal, ListHistory, MemberList, check_change
 from sos.raft.messages import Append
 from sos.raft.read_index import LocalBarrier, ReadIndexRequests, ReadRounds
 from sos.raft.snapshot import (
@@ -74,8 +75,8 @@ def test_only_a_conflicting_entry_truncates(message: Append, verdict: Verdict) -
     assert check_append(LOG, 12, message) == verdict
 
 
-A, B, C, D = (RaftMember(node=f"{name}@{0:016x}", address="x") for name in "abcd")
-B2 = RaftMember(node=f"b@{1:016x}", address="x")
+A, B, C, D = (Member(node=f"{name}@{0:016x}", address="x") for name in "abcd")
+B2 = Member(node=f"b@{1:016x}", address="x")
 ABC = MemberList(members=(A, B, C))
 
 
@@ -87,7 +88,7 @@ def _check(proposed: MemberList, *, own: bool = True, last: bool = True) -> Chan
 
 def test_one_member_at_a_time() -> None:
     """P10: lists that differ by one member have overlapping quorums."""
-    leaving = RaftMember(node=B.node, address="x", leaving=True)
+    leaving = Member(node=B.node, address="x", leaving=True)
 
     assert _check(ABC.with_member(D)) is None
     assert _check(ABC.without(C.node)) is None

@@ -6,8 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sos.catalog.placement import Placement
+from sos.catalog.schema.model import Member
 from sos.catalog.schema.placement import NodePlacement, PlacementPolicy
-from sos.raft.member_list import RaftMember
 from sos.workers.repair.messages import Conditions
 from sos.workers.repair.plan import Planner
 
@@ -23,7 +23,7 @@ def cluster_of(*, out=(), leaving=(), zones=6, replicas=3):
         for number, node in enumerate(NODES)
     )
     members = [
-        RaftMember(node=node, address="", blob_address="", s3_address="", leaving=node in leaving)
+        Member(node=node, address="", blob_address="", s3_address="", leaving=node in leaving)
         for node in NODES
     ]
     return PlacementPolicy(replicas=replicas, nodes=entries), members

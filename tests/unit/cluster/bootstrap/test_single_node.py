@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from sos.catalog.schema.model import Member
 from sos.cluster.bootstrap import single_node
 from sos.config.loader import load
-from sos.raft.member_list import MemberList, RaftMember
+from sos.raft.member_list import MemberList
 
 KEY = {"SOS_CLUSTER_KEY": "k" * 32}
 OWN = {"listen": "10.0.0.1:7000"}
@@ -44,7 +45,7 @@ def test_a_command_line_that_could_form_a_new_cluster_gets_a_warning(
 ) -> None:
     config = load({"data": "/tmp/x", "name": "n1", **flags}, environment=KEY, cores=2)
     members = tuple(
-        RaftMember(node=f"{name}@{'0' * 16}", address=f"10.0.0.{name[1:]}:7000", blob_address="")
+        Member(node=f"{name}@{'0' * 16}", address=f"10.0.0.{name[1:]}:7000", blob_address="")
         for name in names.split()
     )
     warnings = single_node.warnings(config.node, MemberList(members=members))

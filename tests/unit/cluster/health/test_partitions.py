@@ -6,14 +6,13 @@ import pytest
 
 from sos.base.clock import ManualClock
 from sos.base.packing import pack
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import Member, NodeId
 from sos.cluster import messages
 from sos.cluster.messages import ConnectivityReport
 from sos.cluster.monitors.partitions import PartitionDetector
-from sos.raft.member_list import RaftMember
 
 _MEMBERS = [
-    RaftMember(
+    Member(
         node=f"n{number}@{number:016x}",
         address=f"10.0.0.{number}:7000",
         blob_address=f"10.0.0.{number}:7001",

@@ -11,7 +11,7 @@ import pytest
 
 from sos.catalog.census import Census, Departure
 from sos.catalog.schema import model
-from sos.catalog.schema.model import NodeId, Removal
+from sos.catalog.schema.model import Member, NodeId, Removal
 from sos.catalog.schema.placement import write_quorum
 from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership.addresses import misplaced, moved
@@ -27,16 +27,16 @@ from sos.cluster.membership.promotion import (
 )
 from sos.cluster.membership.requests import ChangeRequests
 from sos.cluster.membership.rules import evaluate_change
-from sos.raft.member_list import MemberList, RaftMember
+from sos.raft.member_list import MemberList
 
 
 def _node(name: str) -> NodeId:
     return NodeId(f"{name}@{name.encode().hex():0>16}")
 
 
-def _member(name: str, *, leaving: bool = False) -> RaftMember:
+def _member(name: str, *, leaving: bool = False) -> Member:
     number = int(name[1:])
-    return RaftMember(
+    return Member(
         node=_node(name),
         address=f"10.0.0.{number}:7000",
         blob_address=f"10.0.0.{number}:7001",

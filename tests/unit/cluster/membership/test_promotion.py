@@ -8,7 +8,7 @@ import pytest
 
 from sos.base.clock import ManualClock
 from sos.base.packing import pack, unpack
-from sos.catalog.schema.model import NodeId, Removal
+from sos.catalog.schema.model import Member, NodeId, Removal
 from sos.cluster import messages
 from sos.cluster.join_candidates import JoinCandidate, JoinCandidates
 from sos.cluster.membership.promotion import (
@@ -19,18 +19,18 @@ from sos.cluster.membership.promotion import (
     next_step,
     warnings,
 )
-from sos.raft.member_list import MemberList, RaftMember
+from sos.raft.member_list import MemberList
 
 
 def _node(name: str, incarnation: int = 0) -> NodeId:
     return NodeId(f"{name}@{incarnation:016x}")
 
 
-def _member(name: str, incarnation: int = 0, *, leaving: bool = False) -> RaftMember:
-    return RaftMember(node=_node(name, incarnation), address=f"{name}:9300", leaving=leaving)
+def _member(name: str, incarnation: int = 0, *, leaving: bool = False) -> Member:
+    return Member(node=_node(name, incarnation), address=f"{name}:9300", leaving=leaving)
 
 
-def _list(*members: RaftMember) -> MemberList:
+def _list(*members: Member) -> MemberList:
     return MemberList(members=tuple(sorted(members, key=lambda member: member.node)))
 
 

@@ -7,11 +7,12 @@ import pytest
 from sos.base.limits import MIB
 from sos.catalog.census import Census, CensusMember, Scope, Tally, estimate_room
 from sos.catalog.schema.holder_sets import HolderSet
+from sos.catalog.schema.model import Member
 from sos.cluster.health.capacity_types import MoveProgress
 from sos.cluster.membership.change_types import Action, Change, ChangeState
 from sos.cluster.membership.promotion import LeaderView, ProposeList
 from sos.cluster.membership.rules import evaluate_change
-from sos.raft.member_list import MemberList, RaftMember
+from sos.raft.member_list import MemberList
 
 REMOVE = Change(action=Action.REMOVE, name="n5")
 ADD = Change(action=Action.ADD, name="n5", address="10.0.0.5:7000")
@@ -34,7 +35,7 @@ def situation(
 ):
     """Return five members, of which n5 may be leaving."""
     members = tuple(
-        RaftMember(
+        Member(
             node=node(number),
             address=f"10.0.0.{number}:7000",
             blob_address=f"10.0.0.{number}:7001",

@@ -9,17 +9,17 @@ import pytest
 
 from sos.base.errors import StartRefused
 from sos.catalog.schema.codec import decode_member_list
-from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.model import Member, NodeId
 from sos.cli import recover
 from sos.cli.options import CommandFailed
 from sos.cli.recover import next_steps
 from sos.cluster.recovery.force_recover import Survey, plan
 from sos.cluster.recovery.salvage import Salvage, SalvageMode
 from sos.raft.epochs import next_epoch
-from sos.raft.member_list import ChangeRefusal, ListHistory, MemberList, RaftMember, check_change
+from sos.raft.member_list import ChangeRefusal, ListHistory, MemberList, check_change
 from sos.raft.messages import MessageRefused, decode_members, encode_members
 
-MEMBERS = tuple(RaftMember(node=f"{name}@{0:016x}", address=f"{name}:1") for name in "abcde")
+MEMBERS = tuple(Member(node=f"{name}@{0:016x}", address=f"{name}:1") for name in "abcde")
 A, B, C, D, E = MEMBERS
 ALL = MemberList(members=MEMBERS)
 
