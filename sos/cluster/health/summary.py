@@ -31,9 +31,12 @@ def health_of(status: ClusterStatus) -> Health:
 
 
 def _may_lack_replicas(status: ClusterStatus) -> bool:
-    """With a number of replicas, all members can be in sync while blobs lack replicas."""
+    """All members can be in sync while blobs lack replicas or zones, or are not counted."""
     replication = status.replication
     if replication is None:
         return False
-    is_unknown = replication.number is not None and replication.under_replicated_blobs is None
+    if replication.number is not None:
+        is_unknown = replication.under_replicated_blobs is None
+    else:  # A single node does not wait for its comparison.
+        is_unknown = status.blobs_at_risk is None and len(status.members) > 1
     return is_unknown or replication.needs_repair

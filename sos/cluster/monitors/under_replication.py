@@ -54,14 +54,14 @@ class UnderReplicationMonitor:
         self.reset()
 
     def reset(self) -> None:
-        self.latest = Census()  # It may be stale, so it proves nothing.
+        self._latest = Census()  # It may be stale, so it proves nothing.
         self._begin(Scope(None, ()))
 
     def _begin(self, scope: Scope) -> None:
         self._job.cancel()
         self._scope = scope
-        self._counted_index = -1  # The applied index of ``latest``, or -1 for another scope.
-        self._current_at = -inf  # When ``latest`` was last known to be current.
+        self._counted_index = -1  # The applied index of ``_latest``, or -1 for another scope.
+        self._current_at = -inf  # When ``_latest`` was last known to be current.
         self._recount_at = -inf
         self._short_since = -inf  # Since when a blob has been under-replicated.
         self._has_overdue_replicas = False
@@ -72,7 +72,7 @@ class UnderReplicationMonitor:
         age_s = self._clock.monotonic() - self._current_at
         is_overdue = age_s > _OVERDUE_S + 3 * self._duration_s
         has_missed_loss = self._counted_index < self._store.loss_index
-        return Census() if is_overdue or has_missed_loss else self.latest
+        return Census() if is_overdue or has_missed_loss else self._latest
 
     @property
     def has_overdue_replicas(self) -> bool:
@@ -96,7 +96,8 @@ class UnderReplicationMonitor:
                 zone=self.zone_of(policy, view.node),
                 leaving=view.node in leaving,
                 is_out=policy.node(name_of(view.node)).is_out,
-                is_full=view.is_disk_low,
+                # Under full replication, room changes no count.
+                is_full=view.is_disk_low and policy.replicas is not None,
                 is_reachable=view.is_connected,
                 is_compared=self._is_compared(view),
             )
@@ -127,7 +128,7 @@ class UnderReplicationMonitor:
             }
             job = TakeCensus(scope, staying[to_remove], room_bytes)
         else:
-            self.latest.room.clear()  # Free space changes without a log entry.
+            self._latest.room.clear()  # Free space changes without a log entry.
         if index == self._counted_index and now - self._short_since > _LATE_REPLICA_S:
             self._has_overdue_replicas = True
         if (index != self._counted_index or job.to_remove) and now >= self._recount_at:
@@ -146,7 +147,7 @@ class UnderReplicationMonitor:
         now = self._current_at = self._clock.monotonic()
         if self._counted_index < self._store.loss_index:
             self._short_since = -inf  # A lost replica is not a late one.
-        self.latest, self._counted_index = counted.census, counted.applied_index
+        self._latest, self._counted_index = counted.census, counted.applied_index
         # Under steady writes some blob is always short, but the oldest of them keeps changing.
         before = [at for at, index in self._index_samples if index < counted.short_from_index]
         since = max([min(self._short_since, now), *before])
