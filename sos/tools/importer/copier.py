@@ -33,6 +33,7 @@ from sos.tools.transfer.s3_client import Download
 from sos.tools.transfer.s3_replies import S3ClientError, S3Refused
 from sos.tools.transfer.version_copier import Result, VersionChain, VersionCopier
 
+_BATCHES_MAX: Final = 2
 _STREAMS_MAX: Final = 8
 # After this many versions in a row have used up their retries, the source counts as down.
 _OUTAGES_MAX: Final = 16
@@ -87,7 +88,7 @@ class VersionImport:
 
     async def run(self) -> None:
         """Raises: SourceDown, SosError without a master key, and the ingest client's errors."""
-        await self._copier.run(self._pending_keys(), self._copy_key)
+        await self._copier.run(self._pending_keys(), self._copy_key, batches_max=_BATCHES_MAX)
         if self._gone.count:
             gone = self._gone.describe("version")
             self._report.note(f"during the run, the source deleted or overwrote {gone}")

@@ -51,6 +51,7 @@ from sos.tools.transfer.ingest_client import Body, IngestClient
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.version_copier import Result, VersionChain, VersionCopier
 
+_BATCHES_MAX: Final = 4
 _STREAMS_MAX: Final = 4
 # Small bodies are read in batches, because neighbours in a pack share one request.
 _READS_MAX: Final = 4
@@ -118,7 +119,9 @@ class VersionRestore:
             self._ingest, self._rows, self._source, self._into
         )
         async with self._reader.serving(parallel=_READS_MAX, count_max=_READ_BODIES_MAX):
-            await self._copier.run(self._pending_keys(prefix), self._copy_key)
+            await self._copier.run(
+                self._pending_keys(prefix), self._copy_key, batches_max=_BATCHES_MAX
+            )
 
     # --- comparing --------------------------------------------------------------------------------
     async def _pending_keys(self, prefix: str) -> AsyncIterator[_Key]:

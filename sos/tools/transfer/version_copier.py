@@ -19,7 +19,6 @@ _Key = TypeVar("_Key")
 
 # Keys in progress. Most wait for their batch, each with a body of up to ``WHOLE_BYTES_MAX``.
 _KEYS_MAX: Final = 256
-_BATCHES_MAX: Final = 2
 
 
 class Result(Enum):
@@ -61,9 +60,16 @@ class VersionCopier:
         self._batcher = Batcher(self._send)
 
     async def run(
-        self, keys: AsyncIterable[_Key], copy_key: Callable[[_Key], Awaitable[None]]
+        self,
+        keys: AsyncIterable[_Key],
+        copy_key: Callable[[_Key], Awaitable[None]],
+        *,
+        batches_max: int,
     ) -> None:
-        """Copy distinct keys concurrently. The first error cancels the rest, and is raised."""
+        """Copy distinct keys concurrently. The first error cancels the rest, and is raised.
+
+        ``batches_max`` requests with small bodies run at once.
+        """
         slots = asyncio.Semaphore(_KEYS_MAX)
 
         async def copy(key: _Key) -> None:
@@ -71,7 +77,7 @@ class VersionCopier:
             slots.release()
 
         async with (
-            self._batcher.serving(parallel=_BATCHES_MAX, count_max=_KEYS_MAX // _BATCHES_MAX),
+            self._batcher.serving(parallel=batches_max, count_max=_KEYS_MAX // batches_max),
             task_group() as tasks,
         ):
             async for key in keys:

@@ -51,7 +51,7 @@ async def copy_all(ingest, failures):
         for origin in ORIGINS:
             await chain.append(origin, partial(copy, key, origin))
 
-    await copier.run(keys(), copy_key)
+    await copier.run(keys(), copy_key, batches_max=2)
 
 
 def test_keys_share_requests_and_only_a_failure_holds_back_newer_versions():
