@@ -6,19 +6,21 @@ which serve S3. To follow a PUT or a GET, start with docs/internals/request-path
 The packages are listed by layer, highest first. A package imports only from lower layers, and
 packages that share a number do not import each other. ``lint-imports`` enforces both rules.
 
-12  ``cli``      The ``sos`` command line.
-12  ``client``   The public wrapper of a boto3 client, for transactions and the change feed.
-12  ``testing``  The public ``Cluster`` for users' tests, and the pytest plugin.
-11  ``tools``    ``sos prove`` and ``sos verify``.
-10  ``node``     The supervisor, core and gateway processes, and their wiring.
- 9  ``cluster``  The core's logic: formation, membership, health, recovery and job scheduling.
+16  ``cli``      The ``sos`` command line.
+16  ``client``   The public wrapper of a boto3 client, for transactions and the change feed.
+16  ``testing``  The public ``Cluster`` for users' tests, and the pytest plugin.
+15  ``tools``    Backup, restore, import, prove, bench and verify, which run outside a node.
+14  ``node``     The supervisor, core and gateway processes, and their wiring.
+13  ``console``  The web console and its HTTP API.
+12  ``admin``    The admin port and its client.
+11  ``s3``       The S3 API: HTTP, authentication, authorization, routing and handlers.
+10  ``cluster``  The core's logic: formation, membership, health, recovery and job scheduling.
  9  ``workers``  A gateway's background jobs: resync, scrub, garbage collection and lifecycle.
- 8  ``s3``       The S3 API: HTTP, authentication, authorization, routing and handlers.
- 8  ``admin``    The admin port and its client.
- 7  ``service``  Bucket, object and multipart operations, on top of the catalog and the blob store.
- 6  ``raft``     Consensus on a log of opaque commands.
- 6  ``link``     The Unix socket between a gateway and its core.
- 6  ``blob``     Immutable blobs: local storage, replication and verified reads.
+ 8  ``service``  Bucket, object and multipart operations, on top of the catalog and the blob store.
+ 7  ``raft``     Consensus on a log of opaque commands.
+ 7  ``link``     The Unix socket between a gateway and its core.
+ 7  ``blob``     Immutable blobs: local storage, replication and verified reads.
+ 6  ``peer``     Authenticated connections between nodes.
  5  ``catalog``  The replicated state machine: its schema, its rules and its LMDB store.
  4  ``config``   Settings from flags, the environment and the TOML file.
  3  ``net``      Addresses, listeners, name resolution and TLS.

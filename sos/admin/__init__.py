@@ -1,4 +1,4 @@
-"""The admin port: health probes, status, metrics, access keys, member changes and scrubs.
+"""The admin port: health probes, status, metrics, and the operator's commands.
 
 Read ``routes`` first: it declares every route. In the admin process, a request passes through
 ``http_server`` (aiohttp, and the limits that protect Raft's event loop). ``channel`` carries it to

@@ -2,6 +2,5 @@
 
 Read ``reconciler`` first. It runs on the leader, collects a view of the cluster, and executes the
 step that ``promotion`` and ``rules`` choose. ``discovery`` finds the nodes that want to join, and
-``decommission`` and ``removal_check`` keep a removal from losing blobs. See
-docs/internals/membership.md.
+``removal_check`` keeps a removal from losing blobs. See docs/internals/membership.md.
 """
