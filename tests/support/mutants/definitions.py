@@ -177,10 +177,7 @@ MUTANTS: Final = (
         edits=[
             Edit(
                 "CatalogClient.read",
-                """
-                ANY_name = self._barrier()
-                barrier = ...
-                """,
+                "barrier = await self._barrier()",
                 'barrier = __import__("types").SimpleNamespace(generation=0, index=0)',
             )
         ],

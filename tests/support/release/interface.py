@@ -188,7 +188,7 @@ def source_facts(tree, _directory):
     for file in (tree / "sos").rglob("*.py"):
         text = file.read_text()
         events = re.findall(r'\.(?:debug|info|warning|error)\(\s*f?"([^" ]+\.[^" ]+)"', text)
-        for assignment in re.findall(r"\bevent = .*", text):
+        for assignment in re.findall(r"(?:\bevent = |\bfailure_event=).*", text):
             events += re.findall(r'"(\w+\.[\w.]+)"', assignment)
         yield from (f"event {re.sub(r'{.*}', '*', event)}" for event in events)
         codes = re.findall(r"^\s*EXIT_\w+(?:: \S+)? = (\d+)", text, re.MULTILINE)
