@@ -115,7 +115,7 @@ def test_hung_resync_causes_a_warning(run: Run, monkeypatch: pytest.MonkeyPatch)
         await asyncio.Event().wait()
 
     with monkeypatch.context() as patch:
-        patch.setattr("sos.workers.repair.resync.Resync.run", hang)
+        patch.setattr("sos.workers.repair.ranges.RangeWalk.run", hang)
         run.until(lambda: any(f"resync of {away.name} has not moved" in w for w in warnings(other)))
 
     away.kill()
