@@ -274,7 +274,7 @@ def test_full_members_need_not_fetch_a_blob_that_has_a_quorum(
     run.put("second", _BLOB_BYTES)
     cluster.world.run_for(3.0)
     free_bytes |= dict.fromkeys(cluster.machines, _LOW_BYTES)
-    leader.storage.disk.lose_file(_file_of(leader, 0))
+    leader.disk.lose_file(_file_of(leader, 0))
     other.disk.lose_file(_file_of(other, 1 if is_quorum else 0))
     cluster.add("n4", "10.0.0.4")
     old.is_leaving = True

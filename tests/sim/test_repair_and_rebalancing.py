@@ -1,6 +1,7 @@
 """Repair and rebalancing on five simulated nodes with two replicas of each blob."""
 
 import asyncio
+from contextlib import closing
 from dataclasses import replace
 
 import pytest
@@ -13,11 +14,13 @@ from sos.catalog.schema.placement import SetAwayTime
 from sos.catalog.schema.rebalancing import RecordRebalance
 from sos.catalog.store.rebalancing import current_pass
 from sos.service.requests import ObjectRef, PutRequest
+from sos.workers.pull_protocol import Outcomes, Pulled
 from sos.workers.resync_pull import Puller
 from tests.support.node_sim.clients import BUCKET, Body, body_of
 from tests.support.node_sim.cluster import ACCESS_KEY
 from tests.support.node_sim.placement_faults import PlacedCluster
 from tests.support.node_sim.schedule import capturing_logs
+from tests.support.node_sim.status import status
 
 KEY = AccessKeyId(ACCESS_KEY)
 
@@ -187,3 +190,32 @@ def test_stuck_member_blocks_no_repair_and_others_take_its_share(cluster, monkey
     cluster.world.run_for(2.0)
     assert 0 < short_count() < affected_count / 2
     cluster.wait(lambda: not short_count())
+
+
+def test_status_is_degraded_until_blobs_are_in_both_zones(monkeypatch):
+    cluster = Scenario(1, nodes=3, zones=2)
+    alone = cluster.machines["n2"]
+
+    async def failing_pull(_, blobs, **__):
+        yield Outcomes([Pulled(blob, is_here=False) for blob in blobs])
+
+    def all_report(health, blobs):
+        return cluster.is_whole() and all(
+            (now["health"], now["replication"]["blobs_short_of_zones"]) == (health, blobs)
+            and all(row["in_sync"] for row in now["members"])
+            for now in map(status, cluster.machines.values())
+        )
+
+    with closing(cluster), capturing_logs(cluster):
+        cluster.start()
+        cluster.set_replicas(2)
+        cluster.wait(lambda: all_report("healthy", 0))
+        cluster.ask(lambda cases, session: cases.buckets.create(session, KEY, BUCKET))
+        alone.kill()
+        cluster.wait(lambda: cluster.leader() is not None)
+        cluster.put(1)
+        with monkeypatch.context() as without_repair:
+            without_repair.setattr(Puller, "pull", failing_pull)
+            alone.start()
+            cluster.wait(lambda: all_report("degraded", 1))
+        cluster.wait(lambda: all_report("healthy", 0))
