@@ -30,13 +30,15 @@ _REQUIRED_LAYERS = {
     range(68, 70): [_UNIT],
     range(70, 71): [_SIM],
     range(71, 72): [_SIM],
+    range(72, 74): [_UNIT],
+    range(74, 75): [_SIM],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 72)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 75)]
 
 
 @each_mutant

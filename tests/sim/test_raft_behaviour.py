@@ -807,7 +807,7 @@ def _with_old_segments() -> tuple[Bed, Host]:
 def test_an_io_error_of_compaction_stops_the_process() -> None:
     """P19: Raft must report a disk error, because the loop takes an OSError for a socket error."""
     _, leader = _with_old_segments()
-    leader.storage.disk.fail("unlink", 2, "eio")
+    leader.disk.fail("unlink", 2, "eio")
 
     with pytest.raises(FatalStop) as stop:
         _raft(leader).compact(leader.machine.durable_index)
