@@ -11,8 +11,8 @@ from collections.abc import Collection, Iterable, Sequence
 from itertools import accumulate
 
 from sos.base.node_id import name_of
-from sos.catalog.schema.model import Member, NodeId
-from sos.catalog.schema.placement import PlacementPolicy, write_quorum
+from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.placement import ListedMember, PlacementPolicy, write_quorum
 
 Holders = Collection[NodeId]
 
@@ -37,7 +37,7 @@ class Redundancy:
     def __init__(
         self,
         policy: PlacementPolicy,
-        members: Sequence[Member],
+        members: Sequence[ListedMember],
         *,
         reachable: Iterable[NodeId] | None = None,
         full: Iterable[NodeId] = (),

@@ -7,11 +7,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import Annotated, Final
+from typing import Annotated, Final, Protocol
 
 from sos.base.values import value
 from sos.catalog.schema.fields import Codec, number, refuse, text
-from sos.catalog.schema.model import Member
 
 AWAY_DEFAULT_S: Final = 600
 AWAY_MAX_S: Final = 365 * 24 * 3600
@@ -116,7 +115,17 @@ class SetNodeOut:
 PlacementCommand = SetReplicas | SetAwayTime | RecordCapacities | SetNodeOut
 
 
-def write_quorum(members: Sequence[Member], replicas: int | None) -> int:
+class ListedMember(Protocol):
+    """A member of the list, or its row in a census or a status."""
+
+    @property
+    def node(self) -> str: ...
+
+    @property
+    def leaving(self) -> bool: ...
+
+
+def write_quorum(members: Sequence[ListedMember], replicas: int | None) -> int:
     """Return how many non-leaving members must hold a new blob.
 
     That is a majority of ``replicas``, or all non-leaving members if those are fewer. With None it
