@@ -30,8 +30,7 @@ _REQUIRED_LAYERS = {
     range(68, 70): [_UNIT],
     range(70, 71): [_SIM],
     range(71, 72): [_SIM],
-    range(72, 74): [_UNIT],
-    range(74, 75): [_SIM],
+    range(72, 75): [_UNIT],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
