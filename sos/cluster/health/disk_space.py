@@ -81,12 +81,6 @@ class DiskSpaceMonitor:
         return sum(disk.total_bytes for disk in one_per_file_system(counted))
 
     @property
-    def blob_room_bytes(self) -> int:
-        """The space for new blobs on all disks, without their reserves."""
-        with_room = (disk for disk in self.disks() if disk.room_bytes)
-        return sum(disk.room_bytes for disk in one_per_file_system(with_room))
-
-    @property
     def is_tight(self) -> bool:
         """Whether the disk is low, or so close to it that large uploads reach the reserve.
 
