@@ -123,6 +123,7 @@ class _Attempt:
     rate: RecentRate
     compares: bool = False
     counts_as_comparison: bool = False  # Cleared if a newer comparison is requested meanwhile.
+    yields_to_repair: bool = False  # One repair runs before the next comparison.
     is_cancelled: bool = False
     ended_at: float = 0.0
     counts: Counts = field(default_factory=Counts)
@@ -291,11 +292,19 @@ class ResyncScheduler:
         has_restarted = member.inventory_generation != attempt.member.inventory_generation
         # A second loss must take priority at once.
         has_new_share = plan.policy.replicas and plan != attempt.plan and not attempt.compares
-        if (has_restarted or has_new_share) and not attempt.is_cancelled:
+        # A comparison can take hours, and copies nothing while the replica count is a number. It
+        # must start over, so it yields only to a new policy, such as a member that is marked out.
+        is_long = attempt.compares and attempt.reported_at - attempt.started_at >= _LONG_JOB_S
+        has_new_policy = plan.policy.replicas is not None and plan.policy != attempt.plan.policy
+        attempt.yields_to_repair = is_long and has_new_policy and member.backlog.is_due
+        is_outdated = has_restarted or has_new_share or attempt.yields_to_repair
+        if is_outdated and not attempt.is_cancelled:
             attempt.is_cancelled = True
             state.job.cancel()
 
     def _needs_comparison(self, state: _ResyncState, now: float) -> bool:
+        if state.attempt.yields_to_repair:
+            return False
         return state.comparison is None or now - state.comparison.ended_at >= self._compare_period_s
 
     def _is_due(self, member: MemberView, state: _ResyncState, now: float) -> bool:

@@ -9,7 +9,7 @@ import pytest
 
 from sos.base.clock import ManualClock
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.placement import PlacementPolicy
+from sos.catalog.schema.placement import NodePlacement, PlacementPolicy
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.health.status_types import ResyncProgress
 from sos.cluster.schedulers.log_holds import LogHolds
@@ -465,6 +465,27 @@ def test_others_stand_in_for_a_failing_member_and_a_new_plan_restarts_them():
     harness.plan = Plan(policy=PlacementPolicy(replicas=3))
     harness.update(*members)
     assert len(harness.gateway.cancelled) == 2
+
+
+def test_a_long_comparison_yields_once_to_the_repair_of_a_member_that_is_out():
+    harness = Harness(replicas=2)
+    harness.update(BACK)
+    harness.update(missing(0), after_s=600)
+    harness.gateway.report(Counts(examined=10_000_000))
+    harness.update(missing(0))
+    assert not harness.gateway.cancelled
+
+    out = NodePlacement(name="n1", is_out=True)
+    harness.plan = Plan(policy=PlacementPolicy(replicas=2, nodes=(out,)))
+    harness.update(missing(0))
+    assert harness.gateway.cancelled
+    harness.gateway.fail("cancelled")
+    harness.update(missing(0), after_s=1)
+    harness.finish(blobs_total=1, blobs_done=1)
+    assert not harness.scheduler.is_compared(BACK)
+    harness.update(missing(0), after_s=1)
+
+    assert [job["full"] for job in harness.started] == [True, False, True]
 
 
 # --- Log holds for snapshot transfers -------------------------------------------------------------
