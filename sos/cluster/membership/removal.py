@@ -191,16 +191,22 @@ def _loss_verdict(member: Member, lost: int, situation: LeaderView) -> Verdict |
     do = "mount the disk" if node in situation.connected else f"start {name} with the disk"
     if member.leaving:  # A leaving member is not compared, so its files would stay unlisted.
         do += f", cancel the removal with `sos member add {name}={member.address}`"
+    cause = "a disk went" if node in situation.disk_broken else "a disk may have gone"
     text = (
-        f"{count} blobs may be only on {name}, where a disk went missing or failed: {do}, and "
+        f"{count} blobs may be only on {name}, where {cause} missing or failed: {do}, and "
         f"repeat this; if the disk is lost for good, repeat this with `--lost {count}`"
     )
     return replace(refused(text), step=Wait(reason=text))
 
 
 def _on_broken_disk(node: NodeId, situation: LeaderView) -> int:
-    """Return how many blobs may be only on a broken disk. The catalog lists no holder for them."""
-    return (situation.census.lost or 0) if node in situation.disk_broken else 0
+    """Return how many blobs may be only on a broken disk. The catalog lists no holder for them.
+
+    An unreachable member may have reported the disk only to an earlier leader. Under full
+    replication, one member's disk does not explain a lost blob.
+    """
+    is_unknown = situation.replicas is not None and node not in situation.connected
+    return (situation.census.lost or 0) if is_unknown or node in situation.disk_broken else 0
 
 
 def _sole_holder_verdict(member: Member, lost: int, situation: LeaderView) -> Verdict | None:

@@ -137,7 +137,9 @@ def test_blobs_that_may_be_on_a_missing_disk_need_consent(replicas, is_leaving, 
     assert "`--lost 7`" in evaluate_change(REMOVE, broken).answer.reason
     assert not proceeds(replace(broken, census=Census()), lost=7)
     assert proceeds(broken, lost=7)
-    assert proceeds(sound, lost=0)
+    # A new leader has seen no report of a stopped member's disks.
+    assert proceeds(sound, lost=0) == (replicas is None or not down)
+    assert proceeds(sound, lost=7)
 
 
 def test_replicas_of_a_member_that_is_out_do_not_count():
