@@ -86,8 +86,8 @@ def _measure_loss(figures: Figures, cluster: Cluster) -> None:
     leader = cluster.leader()
     lost = next(node for node in cluster.nodes if node is not leader)
     survivors = [node for node in cluster.nodes if node is not lost]
-    sent, examined = "sos_resync_sent_bytes_total", "sos_repair_examined_blobs_total"
-    sent_before, examined_before = _read(survivors, sent), sum(_read(survivors, examined))
+    sent = "sos_resync_sent_bytes_total"
+    sent_before = _read(survivors, sent)
     affected = replicas_by_name(leader)[lost.name]
     set_repair_after(leader, 2)
     lost.kill()
@@ -96,8 +96,6 @@ def _measure_loss(figures: Figures, cluster: Cluster) -> None:
     cluster.wait(lambda: is_repaired(leader), "the replicas are restored", deadline_s=_WAIT_S)
     figures.add("lost node: repair time", time.perf_counter() - began_s, "s")
     figures.add("lost node: blobs affected", affected, "")
-    rows = sum(_read(survivors, examined)) - examined_before
-    figures.add("lost node: rows that the leader read / blobs affected", rows / affected, "x")
     sent_bytes = [now - then for now, then in zip(_read(survivors, sent), sent_before, strict=True)]
     for rank, size_bytes in enumerate(sorted(sent_bytes, reverse=True), 1):
         figures.add(f"lost node: sent by survivor {rank}", size_bytes / MIB, "MiB")

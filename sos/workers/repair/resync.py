@@ -39,7 +39,7 @@ class Resync:
         self._access = access
         self._orders = orders
         self._examined = metrics.counter(
-            "sos_repair_examined_blobs", "Blob records that this node read as the leader to repair"
+            "sos_repair_examined_blobs", "Blobs that this node, as the leader, had members repair"
         )
 
     async def run(self, job: ResyncMember, report: Report[Counts]) -> Counts:
@@ -81,8 +81,7 @@ class Resync:
             expected = done + Counts(blobs_total=blobs, bytes_total=size_bytes)
             for each in orders:
                 done += await self._orders.send(job.node, each, note)
-        if job.node == self._orders.self_id:
-            self._examined.add(done.blobs_total)
+        self._examined.add(done.blobs_total)
         return done
 
     async def _rounds(
