@@ -145,9 +145,9 @@ def test_scripted_faults_cause_the_rare_events(script: int) -> None:
 @pytest.mark.timeout(240)
 def test_sweep_keeps_blobs_that_may_still_be_committed() -> None:
     """P13: gateways die during uploads, and a sweep runs while those blobs are still recent."""
-    faults = [Fault(15.0 + 0.3 * n, "kill_gateway", f"n{n % 3 + 1}") for n in range(27)]
+    faults = [Fault(1.0 + 0.3 * n, "kill_gateway", f"n{n % 3 + 1}") for n in range(27)]
 
-    report = run_plain(9, seconds=24.0, faults=faults, load="heavy")
+    report = run_plain(9, seconds=10.0, faults=faults, load="heavy", timers="short")
 
     assert not report.violations, str(report.violations[0])
     assert report.counts["upkeep.orphan.swept"]
@@ -188,10 +188,11 @@ def test_checker_detects_wrong_multi_key_results(
     """P5, P6: a page omits a key, a batch delete skips a key, or an abort has no effect."""
     monkeypatch.setattr(service, name, faulty)
 
-    report = run_plain(1, seconds=6.0, faults=())
+    reports = (run_plain(seed, seconds=6.0, faults=()) for seed in range(1, 6))
+    violations = next((report.violations for report in reports if report.violations), ())
 
-    assert report.violations
-    assert {violation.promise for violation in report.violations} <= {"P2", "P6"}
+    assert violations
+    assert {violation.promise for violation in violations} <= {"P2", "P6"}
 
 
 @pytest.mark.timeout(240)

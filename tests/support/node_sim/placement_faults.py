@@ -314,7 +314,8 @@ class PlacementInjector(Injector):
         cluster = self._cluster
         if self._destroys != "disks" or machine is cluster.changing or not cluster.is_serving():
             return False
-        others = cluster.watch.staying() - {machine.node_id}
+        others = {one.node_id for one in cluster.machines.values() if one is not machine}
+        others &= cluster.watch.staying()
         voters = [one for one in cluster.watch.members if one.is_voter and one.node in others]
         if any(one.is_leaving and one is not machine for one in cluster.machines.values()):
             voters = voters[1:]
