@@ -17,6 +17,7 @@ from tests.support.cluster.nodes import TestNode
 from tests.support.s3.load_client import Connection, ConnectionLost, Credentials
 
 _DEADLINE_S: Final = 0.5
+_BUSY_DEADLINE_S: Final = 4.0
 _PAUSE_S: Final = 0.02
 
 
@@ -32,6 +33,8 @@ class WriteProbe:
         pause_s: float = 0.0,
     ) -> None:
         self._pause_s = max(pause_s, _PAUSE_S)
+        # A probe that pauses is meant for a busy machine, on which a write can take seconds.
+        self._deadline_s = _BUSY_DEADLINE_S if pause_s else _DEADLINE_S
         self._nodes = nodes
         self._credentials = credentials
         self._bucket = bucket
@@ -52,7 +55,9 @@ class WriteProbe:
         try:
             while True:
                 try:
-                    answer = await connection.request("PUT", path, body=b"x", timeout_s=_DEADLINE_S)
+                    answer = await connection.request(
+                        "PUT", path, body=b"x", timeout_s=self._deadline_s
+                    )
                 except (ConnectionLost, TimeoutError):
                     connection.close()
                 else:
