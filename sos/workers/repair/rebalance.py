@@ -188,8 +188,19 @@ class Rebalancer:
         return self.tally
 
     async def _restart(self, state: RebalancePass, *, after: bytes) -> None:
-        fresh = RebalancePass(revision=state.revision, joined_index=state.joined_index, after=after)
-        await self._record(fresh)
+        """Begin the pass again above ``after``. The blobs up to there count as done."""
+        position = after
+        done = self._access.peek(View.counters).blob_count if after else 0
+        while done > 0:
+            page = self._access.peek(partial(View.blob_ids, after=position, limit=ROWS))
+            done -= len(page)
+            if len(page) < ROWS:
+                break
+            position = page[-1]
+            await asyncio.sleep(PAGE_PAUSE_S)
+        await self._record(
+            replace(state, after=after, blobs_done=max(done, 0), bytes_moved=0, has_skipped=False)
+        )
 
     async def _record(self, state: RebalancePass) -> None:
         await self._access.propose(RecordRebalance(state=state))
