@@ -91,7 +91,7 @@ def _lost_node(home: Path, tree: Path, count: int) -> dict[str, float]:
 
 
 def _wiped_node(home: Path, tree: Path, count: int) -> dict[str, float]:
-    with Cluster(home, flags=["--test-wiped-away-s", "1"]) as cluster:
+    with Cluster(home, environment={"SOS_TEST_WIPED_AWAY_S": "1"}) as cluster:
         for node in cluster.nodes:
             node.program = tree
         cluster.start()
