@@ -241,7 +241,7 @@ def _member_table(rows: list[MemberStatus], *, is_narrow: bool) -> Table:
             row.address,
             "yes" if row.reachable else "NO",
             "yes" if row.in_sync else "no",
-            "?" if row.blobs_owed is None else str(row.blobs_owed),
+            "?" if row.blobs_missing is None else str(row.blobs_missing),
             "" if row.eta_s is None else f"{row.eta_s:.0f} s",
             _free_space(row),
             "?" if row.applied_index is None else str(row.applied_index),

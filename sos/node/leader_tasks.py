@@ -10,7 +10,7 @@ from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.telemetry import log
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.commands import EndHold, RaiseLevel, RaiseSweepFloor
+from sos.catalog.schema.commands import EndHold, RaiseGcWatermark, RaiseLevel
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.placement import RecordCapacities, SetNodeOut
 from sos.cluster import messages
@@ -26,7 +26,7 @@ from sos.config.model import Config
 from sos.raft.epochs import count_of
 from sos.raft.messages import encode_members
 
-_Proposal = RaiseLevel | RaiseSweepFloor | EndHold | SetNodeOut | RecordCapacities
+_Proposal = RaiseLevel | RaiseGcWatermark | EndHold | SetNodeOut | RecordCapacities
 
 
 class LeaderTasks:
@@ -109,9 +109,9 @@ class LeaderTasks:
         if not member.raft.is_leader or watermark is None:
             return
         with member.store.view() as view:
-            if watermark <= view.sweep_floor():
+            if watermark <= view.gc_watermark():
                 return
-        self._propose(RaiseSweepFloor(floor_index=watermark))
+        self._propose(RaiseGcWatermark(watermark_index=watermark))
 
     def continue_deferred_releases(self) -> None:
         """On the leader, propose an entry without effect while the catalog has deferred work.
@@ -123,7 +123,7 @@ class LeaderTasks:
         if member.raft.is_leader:
             with member.store.view() as view:
                 if view.is_releasing() or view.backfill_position() is not None:
-                    self._propose(RaiseSweepFloor(floor_index=view.sweep_floor()))
+                    self._propose(RaiseGcWatermark(watermark_index=view.gc_watermark()))
 
     def transfer_before_compaction(self) -> bool:
         """Transfer leadership to a member with free space, which will keep applying entries.
@@ -181,7 +181,7 @@ class LeaderTasks:
             if (state := view.holder_index()) is None:
                 return
             if state.position is not None or view.discarded_lists():
-                no_op = RaiseSweepFloor(floor_index=view.sweep_floor())
+                no_op = RaiseGcWatermark(watermark_index=view.gc_watermark())
                 self._propose(no_op, then=self._follow_holder_index)
 
     def _transfer_if_disk_is_bad(self, own: DiskReport, views: list[MemberView]) -> None:

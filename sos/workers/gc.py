@@ -2,7 +2,7 @@
 
 Unlinking depends only on the local applied catalog. A blob whose last reference was dropped
 ("forgotten") is never referenced again, and an unreferenced blob below the GC watermark
-(``sweep_floor``) never will be. A backup's hold delays both. See docs/internals/blob-lifecycle.md,
+never will be. A backup's hold delays both. See docs/internals/blob-lifecycle.md,
 "Garbage collection".
 """
 
@@ -116,10 +116,10 @@ class GarbageCollector:
         The delay lets reads in progress finish or pin the blob.
         """
         now = self._clock.monotonic()
-        index, floor = self._access.peek(lambda view: (view.applied_index, view.sweep_floor()))
+        index, watermark = self._access.peek(lambda view: (view.applied_index, view.gc_watermark()))
         # The first sweep removes the blobs that were deleted below the watermark.
         if self._read_to is None:
-            self._read_to = ForgottenBlob(index=self._before_holds(floor), blob=BlobId(b""))
+            self._read_to = ForgottenBlob(index=self._before_holds(watermark), blob=BlobId(b""))
         if not self._applied or self._applied[-1][1] != index:
             self._applied.append((now, index))
         seen_by = now - self._unlink_delay_s
@@ -218,7 +218,7 @@ class GarbageCollector:
     def _needless(
         self, page: list[QuarantinedFile], absent: set[BlobId], view: View
     ) -> list[QuarantinedFile]:
-        limit = view.sweep_floor().to_bytes(_INDEX_BYTES, "big")
+        limit = view.gc_watermark().to_bytes(_INDEX_BYTES, "big")
         redundancy = self._members.redundancy(placement_policy(view))
         is_held = view.hold_index() is not None
         found = []
@@ -253,8 +253,8 @@ class GarbageCollector:
                 log.info("upkeep.orphan.swept", blob=blob.hex())
         if now < self._sweep_at_s or self._orphans:
             return
-        floor = self._access.peek(lambda view: view.sweep_floor())
-        if floor <= self._swept_floor:
+        watermark = self._access.peek(lambda view: view.gc_watermark())
+        if watermark <= self._swept_floor:
             return
         self._sweep_at_s = now + self._sweep_s
         if self._has_only_copy():
@@ -262,7 +262,7 @@ class GarbageCollector:
                 "upkeep.sweep.skipped", why="the quarantine has the only copy of some writes"
             )
             return
-        limit = floor.to_bytes(_INDEX_BYTES, "big")
+        limit = watermark.to_bytes(_INDEX_BYTES, "big")
         after: BlobId | None = None
         while True:
             page = await self._files.inventory(after, _PAGE)
@@ -273,7 +273,7 @@ class GarbageCollector:
             if len(page) < _PAGE or len(below) < len(page):
                 break
             after = page[-1]
-        self._swept_floor, self._sweep_at_s = floor, self._clock.monotonic() + self._sweep_s
+        self._swept_floor, self._sweep_at_s = watermark, self._clock.monotonic() + self._sweep_s
 
 
 def _unnamed(view: View, blobs: list[BlobId]) -> tuple[int, list[BlobId]]:

@@ -132,8 +132,8 @@ class ScrubProgress:
             if placement_policy(view).replicas is not None:
                 return self._indexed_bytes(view)
             copies = view.member_replicas(self._self_id)
-            owed = 0 if copies is None else copies.bytes_owed
-            return max(view.counters().blob_bytes - owed, 0)
+            missing = 0 if copies is None else copies.bytes_missing
+            return max(view.counters().blob_bytes - missing, 0)
 
         return self._access.peek(query)
 

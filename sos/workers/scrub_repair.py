@@ -191,7 +191,10 @@ class ScrubRepairer:
         """
         holders, after = self._scanned
         if view.lists_missing_replicas():
-            holders, page = None, [one.blob for one in view.owed(self._self_id, after, PAGE_ROWS)]
+            holders, page = (
+                None,
+                [one.blob for one in view.missing_replica_rows(self._self_id, after, PAGE_ROWS)],
+            )
         else:
             if holders is None or not after:
                 sets = [one.holders for one in islice(view.holder_sets(holders), PAGE_ROWS)]

@@ -58,7 +58,7 @@ def missing_on(catalog: CatalogClient, node: NodeId) -> AsyncIterator[BlobRecord
 
 
 def missing_page(view: View, *, node: NodeId, after: bytes, limit: int) -> list[BlobRecord]:
-    records = (view.blob_file(row.blob) for row in view.owed(node, after, limit))
+    records = (view.blob_file(row.blob) for row in view.missing_replica_rows(node, after, limit))
     return [record for record in records if record is not None]
 
 

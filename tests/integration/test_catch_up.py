@@ -110,7 +110,7 @@ def _gateway(node: TestNode) -> int | None:
 def test_killed_node_catches_up_on_log_and_blobs(cluster: Cluster) -> None:
     """P17: the node replays the log and then pulls every blob.
 
-    ``blobs_owed`` is null, never 0, until the inventory comparison has finished.
+    ``blobs_missing`` is null, never 0, until the inventory comparison has finished.
     """
     away, other = cluster.nodes[2], cluster.nodes[0]
     before = _write(other, "before")
@@ -154,7 +154,7 @@ def test_inventory_comparison_finds_unrecorded_missing_replicas(cluster: Cluster
     with catalog_view(other) as view:
         copies = view.member_replicas(node)
     assert copies is not None
-    assert copies.blobs_owed == 0  # The catalog is unaware of the deleted files.
+    assert copies.blobs_missing == 0  # The catalog is unaware of the deleted files.
     assert len(removed) >= 6
 
     cluster.start_node(away)

@@ -289,7 +289,7 @@ def test_corrupt_key_does_not_truncate_missing_replica_cleanup(tmp_path: Path) -
     """Otherwise only this member would keep the rest of the list, and its digest would differ."""
     store, log = CatalogStore.create(tmp_path, formation()), Log()
     run(store, log, create_bucket(), put("key", blob_body(1, NODES[:2])))
-    _corrupt_key(tmp_path, keys.owed_key(NODES[2], blob_id(1)), at=keys.PREFIX_BYTES + 1)
+    _corrupt_key(tmp_path, keys.missing_replica_key(NODES[2], blob_id(1)), at=keys.PREFIX_BYTES + 1)
 
     with closing(store), pytest.raises(FatalStop) as stopped:
         store.apply([log.payload(encode_members(formation(2).members))])

@@ -18,8 +18,8 @@ from sos.catalog.schema.commands import (
     DeleteEntry,
     DeleteObject,
     DeleteObjects,
+    RaiseGcWatermark,
     RaiseLevel,
-    RaiseSweepFloor,
     ReportHolders,
     RevokeAccessKey,
 )
@@ -126,7 +126,7 @@ commands: st.SearchStrategy[Command] = st.one_of(
         gained=some_blobs,
         lost=some_blobs,
     ),
-    st.builds(RaiseSweepFloor, floor_index=st.integers(min_value=0, max_value=2)),
+    st.builds(RaiseGcWatermark, watermark_index=st.integers(min_value=0, max_value=2)),
     st.builds(RaiseLevel),
     st.builds(
         CreateAccessKey, access_key=st.just(OTHER), secret_key=st.just("s"), created_ms=st.just(1)
@@ -169,11 +169,11 @@ def check_against_model(view: View, model: Model) -> None:
             len(data),
         )
     for node in NODES[:3]:
-        owed = {row.blob: row.size_bytes for row in view.owed(node, limit=1000)}
+        owed = {row.blob: row.size_bytes for row in view.missing_replica_rows(node, limit=1000)}
         assert owed == model.owed(node)
         copies = view.member_replicas(node)
         assert copies is not None
-        assert (copies.blobs_owed, copies.bytes_owed) == (len(owed), sum(owed.values()))
+        assert (copies.blobs_missing, copies.bytes_missing) == (len(owed), sum(owed.values()))
     forgotten = [(row.index, row.blob) for row in view.forgotten(limit=1000)]
     assert forgotten == sorted(model.forgotten)
     counters = view.counters()

@@ -57,8 +57,8 @@ from sos.catalog.schema.commands import (
     PutObjectAcl,
     PutObjectLock,
     PutObjectTags,
+    RaiseGcWatermark,
     RaiseLevel,
-    RaiseSweepFloor,
     RenewHold,
     ReportHolders,
     RequireTls,
@@ -687,7 +687,7 @@ commands: st.SearchStrategy[Command] = (
             DeleteBucket, access_key=access_keys, bucket=buckets, abandons_uploads=st.booleans()
         ),
         st.builds(ReportHolders, node=nodes, sequence=numbers, gained=many_blobs, lost=many_blobs),
-        st.builds(RaiseSweepFloor, floor_index=numbers),
+        st.builds(RaiseGcWatermark, watermark_index=numbers),
         st.builds(RaiseLevel),
         hold_and_pause_commands,
         delivery_commands,

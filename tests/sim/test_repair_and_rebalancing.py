@@ -8,7 +8,7 @@ import pytest
 
 from sos.blob.store.layout import blob_path
 from sos.catalog.placement import Placement
-from sos.catalog.schema.commands import RaiseSweepFloor
+from sos.catalog.schema.commands import RaiseGcWatermark
 from sos.catalog.schema.model import AccessKeyId, StoredHeaders
 from sos.catalog.schema.placement import SetAwayTime
 from sos.catalog.schema.rebalancing import RecordRebalance
@@ -102,7 +102,7 @@ def test_repair_waits_for_the_away_time_and_changes_only_affected_blobs(cluster)
 
 def test_new_leader_continues_the_pass_from_its_position(cluster):
     # The blobs that this test skips must be too old for the search for substitutes.
-    cluster.propose(RaiseSweepFloor(floor_index=cluster.leader().member.raft.applied_index))
+    cluster.propose(RaiseGcWatermark(watermark_index=cluster.leader().member.raft.applied_index))
     away, before = cluster.follower(), cluster.holders()
     away.kill()
     new = cluster.add("n6", "10.0.0.6")

@@ -47,7 +47,7 @@ def _missing_replicas(run: Run, machine: Machine) -> int:
     assert machine.store is not None
     with machine.store.view() as view:
         copies = view.member_replicas(machine.node_id)
-    return 0 if copies is None else copies.blobs_owed
+    return 0 if copies is None else copies.blobs_missing
 
 
 def test_stalled_follower_does_not_slow_down_writes(run: Run) -> None:
@@ -80,7 +80,7 @@ def test_member_that_is_late_with_every_replica_is_in_sync(run: Run) -> None:
         _put_s(run, f"steady-{world.now}")
         (view,) = (one for one in member_views(leader.member) if one.node == late.node_id)
         seen.append(
-            (view.blobs_owed > 0, leader.member.replication.resync_scheduler.is_in_sync(view))
+            (view.blobs_missing > 0, leader.member.replication.resync_scheduler.is_in_sync(view))
         )
 
     owes, in_sync = zip(*seen[10:], strict=True)

@@ -71,8 +71,8 @@ class _Totals:
     # The sums of the parts that should be counted and the stored counters, by the counter's key.
     part_bytes: Counter[bytes] = field(default_factory=Counter)
     part_counters: Counter[bytes] = field(default_factory=Counter)
-    owed: Counter[NodeId] = field(default_factory=Counter)
-    owed_bytes: Counter[NodeId] = field(default_factory=Counter)
+    missing: Counter[NodeId] = field(default_factory=Counter)
+    missing_bytes: Counter[NodeId] = field(default_factory=Counter)
     discarded_lists: frozenset[NodeId] = frozenset()
     copies: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
 
@@ -146,12 +146,12 @@ def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: byte
     elif table == keys.INLINE:
         count, _ = records.decode_inline(row_key, value)
         totals.counts += count * _blob_hash(row_key[keys.PREFIX_BYTES : keys.INLINE_KEY_BYTES])
-    elif table == keys.OWED:
+    elif table == keys.MISSING_REPLICA:
         return _take_missing_replica(transaction, totals, row_key, value)
     elif table == keys.MEMBER:
         node = NodeId(row_key[keys.PREFIX_BYTES :].decode())
         copies = records.decode_member(node, row_key, value)
-        totals.copies[node] = copies.blobs_owed, copies.bytes_owed
+        totals.copies[node] = copies.blobs_missing, copies.bytes_missing
     elif row_key == keys.DROPPING_KEY:  # This row sorts before the missing replicas.
         totals.discarded_lists = frozenset(records.decode_nodes(row_key, value))
     elif table == keys.SETTING:
@@ -170,11 +170,11 @@ def _take_missing_replica(
     transaction: Transaction, totals: _Totals, row_key: bytes, value: bytes
 ) -> str:
     node = NodeId(row_key[keys.PREFIX_BYTES : -17].decode())
-    size_bytes = records.decode_owed(row_key, value)
+    size_bytes = records.decode_missing_replica(row_key, value)
     if node in totals.discarded_lists:
         return ""
-    totals.owed[node] += 1
-    totals.owed_bytes[node] += size_bytes
+    totals.missing[node] += 1
+    totals.missing_bytes[node] += size_bytes
     if transaction.get(keys.blob_key(BlobId(row_key[-16:]))) is None:
         return "is listed as a missing replica, but the blob has no row"
     return ""
@@ -321,12 +321,12 @@ def _compare(totals: _Totals, state: CatalogState) -> list[str]:
                 f"{keys.describe(row_key)}: the parts give {found}, but the counter gives {kept}"
             )
     for node, (blobs, size_bytes) in totals.holders.missing_replicas().items():
-        totals.owed[node] += blobs
-        totals.owed_bytes[node] += size_bytes
-    for node in totals.copies.keys() | totals.owed.keys():
-        found_owed = totals.owed[node], totals.owed_bytes[node]
-        if found_owed != totals.copies.get(node, (0, 0)):
+        totals.missing[node] += blobs
+        totals.missing_bytes[node] += size_bytes
+    for node in totals.copies.keys() | totals.missing.keys():
+        found_missing = totals.missing[node], totals.missing_bytes[node]
+        if found_missing != totals.copies.get(node, (0, 0)):
             problems.append(
-                f"missing replicas of {node}: the rows give {found_owed}, unlike the counters"
+                f"missing replicas of {node}: the rows give {found_missing}, unlike the counters"
             )
     return problems + totals.holders.compare()

@@ -21,12 +21,12 @@ from sos.catalog.rules.view import (
     RemoveInline,
     RemoveMissingReplica,
     ReplaceBlob,
+    SetGcWatermark,
     SetInlineCount,
     SetReportSequence,
-    SetSweepFloor,
     Write,
 )
-from sos.catalog.schema.commands import Position, RaiseSweepFloor, ReportHolders
+from sos.catalog.schema.commands import Position, RaiseGcWatermark, ReportHolders
 from sos.catalog.schema.encryption import plain_size
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import (
@@ -50,7 +50,7 @@ def decide_new_blob(view: CatalogView, body: BlobBody) -> Rejection | list[Write
     """
     if view.is_taken(body.blob) or view.was_forgotten(body.blob):
         return Rejection.BLOB_ALREADY_NAMED
-    if first_index_of(body.blob) < view.sweep_floor():
+    if first_index_of(body.blob) < view.gc_watermark():
         return Rejection.BLOB_BELOW_FLOOR
     members, replicas = view.members(), placement_policy(view).replicas
     held = set(body.holders)
@@ -179,7 +179,7 @@ def decide_report_holders(
         return Decision(Done(existed=False))
     is_member = any(member.node == node for member in view.members())
     writes: list[Write] = [SetReportSequence(node, command.sequence)]
-    owes_lost = command.owes_lost or command.checked_index > 0
+    lists_lost_as_missing = command.lists_lost_as_missing or command.checked_index > 0
     holds = dict.fromkeys(command.gained, True)
     for blob in refused_gains(view, command):
         if (record := view.blob_file(blob)) is not None and node not in record.holders:
@@ -200,17 +200,17 @@ def decide_report_holders(
             if was_held:
                 others = tuple(holder for holder in record.holders if holder != node)
                 writes.append(ReplaceBlob(replace(record, holders=others)))
-            if is_member and (was_held or owes_lost):
+            if is_member and (was_held or lists_lost_as_missing):
                 writes.append(AddMissingReplica(node, blob, record.size_bytes))
     return Decision(Done(), writes)
 
 
-@rule_for(RaiseSweepFloor)
-def decide_raise_sweep_floor(
-    view: CatalogView, command: RaiseSweepFloor, position: Position
+@rule_for(RaiseGcWatermark)
+def decide_raise_gc_watermark(
+    view: CatalogView, command: RaiseGcWatermark, position: Position
 ) -> Decision:
     """Raise the GC watermark, but not above the log index, which would reject every upload."""
-    floor = min(command.floor_index, position.index)
-    if floor <= view.sweep_floor():
+    watermark = min(command.watermark_index, position.index)
+    if watermark <= view.gc_watermark():
         return Decision(Done(existed=False))
-    return Decision(Done(), [SetSweepFloor(floor)])
+    return Decision(Done(), [SetGcWatermark(watermark)])

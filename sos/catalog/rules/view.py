@@ -119,7 +119,7 @@ class CatalogView(Protocol):
         """Return the sequence number of the node's last accepted report, or 0."""
         ...
 
-    def sweep_floor(self) -> int: ...
+    def gc_watermark(self) -> int: ...
 
     def total_bytes(self) -> int:
         """Return the size of all versions in all buckets."""
@@ -322,8 +322,8 @@ class SetReportSequence:
 
 
 @value(kw_only=False)
-class SetSweepFloor:
-    floor_index: int
+class SetGcWatermark:
+    watermark_index: int
 
 
 @value(kw_only=False)
@@ -386,7 +386,7 @@ Write = (
     | RemoveMissingReplica
     | SetReplicaMode
     | SetReportSequence
-    | SetSweepFloor
+    | SetGcWatermark
     | PutAccessKey
     | SetRootKey
     | SetMasterKeys

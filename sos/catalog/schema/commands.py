@@ -733,7 +733,7 @@ class DeleteImported:
 @command(
     REPORT_HOLDERS_TAG,
     Version(1, LEVEL_BASE),
-    Version(2, LEVEL_MULTIPART, implies=("owes_lost", True)),
+    Version(2, LEVEL_MULTIPART, implies=("lists_lost_as_missing", True)),
     Version(3, LEVEL_TRANSACTIONS),
     layout="node sequence gained lost v3: checked_index",
 )
@@ -750,22 +750,22 @@ class ReportHolders:
     lost: tuple[BlobId, ...]
     # Record a lost blob as missing even if the node never held it. A new member reports in this
     # way the blobs that it could not fetch.
-    owes_lost: bool = False
+    lists_lost_as_missing: bool = False
     # The index that the node had applied before it checked the gained files, or 0 in a cluster that
-    # never had a placement policy. A report with an index acts as if ``owes_lost`` were set.
+    # never had a placement policy. A report with an index implies ``lists_lost_as_missing``.
     checked_index: int = 0
 
 
 @command(8, Version(1, LEVEL_BASE))
 @value()
-class RaiseSweepFloor:
+class RaiseGcWatermark:
     """Raise the GC watermark.
 
-    An uncommitted blob whose id starts below ``floor_index`` may be deleted, and no later command
-    can reference it.
+    An uncommitted blob whose id starts below ``watermark_index`` may be deleted, and no later
+    command can reference it.
     """
 
-    floor_index: int
+    watermark_index: int
 
 
 @command(
@@ -1162,7 +1162,7 @@ Command = (
     | DeleteObjects
     | Transact
     | ReportHolders
-    | RaiseSweepFloor
+    | RaiseGcWatermark
     | RaiseLevel
     | RequireTls
     | AdvanceKeyRotation

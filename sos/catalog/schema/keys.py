@@ -52,7 +52,7 @@ OBJECT_DEEP: Final = table_prefix(0x21, "objects_deep")
 VERSION: Final = table_prefix(0x22, "versions")
 BLOB: Final = table_prefix(0x30, "blobs")
 INLINE: Final = table_prefix(0x31, "inline_bodies")
-OWED: Final = table_prefix(0x32, "owed")
+MISSING_REPLICA: Final = table_prefix(0x32, "owed")
 FORGOTTEN: Final = table_prefix(0x33, "forgotten")
 TOMBSTONE: Final = table_prefix(0x34, "tombstones")
 MEMBER: Final = table_prefix(0x40, "members")
@@ -185,15 +185,15 @@ def inline_key(blob: BlobId, rest: bytes = b"") -> bytes:
     return INLINE + blob + rest
 
 
-def owed_prefix(node: NodeId) -> bytes:
+def missing_replica_prefix(node: NodeId) -> bytes:
     """Return the prefix of a node's missing replicas. It is unambiguous: node ids contain no
     NUL.
     """
-    return OWED + node.encode() + b"\x00"
+    return MISSING_REPLICA + node.encode() + b"\x00"
 
 
-def owed_key(node: NodeId, blob: BlobId) -> bytes:
-    return owed_prefix(node) + blob
+def missing_replica_key(node: NodeId, blob: BlobId) -> bytes:
+    return missing_replica_prefix(node) + blob
 
 
 def forgotten_key(index: int, blob: BlobId) -> bytes:

@@ -422,11 +422,11 @@ def is_inline_row(value: bytes) -> bool:
 _INLINE_START: Final = encode_inline(0, b"")[:3]  # The array length, tag and version.
 
 
-def encode_owed(size_bytes: int) -> bytes:
+def encode_missing_replica(size_bytes: int) -> bytes:
     return pack((37, 1, size_bytes))
 
 
-def decode_owed(row_key: bytes, value: bytes) -> int:
+def decode_missing_replica(row_key: bytes, value: bytes) -> int:
     size_bytes: int = unseal_fields(row_key, value, 37, 1)[2]
     return size_bytes
 
@@ -451,22 +451,22 @@ def encode_member(record: MemberReplicas) -> bytes:
             1,
             record.since_index,
             record.report_sequence,
-            record.blobs_owed,
-            record.bytes_owed,
+            record.blobs_missing,
+            record.bytes_missing,
         )
     )
 
 
 def decode_member(node: NodeId, row_key: bytes, value: bytes) -> MemberReplicas:
-    _, _, since_index, report_sequence, blobs_owed, bytes_owed = unseal_fields(
+    _, _, since_index, report_sequence, blobs_missing, bytes_missing = unseal_fields(
         row_key, value, 40, 4
     )
     return MemberReplicas(
         node=node,
         since_index=since_index,
         report_sequence=report_sequence,
-        blobs_owed=blobs_owed,
-        bytes_owed=bytes_owed,
+        blobs_missing=blobs_missing,
+        bytes_missing=bytes_missing,
     )
 
 
@@ -539,7 +539,7 @@ class CatalogState:
     term: int
     chain: bytes
     record_sum: int
-    sweep_floor: int
+    gc_watermark: int
     bucket_count: int
     object_count: int
     size_bytes: int
@@ -557,7 +557,7 @@ def encode_state(state: CatalogState) -> bytes:
             state.term,
             state.chain,
             state.record_sum.to_bytes(16, "big"),
-            state.sweep_floor,
+            state.gc_watermark,
             state.bucket_count,
             state.object_count,
             state.size_bytes,
@@ -569,14 +569,14 @@ def encode_state(state: CatalogState) -> bytes:
 
 
 def decode_state(row_key: bytes, value: bytes) -> CatalogState:
-    _, _, index, term, chain, record_sum, floor, *counts = unseal_fields(row_key, value, 48, 11)
+    _, _, index, term, chain, record_sum, watermark, *counts = unseal_fields(row_key, value, 48, 11)
     bucket_count, object_count, size_bytes, blob_count, blob_bytes, forgotten_count = counts
     return CatalogState(
         index=index,
         term=term,
         chain=chain,
         record_sum=int.from_bytes(record_sum, "big"),
-        sweep_floor=floor,
+        gc_watermark=watermark,
         bucket_count=bucket_count,
         object_count=object_count,
         size_bytes=size_bytes,

@@ -296,8 +296,8 @@ class MemberReplicas:
     node: NodeId
     since_index: int
     report_sequence: int  # The sequence number of its last ReportHolders.
-    blobs_owed: int
-    bytes_owed: int
+    blobs_missing: int
+    bytes_missing: int
 
 
 @value()
@@ -322,7 +322,7 @@ class Counters:
     blob_count: int  # Inline bodies are not counted.
     blob_bytes: int
     forgotten_count: int
-    sweep_floor: int
+    gc_watermark: int
 
 
 @value()

@@ -23,9 +23,9 @@ from sos.catalog.store.writer import Handlers, RowWriter
 # files with the GC sweep.
 FORGOTTEN_ENTRIES: Final = 1_000_000
 _PURGED_PER_WRITE: Final = 2  # More than one, so that the backlog of old rows shrinks.
-_PURGED_WITH_FLOOR: Final = 1000
+_PURGED_WITH_WATERMARK: Final = 1000
 _DROPPED_PER_ENTRY: Final = 256  # This takes about a millisecond.
-_FLOOR: Final = struct.Struct(">Q")
+_WATERMARK: Final = struct.Struct(">Q")
 
 
 class BlobRowWriter:
@@ -46,11 +46,11 @@ class BlobRowWriter:
             writes.ReplaceBlob: self._replace_blob,
             writes.AddHolder: self._add_holder,
             writes.ForgetBlob: self._forget_blob,
-            writes.AddMissingReplica: self._add_owed,
-            writes.RemoveMissingReplica: self._remove_owed,
+            writes.AddMissingReplica: self._add_missing,
+            writes.RemoveMissingReplica: self._remove_missing,
             writes.SetReplicaMode: self._set_replica_mode,
             writes.SetReportSequence: self._set_report_sequence,
-            writes.SetSweepFloor: self._set_sweep_floor,
+            writes.SetGcWatermark: self._set_gc_watermark,
         }
 
     def perform(self, write: writes.Write) -> None:
@@ -116,7 +116,7 @@ class BlobRowWriter:
         # The digests of older levels depend on a separate write that deletes the removed members.
         is_older = rows.feature_level < LEVEL_HOLDER_INDEX
         change, has_rows = added if is_older else pruned, is_older or self._keeps_rows
-        missing = keys.owed_prefix(node)
+        missing = keys.missing_replica_prefix(node)
         settled: list[int] = []
         before: list[Indexed] = []
         for blob in write.blobs:
@@ -151,7 +151,7 @@ class BlobRowWriter:
         forgotten = records.encode_forgotten(record.size_bytes)
         self._rows.add(keys.forgotten_key(state.index, blob), forgotten)
         # An id below the GC watermark is rejected even without a tombstone.
-        if keys.first_index_of(blob) >= state.sweep_floor:
+        if keys.first_index_of(blob) >= state.gc_watermark:
             self._rows.add(keys.tombstone_key(blob), records.encode_tombstone(state.index))
         self._purge_forgotten()
         self._purge_tombstones(_PURGED_PER_WRITE)
@@ -171,17 +171,17 @@ class BlobRowWriter:
 
     def _purge_tombstones(self, limit: int) -> None:
         """Delete tombstones below the GC watermark, which already rejects their ids."""
-        floor = self._rows.state.sweep_floor
+        watermark = self._rows.state.gc_watermark
         for _ in range(limit):
             row_key = self._rows.first_key(keys.TOMBSTONE)
-            if row_key is None or keys.first_index_of(BlobId(row_key[-16:])) >= floor:
+            if row_key is None or keys.first_index_of(BlobId(row_key[-16:])) >= watermark:
                 return
             self._rows.take(row_key)
 
-    def _set_sweep_floor(self, write: writes.SetSweepFloor) -> None:
-        self._rows.state.sweep_floor = write.floor_index
-        self._rows.trail.append(_FLOOR.pack(write.floor_index))
-        self._purge_tombstones(_PURGED_WITH_FLOOR)
+    def _set_gc_watermark(self, write: writes.SetGcWatermark) -> None:
+        self._rows.state.gc_watermark = write.watermark_index
+        self._rows.trail.append(_WATERMARK.pack(write.watermark_index))
+        self._purge_tombstones(_PURGED_WITH_WATERMARK)
 
     def _set_replica_mode(self, write: writes.SetReplicaMode) -> None:
         """Discard the members' lists of missing replicas, or start new ones.
@@ -195,8 +195,8 @@ class BlobRowWriter:
             copies = self._rows.member_replicas(member.node)
             if not write.is_partial:
                 self.finish_dropping(member.node)
-            elif copies is not None and copies.blobs_owed:
-                self._rows.count_missing(member.node, -copies.blobs_owed, -copies.bytes_owed)
+            elif copies is not None and copies.blobs_missing:
+                self._rows.count_missing(member.node, -copies.blobs_missing, -copies.bytes_missing)
                 self._discard_list(member.node)
         self._retire_rows()
 
@@ -217,22 +217,22 @@ class BlobRowWriter:
             for member in self._rows.members():
                 self._discard_list(member.node)
 
-    def _add_owed(self, write: writes.AddMissingReplica) -> None:
+    def _add_missing(self, write: writes.AddMissingReplica) -> None:
         if not self._keeps_rows:
             return
-        row_key = keys.owed_key(write.node, write.blob)
+        row_key = keys.missing_replica_key(write.node, write.blob)
         if self._rows.stored(row_key) is not None:
             return
-        self._rows.add(row_key, records.encode_owed(write.size_bytes))
+        self._rows.add(row_key, records.encode_missing_replica(write.size_bytes))
         self._rows.count_missing(write.node, 1, write.size_bytes)
 
-    def _remove_owed(self, write: writes.RemoveMissingReplica) -> None:
+    def _remove_missing(self, write: writes.RemoveMissingReplica) -> None:
         if not self._keeps_rows:
             return
-        row_key = keys.owed_key(write.node, write.blob)
+        row_key = keys.missing_replica_key(write.node, write.blob)
         value = self._rows.take(row_key)
         if value is not None:
-            size_bytes = records.decode_owed(row_key, value)
+            size_bytes = records.decode_missing_replica(row_key, value)
             if write.node not in self._dropping:
                 self._rows.count_missing(write.node, -1, -size_bytes)
 
@@ -251,10 +251,10 @@ class BlobRowWriter:
         self._discard_list(node)
 
     def _discard_list(self, node: NodeId) -> None:
-        if node not in self._dropping and not self._drop_owed(node, _DROPPED_PER_ENTRY):
+        if node not in self._dropping and not self._drop_missing(node, _DROPPED_PER_ENTRY):
             self._set_dropping([*self._dropping, node])
 
-    def _drop_owed(self, node: NodeId, limit: int | None) -> bool:
+    def _drop_missing(self, node: NodeId, limit: int | None) -> bool:
         """Delete up to ``limit`` missing-replica rows of ``node``. Return whether none is left.
 
         A removed node also loses its dropped rows. Those of a member are fences, and must stay.
@@ -264,7 +264,10 @@ class BlobRowWriter:
             member.node == node for member in self._rows.members()
         )
         count = 0
-        for table in (keys.owed_prefix(node), *([] if is_member else [dropped_prefix(node)])):
+        for table in (
+            keys.missing_replica_prefix(node),
+            *([] if is_member else [dropped_prefix(node)]),
+        ):
             while (row_key := self._rows.first_key(table)) is not None:
                 if count == limit:
                     return False
@@ -275,13 +278,13 @@ class BlobRowWriter:
     def continue_deferred_work(self) -> None:
         """Delete and index a bounded number of rows. A million at once would stall every node."""
         self.advance_index()
-        if self._dropping and self._drop_owed(self._dropping[0], _DROPPED_PER_ENTRY):
+        if self._dropping and self._drop_missing(self._dropping[0], _DROPPED_PER_ENTRY):
             self._set_dropping(self._dropping[1:])
 
     def finish_dropping(self, node: NodeId) -> None:
         """Delete the rest of a node's old missing-replica list before it starts a new one."""
         if node in self._dropping:
-            self._drop_owed(node, None)
+            self._drop_missing(node, None)
             self._set_dropping([other for other in self._dropping if other != node])
 
     def _set_dropping(self, nodes: list[NodeId]) -> None:
@@ -296,5 +299,5 @@ class BlobRowWriter:
         if copies is None:  # A learner reports replicas before it becomes a voter.
             self._rows.set_copies(write.node, (self._rows.state.index, write.sequence, 0, 0))
             return
-        owed = (copies.blobs_owed, copies.bytes_owed)
-        self._rows.set_copies(write.node, (copies.since_index, write.sequence, *owed))
+        missing = (copies.blobs_missing, copies.bytes_missing)
+        self._rows.set_copies(write.node, (copies.since_index, write.sequence, *missing))

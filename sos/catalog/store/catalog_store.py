@@ -532,7 +532,7 @@ def _empty_state() -> CatalogState:
         term=0,
         chain=bytes(CHAIN_BYTES),
         record_sum=0,
-        sweep_floor=0,
+        gc_watermark=0,
         bucket_count=0,
         object_count=0,
         size_bytes=0,

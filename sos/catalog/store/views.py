@@ -93,11 +93,11 @@ class View(RowReader):
         """Return the format version of the catalog."""
         return self.require_row(keys.FORMAT_KEY, records.decode_number_and_bytes)[0]
 
-    def sweep_floor(self) -> int:
+    def gc_watermark(self) -> int:
         """Return the GC watermark. Uncommitted blobs below it can be deleted and never
         referenced.
         """
-        return self._state.sweep_floor
+        return self._state.gc_watermark
 
     # --- lists ------------------------------------------------------------------------------------
     def buckets(self, *, after: str = "", limit: int | None = None) -> list[BucketRecord]:
@@ -218,21 +218,30 @@ class View(RowReader):
         if record is None or node in record.holders:
             return True
         is_member = any(member.node == node for member in self.members())
-        return not is_member or self.is_owed(node, blob) or not self.lists_missing_replicas()
+        return (
+            not is_member
+            or self.has_missing_replica_row(node, blob)
+            or not self.lists_missing_replicas()
+        )
 
-    def is_owed(self, node: NodeId, blob: BlobId) -> bool:
+    def has_missing_replica_row(self, node: NodeId, blob: BlobId) -> bool:
         """Return whether ``blob`` is among the missing replicas of ``node``."""
-        is_listed = self.read_row(keys.owed_key(node, blob), records.decode_owed) is not None
+        is_listed = (
+            self.read_row(keys.missing_replica_key(node, blob), records.decode_missing_replica)
+            is not None
+        )
         return is_listed and self.lists_missing_replicas()
 
-    def owed(self, node: NodeId, after: bytes = b"", limit: int = 1000) -> list[MissingReplica]:
+    def missing_replica_rows(
+        self, node: NodeId, after: bytes = b"", limit: int = 1000
+    ) -> list[MissingReplica]:
         """Return the missing replicas of ``node`` with ids above ``after``, in order."""
         page: list[MissingReplica] = []
-        table = keys.owed_prefix(node)
+        table = keys.missing_replica_prefix(node)
         for row_key, value in self.scan_rows(table, table + _past(after)):
             if len(page) >= limit:
                 break
-            size_bytes = records.decode_owed(row_key, value)
+            size_bytes = records.decode_missing_replica(row_key, value)
             page.append(MissingReplica(blob=BlobId(row_key[-_ID_BYTES:]), size_bytes=size_bytes))
         # Once the rows are no longer kept, later entries delete the remaining rows.
         return page if page and self.lists_missing_replicas() else []
@@ -311,7 +320,7 @@ class View(RowReader):
             blob_count=state.blob_count,
             blob_bytes=state.blob_bytes,
             forgotten_count=state.forgotten_count,
-            sweep_floor=state.sweep_floor,
+            gc_watermark=state.gc_watermark,
         )
 
     def digests(self) -> Digests:

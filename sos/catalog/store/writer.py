@@ -110,8 +110,8 @@ class RowWriter(RowReader):
             self._copies[node] = super().member_replicas(node)
         return self._copies[node]
 
-    def sweep_floor(self) -> int:
-        return self.state.sweep_floor
+    def gc_watermark(self) -> int:
+        return self.state.gc_watermark
 
     def total_bytes(self) -> int:
         return self.state.size_bytes
@@ -293,8 +293,8 @@ class RowWriter(RowReader):
             node=node,
             since_index=since_index,
             report_sequence=sequence,
-            blobs_owed=blobs,
-            bytes_owed=size_bytes,
+            blobs_missing=blobs,
+            bytes_missing=size_bytes,
         )
         self._changed_copies[node] = None
 
@@ -305,7 +305,7 @@ class RowWriter(RowReader):
         before = self.member_replicas(node)
         assert before is not None, "only members have missing replicas"
         if not is_total:
-            blobs, size_bytes = before.blobs_owed + blobs, before.bytes_owed + size_bytes
+            blobs, size_bytes = before.blobs_missing + blobs, before.bytes_missing + size_bytes
         self.set_copies(node, (before.since_index, before.report_sequence, blobs, size_bytes))
 
     def drop_copies(self, node: NodeId) -> None:

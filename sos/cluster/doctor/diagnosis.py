@@ -255,7 +255,7 @@ def _pending_checks(status: ClusterStatus) -> Iterator[Finding]:
             what=f"it is not known yet whether {'; '.join(untested)}",
             do="ask again in a few seconds",
         )
-    if status.unreachable_blobs is None and all(row.blobs_owed for row in status.members):
+    if status.unreachable_blobs is None and all(row.blobs_missing for row in status.members):
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.CHECKS_PENDING,

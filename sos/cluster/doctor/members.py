@@ -186,13 +186,13 @@ def _out_of_sync_advice(row: MemberStatus) -> str:
             f"or in the log of {row.name}"
         )
     # A download that reaches the reserve is deleted, so a disk that is too small may never be low.
-    missing, free = row.bytes_owed, row.blob_free_bytes
+    missing, free = row.bytes_missing, row.blob_free_bytes
     if not missing or free is None:
         return "wait"
     room = free - DISK_RESERVE_BYTES if row.storage is None else row.storage.room_bytes
-    if row.blobs_owed and row.storage is not None and row.storage.file_systems:
+    if row.blobs_missing and row.storage is not None and row.storage.file_systems:
         roomiest = max(disk.room_bytes for disk in row.storage.file_systems)
-        if roomiest < missing // row.blobs_owed:  # A replica must fit on one disk.
+        if roomiest < missing // row.blobs_missing:  # A replica must fit on one disk.
             room = roomiest
     if missing <= room:
         return "wait"
@@ -208,9 +208,9 @@ def _describe_lag(row: MemberStatus) -> str:
     eta = "" if row.eta_s is None else f", about {row.eta_s:.0f} s"
     if row.resync is not None:
         return f"it has got {row.resync.blobs_done} of about {row.resync.blobs_total} replicas{eta}"
-    if row.blobs_owed is None:
+    if row.blobs_missing is None:
         return "its replicas are not compared yet"
-    return f"{row.blobs_owed} replicas to get{eta}"
+    return f"{row.blobs_missing} replicas to get{eta}"
 
 
 def _check_disk_health(row: MemberStatus) -> Iterator[Finding]:

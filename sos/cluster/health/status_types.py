@@ -74,8 +74,8 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
     applied_index: int | None = None
     in_sync: bool = False
     # The replicas that the member is missing. Known once its inventory has been compared.
-    blobs_owed: int | None = None
-    bytes_owed: int | None = None
+    blobs_missing: int | None = msgspec.field(default=None, name="blobs_owed")
+    bytes_missing: int | None = msgspec.field(default=None, name="bytes_owed")
     eta_s: float | None = None
     catalog_copy: SnapshotDownload | None = None
     resync: ResyncProgress | None = None
@@ -299,7 +299,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     objects: int = 0
     object_bytes: int = 0
     blobs: int = 0
-    sweep_floor: int = 0
+    gc_watermark: int = msgspec.field(default=0, name="sweep_floor")
     digest: DigestStatus | None = None
     damaged_blobs: int | None = None
     warnings: list[str] = []

@@ -116,22 +116,24 @@ def _judge_listed(member: Member, address: str, situation: LeaderView) -> Verdic
         return done(f"{name} at {address} is a member and in sync{lost_disk_text(node, situation)}")
     if node not in situation.connected:
         return stuck(_why_unreachable(member, situation))
-    owed = situation.blobs_owed.get(node)
+    missing = situation.blobs_missing.get(node)
     but = obstacle_suffix(MemberList(members=(member,)), situation)
-    text = f"{name} is a member and {'gets the blobs' if owed else 'catches up'}{but}"
-    if node in situation.disk_full or (owed and node in situation.disk_low):
+    text = f"{name} is a member and {'gets the blobs' if missing else 'catches up'}{but}"
+    if node in situation.disk_full or (missing and node in situation.disk_low):
         return stuck(text + _stopped_writes(member, situation))
     if node in situation.failing:
         return stuck(f"{name} is a member, but its resync keeps failing: {situation.failing[node]}")
-    if owed is None:
+    if missing is None:
         text = f"{name} is a member; its blobs are compared, and it gets what it lacks{but}"
         return working(text, eta_s=situation.eta_s.get(node))
     holders = [one for one, held in situation.census.held.items() if held]
-    if holders and owed == situation.census.unreachable:
-        text = f"{name} is a member; it lacks {owed} blobs until {names_of(holders)} can be reached"
+    if holders and missing == situation.census.unreachable:
+        text = (
+            f"{name} is a member; it lacks {missing} blobs until {names_of(holders)} can be reached"
+        )
         silent_s = min(situation.unreachable_s.get(one, 0.0) for one in holders)
         return done(text) if silent_s >= MEMBER_GONE_S and situation.may_change else working(text)
-    progress = {"blobs owed": owed} if owed else {}
+    progress = {"blobs owed": missing} if missing else {}
     return working(text, progress=progress, eta_s=situation.eta_s.get(node))
 
 

@@ -91,7 +91,7 @@ class LeaderView:
     applied_index: Mapping[NodeId, int] = field(default_factory=dict)
     in_sync: frozenset[NodeId] = frozenset()
     # The number of missing replicas of each member whose inventory was compared.
-    blobs_owed: Mapping[NodeId, int] = field(default_factory=dict)
+    blobs_missing: Mapping[NodeId, int] = field(default_factory=dict)
     # The number of missing blobs that have no good replica anywhere, for members that miss nothing
     # else.
     blobs_lost: Mapping[NodeId, int] = field(default_factory=dict)

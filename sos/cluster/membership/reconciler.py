@@ -148,8 +148,10 @@ class MembershipReconciler:
                 node: report.applied_index for node, report in reports.items() if report is not None
             },
             in_sync=frozenset(view.node for view in views if self._resync.is_in_sync(view)),
-            blobs_owed={view.node: view.blobs_owed for view in views if view.node in compared},
-            blobs_lost={view.node: view.blobs_owed for view in views if view.misses_only_lost},
+            blobs_missing={
+                view.node: view.blobs_missing for view in views if view.node in compared
+            },
+            blobs_lost={view.node: view.blobs_missing for view in views if view.misses_only_lost},
             # A member that has not reported yet may have a broken disk.
             census=Census() if census.lost and not all(map(reports.get, present)) else census,
             disk_broken=frozenset(self._disk_broken),

@@ -173,8 +173,8 @@ def _check_verdict(member: Member, rest: MemberList, situation: LeaderView) -> V
 
 def _may_miss_blobs(node: NodeId, situation: LeaderView) -> bool:
     """Return whether ``node`` may be missing a blob that a reachable member holds."""
-    owed = situation.blobs_owed.get(node)
-    has_all = owed is not None and owed <= (situation.census.unreachable or 0)
+    missing = situation.blobs_missing.get(node)
+    has_all = missing is not None and missing <= (situation.census.unreachable or 0)
     return node not in situation.in_sync and not has_all
 
 
@@ -250,13 +250,13 @@ def _may_hold_more(member: Member, rest: MemberList, situation: LeaderView) -> b
     A leaving member is no longer compared, so a replica that the catalog does not record would be
     lost with it.
     """
-    is_compared = member.node in situation.blobs_owed
+    is_compared = member.node in situation.blobs_missing
     is_here = member.node in situation.connected
-    owed = [situation.blobs_owed.get(NodeId(node)) for node in rest.nodes]
+    missing = [situation.blobs_missing.get(NodeId(node)) for node in rest.nodes]
     # A new leader has not compared any inventory yet.
-    is_unknown = 0 not in owed and situation.in_sync.isdisjoint(rest.nodes)
+    is_unknown = 0 not in missing and situation.in_sync.isdisjoint(rest.nodes)
     may_have_lost_blobs = bool(situation.census.lost) or member.node in situation.disk_broken
-    return is_here and not is_compared and (any(owed) or is_unknown or may_have_lost_blobs)
+    return is_here and not is_compared and (any(missing) or is_unknown or may_have_lost_blobs)
 
 
 def _transfer_leadership(leader: Member, rest: MemberList, situation: LeaderView) -> Verdict:

@@ -106,7 +106,7 @@ class UnderReplicationMonitor:
         )
         if (scope := Scope(policy.replicas, members)) != self._scope:
             self._begin(scope)
-        missing = {view.node: view.blobs_owed for view in views}
+        missing = {view.node: view.blobs_missing for view in views}
         if index == self._counted_index:
             self._current_at = self._clock.monotonic()
         elif census := census_from_counters(scope, blobs, missing):

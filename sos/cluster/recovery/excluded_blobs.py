@@ -51,7 +51,7 @@ def _has_all(view: View, node: NodeId) -> bool:
     if view.holder_index() is not None:
         return False
     copies = view.member_replicas(node)
-    return copies is not None and copies.since_index <= 1 and not copies.blobs_owed
+    return copies is not None and copies.since_index <= 1 and not copies.blobs_missing
 
 
 def _holders_after(view: View, payloads: Iterable[bytes]) -> dict[BlobId, set[NodeId]]:

@@ -57,8 +57,8 @@ def member_views(member: LocalMember) -> list[MemberView]:
                     is_caught_up=applied >= 0 and commit - applied <= _CAUGHT_UP_ENTRIES,
                     is_up_to_date=member.peers.is_up_to_date(node),
                     inventory_generation=-1 if report is None else report.inventory_generation,
-                    blobs_owed=0 if counts is None else counts.blobs_owed,
-                    bytes_owed=0 if counts is None else counts.bytes_owed,
+                    blobs_missing=0 if counts is None else counts.blobs_missing,
+                    bytes_missing=0 if counts is None else counts.bytes_missing,
                     backlog=member.replication.balance.backlog(node),
                     is_disk_low=report is not None and report.is_disk_low,
                     since_index=None if counts is None else counts.since_index,
@@ -105,8 +105,11 @@ def _with_replicas(row: MemberStatus, member: LocalMember, totals: Counters | No
     stored = member.replication.under_replication.census.stored.get(NodeId(row.node))
     if totals is None and stored is not None:
         count, size_bytes = stored
-    elif totals is not None and row.blobs_owed is not None and row.bytes_owed is not None:
-        count, size_bytes = totals.blob_count - row.blobs_owed, totals.blob_bytes - row.bytes_owed
+    elif totals is not None and row.blobs_missing is not None and row.bytes_missing is not None:
+        count, size_bytes = (
+            totals.blob_count - row.blobs_missing,
+            totals.blob_bytes - row.bytes_missing,
+        )
     else:
         return row
     return replace(row, replica_count=count, replica_bytes=size_bytes)
@@ -134,8 +137,8 @@ def _member_row(
         leaving=isinstance(listed, Member) and listed.leaving,
         applied_index=None if report is None else report.applied_index,
         in_sync=member.replication.resync_scheduler.is_in_sync(view),
-        blobs_owed=view.blobs_owed if is_compared else None,
-        bytes_owed=view.bytes_owed if is_compared else None,
+        blobs_missing=view.blobs_missing if is_compared else None,
+        bytes_missing=view.bytes_missing if is_compared else None,
         eta_s=member.replication.resync_scheduler.eta_s(view.node)
         if snapshot is None
         else snapshot.eta_s,

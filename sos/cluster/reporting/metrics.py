@@ -279,7 +279,7 @@ class CoreMetrics:
 
 
 def _resync_blobs_left(row: MemberStatus) -> int | None:
-    """Estimate the rest of a resync. Unlike ``blobs_owed``, it is known during a comparison."""
+    """Estimate the rest of a resync. Unlike ``blobs_missing``, it is known during a comparison."""
     if row.resync is None or _snapshot_bytes_left(row) is not None:
         return None
     return row.resync.blobs_total - row.resync.blobs_done
@@ -305,8 +305,8 @@ _MEMBER_GAUGES: Final[tuple[tuple[str, str, _Column], ...]] = (
     ("sos_member_reachable", "1 if the leader is connected to the member", lambda r: r.reachable),
     ("sos_member_in_sync", "1 if the member holds every acknowledged write", lambda r: r.in_sync),
     ("sos_member_applied_index", "Log index that the member applied", lambda r: r.applied_index),
-    ("sos_member_blobs_owed", "Replicas that the member is missing", lambda r: r.blobs_owed),
-    ("sos_member_bytes_owed", "Bytes of the member's missing replicas", lambda r: r.bytes_owed),
+    ("sos_member_blobs_owed", "Replicas that the member is missing", lambda r: r.blobs_missing),
+    ("sos_member_bytes_owed", "Bytes of the member's missing replicas", lambda r: r.bytes_missing),
     ("sos_member_resync_blobs_left", "Estimated blobs left in the resync", _resync_blobs_left),
     ("sos_member_resync_bytes_left", "Estimated bytes left in the resync", _resync_bytes_left),
     ("sos_member_catalog_bytes_left", "Bytes left in the snapshot download", _snapshot_bytes_left),

@@ -51,12 +51,12 @@ def replication_from_rows(member: LocalMember, rows: Sequence[MemberStatus]) -> 
             zone=row.zone,
             leaving=row.leaving,
             is_reachable=row.reachable,
-            is_compared=row.blobs_owed is not None,
+            is_compared=row.blobs_missing is not None,
         )
         for row in rows
         if row.is_listed
     )
-    missing = {NodeId(row.node): row.blobs_owed or 0 for row in rows}
+    missing = {NodeId(row.node): row.blobs_missing or 0 for row in rows}
     with member.store.view() as view:
         census = census_from_counters(Scope(None, members), view.counters().blob_count, missing)
     return _with_counts(configured_replication(member), census or Census())

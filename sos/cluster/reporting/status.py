@@ -125,7 +125,7 @@ def formed_status(
         objects=counters.object_count,
         object_bytes=counters.size_bytes,
         blobs=counters.blob_count,
-        sweep_floor=counters.sweep_floor,
+        gc_watermark=counters.gc_watermark,
         digest=DigestStatus(index=digests.applied_index, chain=digests.chain.hex()),
         damaged_blobs=member.replication.scrubs.damaged_blobs,
         warnings=[one.text for one in warnings],
@@ -258,7 +258,7 @@ def _shown_rows(member: LocalMember) -> list[MemberStatus]:
         return []
     # Only a leader knows the replication state, so these rows show little more than reachability.
     return [
-        replace(row, in_sync=False, blobs_owed=None, bytes_owed=None, eta_s=None, resync=None)
+        replace(row, in_sync=False, blobs_missing=None, bytes_missing=None, eta_s=None, resync=None)
         for row in member_rows(member, member_views(member))
     ]
 

@@ -120,10 +120,10 @@ class ReplicaReportQueue:
             try:
                 result = await self._propose(command)
             except FeatureNotEnabled as error:
-                # The feature level does not allow ``owes_lost`` yet, so report the rest. A
+                # The level does not allow ``lists_lost_as_missing`` yet, so report the rest. A
                 # comparison that depends on it fails and reports again. Queuing the batch again
                 # would make every later report fail too.
-                result = await self._propose(replace(command, owes_lost=False))
+                result = await self._propose(replace(command, lists_lost_as_missing=False))
                 if not isinstance(result, Rejection):
                     return str(error)
         except (Unavailable, OutcomeUnknown) as error:
@@ -155,6 +155,6 @@ class ReplicaReportQueue:
             sequence=self._sequence,
             gained=tuple(gained),
             lost=lost,
-            owes_lost=not checked_index and not self._are_counted(lost),
+            lists_lost_as_missing=not checked_index and not self._are_counted(lost),
             checked_index=checked_index,
         )

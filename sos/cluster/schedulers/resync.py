@@ -85,8 +85,8 @@ class MemberView:
     is_caught_up: bool  # The node is close enough to the end of the log to start a resync.
     is_up_to_date: bool
     inventory_generation: int  # The inventory generation. A change invalidates the last comparison.
-    blobs_owed: int  # The missing replicas. There are none while the replica count is a number.
-    bytes_owed: int
+    blobs_missing: int  # The missing replicas. There are none while the replica count is a number.
+    bytes_missing: int
     backlog: Backlog = field(default_factory=Backlog)
     is_disk_low: bool = False
     # The log index at which the member was added, or None until that entry is applied.
@@ -101,7 +101,7 @@ class MemberView:
     @property
     def misses_only_lost(self) -> bool:
         """Whether no missing blob has a good replica anywhere, so there is nothing to wait for."""
-        return 0 < self.blobs_owed == self.backlog.lost.blobs
+        return 0 < self.blobs_missing == self.backlog.lost.blobs
 
 
 class Plan(NamedTuple):
@@ -162,7 +162,7 @@ class _ResyncState:
         Under steady writes, a slightly slow member always misses some replica, but none for long.
         """
         self.commit_samples.append((now, commit_index))
-        if member.blobs_owed == 0 or member.misses_only_lost:
+        if member.blobs_missing == 0 or member.misses_only_lost:
             self.missing_since = None
         elif self.missing_since is None:
             self.missing_since = now
@@ -184,8 +184,8 @@ class _ResyncState:
 
     def is_repair_due(self, member: MemberView, now: float) -> bool:
         pause_s = _LATE_REPLICA_S  # The survey needs a moment to see the last job's results.
-        if member.is_disk_low and member.blobs_owed:
-            pause_s = _RETRY_S_MAX if member.blobs_owed <= _FEW_BLOBS else _LOW_RETRY_S
+        if member.is_disk_low and member.blobs_missing:
+            pause_s = _RETRY_S_MAX if member.blobs_missing <= _FEW_BLOBS else _LOW_RETRY_S
         is_due = member.backlog.is_due
         if self.missing_since is not None:  # The counters suffice if the survey is slow.
             is_due = now - self.missing_since >= (_LATE_REPLICA_S if is_due else _IN_SYNC_MISSING_S)
@@ -430,7 +430,7 @@ class ResyncScheduler:
         """
         if not self.is_compared(member) or not member.is_up_to_date:
             return False
-        if not member.blobs_owed or member.misses_only_lost:
+        if not member.blobs_missing or member.misses_only_lost:
             return True
         missing_since = self._states[member.node].missing_since
         return (

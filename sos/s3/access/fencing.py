@@ -28,8 +28,8 @@ from sos.catalog.schema.commands import (
     ImportVersion,
     PauseLifecycle,
     PutObject,
+    RaiseGcWatermark,
     RaiseLevel,
-    RaiseSweepFloor,
     RenewHold,
     ReportHolders,
     RequireTls,
@@ -80,7 +80,7 @@ def with_token(command: Command, token: FencingToken) -> Command:
     match command:
         case CreateBucket() | CreateAccount() | CreateAccessKey() | RevokeAccessKey():
             return command
-        case ReportHolders() | RaiseSweepFloor() | RaiseLevel() | Expire() | RotateRootKey():
+        case ReportHolders() | RaiseGcWatermark() | RaiseLevel() | Expire() | RotateRootKey():
             return command
         case SetBucketQuota() | SetDefaultEncryption() | DropReplicas() | ClearDropped():
             return command

@@ -75,7 +75,7 @@ from sos.tools.restore.staging import (
 
 _DROPPED_TABLES: Final = frozenset(
     {
-        *(keys.MEMBER, keys.OWED, keys.FORGOTTEN, keys.TOMBSTONE, keys.DIGEST),
+        *(keys.MEMBER, keys.MISSING_REPLICA, keys.FORGOTTEN, keys.TOMBSTONE, keys.DIGEST),
         *(keys.REQUEST, keys.REQUESTS_OF, keys.INVOCATION, keys.INVOCATION_EXPIRY),
         *(DROPPED.prefix, DROP_PROGRESS.prefix),
         # One member holds every blob, so the new cluster starts with full replication.
@@ -147,7 +147,7 @@ async def plan_cluster(
             index=index,
             term=_FIRST_TERM,
             chain=hashlib.blake2b(cluster_id, digest_size=CHAIN_BYTES).digest(),
-            sweep_floor=index,  # This rejects every old blob id, so no tombstone is needed.
+            gc_watermark=index,  # This rejects every old blob id, so no tombstone is needed.
             forgotten_count=0,
         ),
         level=level,

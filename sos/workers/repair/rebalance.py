@@ -92,7 +92,7 @@ class Rebalancer:
 
         A new leader does not know when an outage began, and searches from the GC watermark.
         """
-        index, watermark = self._access.peek(lambda view: (view.applied_index, view.sweep_floor()))
+        index, watermark = self._access.peek(lambda view: (view.applied_index, view.gc_watermark()))
         after, last = (
             max(self._searched[0], watermark).to_bytes(8),
             self._access.peek(View.last_blob),

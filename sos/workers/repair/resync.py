@@ -97,7 +97,7 @@ class Resync:
                     lacking.bytes_total,
                 )
             elif rows := self._access.peek(lambda view: view.member_replicas(job.node)):
-                yield [replace(order, reads_rows=True)], rows.blobs_owed, rows.bytes_owed
+                yield [replace(order, reads_rows=True)], rows.blobs_missing, rows.bytes_missing
             return
         # The other members' work moves blobs into new sets, so the sets are read repeatedly.
         visited: set[tuple[NodeId, ...]] = set()

@@ -219,7 +219,7 @@ def _situation(
         learners=frozenset(new),
         match_index=dict.fromkeys(_ids(there - {me}), 1),
         in_sync=_ids(there - owing),
-        blobs_owed={node_id(who): int(who in owing) for who in there},
+        blobs_missing={node_id(who): int(who in owing) for who in there},
         census=census if is_counted else Census(),
         since_index={
             node_id(who): next(at for at, then in enumerate(catalog.lists) if who in then.listed)

@@ -13,7 +13,7 @@ from sos.catalog.schema.commands import (
     Command,
     CopyObject,
     PutObject,
-    RaiseSweepFloor,
+    RaiseGcWatermark,
     ReportHolders,
     UploadPart,
 )
@@ -58,7 +58,7 @@ class Watch:
         self._removed: set[str] = set()  # The removed incarnations.
         self._votes: dict[tuple[str, int], str] = {}
         self._leaders: dict[int, str] = {}
-        self._sweep_floor = 0  # The highest GC watermark that any node has applied.
+        self._gc_watermark = 0  # The highest GC watermark that any node has applied.
 
     def elections_without_winner(self) -> int:
         """Count the terms that had a candidate but no leader."""
@@ -136,8 +136,10 @@ class Watch:
                 self._check_blob(body, majority, entry.index)
             elif isinstance(command, ReportHolders):
                 self._check_report(command)
-            elif isinstance(command, RaiseSweepFloor):
-                self._sweep_floor = max(self._sweep_floor, min(command.floor_index, entry.index))
+            elif isinstance(command, RaiseGcWatermark):
+                self._gc_watermark = max(
+                    self._gc_watermark, min(command.watermark_index, entry.index)
+                )
 
     def _check_durable(self, entry: Entry, majority: int) -> None:
         holders = [one for one in self.machines.values() if _has_entry(one, entry)]
@@ -211,8 +213,8 @@ class Watch:
 
     def swept(self, name: str) -> None:
         """P13: an unreferenced blob above the GC watermark may belong to a command in flight."""
-        if first_index_of(BlobId(bytes.fromhex(name))) >= self._sweep_floor:
-            self.fail("P13", f"{name} is swept above the GC watermark {self._sweep_floor}")
+        if first_index_of(BlobId(bytes.fromhex(name))) >= self._gc_watermark:
+            self.fail("P13", f"{name} is swept above the GC watermark {self._gc_watermark}")
 
     def sent(self, machine: Machine, peer: str, frame: bytes) -> None:
         """P9: an incarnation sends at most one vote per term, across all restarts.

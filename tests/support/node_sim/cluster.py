@@ -263,7 +263,7 @@ class Cluster:
             return False
         views = member_views(leader.member)
         compared = map(leader.member.replication.resync_scheduler.is_compared, views)
-        return all(compared) and not any(view.blobs_owed for view in views)
+        return all(compared) and not any(view.blobs_missing for view in views)
 
     def is_whole(self) -> bool:
         """Return whether the cluster is complete and in sync, and has applied all committed

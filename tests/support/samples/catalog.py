@@ -45,8 +45,8 @@ from sos.catalog.schema.commands import (
     PutObjectAcl,
     PutObjectLock,
     PutObjectTags,
+    RaiseGcWatermark,
     RaiseLevel,
-    RaiseSweepFloor,
     RenewHold,
     ReportHolders,
     RequireTls,
@@ -316,7 +316,7 @@ COMMANDS: dict[str, Command] = {
     "report_holders": ReportHolders(
         node=NODES[0], sequence=3, gained=(blob_id(1), blob_id(2)), lost=(blob_id(3),)
     ),
-    "raise_sweep_floor": RaiseSweepFloor(floor_index=77),
+    "raise_sweep_floor": RaiseGcWatermark(watermark_index=77),
     "raise_level": RaiseLevel(),
     "delete_bucket_3": DeleteBucket(access_key=ROOT, bucket="bucket", abandons_uploads=True),
     "create_access_key": CreateAccessKey(

@@ -18,8 +18,8 @@ from sos.catalog.schema.commands import (
     DeleteObjects,
     Expire,
     PutObject,
+    RaiseGcWatermark,
     RaiseLevel,
-    RaiseSweepFloor,
     ReportHolders,
     RevokeAccessKey,
 )
@@ -103,8 +103,8 @@ class Model:
         match command:
             case ReportHolders():
                 return self._report(command)
-            case RaiseSweepFloor():
-                floor = min(command.floor_index, index)
+            case RaiseGcWatermark():
+                floor = min(command.watermark_index, index)
                 raised = floor > self.floor
                 self.floor = max(floor, self.floor)
                 return Done(existed=raised)

@@ -5,7 +5,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 from sos.base.errors import Unavailable
-from sos.catalog.schema.commands import RaiseSweepFloor, ReportHolders
+from sos.catalog.schema.commands import RaiseGcWatermark, ReportHolders
 from sos.catalog.schema.model import BlobBody
 from sos.catalog.schema.placement import SetReplicas
 from sos.catalog.store.catalog_store import CatalogStore
@@ -72,8 +72,8 @@ class WorkerCatalog:
 
     def raise_watermark(self, index):
         """Repeat the command until the log is long enough for the watermark."""
-        while self.peek(lambda view: view.sweep_floor()) < index:
-            self.do(RaiseSweepFloor(floor_index=index))
+        while self.peek(lambda view: view.gc_watermark()) < index:
+            self.do(RaiseGcWatermark(watermark_index=index))
 
 
 def _key(blob):

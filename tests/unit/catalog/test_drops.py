@@ -6,7 +6,7 @@ import pytest
 
 from sos.catalog.rules.drops import drop_progress
 from sos.catalog.schema.codec import encode_members
-from sos.catalog.schema.commands import RaiseSweepFloor, ReportHolders
+from sos.catalog.schema.commands import RaiseGcWatermark, ReportHolders
 from sos.catalog.schema.drop_tables import DropProgress
 from sos.catalog.schema.drops import ClearDropped, DropReplicas, Surplus
 from sos.catalog.schema.placement import SetReplicas
@@ -111,7 +111,7 @@ def test_refused_gain_is_a_missing_replica_under_full_replication(catalog):
     catalog.do(SetReplicas(replicas=None))
     gain(catalog, C)
     with catalog.store.view() as view:
-        assert view.is_owed(C, BLOB)
+        assert view.has_missing_replica_row(C, BLOB)
 
 
 def test_late_clear_leaves_the_fence(catalog):
@@ -135,7 +135,7 @@ def test_rows_of_a_removed_member_are_deleted(catalog):
     clear(catalog, C, 0)
     assert len(rows(catalog, C)) == len(numbers)
     set_members(catalog, member(A), member(B))
-    catalog.do(RaiseSweepFloor(floor_index=0))
+    catalog.do(RaiseGcWatermark(watermark_index=0))
     drop(catalog, surplus(C, A, B))
     clear(catalog, C, 0)
     assert (rows(catalog, C), holders(catalog)) == ([], {A, B})

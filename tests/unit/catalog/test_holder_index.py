@@ -10,7 +10,7 @@ import pytest
 from sos.catalog.integrity.audit import audit
 from sos.catalog.schema import keys
 from sos.catalog.schema.codec import encode_members
-from sos.catalog.schema.commands import RaiseLevel, RaiseSweepFloor, ReportHolders
+from sos.catalog.schema.commands import RaiseGcWatermark, RaiseLevel, ReportHolders
 from sos.catalog.schema.drop_tables import DROPPED
 from sos.catalog.schema.drops import DropReplicas, Surplus
 from sos.catalog.schema.holder_sets import (
@@ -38,7 +38,7 @@ from tests.support.samples.catalog import (
 from tests.support.samples.uploads import open_catalog
 
 A, B, C, D = NODES
-NO_OP = RaiseSweepFloor(floor_index=0)
+NO_OP = RaiseGcWatermark(watermark_index=0)
 
 
 @pytest.fixture
@@ -97,8 +97,8 @@ def test_level_10_replaces_the_missing_replica_rows_with_the_index(catalog):
 
     assert check_against_blobs(catalog)
     with catalog.store.view() as view:
-        assert list(view.scan_rows(keys.OWED, keys.OWED)) == []
-        assert [view.member_replicas(node).blobs_owed for node in NODES] == [0, 0, 588, 600]
+        assert list(view.scan_rows(keys.MISSING_REPLICA, keys.MISSING_REPLICA)) == []
+        assert [view.member_replicas(node).blobs_missing for node in NODES] == [0, 0, 588, 600]
 
 
 def test_full_replication_has_no_index_below_level_10(catalog):
@@ -107,7 +107,7 @@ def test_full_replication_has_no_index_below_level_10(catalog):
 
     with catalog.store.view() as view:
         assert view.holder_index() is None
-        assert len(view.owed(C)) == 3
+        assert len(view.missing_replica_rows(C)) == 3
     assert counters(catalog) == {}
 
 
@@ -146,12 +146,12 @@ def test_number_of_replicas_discards_the_lists_of_missing_replicas(catalog):
     catalog.check()
     with catalog.store.view() as view:
         assert view.discarded_lists() == (C,), "the rows are deleted over several entries"
-        assert view.owed(A) == view.owed(C) == []
-        assert view.member_replicas(C).blobs_owed == 0
+        assert view.missing_replica_rows(A) == view.missing_replica_rows(C) == []
+        assert view.member_replicas(C).blobs_missing == 0
         assert view.is_counted(A, blob_id(1))
     catalog.do(NO_OP)
     with catalog.store.view() as view:
-        assert list(view.scan_rows(keys.OWED, keys.OWED)) == []
+        assert list(view.scan_rows(keys.MISSING_REPLICA, keys.MISSING_REPLICA)) == []
 
 
 def test_return_to_all_starts_with_empty_lists(catalog):
@@ -162,8 +162,8 @@ def test_return_to_all_starts_with_empty_lists(catalog):
     store(catalog, [1000], (A, B))
 
     with catalog.store.view() as view:
-        assert [missing.blob for missing in view.owed(C)] == [blob_id(1000)]
-        assert view.member_replicas(C).blobs_owed == 1
+        assert [missing.blob for missing in view.missing_replica_rows(C)] == [blob_id(1000)]
+        assert view.member_replicas(C).blobs_missing == 1
 
 
 def test_discarded_list_keeps_the_dropped_rows_of_its_member(catalog):

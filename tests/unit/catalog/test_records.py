@@ -94,7 +94,9 @@ BLOB = BlobRecord(
     inline=False,
     holders=NODES[:2],
 )
-MEMBER = MemberReplicas(node=NODES[0], since_index=1, report_sequence=2, blobs_owed=3, bytes_owed=4)
+MEMBER = MemberReplicas(
+    node=NODES[0], since_index=1, report_sequence=2, blobs_missing=3, bytes_missing=4
+)
 KEY = AccessKeyRecord(
     access_key=AccessKeyId("KEY"), secret_key="s", root=False, enabled=True, created_ms=6
 )
@@ -141,7 +143,7 @@ STATE = records.CatalogState(
     term=2,
     chain=b"c" * 16,
     record_sum=1 << 127,
-    sweep_floor=3,
+    gc_watermark=3,
     bucket_count=4,
     object_count=5,
     size_bytes=6,
@@ -280,9 +282,9 @@ CASES: dict[str, Case] = {
         (2, b"data"),
     ),
     "owed": (
-        keys.owed_key(NODES[0], blob_id(1)),
-        records.encode_owed(7),
-        records.decode_owed,
+        keys.missing_replica_key(NODES[0], blob_id(1)),
+        records.encode_missing_replica(7),
+        records.decode_missing_replica,
         7,
     ),
     "tombstone": (

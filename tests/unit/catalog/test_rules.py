@@ -22,8 +22,8 @@ from sos.catalog.schema.commands import (
     DeleteObjects,
     Expire,
     Position,
+    RaiseGcWatermark,
     RaiseLevel,
-    RaiseSweepFloor,
     ReportHolders,
     RevokeAccessKey,
 )
@@ -212,22 +212,22 @@ def test_blob_below_the_gc_watermark_is_rejected(catalog: Catalog) -> None:
     """A blob that the GC may delete cannot be referenced, even after its tombstone is gone."""
     catalog.do(put("a", blob_body(1)))
     catalog.do(delete("a"))
-    catalog.do(RaiseSweepFloor(floor_index=2))
+    catalog.do(RaiseGcWatermark(watermark_index=2))
 
     assert catalog.do(put("a", blob_body(1))) is Rejection.BLOB_BELOW_FLOOR
     assert catalog.do(put("a", blob_body(2))) is Rejection.BLOB_BELOW_FLOOR
     with catalog.store.view() as view:
         assert not view.was_forgotten(blob_id(1))
-        assert view.sweep_floor() == 2
+        assert view.gc_watermark() == 2
 
 
 def test_gc_watermark_never_passes_the_log(catalog: Catalog) -> None:
     """A watermark beyond the log would reject every upload."""
-    result = catalog.do(RaiseSweepFloor(floor_index=1 << 60))
+    result = catalog.do(RaiseGcWatermark(watermark_index=1 << 60))
 
     assert result == Done()
     with catalog.store.view() as view:
-        assert view.sweep_floor() == catalog.log.index
+        assert view.gc_watermark() == catalog.log.index
 
 
 def test_copies_share_a_blob_and_the_last_reference_forgets_it(catalog: Catalog) -> None:
@@ -368,7 +368,7 @@ def test_every_command_of_an_unknown_key_is_refused(catalog: Catalog, name: str)
     command = COMMANDS[name]
     assert not isinstance(
         command,
-        ReportHolders | RaiseSweepFloor | RaiseLevel | CreateAccessKey | CreateAccount | Expire,
+        ReportHolders | RaiseGcWatermark | RaiseLevel | CreateAccessKey | CreateAccount | Expire,
     )
 
     result = catalog.do(replace(command, access_key=AccessKeyId("UNKNOWN")))
@@ -387,7 +387,7 @@ def test_a_late_report_of_a_node_changes_nothing(catalog: Catalog) -> None:
     assert (lost, late) == (Done(), Done(existed=False))
     with catalog.store.view() as view:
         assert view.holders(blob_id(1)) == NODES[1:3]
-        assert [row.blob for row in view.owed(node)] == [blob_id(1)]
+        assert [row.blob for row in view.missing_replica_rows(node)] == [blob_id(1)]
 
 
 def test_reports_update_the_missing_replica_list(catalog: Catalog) -> None:
@@ -399,7 +399,11 @@ def test_reports_update_the_missing_replica_list(catalog: Catalog) -> None:
         with catalog.store.view() as view:
             copies = view.member_replicas(node)
             assert copies is not None
-            return [row.blob for row in view.owed(node)], copies.blobs_owed, copies.bytes_owed
+            return (
+                [row.blob for row in view.missing_replica_rows(node)],
+                copies.blobs_missing,
+                copies.bytes_missing,
+            )
 
     named = owed()
     catalog.do(ReportHolders(node=node, sequence=1, gained=(blob_id(1), blob_id(99)), lost=()))
@@ -434,14 +438,14 @@ def test_blob_that_a_new_member_could_not_fetch_is_recorded_as_missing(tmp_path:
     seen = []
     for report in (
         missing,
-        replace(missing, sequence=2, owes_lost=True),
-        replace(missing, sequence=3, owes_lost=True),
+        replace(missing, sequence=2, lists_lost_as_missing=True),
+        replace(missing, sequence=3, lists_lost_as_missing=True),
     ):
         catalog.do(report)
         with catalog.store.view() as view:
             copies = view.member_replicas(node)
             assert copies is not None
-            seen.append((view.is_counted(node, blob_id(1)), copies.blobs_owed))
+            seen.append((view.is_counted(node, blob_id(1)), copies.blobs_missing))
 
     assert seen == [(False, 0), (True, 1), (True, 1)]
 

@@ -396,11 +396,11 @@ def test_members_entries_put_a_list_in_force(path: Path) -> None:
     ]
     run(store, log, put("c", blob_body(3, NODES[:2])))
     with store.view() as view:
-        assert view.owed(NODES[2]) == []
+        assert view.missing_replica_rows(NODES[2]) == []
         assert view.member_replicas(NODES[2]) is None
         copies = view.member_replicas(NODES[3])
         assert copies is not None
-        assert (copies.since_index, copies.blobs_owed, copies.bytes_owed) == (4, 1, 100_000)
+        assert (copies.since_index, copies.blobs_missing, copies.bytes_missing) == (4, 1, 100_000)
         assert view.scan_digest() == view.digests().record_sum
 
 
@@ -467,14 +467,14 @@ def test_long_missing_replica_list_is_deleted_incrementally(path: Path) -> None:
     other.apply(entries)  # The grouping into transactions must not matter.
 
     with one.view() as view:
-        left = len(view.owed(NODES[2], limit=count))
+        left = len(view.missing_replica_rows(NODES[2], limit=count))
         assert 0 < left < count - 256
     entries = [log.entry(put(f"l{number}", inline_body(count + number))) for number in range(1, 4)]
     for entry in entries:
         one.apply([entry])
     other.apply(entries)
     with one.view() as view, other.view() as other_view:
-        assert view.owed(NODES[2]) == []
+        assert view.missing_replica_rows(NODES[2]) == []
         assert view.digests() == other_view.digests()
         assert view.scan_digest() == view.digests().record_sum
 
@@ -489,18 +489,18 @@ def test_missing_and_forgotten_blobs_are_read_in_pages(path: Path) -> None:
 
     with store.view() as view:
         owed: list[MissingReplica] = []
-        while page := view.owed(NODES[2], owed[-1].blob if owed else b"", 3):
+        while page := view.missing_replica_rows(NODES[2], owed[-1].blob if owed else b"", 3):
             owed += page
         blobs = view.blobs(limit=4)
         blobs += view.blobs(blobs[-1].blob, limit=4)
         assert view.blobs(blobs[-1].blob) == []
-        assert view.owed(NODES[0]) == []
+        assert view.missing_replica_rows(NODES[0]) == []
     run(store, log, *[delete(f"k{number}") for number in numbers])
     with store.view() as view:
         forgotten: list[ForgottenBlob] = []
         while rows := view.forgotten(forgotten[-1] if forgotten else None, 3):
             forgotten += rows
-        assert view.owed(NODES[2]) == []
+        assert view.missing_replica_rows(NODES[2]) == []
 
     assert [row.blob for row in owed] == [blob_id(number) for number in numbers]
     assert [record.blob for record in blobs] == [blob_id(number) for number in numbers]
@@ -903,7 +903,7 @@ def test_searches_in_other_tables_tolerate_a_corrupt_inline_body(path: Path) -> 
     assert isinstance(run(store, log, put("last"))[0], Stored)
 
     with store.view() as view:
-        assert (view.blobs(), view.owed(NODES[0]), view.forgotten()) == ([], [], [])
+        assert (view.blobs(), view.missing_replica_rows(NODES[0]), view.forgotten()) == ([], [], [])
         assert view.holders(blob_id(2)) == ()
         for search in (lambda: view.blob(blob_id(2)), view.scan_digest):
             with pytest.raises(Corruption):
@@ -1093,7 +1093,7 @@ def test_pages_at_the_end_of_the_database_end(path: Path) -> None:
 
     with store.view() as view:
         assert view.blobs(b"\xff" * 16) == []
-        assert view.owed(NODES[2], b"\xff" * 16) == []
+        assert view.missing_replica_rows(NODES[2], b"\xff" * 16) == []
         assert view.forgotten(ForgottenBlob(index=2**63, blob=blob_id(1))) == []
         assert view.list_keys(2**63, limit=10).objects == []
         assert view.digests().kept == ()

@@ -35,7 +35,7 @@ def status(last=None, *, voters=5, zones="", **counts):
             role="voter" if number < voters else "storage",
             zone=zones[number : number + 1],
             in_sync=True,
-            blobs_owed=0,
+            blobs_missing=0,
             replica_bytes=100,
             storage=STORAGE,
         )

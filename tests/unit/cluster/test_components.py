@@ -383,7 +383,7 @@ def test_replica_that_a_new_member_cannot_fetch_is_reported_missing() -> None:
         async def propose(command: Command) -> Result:
             assert isinstance(command, ReportHolders)
             proposed.append(command)
-            if command.owes_lost:
+            if command.lists_lost_as_missing:
                 raise FeatureNotEnabled("an old member")
             return Done()
 
@@ -394,7 +394,7 @@ def test_replica_that_a_new_member_cannot_fetch_is_reported_missing() -> None:
         await _until(lambda: len(answers) == 2)
 
         assert answers == [False, True]
-        assert [p.owes_lost for p in proposed] == [True, False, False]
+        assert [p.lists_lost_as_missing for p in proposed] == [True, False, False]
 
     _with_loop(test)
 

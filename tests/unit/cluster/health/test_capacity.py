@@ -19,7 +19,7 @@ from sos.cluster.health.tolerance import failure_tolerance
 def row(name, room=100, *, disks=None, **changes):
     disks = disks or [BlobDisk(path="/a", total_bytes=room, free_bytes=room + 5, reserve_bytes=5)]
     storage = StorageReport(disks=disks, capacity_bytes=room)
-    member = MemberStatus(name=name, voter=True, reachable=True, blobs_owed=0, storage=storage)
+    member = MemberStatus(name=name, voter=True, reachable=True, blobs_missing=0, storage=storage)
     return replace(member, **changes)
 
 

@@ -39,8 +39,8 @@ class Leader:
             is_caught_up=True,
             is_up_to_date=True,
             inventory_generation=0,
-            blobs_owed=self.catalog.peek(lambda view: view.member_replicas(node)).blobs_owed,
-            bytes_owed=0,
+            blobs_missing=self.catalog.peek(lambda view: view.member_replicas(node)).blobs_missing,
+            bytes_missing=0,
         )
 
     def tick(self, to_remove=None):

@@ -86,7 +86,9 @@ def _away(name: str, held: int | None, *, for_s: float = 0.0, **more: Any) -> Le
 def test_stuck_addition_reports_that_writes_have_stopped() -> None:
     """Three members can write with one low disk, but four members with two low disks cannot."""
     names, low = ("n1", "n2", "n3", "n4"), frozenset(map(_node, ("n2", "n4")))
-    situation = _situation(*names, in_sync=frozenset(), blobs_owed={_node("n4"): 1}, disk_low=low)
+    situation = _situation(
+        *names, in_sync=frozenset(), blobs_missing={_node("n4"): 1}, disk_low=low
+    )
 
     answer = evaluate_change(_add("n4"), situation).answer
 
@@ -204,7 +206,7 @@ def test_an_added_member_is_done_when_it_is_in_sync() -> None:
     situation = _situation("n1", "n2", "n3")
     assert evaluate_change(_add("n3"), situation).answer.state is ChangeState.DONE
     lagging = replace(
-        situation, in_sync=frozenset(), blobs_owed={_node("n3"): 7}, eta_s={_node("n3"): 2.0}
+        situation, in_sync=frozenset(), blobs_missing={_node("n3"): 7}, eta_s={_node("n3"): 2.0}
     )
     answer = evaluate_change(_add("n3"), lagging).answer
     assert (answer.state, answer.progress, answer.eta_s) == (
@@ -273,11 +275,11 @@ def test_a_removal_marks_waits_and_removes() -> None:
 def test_member_is_compared_before_leaving_if_others_miss_blobs() -> None:
     """The member may hold the only good replica of a blob that the catalog considers lost."""
     nodes = dict.fromkeys(map(_node, ("n1", "n2")), 1)
-    situation = _situation("n1", "n2", "n3", blobs_owed=nodes)
+    situation = _situation("n1", "n2", "n3", blobs_missing=nodes)
     verdict = evaluate_change(_remove("n3"), situation)
     assert isinstance(verdict.step, Wait)
     assert "n3 is compared first" in verdict.answer.step
-    compared = replace(situation, blobs_owed=nodes | {_node("n3"): 1})
+    compared = replace(situation, blobs_missing=nodes | {_node("n3"): 1})
     assert isinstance(evaluate_change(_remove("n3"), compared).step, ProposeList)
     gone = replace(situation, connected=frozenset(nodes), census=_census("n3", held=0))
     assert isinstance(evaluate_change(_remove("n3"), gone).step, ProposeList)
@@ -326,7 +328,7 @@ def test_new_leader_compares_inventories_before_a_removal() -> None:
     situation = _situation("n1", "n2", "n3", in_sync=frozenset())
     assert "n3 is compared first" in evaluate_change(_remove("n3"), situation).answer.step
     for name in ("n1", "n3"):
-        compared = replace(situation, blobs_owed={_node(name): 0})
+        compared = replace(situation, blobs_missing={_node(name): 0})
         assert isinstance(evaluate_change(_remove("n3"), compared).step, ProposeList)
 
 
@@ -414,7 +416,7 @@ def test_addition_completes_while_another_member_is_lost() -> None:
     assert answer.reason.endswith("it lacks 24 blobs until n2 can be reached")
     restarts = evaluate_change(_add("n3"), replace(gone, unreachable_s={_node("n2"): 30.0})).answer
     assert (restarts.state, restarts.step) == (ChangeState.WORKING, answer.reason)
-    behind = replace(gone, blobs_owed={_node("n3"): 25})
+    behind = replace(gone, blobs_missing={_node("n3"): 25})
     assert evaluate_change(_add("n3"), behind).answer.state is ChangeState.WORKING
 
 
@@ -515,7 +517,7 @@ def test_change_reports_a_full_disk_on_the_new_member(
 ) -> None:
     """P16: the new member receives nothing until an operator frees disk space."""
     old, new = frozenset(map(_node, ("n1", "n2", "n3"))), frozenset({_node("n4")})
-    copying = _situation("n1", "n2", "n3", "n4", in_sync=old, blobs_owed=owed)
+    copying = _situation("n1", "n2", "n3", "n4", in_sync=old, blobs_missing=owed)
 
     low = evaluate_change(change, replace(copying, disk_low=new)).answer
     full = evaluate_change(change, replace(copying, disk_low=new, disk_full=new)).answer

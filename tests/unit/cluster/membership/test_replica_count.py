@@ -67,7 +67,7 @@ def situation(
         commit_index=100,
         connected=connected,
         in_sync=connected,
-        blobs_owed=dict.fromkeys(compared, 0),
+        blobs_missing=dict.fromkeys(compared, 0),
         replicas=replicas,
         census=census,
         **more,

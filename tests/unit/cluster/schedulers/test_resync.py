@@ -26,17 +26,17 @@ BACK = MemberView(
     is_caught_up=True,
     is_up_to_date=True,
     inventory_generation=0,
-    blobs_owed=0,
-    bytes_owed=0,
+    blobs_missing=0,
+    bytes_missing=0,
 )
 
 
 def missing(count, **fields):
-    return replace(BACK, blobs_owed=count, backlog=Backlog(is_due=True), **fields)
+    return replace(BACK, blobs_missing=count, backlog=Backlog(is_due=True), **fields)
 
 
 def missing_lost(count):
-    return replace(BACK, blobs_owed=count, backlog=Backlog(lost=Lost(count)))
+    return replace(BACK, blobs_missing=count, backlog=Backlog(lost=Lost(count)))
 
 
 class Harness:
